@@ -189,7 +189,7 @@ class Trash:
                 *about,
                 *loss,
                 renamed=bool(lost.origin and name),
-                has_moved_on=lost.how == How.REPLACED and records.has_moved_on(self._tables, lost),
+                has_moved_on=lost.has_moved_on,
                 is_deleted=lost.is_deleted,
                 born_ns=inode.btime_ns,
             )

@@ -99,10 +99,12 @@ def _check_source(rows: Rows, command: RestoreName, lost: Lost, inode: Inode) ->
 
 def _purge_twins(transaction: Transaction, lost: Lost) -> None:
     """A version that has followed its file through a rename has two records."""
-    if lost.how == How.REPLACED:
+    if lost.how == How.REPLACED or lost.is_final:
         for at in trash.records_of(transaction.tables, lost.inode, trash.LOOKS_AT):
             other = trash.find(transaction.tables, at)
-            if other is not None and (other.how, other.lost_ns) == (lost.how, lost.lost_ns):
+            if other is None or other.lost_ns != lost.lost_ns:
+                continue
+            if other.how == How.REPLACED or (lost.origin and other.is_final):
                 expiry.forget(transaction, at)
 
 

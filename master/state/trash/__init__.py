@@ -6,6 +6,7 @@ nothing of it.
 
     records    the format of a lost name, its indexes, and looking it up
     losses     records what operations lose, and decides for how long it is kept
+    versions   thins out the versions of a file, and moves them with it
     trees      which lost names make up a removed tree, and keeps them as long as its top
     expiry     keeps inodes for their records, and purges records: in time, or early
 

@@ -8,21 +8,13 @@ always recorded. Replacing a file does not restart the count, nor does making it
 minute after it was removed or moved away (`name_ages`). `SetKeep` changes the 30 days for a
 directory and all below it. What a person removes or replaces by hand is kept for the full time: the
 operation says so (`Keep`).
-
-**Few of many.** A file that is saved every minute would have thousands of lost versions. Of one
-name's versions, one goes when its neighbours are closer together than half the age of the older
-one, unless a person has deleted it by hand, or has replaced it by one of less than half its size.
-
-**Versions follow a file.** After a rename, the files that it has replaced under its old name have a
-second record under the new one. The first stays: the rename may undo a mistake, as `mv b a` does
-after `mv a b`. Only these second records move on with further renames.
 """
 
 from __future__ import annotations
 
 import stat
 from collections.abc import Iterable
-from itertools import product, takewhile
+from itertools import product
 
 from dfs.errors import Code, ignoring
 from dfs.layout import ROOT_INODE
@@ -34,13 +26,12 @@ from dfs.namespace.records import ID_END, Inode, decode_entry, key, key2, key_nu
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS
 from dfs.upgrade.levels import IDENTITY
-from master.state import copy_moves, name_ages, quota_use, trash_usage
+from master.state import name_ages, quota_use, trash_usage
 from master.state.identities import records as identities
 from master.state.level import level_at_least
 from master.state.name_ages import GAP_NS, Age
 from master.state.transaction import Transaction
-from master.state.trash import records, trees
-from master.state.trash.expiry import forget
+from master.state.trash import records, trees, versions
 from master.state.trash.records import (
     DAY_NS,
     DAYS_MAX,
@@ -49,9 +40,10 @@ from master.state.trash.records import (
     TREES_LEVEL,
     Found,
     Lost,
-    Origin,
     of_name,
 )
+from master.state.trash.versions import BACKUP as BACKUP
+from master.state.trash.versions import VERSIONS_MAX as VERSIONS_MAX
 from master.tables import Tables
 
 TIMES_AS_LONG = 24
@@ -59,8 +51,6 @@ LEAST_NS = 60 * 10**9  # what would be kept for a shorter time is not recorded
 LEAST_REMOVED_NS = 600 * 10**9  # the same for names that do not go on with another file
 BRIEF_NS = LEAST_NS // TIMES_AS_LONG  # a file that lives for a shorter time is brief
 BRIEF_MAX = 16  # more brief files in a row do not inherit a name's age: they are locks or journals
-BACKUP = b"~"  # editors add this to the name of the old file while they write the new one
-VERSIONS_MAX = 256  # of one name; thinning leaves far fewer
 
 Entries = list[tuple[bytes, int]]  # keys of `dentries`, and their inodes
 
@@ -81,7 +71,7 @@ def follow(transaction: Transaction, changes: Changes) -> None:
         if changes[DENTRIES][at] is None:
             _note_move(transaction, at, inode, earlier)
     if moves and transaction.level >= TREES_LEVEL:
-        _take_versions_along(transaction, changes, moves)
+        versions.take_along(transaction, changes, moves)
     for before in emptied:
         _lose_contents(transaction, changes, before)
 
@@ -164,7 +154,7 @@ def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bo
     is_final = False
     if not replaced and transaction.level >= IDENTITY:
         may_have_moved = has_versions or identities.version_of(tables, number) is not None
-        has_moved = may_have_moved and _follow_copy(transaction, at, inode, earlier)
+        has_moved = may_have_moved and versions.follow_copy(transaction, at, inode, earlier)
         is_final = has_moved or _is_by_gateway(transaction)
     if not (replaced or is_listed) and (saved := _saved_over(transaction, at, number)):
         at, age, replaced, has_versions = at.removesuffix(BACKUP), saved, True, True
@@ -185,21 +175,13 @@ def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bo
         is_final=is_final,
     )
     if lost is not None and has_versions:
-        _thin_out(transaction, at)
+        versions.thin_out(transaction, at)
     if lost is None or not has_trees:
         return
     if own is not None:
         trees.put_removals(tables, number, own)
     began_ns = lost.lost_ns if own is None else own.began_ns
     trees.note_loss(tables, directory, lost, None if replaced else began_ns)
-
-
-def _follow_copy(transaction: Transaction, at: bytes, inode: Inode, earlier: list[Found]) -> bool:
-    """If a removal ends a move, show the file's versions under its copy's name, and return True."""
-    copy = copy_moves.copy_of(transaction, at, inode)
-    if copy is not None and (versions := _versions_to_move(transaction, at, copy.at, earlier)):
-        _move_versions(transaction, at, copy.at, versions)
-    return copy is not None
 
 
 def _removal(transaction: Transaction) -> Unlink | RemoveDirectory | None:
@@ -268,56 +250,6 @@ def _note_move(transaction: Transaction, at: bytes, number: int, earlier: list[F
         name_ages.note(tables, at, age)
 
 
-def _take_versions_along(
-    transaction: Transaction, changes: Changes, moved: list[tuple[bytes, int, list[Found]]]
-) -> None:
-    """Show the earlier versions of renamed files under their new names."""
-    tables, moves = transaction.tables, list[tuple[bytes, bytes, list[Found]]]()
-    places = {decode_entry(after)[0]: at for at, after in changes[DENTRIES].items() if after}
-    for old, number, earlier in moved:
-        new, row = places[number], changes[INODES][key(number)] or b""
-        is_directory = stat.S_ISDIR(Inode.mode_of(row))
-        if not is_directory:
-            moves.append((old, new, _versions_to_move(transaction, old, new, earlier)))
-        if old[:8] == new[:8]:
-            continue
-        if is_directory:
-            trees.note_arrival(tables, number, transaction.now_ns)
-        for id, lost in of_name(tables, number, b""):
-            marked = lost._replace(origin=Origin.OTHER_DIRECTORY)
-            records.change(transaction, records.key_of(number, b"", id), marked)
-    for old, new, versions in moves:
-        if versions:
-            _move_versions(transaction, old, new, versions)
-
-
-def _move_versions(transaction: Transaction, old: bytes, new: bytes, versions: list[Found]) -> None:
-    tables = transaction.tables
-    origin = Origin.OTHER_NAME if old[:8] == new[:8] else Origin.OTHER_DIRECTORY
-    known = {lost.inode for _, lost in of_name(tables, key_number(new), new[8:])}
-    for id, lost in reversed(versions):
-        if lost.inode not in known:
-            marked = lost._replace(origin=max(origin, lost.origin))
-            records.put(tables, new + b"\0" + key(transaction.take_number()), marked)
-            trees.note_loss(tables, key_number(new), marked, None)
-        if lost.origin:
-            forget(transaction, old + b"\0" + key(id))
-    _thin_out(transaction, new)
-
-
-def _versions_to_move(
-    transaction: Transaction, old: bytes, new: bytes, earlier: list[Found]
-) -> list[Found]:
-    """An editor's backup is soon removed, and a gateway's hidden file has no versions to show."""
-    if new == old + BACKUP or new[8:].startswith(HIDDEN):
-        return []
-    found = list(takewhile(lambda one: one[1].how == How.REPLACED, reversed(earlier)))
-    tables = transaction.tables
-    if transaction.level >= IDENTITY:
-        found = [one for one in found if not records.has_moved_on(tables, one[1])]
-    return found if found and records.days_of(tables, key_number(new)) else []
-
-
 def _leave(transaction: Transaction, at: bytes, inode: Inode, earlier: list[Found]) -> Age:
     """Return the age of a name that this inode leaves now, and drop the note on the name.
 
@@ -377,7 +309,7 @@ def _new_version(transaction: Transaction, changes: Changes, before: Inode) -> I
     age = _leave(transaction, key(file), before, of_name(tables, file, b""))._replace(inode=number)
     if not _record(transaction, key(file), how, before, age, mtime_ns, days_at=days_at):
         return None
-    _thin_out(transaction, key(file))
+    versions.thin_out(transaction, key(file))
     contents = tables.get(CONTENTS, key(file)) if before.contents else None
     if contents is not None:
         changes.setdefault(CONTENTS, {})[key(number)] = contents
@@ -426,49 +358,3 @@ def _record(
         lost = lost._replace(is_final=True)
     records.put(tables, at + b"\0" + key(transaction.take_number()), lost)
     return lost
-
-
-def _thin_out(transaction: Transaction, at: bytes) -> None:
-    """Purge the versions of a name that are too many. The next one records the gap."""
-    tables = transaction.tables
-    versions = sorted(of_name(tables, key_number(at), at[8:]), key=lambda one: one[1].lost_ns)
-    dropped = dict(_too_many(transaction, versions))
-    if not dropped:
-        return
-    has_trees, surplus = transaction.level >= TREES_LEVEL, len(versions) - VERSIONS_MAX
-    gap_ns = 0
-    for id, lost in versions:
-        place = at + b"\0" + key(id)
-        # A directory in which names were lost stays, unless there are very many.
-        if id in dropped and (
-            (has_trees and surplus > 0) or not records.needed_until(tables, lost.inode)
-        ):
-            forget(transaction, place)
-            gap_ns, surplus = lost.lost_ns, surplus - 1
-        elif gap_ns and has_trees:
-            records.change(transaction, place, lost._replace(thinned_ns=gap_ns))
-            gap_ns = 0
-
-
-def _too_many(transaction: Transaction, versions: list[Found]) -> list[Found]:
-    """Return those of a name's versions that are not needed beside their neighbours."""
-    kept, dropped = versions[:1], list[Found]()
-    for at in range(1, len(versions) - 1):
-        before, after = kept[-1][1].lost_ns, versions[at + 1][1].lost_ns
-        is_deleted = versions[at][1].is_alone and versions[at][1].how == How.REMOVED
-        is_close = 2 * (after - before) < transaction.now_ns - before and not is_deleted
-        if is_close and transaction.level >= IDENTITY:
-            is_close = not _was_cut_down(transaction.tables, versions[at][1], versions[at + 1][1])
-        if is_close or len(versions) - len(dropped) > VERSIONS_MAX:
-            dropped.append(versions[at])
-        else:
-            kept.append(versions[at])
-    return dropped
-
-
-def _was_cut_down(tables: Tables, version: Lost, successor: Lost) -> bool:
-    """Whether a person has replaced a version by a much shorter one, perhaps by mistake."""
-    before, after = find_inode(tables, version.inode), find_inode(tables, successor.inode)
-    if not version.is_alone or before is None or after is None:
-        return False
-    return before.size_bytes > 2 * after.size_bytes

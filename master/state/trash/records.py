@@ -31,7 +31,6 @@ from typing import NamedTuple
 
 from dfs.layout import ROOT_INODE
 from dfs.messages.trash import How
-from dfs.namespace import saves
 from dfs.namespace.records import (
     FORMAT,
     NUMBER_END,
@@ -96,12 +95,18 @@ class Lost(NamedTuple):
     note: int = 0  # a `Note`
     origin: int = 0  # an `Origin`
     thinned_ns: int = 0  # when the version before this one was lost, if that was thinned out
-    is_final: bool = False  # it was removed by a gateway or a move, so not as a step of a save
+    # It is no version of this name's next file. Either a gateway has removed it, or it belongs to a
+    # file that has moved away.
+    is_final: bool = False
 
     @property
     def is_deleted(self) -> bool:
         """Whether the next file of this name is certainly another file."""
         return self.how == How.REMOVED and (self.is_alone or self.is_final)
+
+    @property
+    def has_moved_on(self) -> bool:
+        return self.how == How.REPLACED and self.is_final
 
     def encode(self) -> bytes:
         if self.is_final:
@@ -191,17 +196,6 @@ def records_of(tables: Readable, inode: int, limit: int) -> tuple[bytes, ...]:
     start, end = range_of(inode)
     found = tables.scan(SETTINGS, BY_INODE + start, BY_INODE + end)
     return tuple(value[1:] for _, value in islice(found, limit))
-
-
-def has_moved_on(tables: Readable, lost: Lost) -> bool:
-    """Whether a version has followed its file to another name, unless that is a backup's."""
-    if lost.origin or lost.note:
-        return False
-    for at in records_of(tables, lost.inode, LOOKS_AT):
-        twin = find(tables, at)
-        if twin is not None and twin.origin and twin.lost_ns == lost.lost_ns:
-            return not saves.is_temporary(at[8:-9])
-    return False
 
 
 def holds_names(tables: Readable, directory: int) -> bool:
