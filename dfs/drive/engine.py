@@ -19,6 +19,7 @@ import trio
 
 from dfs.drive import follower, planner
 from dfs.drive.api import REPAIRS, STAMP, Api
+from dfs.drive.choices import Choices, Followed
 from dfs.drive.executor import Executor, changes_cluster
 from dfs.drive.jobs import Jobs
 from dfs.drive.local_steps import LocalSteps
@@ -28,11 +29,12 @@ from dfs.drive.nodes import LOCAL, TOP, Pair, Remote
 from dfs.drive.outcomes import Outcomes
 from dfs.drive.progress import Progress
 from dfs.drive.remote_steps import RemoteSteps
+from dfs.drive.restless import KEEPS_CHANGING
 from dfs.drive.scanner import Scanner
 from dfs.drive.seams import Env, Folder, Transport
 from dfs.drive.state import State
-from dfs.drive.status import Phase, Status, unsynced
-from dfs.drive.steps import Step, Wait, undone
+from dfs.drive.status import Phase, Status, Unsynced, unsynced
+from dfs.drive.steps import Step, Upload, Wait, undone
 from dfs.drive.transfers import Transfers
 from dfs.errors import Code, Failure
 from dfs.sync.messages import Stamp
@@ -45,6 +47,7 @@ TRANSFERS_AT_ONCE, SUMS_AT_ONCE = 4, 2
 TRANSFERS_MAX, SUMS_MAX = 256, 2048  # between two rounds
 IDENTITY, RULES, DOUBTED, UNDOING = "identity", "rules", "doubted", "undoing"
 VIEW_ONLY = "the folder is shared for viewing only"
+STUCK = "it waits for other changes that wait for it; give it another name"
 HELD = "its removal waits for `dfs drive confirm` or `dfs drive undo`"
 
 
@@ -53,7 +56,7 @@ class Setup:
     """One folder and its surroundings. `top` and `path` are those of the cluster's folder.
 
     `find` returns the ids of the folders that a path of the cluster means now. `remember` stores
-    the top's id and path outside of the database.
+    the top's id and path outside of the database. So does `keep_followed` for `followed`.
     """
 
     env: Env
@@ -67,6 +70,8 @@ class Setup:
     find: Callable[[bytes], Awaitable[list[int]]]
     remember: Callable[[int, bytes], None]
     report: Callable[[Callable[[], Status]], None]
+    followed: Followed | None = None
+    keep_followed: Callable[[Followed], None] | None = None
 
 
 class Engine:
@@ -84,15 +89,20 @@ class Engine:
         self._sums: dict[tuple[int, int], bytes] = {}  # of remote versions
         self.phase: Phase = "syncing"
         self.failure: Failure | None = None
+        self._is_exhaustive = False
+        self._choices = Choices(state, setup.rules, setup.followed, setup.keep_followed)
         if state.setting(IDENTITY, int, 0) != folder.identity():
             self._begin_anew(state.remote.top or setup.top)
             state.reset_local()
             state.set_setting(IDENTITY, folder.identity())
         api, self._outcomes = Api(setup.transport, state, env.random), Outcomes(env.clock)
-        self._scanner = Scanner(env, state, folder, setup.rules, self._jobs(SUMS_AT_ONCE))
-        self._follower = follower.Follower(env, state, api, setup.rules)
+        self._scanner = Scanner(
+            env, state, folder, setup.rules, self._jobs(SUMS_AT_ONCE), self._choices
+        )
+        self._follower = follower.Follower(env, state, api, setup.rules, self._choices)
         advance = self._progress.advance
         transfers = Transfers(env, state, folder, api, advance)
+        self._restless = transfers.restless
         parts = setup.device, self._scanner, transfers, self._outcomes, self._jobs(SUMS_AT_ONCE)
         self._local = LocalSteps(env, state, folder, *parts)
         self._remote = RemoteSteps(state, api, self._follower, transfers, self._outcomes)
@@ -132,6 +142,7 @@ class Engine:
         def order() -> None:
             self._scanner.scan_all_soon()
             self._outcomes.retry_all()
+            self._restless.retry_all()
             self._follower.is_due = True
 
         self._order(order)
@@ -152,6 +163,7 @@ class Engine:
 
     def _order(self, order: Callable[[], None]) -> None:
         self._orders.append(order)
+        self._is_exhaustive = False
         self.phase = "syncing"
         self._wake()
 
@@ -191,6 +203,7 @@ class Engine:
             self._orders.pop(0)()
         self._setup.folder.identity()
         await self._catch_up()
+        self._follow_choices()
         if self._scanner.scans_all_next:
             self._local.trash.review_soon()
         self._local.trash.check()
@@ -201,6 +214,8 @@ class Engine:
         due = self._plan()
         planning_s = clock.monotonic() - began_s
         self._progress.follow(due, began_s)
+        is_looking = any(tree.incomplete or tree.detached for tree in state.trees)
+        self._is_exhaustive = not (is_looking or self._orders or self._local.trash.is_busy)
         if due:
             self.phase = "syncing"  # on a slow link this round may take long
         if self._is_undoing and not self._scanner.is_busy and not self._follower.is_due:
@@ -213,6 +228,10 @@ class Engine:
             await self._executor.tidy(self._planned)
         tried = await self._executor.run(due, max(ROUND_S, 20 * planning_s))
         self._removals.count(tried)
+        outdated = (
+            one for one in tried if isinstance(one, Upload) and self._restless.needs_copy(one)
+        )
+        self._scanner.hint(state.local.path(one.at.local) for one in outdated)
         self._has_backlog = len(tried) >= BACKLOG_STEPS
         if tried or self._follower.is_due:
             return "syncing", 0.0
@@ -226,14 +245,23 @@ class Engine:
         if is_trying or not is_settled or self._scanner.is_busy or self._local.trash.is_busy:
             return "syncing", sleep_s
         self._rest()
-        return "incomplete" if any(map(self._problem, self._planned)) else "synced", sleep_s
+        if self._planned or self._scanner.pending():
+            return "incomplete", sleep_s
+        self._restless.forget_all()
+        return "synced", sleep_s
+
+    def _follow_choices(self) -> None:
+        if self._choices.save():
+            self._scanner.hint([b""])
+            self._follower.is_due = True
 
     def _plan(self) -> list[Step]:
         """Returns the steps that are due."""
+        self._follow_choices()
         self._planned = []  # or two large plans are in memory
         plan = planner.plan(self._state, self._sums, self._remote.unmovable)
         self._state.set_clean(plan.clean_spots, plan.clean_pairs)
-        steps, outcomes = plan.steps, self._outcomes
+        steps, outcomes = self._restless.with_running_uploads(plan.steps), self._outcomes
         self._planned = steps
         if not self._follower.may_change:
             self._planned = [undone(s) if changes_cluster(s) else s for s in steps]
@@ -313,6 +341,7 @@ class Engine:
     def _begin_anew(self, top: int) -> None:
         state = self._state
         state.forget_history()
+        self._choices.unbind()
         state.remote.reset(Remote(top, top))
         state.set_pair(TOP, Pair((TOP, top), (0, b"")))
         state.set_setting(STAMP, Stamp(self._setup.env.random.token(16).hex(), 0, 0))
@@ -328,15 +357,21 @@ class Engine:
             return step.reason
         if changes_cluster(step) and not self._follower.may_change:
             return VIEW_ONLY
-        return HELD if step in self._held else self._outcomes.reason(step)
+        if step in self._held:
+            return HELD
+        return self._outcomes.reason(step) or self._restless.reason(step)
 
     def status(self) -> Status:
         """Describe the last plan."""
         problems = [(step, self._problem(step)) for step in self._planned]
         # In the end only names in a folder with a problem wait without a reason of their own.
         shown = [one for one in problems if one[1] or self.phase not in ("synced", "incomplete")]
+        shown = shown or [(step, STUCK) for step in self._planned]
         shown.sort(key=lambda one: bool(one[1]))
         files = {one.path: one for one in (unsynced(self._state, *both) for both in shown)}
+        for path, is_restless in self._scanner.pending().items():
+            reason = KEEPS_CHANGING if is_restless else "is being looked at"
+            files.setdefault(path, Unsynced(path, reason, is_restless))
         due = [step for step, problem in problems if not problem]
         left = self._progress.left(
             due, self._setup.transport.in_flight_bytes(), self._clock.monotonic()
@@ -346,5 +381,13 @@ class Engine:
             message += "; `dfs drive login` again"
         numbers, done = self._removals.numbers(), self._progress.done_bytes
         return Status(
-            self.phase, message, list(files.values()), numbers, done, *left, self._offered
+            "syncing" if files and self.phase == "synced" else self.phase,
+            message,
+            list(files.values()),
+            numbers,
+            done,
+            *left,
+            self._offered,
+            conflicts=self._state.conflict_copies(),
+            is_exhaustive=self._is_exhaustive,
         )

@@ -19,7 +19,7 @@ from dfs.drive.follower import Follower
 from dfs.drive.jobs import Jobs
 from dfs.drive.local_steps import Action, LocalSteps
 from dfs.drive.nodes import REMOTE
-from dfs.drive.remote_steps import RemoteSteps, Request
+from dfs.drive.remote_steps import ENTRY_BYTES, RemoteSteps, Request
 from dfs.drive.seams import Env, Folder
 from dfs.drive.state import State
 from dfs.drive.steps import Compare, Download, Merge, Step, Upload
@@ -31,7 +31,6 @@ from dfs.sync.messages import DATA_MAX_BYTES, SMALL_BYTES
 S = TypeVar("S", bound=Step)
 
 BATCH = 500  # steps; the next batch is prepared while other devices fetch this one
-ENTRY_BYTES = 600  # of a change in a batch, besides its data
 _Fetching = Download | Merge | Compare
 _Record = steps.Agree | steps.Inherit | steps.SetPair  # these change only the database
 
@@ -153,7 +152,7 @@ class Executor:
             to.append(await self._local.prepare_merge(step, remote, fetched.data))
         else:
             self._transfers.require_space(len(fetched.data))
-            old = self._local.present(step.at, step.replaces) if step.replaces else None
+            old = self._local.replaced_by(step) if step.replaces else None
             wanted = to_download(remote, step.replaces, self._state.synced(step.at.spot))
             staged = self._transfers.stage(fetched.data, fetched.sum, wanted, old)
             to.append(self._local.prepare_download(step, staged, remote, fetched.data))
@@ -174,6 +173,7 @@ class Executor:
                     raise
                 self._remote.failed(step, failure.detail, failure.message)
             tried.append(step)
+            self._transfers.restless.from_copy.pop(step.at, None)
         for result in self._jobs.drop_unwanted():
             if isinstance(result, Staged):
                 self._transfers.discard(result.name)
@@ -201,16 +201,17 @@ class Executor:
         return bool(sum)
 
     async def _download(self, step: Download) -> Staged:
-        self._local.present(step.at, step.replaces)
+        self._local.replaced_by(step)
         name = self._state.name(step.at.local)
         if not self._folder.is_writable(name.directory):  # or it is fetched again and again
             raise OSError(errno.EACCES, "its folder is read-only here")
         return await self._transfers.download(step, name)
 
-    async def tidy(self, planned: Iterable[Step]) -> None:
-        """Give up the uploads that the plan no longer has."""
+    async def tidy(self, planned: Sequence[Step]) -> None:
+        """Give up the transfers that the plan no longer has."""
         large = (s for s in planned if isinstance(s, Upload) and size_of(s) >= SMALL_BYTES)
         await self._transfers.give_up_all_but({upload_key(step) for step in large})
+        self._transfers.staging.keep_parts_of(s for s in planned if isinstance(s, Download))
 
 
 def _urgency(step: Step) -> int:

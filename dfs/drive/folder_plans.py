@@ -12,6 +12,7 @@ from collections.abc import Container
 
 from msgspec.structs import replace
 
+from dfs.drive.names import LITTER
 from dfs.drive.nodes import (
     EXCLUDED,
     IGNORED,
@@ -26,8 +27,20 @@ from dfs.drive.nodes import (
     Synced,
 )
 from dfs.drive.state import MADE, State
-from dfs.drive.steps import At, KeepBoth, MakeFolder, MoveFolder, RemoveFolder, SetPair, Step, Wait
+from dfs.drive.steps import (
+    At,
+    KeepBoth,
+    MakeFolder,
+    MoveFolder,
+    RemoveFolder,
+    RenewFolder,
+    SetPair,
+    Step,
+    Wait,
+)
+from dfs.errors import quoted
 
+IGNORED_MAX = 20  # names of a removed folder that are looked at
 ASIDE = b".dfs-moving-%d-%d"  # the name of what had to make way before it could move
 
 
@@ -168,18 +181,42 @@ class FolderPlans:
             return [SetPair(at, key, None)]
         for side, presence in enumerate(presences):
             if presence is Presence.REPLACED:
-                new = self._trees[side].get(self.at(pair.home).on(side))
-                assert new is not None
-                return [
-                    SetPair(at, key, replace(pair, keys=_keys(side, new.key, pair.keys[1 - side])))
-                ]
+                return [self._for_replaced(key, side, at)]
             if presence is not HERE:
-                is_empty = not self._trees[1 - side].names(pair.keys[1 - side], 1)
-                removal = RemoveFolder(
-                    self._own(key, 1 - side), 1 - side, key, presence is not GONE
-                )
-                return [removal] if is_empty else []
+                return self._removal(key, 1 - side, is_eviction=presence is not GONE)
         return self._moves(key)
+
+    def _for_replaced(self, key: int, side: int, at: At) -> Step:
+        pair = self._pairs[key]
+        new = self._trees[side].get(self.at(pair.home).on(side))
+        assert new is not None
+        now = replace(pair, keys=_keys(side, new.key, pair.keys[1 - side]))
+        if side == REMOTE or self._state.model_at(LOCAL, pair.home) == pair.keys[REMOTE]:
+            return SetPair(at, key, now)
+        return RenewFolder(at, REMOTE, key, now)
+
+    def _removal(self, key: int, side: int, *, is_eviction: bool) -> list[Step]:
+        """Return the steps for a folder that only that side still has."""
+        at, tree, folder = self._own(key, side), self._trees[side], self._pairs[key].keys[side]
+        names = tree.names(folder, IGNORED_MAX)
+        nodes = [tree.get((folder, name)) for name in names]
+        if not all(node and node.problem in (IGNORED, EXCLUDED) for node in nodes):
+            return []
+        if any(self._state.synced((key, name)) for name in names):
+            return []
+        kept = [
+            name
+            for name, node in zip(names, nodes, strict=True)
+            if name not in LITTER or (node and node.key)
+        ]
+        if not kept:
+            return [RemoveFolder(at, side, key, is_eviction, litter=min(names, default=b""))]
+        where = ("at the cluster", "here")
+        reason = (
+            f"it was removed {where[side]}, but stays {where[1 - side]} "
+            f"for what is ignored or excluded in it, such as {quoted(kept[0])}"
+        )
+        return [] if is_eviction else [Wait(at, reason)]
 
     def _has_arrived(self, key: int) -> bool:
         moving = self._pairs[key].moving
@@ -323,6 +360,8 @@ class FolderPlans:
             return []
         stuck = []
         for name, child in self._trees[side].children(node.key).items():
+            if name in LITTER and child.problem == IGNORED and not child.key:
+                continue
             inner = self._leaving(side, self.at((key, name)), child)
             if inner is None:
                 return None

@@ -13,8 +13,10 @@ from __future__ import annotations
 from itertools import islice
 
 from dfs.drive.api import Api, nonsense, remote_of
+from dfs.drive.choices import EXCLUDED_IDS as EXCLUDED_IDS
+from dfs.drive.choices import Choices
 from dfs.drive.names import Rules
-from dfs.drive.nodes import EXCLUDED, Place
+from dfs.drive.nodes import EXCLUDED, REMOTE, Place
 from dfs.drive.seams import Env
 from dfs.drive.state import State
 from dfs.errors import Failure
@@ -23,21 +25,21 @@ from dfs.sync import messages
 EVERYTHING_NS = 86_400 * 10**9
 WAIT_S = messages.WAIT_MAX_S + 15  # after which a connection is taken for dead
 FOLDERS_AT_ONCE = 200
-CURSOR, LISTED, PATH, EXCLUDED_IDS = "cursor", "listed", "path", "excluded"
+CURSOR, LISTED, PATH = "cursor", "listed", "path"
 
 
 class Follower:
     """The only writer of the remote tree. `is_due`: the tree is known to be behind."""
 
-    def __init__(self, env: Env, state: State, api: Api, rules: Rules) -> None:
+    def __init__(
+        self, env: Env, state: State, api: Api, rules: Rules, choices: Choices | None = None
+    ) -> None:
         self._clock, self._state, self._tree = env.clock, state, state.remote
         self._api, self._rules = api, rules
         self.is_due, self.may_change = True, True
         self._reads = 0
         self._skipped = "", ""  # between these cursors nothing has changed
-        # An excluded folder stays so when somebody renames it: its id, and the path that was given.
-        known = state.setting(EXCLUDED_IDS, dict[int, bytes], {})
-        self._excluded = {id: path for id, path in known.items() if path in rules.excluded}
+        self._choices = choices or Choices(state, rules)
 
     def list_all_soon(self) -> None:
         self._state.set_setting(LISTED, 0)
@@ -157,9 +159,6 @@ class Follower:
         if refusal := self._rules.refusal(place[1]):
             return refusal
         path, is_folder = self._tree.path(place), node.kind == "folder"
-        if path in self._rules.excluded and is_folder and node.id not in self._excluded:
-            self._excluded[node.id] = path
-            self._state.set_setting(EXCLUDED_IDS, self._excluded)
-        if path in self._rules.excluded or node.id in self._excluded:
+        if self._choices.is_excluded_there(place, path, node.id):
             return EXCLUDED
-        return self._rules.problem(path, is_folder=is_folder)
+        return self._choices.problem(REMOTE, place, path, is_folder=is_folder)

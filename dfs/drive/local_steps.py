@@ -137,10 +137,24 @@ class LocalSteps:
             raise reading.changed()
         return found
 
+    def any_file(self, at: At) -> Stat:
+        """Return the stat at a name. Raises ESTALE unless that is a file's."""
+        directory, name = self._state.name(at.local)
+        (found,) = self._folder.stats(directory, [name])
+        if found is None or found.kind != "file":
+            raise reading.changed()
+        return found
+
+    def replaced_by(self, step: steps.Download) -> Stat | None:
+        """Like `present`. The loser of a conflict may have changed again."""
+        return self.any_file(step.at) if step.is_conflict else self.present(step.at, step.replaces)
+
     def prepare_download(
         self, step: steps.Download, staged: Staged, remote: Remote, data: bytes | None
     ) -> Action:
         synced = as_synced(staged.local, remote, self._state.synced(step.at.spot))
+        if step.is_conflict:
+            return step, self._prepare_conflict(step.at, staged, synced, data)
         return step, self._prepare_file(step.at, staged, step.replaces, synced, data)
 
     async def prepare_merge(self, step: steps.Merge, remote: Remote, theirs: bytes) -> Action:
@@ -152,7 +166,10 @@ class LocalSteps:
         if base is not None and not self._state.note(at.local).fetched:
             text = await self._env.run_blocking(partial(merged, base, ours, theirs))
         if text is None:
-            return step, self._prepare(steps.KeepBoth(at, step.local, remote.permissions))
+            old = self.present(at, step.local)
+            staged = self._transfers.stage(theirs, hashlib.sha256(theirs).digest(), remote, old)
+            synced = as_synced(staged.local, remote, step.synced)
+            return step, self._prepare_conflict(at, staged, synced, theirs)
         now = replace(
             to_download(remote, step.local, step.synced), mtime_ns=self._env.clock.wall_ns()
         )
@@ -251,6 +268,10 @@ class LocalSteps:
                 )
                 inode = state.local.folders[state.pairs[step.key].keys[LOCAL]].inode
                 return partial(self._move_folder, step, inode)
+            case steps.RemoveFolder() if step.litter:
+                place = state.pairs[step.key].keys[LOCAL], step.litter
+                record = Trashed(place, (), (0o600, 0), is_removal=True)
+                return partial(self._remove_litter, place, self.trash.reserve(record, 0))
             case steps.RemoveFolder():
                 return partial(self._remove_folder, step)
         assert isinstance(step, steps.MakeFolder), step
@@ -305,11 +326,16 @@ class LocalSteps:
 
     def _make_folder(self, step: steps.MakeFolder) -> None:
         self._scanner.doubt(step.at.local)
+        mode = self._state.remote.folders[step.other].local_mask
         try:
-            self._folder.make_directory(self._state.name(step.at.local))
+            self._folder.make_directory(self._state.name(step.at.local), mode)
         except OSError:
             self._state.set_made(LOCAL, step.other, None)
             raise
+
+    def _remove_litter(self, place: Place, trashed: Name) -> None:
+        self._scanner.doubt(place)
+        self._folder.rename(self._state.name(place), trashed)
 
     def _remove_folder(self, step: steps.RemoveFolder) -> None:
         key = self._state.pairs[step.key].keys[LOCAL]
@@ -327,6 +353,37 @@ class LocalSteps:
         last = synced.remote.permissions if synced and local and not local.key else None
         known = [one for one in (permissions, last, self._state.permissions(at.local)) if one]
         return reduce(stricter, known) if known else None
+
+    def _prepare_conflict(
+        self, at: At, staged: Staged, synced: Synced, data: bytes | None
+    ) -> Callable[[], None]:
+        """Exchange the two versions, so that programs always find a file under the name.
+
+        Ours passes through the trash, which gives it back if the client dies meanwhile (D2).
+        """
+        state, name = self._state, self._state.name(at.local)
+        permissions = self._of_copy(at, synced.remote.permissions)
+        assert permissions is not None
+        note = Note(permissions=permissions)
+        state.set_note(self._free_place(at.local, is_folder=False), note)
+        self._note_fetched(at.local, staged.local.sum, synced)
+        state.needs_sync = True
+        record = Trashed(at.local, (staged.local.sum,), permissions, is_removal=False)
+        trashed = self.trash.reserve(record, 0)
+
+        def exchange() -> None:
+            try:
+                self._scanner.doubt(at.local)
+                self.any_file(at)
+                self._replace(at, staged.name, name, trashed)
+            except OSError:
+                self._transfers.discard(staged.name)
+                self._forget_fetched(at.local)
+                raise
+            agree(state, at, synced, data)
+            self._rename_beside(trashed, at.local, note, may_keep_name=False)
+
+        return exchange
 
     def _keep_both(self, step: steps.KeepBoth, note: Note) -> None:
         at, state = step.at, self._state

@@ -2,6 +2,9 @@
 
 Each direction counts by itself. What was removed in the last `WINDOW_NS` counts with what is
 planned. Once removals are held they stay so, also after a restart, and later ones join them.
+
+What git removes within a repository that stays is neither counted nor held. It has packed those
+files, and a branch's old file would hide the packed, newer one.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from dfs.drive.steps import RemoveFile, RemoveFolder, Step, Wait
 FILES_MAX, FILES_MIN = 1000, 20  # between these, half of all files are the limit
 WINDOW_NS = 600 * 10**9
 SETTING = "removals"
+_OF_REPOSITORY = b"HEAD", b"objects", b"refs"
 
 
 class _Count(Record, frozen=True):
@@ -36,15 +40,18 @@ class MassRemovals:
         self._clock, self._state = clock, state
         self._counts = state.setting(SETTING, list[_Count], [_Count(), _Count()])
         self.held: list[list[RemoveFile | RemoveFolder]] = [[], []]
+        self._repositories: dict[tuple[int, int], bool] = {}  # by pair and side, for one plan
 
     def admit(self, steps: Sequence[Step]) -> list[Step]:
         """Return the steps without the removals that have to wait."""
         is_listing = any(tree.incomplete for tree in self._state.trees)
         may_hide_some = is_listing or any(isinstance(s, Wait) and not s.reason for s in steps)
+        self._repositories.clear()
         for side in SIDES:
-            removals, count = _removals(steps, side), self._counts[side]
+            removals, count = self._removals(steps, side), self._counts[side]
             files = sum(isinstance(step, RemoveFile) for step in removals)
-            files += sum(isinstance(step, Wait) and step.removes == side for step in steps)
+            likely = (step for step in steps if isinstance(step, Wait) and step.removes == side)
+            files += sum(not self._is_in_repository(step.at.pair, 1 - side) for step in likely)
             if files <= count.allowed:
                 is_held = count.is_held and may_hide_some
             else:
@@ -68,7 +75,7 @@ class MassRemovals:
     def count(self, tried: Sequence[Step]) -> None:
         """Count the removals that were carried out."""
         for side, count in enumerate(self._counts):
-            files = (step for step in _removals(tried, side) if isinstance(step, RemoveFile))
+            files = (step for step in self._removals(tried, side) if isinstance(step, RemoveFile))
             done = sum(self._state.synced(step.at.spot) is None for step in files)
             new = ((self._clock.wall_ns(), done - count.allowed),) if done > count.allowed else ()
             if done:
@@ -102,7 +109,21 @@ class MassRemovals:
             self._counts[side] = count
             self._state.set_setting(SETTING, self._counts)
 
+    def _removals(self, steps: Iterable[Step], side: int) -> list[RemoveFile | RemoveFolder]:
+        return [
+            step
+            for step in steps
+            if isinstance(step, (RemoveFile, RemoveFolder))
+            and step.side == side
+            and not step.is_eviction
+            and not self._is_in_repository(step.at.pair, 1 - side)
+        ]
 
-def _removals(steps: Iterable[Step], side: int) -> list[RemoveFile | RemoveFolder]:
-    found = (step for step in steps if isinstance(step, (RemoveFile, RemoveFolder)))
-    return [step for step in found if step.side == side and not step.is_eviction]
+    def _is_in_repository(self, key: int, side: int) -> bool:
+        """Whether a synced folder belongs to a git directory that is still whole on that side."""
+        pair, tree = self._state.pairs.get(key), self._state.trees[side]
+        if pair is not None and (key, side) not in self._repositories:
+            self._repositories[key, side] = False  # homes may form a cycle for a moment
+            is_top = all(tree.get((pair.keys[side], name)) for name in _OF_REPOSITORY)
+            self._repositories[key, side] = is_top or self._is_in_repository(pair.home[0], side)
+        return self._repositories.get((key, side), False)

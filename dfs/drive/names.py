@@ -14,6 +14,7 @@ from datetime import UTC, datetime
 
 from pathspec import GitIgnoreSpec
 
+from dfs.drive.ignore_file import rules_in
 from dfs.drive.nodes import IGNORED
 from dfs.drive.seams import OWN
 
@@ -26,6 +27,7 @@ _BY_DEFAULT = re.compile(
     rb"|.*\.(?:crdownload|part)|\.DS_Store|Thumbs\.db|desktop\.ini",
     re.DOTALL,
 )
+LITTER = b".DS_Store", b"Thumbs.db", b"desktop.ini"  # they go with their folder
 CONFLICT_MARK = b" (conflict, "
 _CONFLICT = re.compile(rb" \(conflict, [^,/]*, \d{4}-\d\d-\d\d(?:, \d+)?\)")
 # What programs call a file that they are about to rename over another, or the old version.
@@ -36,32 +38,45 @@ _SCRATCH_ENDING = re.compile(rb"~|\.(?:bak|backup|orig|new|lock|partial|sb-.+)|_
 class Rules:
     """`ignored` is the text of `IGNORE_FILE`, in git's syntax. Raises ValueError.
 
-    `refusal` says why the local file system cannot have a name.
+    `refusal` says why the local file system cannot have a name. With `folds_case` it takes
+    capitals for small letters, and so do the rules.
     """
 
     def __init__(
-        self, ignored: bytes, excluded: Collection[bytes], refusal: Callable[[bytes], str]
+        self,
+        ignored: bytes,
+        excluded: Collection[bytes],
+        refusal: Callable[[bytes], str],
+        folds_case: bool = False,
     ) -> None:
         self.excluded, self._refusal = excluded, refusal
         self.fingerprint = b"\0".join((ignored, *sorted(excluded)))
-        lines = _text(ignored).splitlines()
+        self._folds_case = folds_case
+        self.lines = rules_in(ignored)
+        lines = [self.comparable(line.encode()) for line in self.lines]
         try:
             self._spec = GitIgnoreSpec.from_lines(lines) if lines else None
         except re.error as error:
             raise ValueError(error.msg) from None
 
+    def comparable(self, path: bytes) -> str:
+        """Return what is equal for the ways in which a user may write a path."""
+        text = unicodedata.normalize("NFC", path.decode(errors="surrogateescape"))
+        return text.lower() if self._folds_case else text
+
+    def rule_for(self, path: bytes, *, is_folder: bool) -> str:
+        """Return the line that decides about a path, or ""."""
+        if self._spec is None:
+            return ""
+        index = self._spec.check_file(self.comparable(path) + "/" * is_folder).index
+        return "" if index is None else self.lines[index]
+
     def problem(self, path: bytes, *, is_folder: bool) -> str:
         """Return why a path, whose folder is synced, is not; else ""."""
-        name = path.rpartition(b"/")[2]
-        if name.lower() == OWN or path.lower() == IGNORE_FILE:
-            return IGNORED
-        is_ignored = None
-        if self._spec is not None:
-            is_ignored = self._spec.check_file(os.fsdecode(path) + "/" * is_folder).include
-        if is_ignored is None and not is_folder:
-            is_git_lock = name.endswith(b".lock") and b"/.git/" in b"/" + path
-            is_ignored = is_git_lock or _BY_DEFAULT.fullmatch(name) is not None
-        return IGNORED if is_ignored else ""
+        rule = self.rule_for(path, is_folder=is_folder)
+        if rule.startswith("!") and not _is_reserved(path):
+            return ""
+        return IGNORED if rule or is_ignored_by_default(path, is_folder=is_folder) else ""
 
     def refusal(self, name: bytes) -> str:
         """Return why a name from the cluster cannot be used here, or ""."""
@@ -75,10 +90,16 @@ def folded(name: bytes) -> str:
     return unicodedata.normalize("NFD", name.decode(errors="surrogateescape")).casefold()
 
 
-def _text(data: bytes) -> str:
-    if data.startswith((b"\xff\xfe", b"\xfe\xff")):  # as PowerShell writes files
-        return data.decode("utf-16", "replace")
-    return data.decode("utf-8-sig", "surrogateescape")
+def _is_reserved(path: bytes) -> bool:
+    return path.rpartition(b"/")[2].lower() == OWN or path.lower() == IGNORE_FILE
+
+
+def is_ignored_by_default(path: bytes, *, is_folder: bool) -> bool:
+    if _is_reserved(path):
+        return True
+    name = path.rpartition(b"/")[2]
+    is_git_lock = name.endswith(b".lock") and b"/.git/" in b"/" + path
+    return not is_folder and (is_git_lock or _BY_DEFAULT.fullmatch(name) is not None)
 
 
 def conflict_name(name: bytes, device: str, now_ns: int, number: int, *, is_folder: bool) -> bytes:

@@ -90,6 +90,11 @@ class Remote(Record, frozen=True):
     def is_executable(self) -> bool:
         return bool(self.permissions[0] & stat.S_IXUSR)
 
+    @property
+    def local_mask(self) -> int:
+        """The most that a local copy may allow. Its group is not the cluster's (D11)."""
+        return 0o777 if self.permissions[0] & 0o044 == 0o044 else 0o700
+
 
 class Synced(Record, frozen=True):
     """Both sides of a file when they last had the same bytes.

@@ -14,12 +14,14 @@ from typing import NamedTuple
 from dfs.drive.nodes import Spot
 from dfs.drive.seams import Clock
 from dfs.drive.steps import MoveFile, Step, Wait
+from dfs.rest.errors import PROXY_LIMIT, TOO_LARGE_FOR_PROXY
 
 FIRST_DELAY_S, DELAY_MAX_S = 0.5, 300.0
 ATTEMPTS_IF_STALE = 3  # of a step whose files may just have changed, before it is reported
 STALE_CODES = "changed", "exists", "not_found", "not_yet", "replaced", "not_folder", "is_folder"
 _STALE_ERRNOS = errno.ESTALE, errno.ENOENT, errno.EEXIST, errno.ENOTEMPTY, errno.ENOTDIR
 _REASONS = {
+    PROXY_LIMIT: TOO_LARGE_FOR_PROXY,
     "changed": "it keeps changing at the cluster",
     "exists": "something that you cannot see is in the way at the cluster, such as an upload",
     "forbidden": "you may not do that at the cluster",

@@ -200,7 +200,7 @@ class _Planner:
         is_small = max(local.size_bytes, remote.size_bytes) < SMALL_BYTES
         if synced is not None and is_small and is_text_name(at.name):
             return [steps.Merge(at, local, remote, synced)]
-        return [steps.KeepBoth(at, local, remote.permissions)]
+        return [steps.Download(at, remote, local, is_conflict=True)]
 
     @cached_property
     def _moved_away(self) -> set[tuple[int, bytes]]:

@@ -16,13 +16,16 @@ from dfs.drive.executable_bit import as_synced
 from dfs.drive.follower import Follower
 from dfs.drive.local_steps import NOTED_MAX, agree
 from dfs.drive.merging import is_text_name
-from dfs.drive.nodes import LOCAL, REMOTE, Local, Pair, Place, Remote
+from dfs.drive.nodes import LOCAL, REMOTE, Local, Pair, Place, Remote, stricter
 from dfs.drive.outcomes import STALE_CODES, Outcomes
 from dfs.drive.state import State
 from dfs.drive.steps import Step
 from dfs.drive.transfers import Transfers
+from dfs.errors import Failure
+from dfs.rest.errors import PROXY_LIMIT
 from dfs.sync import messages
 
+ENTRY_BYTES = 600  # of a change in a batch, besides its data
 Request = tuple[Step, messages.Change]
 
 
@@ -35,11 +38,16 @@ class RemoteSteps:
         self._state, self._api, self._follower = state, api, follower
         self._transfers, self._outcomes = transfers, outcomes
         self.unmovable: set[int] = set()
+        self._batch_max_bytes = messages.BODY_MAX_BYTES  # less once a proxy has refused a batch
 
     def prepare_upload(self, step: steps.Upload, data: bytes, upload: str) -> Request:
         """The file has been read, or sent as that upload."""
         at, local, old, synced = step.at, step.local, step.replaces, step.synced
-        permissions = synced.remote.permissions if synced else self._state.permissions(at.local)
+        permissions = self._state.permissions(at.local)
+        if synced is not None:
+            permissions = stricter(
+                synced.remote.permissions, permissions or synced.remote.permissions
+            )
         is_kept = old and synced and synced.local.is_executable == local.is_executable
         self._note_sent(at.local, local)
         if not upload and is_text_name(at.name):
@@ -69,6 +77,13 @@ class RemoteSteps:
                 pair = state.pairs[step.key]
                 state.set_pair(step.key, replace(pair, moving=(REMOTE, step.to.spot)))
                 return messages.Move(*at.remote, pair.keys[REMOTE], *step.to.remote)
+            case steps.RenewFolder():
+                return messages.MakeFolder(*at.remote, renews=step.pair.keys[REMOTE])
+            case steps.RemoveFolder() if step.litter:
+                place = state.pairs[step.key].keys[REMOTE], step.litter
+                litter = state.remote.get(place)
+                assert litter is not None
+                return messages.Remove(*place, litter.version, with_folder=True)
             case steps.RemoveFolder():
                 id = state.pairs[step.key].keys[REMOTE]
                 return messages.Remove(*at.remote, (id, 0), with_folder)
@@ -87,14 +102,29 @@ class RemoteSteps:
         if not requests:
             return 0
         self._state.needs_sync = self._follower.is_due = True
-        results = await self._api.batch([change for _, change in requests])
+        size_bytes = sum(len(getattr(change, "data", b"")) + ENTRY_BYTES for _, change in requests)
+        if len(requests) > 1 and size_bytes > self._batch_max_bytes:
+            half = len(requests) // 2
+            return await self.carry_out(requests[:half]) + await self.carry_out(requests[half:])
+        try:
+            results = await self._api.batch([change for _, change in requests])
+        except Failure as failure:
+            if failure.detail != PROXY_LIMIT:
+                raise
+            if len(requests) > 1:
+                self._batch_max_bytes = size_bytes * 2 // 3
+                return await self.carry_out(requests)
+            results = [messages.Result(error=PROXY_LIMIT)]
         for (step, change), result in zip(requests, results, strict=True):
-            if result.error:
+            if isinstance(step, steps.RenewFolder) and result.error in ("", "exists"):
+                self._state.set_pair(step.key, step.pair)
+            elif result.error:
                 self._refused(step, change, result)
             elif isinstance(step, steps.RemoveFile):
                 agree(self._state, step.at, None)
             elif isinstance(step, steps.RemoveFolder):
-                self._state.forget_pair(step.key)
+                if not step.litter:
+                    self._state.forget_pair(step.key)
             elif result.node is None:
                 raise nonsense("a result lacks its file")
             else:

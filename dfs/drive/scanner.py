@@ -21,6 +21,7 @@ import trio
 from msgspec.structs import replace
 
 from dfs.drive import reading
+from dfs.drive.choices import Choices
 from dfs.drive.jobs import Jobs
 from dfs.drive.names import Rules
 from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, TOP, Local, Place
@@ -44,15 +45,25 @@ _NOT_SYNCED = {
     "special": "it is no ordinary file",
     "mount": "it is on another file system",
 }
+UNREACHABLE = "the system lists it, but does not find it; its path may be too long"
 _MOVED = errno.ESTALE, errno.ENOENT, errno.ENOTDIR, errno.ELOOP
 
 
 class Scanner:
     """The only writer of the local tree."""
 
-    def __init__(self, env: Env, state: State, folder: Folder, rules: Rules, jobs: Jobs) -> None:
+    def __init__(
+        self,
+        env: Env,
+        state: State,
+        folder: Folder,
+        rules: Rules,
+        jobs: Jobs,
+        choices: Choices | None = None,
+    ) -> None:
         self._env, self._state, self._tree = env, state, state.local
-        self._folder, self._rules, self._jobs = folder, rules, jobs
+        self._folder, self._jobs = folder, jobs
+        self._choices = choices or Choices(state, rules)
         self._events: dict[bytes, tuple[float, float]] = {}  # by path: the first and the last
         self._counted, self._everything_s = 0, 0.0
         self._due: dict[Place, float] = {}  # names to look at, and when
@@ -64,6 +75,9 @@ class Scanner:
         self._retry_s = math.inf
         self._hinted_inodes: set[int] = set()  # of the files whose names have events
         self._suspects_rename = False  # in this scan
+        self._is_scanning_all = False
+        self._restless: set[bytes] = set()  # paths that were not quiet when they were last scanned
+        self._links: dict[int, dict[Place, None]] = {}  # by inode: the names of files with several
         self._by_inode = {node.inode: key for key, node in self._tree.folders.items()}
 
     def hint(self, paths: Iterable[bytes]) -> None:
@@ -84,6 +98,7 @@ class Scanner:
                 self._events[one] = self._events.get(one, (now,))[0], now
 
     def scan_all_soon(self) -> None:
+        self._restless.clear()
         self._everything_s = 0.0
 
     @property
@@ -103,7 +118,12 @@ class Scanner:
     def is_busy(self) -> bool:
         """Whether the tree is about to change."""
         tree, lacks_sums = self._tree, any(not node.sum for node, _ in self._summing.values())
-        return bool(self._events or tree.unsure or tree.detached or tree.incomplete or lacks_sums)
+        has_events = not self._restless.issuperset(self._events)
+        return bool(has_events or tree.unsure or tree.detached or tree.incomplete or lacks_sums)
+
+    def pending(self) -> dict[bytes, bool]:
+        """Return the paths that wait for their scan, and whether each keeps changing."""
+        return {path: path in self._restless for path in self._events if path}
 
     def next_due(self) -> float:
         """Return when there is something to scan."""
@@ -159,14 +179,20 @@ class Scanner:
     def _take_due(self, now: float, has_backlog: bool) -> dict[int, dict[bytes, None]]:
         wanted = dict[int, dict[bytes, None]]()
         for path in [path for path, times in self._events.items() if _due(path, *times) <= now]:
-            del self._events[path]
+            first_s, last_s = self._events.pop(path)
+            if path and last_s - first_s > POSTPONED_MAX_S - QUIET_MAX_S:
+                self._restless.add(path)
+            else:
+                self._restless.discard(path)
             if path:
                 self._due[self._nearest(path)] = now
             else:
                 self._everything_s = now
-        if self._everything_s <= now:
+        self._is_scanning_all = self._everything_s <= now
+        if self._is_scanning_all:
             self._everything_s, self._counted = now + EVERYTHING_S, 0
             self._tree.set_incomplete(TOP, True)
+            self._links.clear()
         for times, until in ((self._due, now), (self._racy, now - has_backlog * BACKLOG_S)):
             for place in [place for place, due in times.items() if due <= until]:
                 wanted.setdefault(place[0], {})[place[1]] = None
@@ -217,11 +243,14 @@ class Scanner:
         known = tree.children(key) if is_whole else dict.fromkeys(tree.names(key))
         prefix = directory.path + b"/" if directory.path else b""
         names = [name for name in present if is_whole or name in hinted or name not in known]
+        vanished = list[bytes]()
         for start in range(0, len(names), NAMES_AT_ONCE):
             some = names[start : start + NAMES_AT_ONCE]
             for name, found in zip(some, self._folder.stats(directory, some), strict=True):
+                if found is not None and found.kind == "file" and found.links > 1:
+                    self._take_link((key, name), found)
                 if found is None:
-                    del present[name]
+                    vanished.append(name)
                 elif found.kind == "folder":
                     self._take_folder((key, name), prefix + name, found, is_whole)
                 elif name not in hinted and self._is_settled((key, name), prefix, known, found):
@@ -229,11 +258,25 @@ class Scanner:
                 elif prefix + name not in self._events or self._is_other((key, name), found):
                     self._take_file((key, name), Name(directory, name), found, name in hinted)
             await trio.lowlevel.checkpoint()
+        listed_again = set(self._folder.names(directory)) if vanished else ()
+        for name in vanished:
+            if name in listed_again:
+                self._take_unreachable((key, name))
+            else:
+                del present[name]
         unsure = self._unsure.get(key, ()) if is_whole else ()
         for name in (*sorted(known), *hinted, *unsure):
             if name not in present:
                 self._take_absence((key, name), began)
         tree.set_incomplete(key, False)
+
+    def _take_unreachable(self, place: Place) -> None:
+        """A listed name is never gone (D5). Windows answers so for a path that is too long."""
+        self._attempts[place] = attempts = self._attempts.get(place, 0) + 1
+        if attempts < ATTEMPTS:  # it may just have been replaced
+            self.doubt(place)
+        else:
+            self._put(place, Local(0, 0, problem=UNREACHABLE))
 
     def _take_absence(self, place: Place, listed_s: float) -> None:
         tree = self._tree
@@ -244,27 +287,32 @@ class Scanner:
         elif place in tree.unsure:
             self._due[place] = tree.unsure[place] + CONFIRM_S + 0.001
 
-    def _problem(self, place: Place, path: bytes, *, is_folder: bool) -> str:
+    def _problem(self, place: Place, path: bytes, found: Stat) -> str:
         """What is excluded and was synced is left to the planner, which removes it here."""
-        if path in self._rules.excluded:
+        if self._choices.is_excluded_here(path):
             state, old = self._state, self._tree.get(place)
             is_paired = old is not None and old.key in state.paired[LOCAL]
             if not is_paired and not state.synced((state.paired[LOCAL].get(place[0], 0), place[1])):
                 return EXCLUDED
-        return self._rules.problem(path, is_folder=is_folder)
+        return self._ignored(place, path, found)
+
+    def _ignored(self, place: Place, path: bytes, found: Stat) -> str:
+        is_folder = found.kind in ("folder", "mount")
+        identity = found.inode, found.birth
+        return self._choices.problem(LOCAL, place, path, is_folder=is_folder, identity=identity)
 
     # -- folders
 
     def _take_folder(self, place: Place, path: bytes, found: Stat, is_whole: bool) -> None:
         tree, old = self._tree, self._tree.get(place)
-        problem = self._problem(place, path, is_folder=True)
+        problem = self._problem(place, path, found)
         is_same = old is not None and old.key and old.inode == found.inode
         if old is not None and is_same and not old.may_be(found):
             # macOS lowers a birth time with the mtime, and overlayfs renews it at the first change.
             is_same = self._has_same_file(old.key, Directory(path, found.inode))
         key = old.key if old is not None and is_same else 0
         if not key and problem in ("", EXCLUDED) and (key := self._moved(place, path, found)):
-            problem = self._rules.problem(path, is_folder=True)  # the cluster's has to follow first
+            problem = self._ignored(place, path, found)  # the cluster's has to follow first
         key = key or self._state.new_key()
         self._by_inode[found.inode] = key
         self._put(place, Local(key, found.inode, problem=problem, birth=found.birth))
@@ -315,6 +363,21 @@ class Scanner:
 
     # -- files
 
+    def _take_link(self, place: Place, found: Stat) -> None:
+        """A write causes an event for only one name of a file, so the others get a hint."""
+        tree, old = self._tree, self._tree.get(place)
+        places = self._links.setdefault(found.inode, {})
+        is_new = place not in places
+        places[place] = None
+        if old is not None and (old.problem or old.is_as(found)):
+            return
+        if is_new and len(places) < found.links and not self._is_scanning_all:
+            self.hint([b""])  # only a full scan finds the other names
+        for other in places if old is not None else ():
+            node = tree.get(other)
+            if other != place and node and node.may_be(found) and not node.is_as(found):
+                self.hint([tree.path(other)])
+
     def _is_settled(
         self, place: Place, prefix: bytes, known: Mapping[bytes, Local | None], found: Stat
     ) -> bool:
@@ -324,11 +387,11 @@ class Scanner:
             return False
         if old.birth != found.birth:
             return False
-        return old.is_as(found) and not self._problem(place, prefix + place[1], is_folder=False)
+        return old.is_as(found) and not self._problem(place, prefix + place[1], found)
 
     def _take_file(self, place: Place, name: Name, found: Stat, is_hinted: bool) -> None:
         path, old = b"/".join(filter(None, (name.directory.path, name.name))), self._tree.get(place)
-        problem = self._problem(place, path, is_folder=found.kind == "mount")
+        problem = self._problem(place, path, found)
         if problem := problem or _NOT_SYNCED.get(found.kind, ""):
             self._put(place, Local(0, 0, problem=problem))
             return

@@ -20,6 +20,7 @@ from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from dfs.drive.merging import is_text_name
+from dfs.drive.names import CONFLICT_MARK, is_conflict_copy
 from dfs.drive.nodes import (
     LOCAL,
     REMOTE,
@@ -90,6 +91,8 @@ class State:
         self.dirty_pairs, self._committing = dict.fromkeys(self.pairs), trio.Lock()
         self.needs_sync = False
         self.in_the_way: set[Place] = set()  # local names that were taken for another spelling
+        query = "SELECT folder, name FROM nodes WHERE side=? AND instr(name, ?)"
+        self._copies: dict[Place, None] = dict.fromkeys(self.run(query, (LOCAL, CONFLICT_MARK)))
 
     async def commit(self) -> None:
         """Make all changes durable."""
@@ -142,6 +145,12 @@ class State:
 
     def name(self, place: Place) -> Name:
         return Name(self.directory(place[0]), place[1])
+
+    def conflict_copies(self) -> list[bytes]:
+        """Return their paths, whichever device has made them."""
+        tree = self.local
+        self._copies = {at: None for at in self._copies if is_conflict_copy(at[1]) and tree.get(at)}
+        return sorted(tree.path(at) for at in self._copies if tree.is_attached(at[0]))
 
     # -- synced files
 
@@ -320,6 +329,8 @@ class State:
             self.run(f"{insert} nodes WHERE side=? AND folder=?", (key, side, folder))
 
     def _changed(self, side: int, place: Place) -> None:
+        if side == LOCAL and CONFLICT_MARK in place[1]:
+            self._copies[place] = None
         self.set_dirty((self.paired[side].get(place[0], 0), place[1]))
 
     def _moved(self, side: int, folder: int, with_contents: bool) -> None:

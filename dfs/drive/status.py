@@ -40,6 +40,8 @@ class Status(Struct, frozen=True):
 
     `held` has the numbers of files whose removal waits for the user: here, and at the cluster.
     `offered` is the id of a folder that the user may accept in place of the synced one.
+    `conflicts` are the paths of conflict copies, synced or not.
+    `is_exhaustive`: all has been looked at, so a path that is not listed is synced.
     """
 
     phase: Phase
@@ -50,6 +52,8 @@ class Status(Struct, frozen=True):
     left_bytes: int = 0
     left_s: float | None = None
     offered: int = 0
+    conflicts: list[bytes] = []
+    is_exhaustive: bool = False
 
 
 def unsynced(state: State, step: steps.Step, problem: str) -> Unsynced:

@@ -87,8 +87,11 @@ class Upload(Step, frozen=True):
 
 
 class Download(Step, frozen=True):
+    """With `is_conflict` the replaced file becomes a conflict copy, whatever it has by then."""
+
     remote: Remote
     replaces: Local | None
+    is_conflict: bool = False
 
 
 class Merge(Step, frozen=True):
@@ -153,15 +156,26 @@ class MoveFolder(Step, frozen=True):
 
 
 class RemoveFolder(Step, frozen=True):
-    """The folder is empty."""
+    """The folder is empty. Or it has only what desktops leave; then only `litter` is removed."""
 
     side: int
     key: int
     is_eviction: bool = False
+    litter: bytes = b""
+
+
+class RenewFolder(Step, frozen=True):
+    """Another local folder has taken the name. End the old one's shares, then record `pair`."""
+
+    side: int
+    key: int
+    pair: Pair
 
 
 def undone(step: Step) -> Step:
     """For a removal return the step after which the other side's copy returns; else that step."""
     if isinstance(step, RemoveFile):
         return Agree(step.at, None)
+    if isinstance(step, RenewFolder):
+        return SetPair(step.at, step.key, step.pair)
     return SetPair(step.at, step.key, None) if isinstance(step, RemoveFolder) else step

@@ -2,7 +2,7 @@
 
 Nothing here gives a file its name. If the other side has an older version of a large file, only the
 differences travel (`dfs.sync.deltas`). If the result has the wrong sum, the file travels whole. A
-transfer waits out a lost connection, and an upload also goes on after a restart.
+transfer waits out a lost connection, and goes on after a restart.
 """
 
 from __future__ import annotations
@@ -11,15 +11,18 @@ import errno
 import hashlib
 import stat
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from contextlib import closing, nullcontext, suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
 from dfs.drive import reading
-from dfs.drive.api import Api, nonsense
+from dfs.drive.api import Api
 from dfs.drive.executable_bit import to_download
 from dfs.drive.nodes import Local, Remote
-from dfs.drive.seams import STAGING, Env, File, Folder, Name, Stat
+from dfs.drive.restless import RestlessFiles
+from dfs.drive.seams import Env, File, Folder, Name, Stat
+from dfs.drive.staging import SPARE_BYTES as SPARE_BYTES
+from dfs.drive.staging import Staging
 from dfs.drive.state import State
 from dfs.drive.steps import Download, Step, Upload
 from dfs.errors import Failure
@@ -32,7 +35,6 @@ T = TypeVar("T")
 UPLOADS = "uploads"
 UNMATCHED_MAX_BYTES = 128 << 20  # of runs, beyond which a file without any match travels whole
 SEGMENTS_AT_ONCE_BYTES = 64 << 20
-SPARE_BYTES = 32 << 20  # that downloads leave free, for the database
 PAUSE_S, PAUSE_MAX_S, PATIENCE_S = 0.5, 15.0, 600.0
 UploadKey = tuple[int, bytes]  # the remote folder, and the sum
 Advance = Callable[[Step, int, int], None]
@@ -62,64 +64,59 @@ class Transfers:
     def __init__(self, env: Env, state: State, folder: Folder, api: Api, advance: Advance) -> None:
         self._env, self._state, self._folder, self._api = env, state, folder, api
         self._advance = advance
+        self.staging = Staging(folder, env.random)
+        self.restless = RestlessFiles(state)
         self._uploads = state.setting(UPLOADS, dict[str, UploadKey], {})
 
     # -- downloads
 
     def clear_staging(self) -> None:
-        for name in self._folder.names(STAGING):
-            self._folder.unlink(Name(STAGING, name))
+        self.staging.clear()
 
     def discard(self, name: Name) -> None:
-        with suppress(OSError):
-            self._folder.unlink(name)
+        self.staging.discard(name)
 
     def require_space(self, size_bytes: int) -> None:
-        if self._folder.free_bytes() < size_bytes + SPARE_BYTES:
-            raise OSError(errno.ENOSPC, "there is no space left on this device")
-
-    @contextmanager
-    def _staging(self) -> Iterator[tuple[Name, File]]:
-        name = Name(STAGING, self._env.random.token(8).hex().encode())
-        try:
-            with closing(self._folder.create(name)) as file:
-                yield name, file
-        except BaseException:
-            self.discard(name)
-            raise
+        self.staging.require_space(size_bytes)
 
     def stage(self, data: bytes, sum: bytes, remote: Remote, old: Stat | None) -> Staged:
         """Write a small file, with the time of the remote one and the permissions of the old."""
-        with self._staging() as (name, file):
+        with self.staging.new_file() as (name, file):
             file.write(0, data)
             return Staged(name, _finish(file, sum, remote, old))
 
     async def download(self, step: Download, name: Name) -> Staged:
-        """Fetch a large file. Raises ESTALE if the local one, `name`, changes meanwhile."""
-        wanted, size_bytes = file_of(step, step.remote), step.remote.size_bytes
-        self.require_space(size_bytes)
-        outline = await self._patiently(self._api.outline, wanted)
-        whole, old = [Span(0, size_bytes, None)], step.replaces
-        opened: AbstractContextManager[File | None] = nullcontext()
-        if old is not None:
-            opened = reading.unchanged(self._folder, name, old)
-        with self._staging() as (staged, file), opened as base:
-            spans = whole
-            if base is not None and old is not None and old.size_bytes >= SMALL_BYTES:
-                found = await self._common(base, old, wanted, outline, is_upload=False)
-                spans = deltas.covering(found, size_bytes)
-            sum = await self._assemble(step, file, base, spans)
-            if sum != outline.sum and spans != whole:
-                sum = await self._assemble(step, file, base, whole)
+        """Fetch a large file, or its rest. The local one, `name`, may have some of its bytes."""
+        outline = await self._patiently(self._api.outline, file_of(step, step.remote))
+        whole = [Span(0, step.remote.size_bytes, None)]
+        staged = self.staging.new_name()
+        async with self.staging.part(step, staged) as file:
+            arrived_bytes = file.stat().size_bytes
+            with closing(self._folder.open(name)) if step.replaces else nullcontext() as base:
+                spans = await self._spans(step, base, outline) if base else whole
+                sum = await self._assemble(step, file, base, spans, arrived_bytes)
+                old = base.stat() if base else None
+            if sum != outline.sum and (spans != whole or arrived_bytes):
+                sum = await self._assemble(step, file, None, whole, 0)
             if sum != outline.sum:
-                raise nonsense("a download has another SHA-256")
-            remote = to_download(step.remote, old, self._state.synced(step.at.spot))
-            return Staged(staged, _finish(file, sum, remote, base.stat() if base else None))
+                raise OSError(errno.EIO, "its download has another SHA-256 than the cluster's file")
+            remote = to_download(step.remote, step.replaces, self._state.synced(step.at.spot))
+            return Staged(staged, _finish(file, sum, remote, old))
+
+    async def _spans(self, step: Download, base: File, outline: messages.Outlined) -> list[Span]:
+        found, old = [], Local.of(base.stat())
+        if old.size_bytes >= SMALL_BYTES:
+            wanted = file_of(step, step.remote)
+            found = await self._common(base, old, wanted, outline, is_upload=False)
+        return deltas.covering(found, step.remote.size_bytes)
 
     async def _assemble(
-        self, step: Download, file: File, base: File | None, spans: list[Span]
+        self, step: Download, file: File, base: File | None, spans: list[Span], arrived_bytes: int
     ) -> bytes:
         found, wanted = hashlib.sha256(), file_of(step, step.remote)
+
+        def reread(offset: int, length: int) -> None:
+            found.update(file.read(offset, length))
 
         def write(piece: list[Span], fetched: Iterator[bytes]) -> None:
             for offset, length, source in piece:
@@ -130,40 +127,80 @@ class Transfers:
                 found.update(data)
 
         for piece in deltas.in_pieces(spans, DATA_MAX_BYTES):
+            offset, length = piece[0].offset, sum(span.length for span in piece)
+            if offset + length <= arrived_bytes:
+                await self._env.run_blocking(partial(reread, offset, length))
+                continue
             ranges = [(span.offset, span.length) for span in piece if span.source is None]
             data = await self._patiently(self._api.ranges, "read", wanted, ranges) if ranges else []
             await self._env.run_blocking(partial(write, piece, iter(data)))
-            self._advance(step, piece[0].offset, sum(span.length for span in piece))
+            self._advance(step, offset, length)
         return found.digest()
 
     # -- uploads
 
     async def upload(self, step: Upload, name: Name) -> str:
         """Send a large file, and return the id of the sealed upload. Raises ESTALE (D3)."""
+        with closing(self._folder.open(name)) as file:
+            try:
+                if self.restless.needs_copy(step) and self.staging.has_space(step.local.size_bytes):
+                    return await self._upload_copy(step, file)
+                return await self._upload(step, file, step.local)
+            finally:
+                with suppress(OSError):
+                    (now,) = self._folder.stats(name.directory, [name.name])
+                    self.restless.note_end(step, is_overtaken=not step.local.is_as(now))
+
+    async def _upload_copy(self, step: Upload, file: File) -> str:
+        """The sum decides whether the copy is the scanned version. A log may have grown since."""
+        found, offset = hashlib.sha256(), 0
+
+        def append(data: bytes) -> None:
+            nonlocal offset
+            copy.write(offset, data)
+            found.update(data)
+            offset += len(data)
+
+        with self.staging.new_file() as (name, copy):
+            await reading.feed(self._env, file, step.local.size_bytes, append)
+            if found.digest() != step.local.sum:
+                raise reading.changed()
+            self.restless.from_copy[step.at] = step
+            id = await self._upload(step, copy, None)
+        self.discard(name)
+        return id
+
+    async def _upload(self, step: Upload, file: File, expected: Local | None) -> str:
+        """Gives up as soon as the file is not as `expected`."""
         local, old = step.local, step.replaces
         base = file_of(step, old) if old is not None and old.size_bytes >= SMALL_BYTES else None
-        with reading.unchanged(self._folder, name, local) as file:
-            found = []
-            if base is not None:
-                outline = await self._patiently(self._api.outline, base)
-                found = await self._common(file, local, base, outline, is_upload=True)
-            for known in (found, []) if found else (found,):
-                id = await self._send(step, file, base, deltas.covering(known, local.size_bytes))
-                if await self._patiently(self._api.seal, id) == local.sum:
-                    return id
-                await self._give_up(id)
+        _must_be(file, expected)
+        found = []
+        if base is not None:
+            outline = await self._patiently(self._api.outline, base)
+            found = await self._common(file, local, base, outline, is_upload=True)
+        for known in (found, []) if found else (found,):
+            spans = deltas.covering(known, local.size_bytes)
+            id = await self._send(step, file, base, spans, expected)
+            if await self._patiently(self._api.seal, id) == local.sum:
+                return id
+            await self._give_up(id)
         raise reading.changed()
 
     async def _send(
-        self, step: Upload, file: File, base: messages.File | None, spans: list[Span]
+        self,
+        step: Upload,
+        file: File,
+        base: messages.File | None,
+        spans: list[Span],
+        expected: Local | None,
     ) -> str:
         upload = await self._begin(step, spans)
         needed = set(upload.needed)
         for index, piece in enumerate(deltas.in_pieces(spans, upload.piece_bytes)):
             length = sum(span.length for span in piece)
             new_bytes = sum(span.length for span in piece if span.source is None)
-            if not step.local.is_as(file.stat()):
-                raise reading.changed()
+            _must_be(file, expected)
             if index in needed and (base is None or new_bytes > min(DATA_MAX_BYTES, length - 1)):
                 data = await self._env.run_blocking(partial(file.read, piece[0].offset, length))
                 await self._patiently(self._api.put_piece, upload.id, index, data)
@@ -266,10 +303,15 @@ def upload_key(step: Upload) -> UploadKey:
     return step.at.remote[0], step.local.sum + step.at.name
 
 
+def _must_be(file: File, expected: Local | None) -> None:
+    if expected is not None and not expected.is_as(file.stat()):
+        raise reading.changed()
+
+
 def _finish(file: File, sum: bytes, remote: Remote, old: Stat | None) -> Local:
     mode = None  # a new file has the usual one
-    if old is not None or remote.is_executable:
-        mode = with_bit((old or file.stat()).mode & 0o777, remote.is_executable)
+    if old is not None or remote.is_executable or remote.local_mask != 0o777:
+        mode = with_bit((old or file.stat()).mode & remote.local_mask, remote.is_executable)
     file.set(remote.mtime_ns, mode)
     return Local.of(file.stat(), sum)
 

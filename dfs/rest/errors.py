@@ -33,6 +33,11 @@ _EXPLAINED = {
     "locked": errno.EBUSY,
 }
 BUSY = 429, 502, 503, 504
+PROXY_LIMIT = "proxy_limit"  # in place of a code of the API
+TOO_LARGE_FOR_PROXY = (
+    "a proxy in front of the gateway refuses so large a request (HTTP status 413); "
+    "its operator has to raise the limit, in nginx client_max_body_size"
+)
 
 
 def of_answer(status: int, body: bytes, url: str, about: str) -> Failure:
@@ -42,6 +47,9 @@ def of_answer(status: int, body: bytes, url: str, about: str) -> Failure:
         code, text = str(error["code"]), printable(f"{error['message']} {error['help']}".strip())
     except (ValueError, KeyError, TypeError):
         code, text = "", f"HTTP status {status}, which is no answer of a dfs web gateway"
+    if status == 413 and not code:
+        text = f"{about or url}: {TOO_LARGE_FOR_PROXY}"
+        return Failure(Code.ERRNO, text, errno=errno.EFBIG, detail=PROXY_LIMIT)
     if status == 401:
         text = f"{url} does not accept the token: it is wrong, expired or revoked"
         return Failure(Code.UNAUTHENTICATED, text, detail=code)

@@ -243,11 +243,16 @@ class Move(Struct, tag="move"):
 
 
 class MakeFolder(Struct, tag="mkdir"):
-    """Make a folder with a free name."""
+    """Make a folder with a free name.
+
+    `renews`: the id of the folder that has the name. It stays, but loses its shares, links and
+    comments, since the device has put another in its place. Older gateways answer `exists`.
+    """
 
     folder: Number
     name: bytes
     permissions: Permissions | None = None
+    renews: Number = 0
 
 
 class Remove(Struct, tag="remove"):

@@ -246,6 +246,8 @@ class FakeFolder:
             raise error(errno.ELOOP if inode.kind == "link" else errno.EACCES)
         return FakeFile(self, inode)
 
+    reopen = open
+
     def create(self, name: Name) -> FakeFile:
         self.before_call()
         self.link(self._free(name), name.name, inode := self.new("file"))
@@ -275,9 +277,10 @@ class FakeFolder:
         assert name.directory.path.startswith(OWN), "the client unlinks a user's file"
         self.link(self._existing(name)[0], name.name, None)
 
-    def make_directory(self, name: Name) -> None:
+    def make_directory(self, name: Name, mode: int = 0o777) -> None:
         self.before_call()
-        self.link(self._free(name), name.name, self.new("folder"))
+        self.link(self._free(name), name.name, inode := self.new("folder"))
+        inode.mode &= mode
 
     def remove_directory(self, name: Name) -> None:
         self.before_call()

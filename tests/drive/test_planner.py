@@ -145,7 +145,7 @@ class Model:
         match step:
             case steps.SetPair(pair=None):
                 state.forget_pair(step.key)
-            case steps.SetPair():
+            case steps.SetPair() | steps.RenewFolder():
                 state.set_pair(step.key or state.new_key(), step.pair)
             case steps.Agree():
                 state.set_synced(at.spot, None)
@@ -157,6 +157,9 @@ class Model:
             case steps.Compare():
                 thing = self.things(REMOTE)[step.remote.id]
                 self.sums[step.remote.version] = self.node(LOCAL, thing).sum
+            case steps.Download(is_conflict=True):
+                self.apply(steps.KeepBoth(at, step.replaces, None))
+                self.copy(replace(step, replaces=None), LOCAL)
             case steps.Upload() | steps.Download():
                 self.copy(step, REMOTE if isinstance(step, steps.Upload) else LOCAL)
             case steps.KeepBoth():

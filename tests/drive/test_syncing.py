@@ -378,7 +378,9 @@ async def test_ignored_files_stay_on_their_side_with_their_folder(drives):
         two.write(path, b"local")
     two.remove("old.log")
     one.remove("a")
-    await in_turn(one, two, one)
+    await one.sync()
+    assert "was removed at the cluster" in reasons(await two.sync("incomplete"))["a"]
+    await one.sync()
     assert one.files() == {"old.log": b"log"}
     assert sorted(two.files()) == [".dfsignore", "a/.f.swp", "a/x.log", "build/y"]
 

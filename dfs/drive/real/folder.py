@@ -59,6 +59,7 @@ class RealFolder:
         self._own = os.lstat(os.path.join(self._root, OWN))
         self.identity()
         self._mode_mask, self._decomposes = 0o7777, False
+        self.folds_case = os.path.lexists(os.path.join(self._root, OWN, b"STAGING"))
         self._probe()
 
     def _probe(self) -> None:
@@ -159,12 +160,15 @@ class RealFolder:
         return self._open(name, os.O_RDONLY)
 
     def create(self, name: Name) -> _File:
-        return self._open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL)
+        return self._open(name, os.O_RDWR | os.O_CREAT | os.O_EXCL)
+
+    def reopen(self, name: Name) -> _File:
+        return self._open(name, os.O_RDWR)
 
     def _open(self, name: Name, flags: int) -> _File:
         with self._at(name) as at:
             descriptor = os.open(at.name, flags | _FLAGS, 0o666, dir_fd=at.directory)
-            return _File(self, descriptor, at.name, is_new=bool(flags & os.O_CREAT))
+            return _File(self, descriptor, at.name, is_new=bool(flags & os.O_RDWR))
 
     def rename(self, old: Name, new: Name) -> None:
         with self._at(old) as source, self._at(new) as target:
@@ -178,9 +182,9 @@ class RealFolder:
         with self._at(name) as at:
             os.unlink(at.name, dir_fd=at.directory)
 
-    def make_directory(self, name: Name) -> None:
+    def make_directory(self, name: Name, mode: int = 0o777) -> None:
         with self._at(name) as at:
-            os.mkdir(at.name, dir_fd=at.directory)
+            os.mkdir(at.name, mode, dir_fd=at.directory)
 
     def remove_directory(self, name: Name) -> None:
         with self._at(name) as at:

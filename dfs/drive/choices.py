@@ -1,0 +1,265 @@
+"""Keeps a file or folder excluded or ignored when it, or a folder above it, is renamed (D12).
+
+Users name paths. Each is bound to what it leads to when that is first seen, and follows it for as
+long as the path stays excluded or the rule stays in the ignore file.
+
+`Followed` is a setting of the database. A copy outside of it tells commands the present paths, and
+outlives the database. Ids and keys count only in the database, and not after a restore.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+from msgspec import Struct
+
+from dfs.drive.ignore_file import depends_on_folder, is_one_path
+from dfs.drive.names import Rules, is_ignored_by_default, is_scratch_name_of
+from dfs.drive.nodes import IGNORED, Place
+from dfs.drive.state import State
+
+SETTING = "followed"
+EXCLUDED_IDS = "excluded"  # the setting of dfs 0.9.0: the given paths, by the ids of folders
+
+
+class Exclusion(Struct):
+    """The path that the user has `given`, and its present `path`, place and id at the cluster."""
+
+    given: bytes
+    path: bytes
+    place: Place | None = None
+    id: int = 0
+
+
+class RuledFolder(Struct):
+    """A folder in which a rule has ignored a name, when its path was `former`."""
+
+    rule: str
+    former: bytes
+    path: bytes
+    side: int
+    key: int = 0
+
+
+class IgnoredFile(Struct):
+    """A local file or folder that a rule has named by its whole path."""
+
+    rule: str
+    path: bytes
+    identity: tuple[int, int]
+
+
+class Followed(Struct):
+    exclusions: list[Exclusion] = []
+    folders: list[RuledFolder] = []
+    files: list[IgnoredFile] = []
+
+    def present_path(self, given: bytes) -> bytes:
+        return next((one.path for one in self.exclusions if one.given == given), given)
+
+    def ignores(self, rules: Rules, path: bytes, *, is_folder: bool) -> bool:
+        """Whether a path is ignored because of one that it had before."""
+        above, _, name = path.rpartition(b"/")
+        if rules.rule_for(path, is_folder=is_folder):
+            return False
+        if any(one.path == path and one.rule in rules.lines for one in self.files):
+            return True
+        folders = (one for one in self.folders if one.path == above)
+        return any(_applies(rules, one, name, is_folder=is_folder) for one in folders)
+
+
+def _applies(rules: Rules, folder: RuledFolder, name: bytes, *, is_folder: bool) -> bool:
+    return rules.rule_for(folder.former + b"/" + name, is_folder=is_folder) == folder.rule
+
+
+class Choices:
+    """`copy` is what `keep` has got last."""
+
+    def __init__(
+        self,
+        state: State,
+        rules: Rules,
+        copy: Followed | None = None,
+        keep: Callable[[Followed], None] | None = None,
+    ) -> None:
+        self._state = state
+        self._rules = rules
+        self._keep = keep
+        self._saved = b""
+        self._other_names: dict[bytes, Place] = {}  # of excluded files, by the given path
+        copy = copy or Followed()
+        stored = state.setting(SETTING, Followed, copy)
+        self._followed = Followed(
+            exclusions=[self._exclusion(given, stored) for given in rules.excluded],
+            folders=[one for one in stored.folders if one.rule in rules.lines],
+            files=[one for one in stored.files if one.rule in rules.lines],
+        )
+        if stored is copy:
+            self.unbind()
+        self._bind_to_known_tree()
+        self._index()
+
+    def _exclusion(self, given: bytes, stored: Followed) -> Exclusion:
+        """A path that was followed may have been given anew, which frees the first one."""
+        for one in stored.exclusions:
+            if given == (one.path if one.path in self._rules.excluded else one.given):
+                return Exclusion(given, one.path, one.place, one.id)
+        return Exclusion(given, given)
+
+    def _bind_to_known_tree(self) -> None:
+        """A new exclusion means what the user has seen, even if it is renamed by now."""
+        tree = self._state.remote
+        ids = self._state.setting(EXCLUDED_IDS, dict[int, bytes], {})
+        self._state.set_setting(EXCLUDED_IDS, {})
+        older = {path: tree.where.get(id) for id, path in ids.items()}
+        for one in self._followed.exclusions:
+            one.place = one.place or older.get(one.given) or self._place_of(one.path)
+            if not one.id and one.place and (node := tree.get(one.place)):
+                one.id = node.id
+
+    def _place_of(self, path: bytes) -> Place | None:
+        tree = self._state.remote
+        key, place = tree.top, None
+        for name in path.split(b"/"):
+            place = key, name
+            if (node := tree.get(place)) is None:
+                return None
+            key = node.key
+        return place
+
+    def unbind(self) -> None:
+        """Go by the present paths, since ids and keys may mean something else now."""
+        for exclusion in self._followed.exclusions:
+            exclusion.place, exclusion.id = None, 0
+        for folder in self._followed.folders:
+            folder.key = 0
+        self._index()
+        self._state.set_setting(SETTING, self._followed)
+
+    def _index(self) -> None:
+        self._excluded = {self._rules.comparable(one.path) for one in self._followed.exclusions}
+        self._folders: dict[tuple[int, int | bytes], list[RuledFolder]] = {}
+        for one in self._followed.folders:
+            self._folders.setdefault((one.side, one.key or one.path), []).append(one)
+
+    def save(self) -> bool:
+        """Take the present paths from the trees. Returns whether an excluded one has changed."""
+        for exclusion in self._followed.exclusions:
+            self._update_exclusion(exclusion)
+        for one in self._followed.folders:
+            tree = self._state.trees[one.side]
+            if one.key not in tree.folders:
+                one.key = 0
+            elif tree.is_attached(one.key):
+                one.path = tree.path(tree.where[one.key])
+        folders = self._followed.folders
+        folders[:] = [one for one in folders if one.key or one.path != one.former]
+        before = self._excluded
+        if (encoded := msgspec.msgpack.encode(self._followed)) != self._saved:
+            self._index()
+            self._state.set_setting(SETTING, self._followed)
+            if self._keep is not None:
+                self._keep(self._followed)
+            self._saved = encoded
+        return before != self._excluded
+
+    # -- exclusions
+
+    def _update_exclusion(self, one: Exclusion) -> None:
+        tree = self._state.remote
+        if one.place is None:
+            return
+        other, now = self._other_names.get(one.given), tree.get(one.place)
+        moved = tree.get(other) if other else None
+        if other and moved and moved.id == one.id and (now is None or now.id != one.id):
+            if now is not None:
+                tree.set_incomplete(one.place[0], True)
+            one.place = other
+        if one.place[0] not in tree.folders:
+            one.place = None
+        elif tree.is_attached(one.place[0]):
+            one.path = tree.path(one.place)
+            if not tree.incomplete and (node := tree.get(one.place)):
+                one.id = node.id  # it may have been saved
+
+    def is_excluded_here(self, path: bytes) -> bool:
+        return bool(self._excluded) and self._rules.comparable(path) in self._excluded
+
+    def is_excluded_there(self, place: Place, path: bytes, id: int) -> bool:
+        """Take what the cluster has at a name."""
+        tree, comparable = self._state.remote, self._rules.comparable
+        for one in self._followed.exclusions:
+            if one.place is None:
+                is_named = self.is_excluded_here(path) and comparable(path) == comparable(one.path)
+                if is_named or one.id == id:
+                    one.place, one.id = place, id
+            elif one.id == id and one.place != place:
+                if id not in tree.folders and is_scratch_name_of(place[1], one.place[1]):
+                    return True
+                old = tree.get(one.place)
+                if old is not None and old.id != id:  # it was taken for a new version
+                    tree.set_incomplete(one.place[0], True)
+                elif old is not None and not old.key:  # a hard link, or its removal follows
+                    self._other_names[one.given] = place
+                    return True
+                one.place = place
+        return any(one.place == place for one in self._followed.exclusions)
+
+    # -- ignored names
+
+    def problem(
+        self,
+        side: int,
+        place: Place,
+        path: bytes,
+        *,
+        is_folder: bool,
+        identity: tuple[int, int] = (0, 0),
+    ) -> str:
+        """Like `Rules.problem`. `identity` is that of a local file or folder."""
+        rule = self._rules.rule_for(path, is_folder=is_folder)
+        if rule.startswith("!"):
+            return self._rules.problem(path, is_folder=is_folder)
+        if rule:
+            self._remember(rule, side, place[0], path, identity)
+            return IGNORED
+        if self._is_ignored_file(path, identity):
+            return IGNORED
+        for folder in self._ruled(side, place[0], path) if self._folders else ():
+            if _applies(self._rules, folder, place[1], is_folder=is_folder):
+                return IGNORED
+        return IGNORED if is_ignored_by_default(path, is_folder=is_folder) else ""
+
+    def _ruled(self, side: int, key: int, path: bytes) -> list[RuledFolder]:
+        for one in self._folders.pop((side, path.rpartition(b"/")[0]), ()):
+            one.key = key
+            self._folders.setdefault((side, key), []).append(one)
+        return self._folders.get((side, key), [])
+
+    def _is_ignored_file(self, path: bytes, identity: tuple[int, int]) -> bool:
+        if not identity[1]:
+            return False
+        files = self._followed.files
+        same = [one for one in files if one.identity == identity]
+        found = same or [one for one in files if one.path == path]
+        for one in found:
+            one.path, one.identity = path, identity
+        return bool(found)
+
+    def _remember(
+        self, rule: str, side: int, key: int, path: bytes, identity: tuple[int, int]
+    ) -> None:
+        if not depends_on_folder(rule):
+            return
+        above = path.rpartition(b"/")[0]
+        if above and all(one.rule != rule for one in self._ruled(side, key, path)):
+            folder = RuledFolder(rule, former=above, path=above, side=side, key=key)
+            self._followed.folders.append(folder)
+            self._folders.setdefault((side, key), []).append(folder)
+        if identity[1] and is_one_path(rule):
+            # Its predecessor may have been renamed, and be found later in this scan.
+            files = [one for one in self._followed.files if one.identity != identity]
+            for outdated in [one for one in files if one.path == path][:-1]:
+                files.remove(outdated)
+            self._followed.files = [*files, IgnoredFile(rule, path, identity)]

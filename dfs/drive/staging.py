@@ -1,0 +1,94 @@
+"""The client's own files in `.dfs/staging`, which only their owner can reach.
+
+A *part* is the beginning of a large download. It is named after the version, and outlives the
+process. Nothing in it is trusted: the sum of the whole file decides (D3). A finished part gets a
+random name like all other staged files, so a file that a user may have is never written to again.
+"""
+
+from __future__ import annotations
+
+import errno
+import zlib
+from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
+
+import trio
+
+from dfs.drive.seams import STAGING, File, Folder, Name, Random
+from dfs.drive.steps import Download
+
+PART = b"part-"
+SPARE_BYTES = 32 << 20  # that stay free, for the database
+
+
+def part_name(step: Download) -> bytes:
+    """Hard links of one file have a part each."""
+    folder, name = step.at.remote
+    return PART + b"%d-%d-%d-%x" % (*step.remote.version, folder, zlib.crc32(name))
+
+
+class Staging:
+    def __init__(self, folder: Folder, random: Random) -> None:
+        self._folder = folder
+        self._random = random
+        self._parts: dict[bytes, trio.Lock] = {}  # a cancelled job may still be writing
+
+    def clear(self) -> None:
+        """Remove what an earlier process has left, except for parts."""
+        for name in self._folder.names(STAGING):
+            if name.startswith(PART):
+                self._parts[name] = trio.Lock()
+            else:
+                self.discard(Name(STAGING, name))
+
+    def keep_parts_of(self, downloads: Iterable[Download]) -> None:
+        wanted = set(map(part_name, downloads)) if self._parts else ()
+        for name, lock in list(self._parts.items()):
+            if name not in wanted and not lock.locked():
+                del self._parts[name]
+                self.discard(Name(STAGING, name))
+
+    def discard(self, name: Name) -> None:
+        with suppress(OSError):
+            self._folder.unlink(name)
+
+    def has_space(self, size_bytes: int) -> bool:
+        return self._folder.free_bytes() >= size_bytes + SPARE_BYTES
+
+    def require_space(self, size_bytes: int) -> None:
+        if not self.has_space(size_bytes):
+            raise OSError(errno.ENOSPC, "there is no space left on this device")
+
+    def new_name(self) -> Name:
+        return Name(STAGING, self._random.token(8).hex().encode())
+
+    @contextmanager
+    def new_file(self) -> Iterator[tuple[Name, File]]:
+        """A context with an empty file, which is removed after an exception."""
+        name = self.new_name()
+        try:
+            with closing(self._folder.create(name)) as file:
+                yield name, file
+        except BaseException:
+            self.discard(name)
+            raise
+
+    @asynccontextmanager
+    async def part(self, step: Download, finished: Name) -> AsyncIterator[File]:
+        """A context with what has arrived of a download. It has the name `finished` afterwards."""
+        name = Name(STAGING, part_name(step))
+        async with self._parts.setdefault(name.name, trio.Lock()):
+            (found,) = self._folder.stats(STAGING, [name.name])
+            if found is not None and found.size_bytes > step.remote.size_bytes:
+                self._folder.unlink(name)
+                found = None
+            self.require_space(step.remote.size_bytes - (found.size_bytes if found else 0))
+            try:
+                opened = self._folder.reopen(name) if found else self._folder.create(name)
+                with closing(opened) as file:
+                    yield file
+            except OSError as error:
+                if error.errno != errno.ESTALE:  # such as a full disk
+                    self.discard(name)
+                raise
+            self._folder.rename(name, finished)
