@@ -124,9 +124,17 @@ def first_failure(group: BaseExceptionGroup[Failure]) -> Failure:
     return first_failure(inner) if isinstance(inner, BaseExceptionGroup) else inner
 
 
+def text_of(name: bytes) -> str:
+    """Like `os.fsdecode`, which on Windows refuses a name that is not UTF-8."""
+    try:
+        return os.fsdecode(name)
+    except UnicodeDecodeError:
+        return name.decode(errors="surrogateescape")
+
+
 def quoted(path: bytes) -> str:
     """Return a path for use in an error message."""
-    return printable(os.fsdecode(path))
+    return printable(text_of(path))
 
 
 def printable(text: str) -> str:

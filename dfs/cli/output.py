@@ -21,7 +21,7 @@ from dfs.admin.formatting import counted as counted
 from dfs.admin.formatting import duration as duration
 from dfs.admin.formatting import human_bytes as human_bytes
 from dfs.admin.formatting import table as table
-from dfs.errors import printable
+from dfs.errors import printable, text_of
 from dfs.library.records import kind as kind
 
 STANDARD = "standard output"  # its name in error messages
@@ -113,7 +113,7 @@ def confirm(question: str, without_terminal: str) -> None:
 
 def shown(name: bytes) -> str:
     """Return a file name for people: escaped on a terminal, unchanged elsewhere."""
-    text = os.fsdecode(name)
+    text = text_of(name)
     return printable(text) if sys.stdout.isatty() else text
 
 

@@ -92,7 +92,7 @@ def _working_directory() -> str:
 
 def _mount_of(path: str, mounts: dict[str, Mounted]) -> Mounted | None:
     """Return the cluster's mount on which an absolute path without symbolic links lies."""
-    while mounts and path not in mounts and path != "/":
+    while mounts and path not in mounts and path != os.path.dirname(path):
         path = os.path.dirname(path)
     found = mounts.get(path)
     return found if found is not None and found.kind == KIND and path != "/" else None

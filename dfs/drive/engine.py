@@ -33,7 +33,7 @@ from dfs.drive.restless import KEEPS_CHANGING
 from dfs.drive.scanner import Scanner
 from dfs.drive.seams import Env, Folder, Transport
 from dfs.drive.state import State
-from dfs.drive.status import Phase, Status, Unsynced, unsynced
+from dfs.drive.status import Phase, Status, Unsynced, all_unsynced
 from dfs.drive.steps import Step, Upload, Wait, undone
 from dfs.drive.transfers import Transfers
 from dfs.errors import Code, Failure
@@ -47,7 +47,6 @@ TRANSFERS_AT_ONCE, SUMS_AT_ONCE = 4, 2
 TRANSFERS_MAX, SUMS_MAX = 256, 2048  # between two rounds
 IDENTITY, RULES, DOUBTED, UNDOING = "identity", "rules", "doubted", "undoing"
 VIEW_ONLY = "the folder is shared for viewing only"
-STUCK = "it waits for other changes that wait for it; give it another name"
 HELD = "its removal waits for `dfs drive confirm` or `dfs drive undo`"
 
 
@@ -364,11 +363,7 @@ class Engine:
     def status(self) -> Status:
         """Describe the last plan."""
         problems = [(step, self._problem(step)) for step in self._planned]
-        # In the end only names in a folder with a problem wait without a reason of their own.
-        shown = [one for one in problems if one[1] or self.phase not in ("synced", "incomplete")]
-        shown = shown or [(step, STUCK) for step in self._planned]
-        shown.sort(key=lambda one: bool(one[1]))
-        files = {one.path: one for one in (unsynced(self._state, *both) for both in shown)}
+        files = all_unsynced(self._state, problems, is_at_rest=self.phase == "incomplete")
         for path, is_restless in self._scanner.pending().items():
             reason = KEEPS_CHANGING if is_restless else "is being looked at"
             files.setdefault(path, Unsynced(path, reason, is_restless))
@@ -380,8 +375,11 @@ class Engine:
         if self.failure and self.failure.code is Code.UNAUTHENTICATED:
             message += "; `dfs drive login` again"
         numbers, done = self._removals.numbers(), self._progress.done_bytes
+        phase = self.phase
+        if phase in ("synced", "incomplete") and not all(one.is_problem for one in files.values()):
+            phase = "syncing"  # an event has come since the last round
         return Status(
-            "syncing" if files and self.phase == "synced" else self.phase,
+            phase,
             message,
             list(files.values()),
             numbers,

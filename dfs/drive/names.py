@@ -17,6 +17,7 @@ from pathspec import GitIgnoreSpec
 from dfs.drive.ignore_file import rules_in
 from dfs.drive.nodes import IGNORED
 from dfs.drive.seams import OWN
+from dfs.namespace import saves
 
 IGNORE_FILE = b".dfsignore"
 NAME_MAX_BYTES = 255
@@ -30,9 +31,8 @@ _BY_DEFAULT = re.compile(
 LITTER = b".DS_Store", b"Thumbs.db", b"desktop.ini"  # they go with their folder
 CONFLICT_MARK = b" (conflict, "
 _CONFLICT = re.compile(rb" \(conflict, [^,/]*, \d{4}-\d\d-\d\d(?:, \d+)?\)")
-# What programs call a file that they are about to rename over another, or the old version.
-_TEMPORARY = re.compile(rb".*\.te?mp(?:[._-]?\w+)?|\.?te?mp(?:[._-].*|\w{6,8})?|sed\w{6}", re.I)
-_SCRATCH_ENDING = re.compile(rb"~|\.(?:bak|backup|orig|new|lock|partial|sb-.+)|___jb_\w+", re.I)
+# Besides those of `dfs.namespace.saves`: the names of mkstemp and sed.
+_TEMPORARY = re.compile(rb".*\.tmp[._-]?\w+|\.?tmp\w{6,8}|sed[0-9A-Za-z]{6}")
 
 
 class Rules:
@@ -131,8 +131,5 @@ def is_scratch_name_of(name: bytes, original: bytes) -> bool:
     """Whether the old or the new version of a file has such a name while the file is saved."""
     if name == original:
         return False
-    if _TEMPORARY.fullmatch(name) or name.startswith(b"." + original + b"."):
-        return True
-    stems = original, os.path.splitext(original)[0]
-    endings = (name.removeprefix(stem) for stem in stems if name.startswith(stem))
-    return any(map(_SCRATCH_ENDING.fullmatch, endings)) or is_conflict_copy_of(name, original)
+    is_temporary = saves.is_temporary_for(name, original) or _TEMPORARY.fullmatch(name)
+    return bool(is_temporary) or is_conflict_copy_of(name, original)

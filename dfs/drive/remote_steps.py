@@ -116,7 +116,7 @@ class RemoteSteps:
                 return await self.carry_out(requests)
             results = [messages.Result(error=PROXY_LIMIT)]
         for (step, change), result in zip(requests, results, strict=True):
-            if isinstance(step, steps.RenewFolder) and result.error in ("", "exists"):
+            if isinstance(step, steps.RenewFolder) and result.error in ("", "exists", "forbidden"):
                 self._state.set_pair(step.key, step.pair)
             elif result.error:
                 self._refused(step, change, result)

@@ -454,7 +454,7 @@ class Scanner:
             self._due[place] = self._env.clock.monotonic() + POSTPONED_MAX_S  # its path may change
         else:
             self._put(place, Local(0, node.inode, problem=_unreadable(error), birth=node.birth))
-            if error.errno != errno.EACCES:  # such as another program's lock
+            if error.errno != errno.EACCES or hasattr(error, "winerror"):  # as for a program's lock
                 self._racy[place] = self._env.clock.monotonic() + POSTPONED_MAX_S
 
     def _is_other(self, place: Place, found: Stat) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Literal
 
 from msgspec import Struct
@@ -12,6 +13,8 @@ from dfs.drive.state import State
 
 Phase = Literal["synced", "syncing", "incomplete", "offline", "stopped", "paused"]
 
+BEHIND = "it waits for another name that cannot be synced"
+STUCK = "it waits for other changes that wait for it; give it another name"
 _DOING = {
     steps.Upload: "waits for its upload",
     steps.Download: "waits for its download",
@@ -64,3 +67,42 @@ def unsynced(state: State, step: steps.Step, problem: str) -> Unsynced:
     side = LOCAL if at.keys[LOCAL] in state.local.folders else 1 - LOCAL
     path = state.trees[side].path(at.on(side))
     return Unsynced(path, problem or _DOING.get(type(step), "is being recorded"), bool(problem))
+
+
+def all_unsynced(
+    state: State, problems: list[tuple[steps.Step, str]], *, is_at_rest: bool
+) -> dict[bytes, Unsynced]:
+    """Describe the steps of a plan, each with its problem or "".
+
+    What merely waits is left out if a folder above it or a name in it is listed.
+    """
+    found, waiting = dict[bytes, Unsynced](), list[bytes]()
+    for step, problem in sorted(problems, key=lambda one: bool(one[1])):
+        one = unsynced(state, step, problem)
+        if problem or not (is_at_rest or isinstance(step, steps.Wait)):
+            found[one.path] = one
+        else:
+            waiting.append(one.path)
+    if not waiting and not is_at_rest:
+        return found
+    reason = (BEHIND if found else STUCK) if is_at_rest else _DOING[steps.Wait]
+    listed = {above for path in found for above in _upwards(path)}
+    for path in sorted(filter(None, {*waiting, *_dirty_paths(state)}), reverse=True):
+        if path not in listed and found.keys().isdisjoint(_upwards(path)):
+            found[path] = Unsynced(path, reason, is_problem=is_at_rest)
+            listed.update(_upwards(path))
+    return found
+
+
+def _dirty_paths(state: State) -> Iterator[bytes]:
+    """A move that waits has only the old name. These include the one that the user sees."""
+    for key, name in state.dirty():
+        place = state.pairs[key].keys[LOCAL], name
+        if state.local.is_attached(place[0]) and state.local.get(place):
+            yield state.local.path(place)
+
+
+def _upwards(path: bytes) -> Iterator[bytes]:
+    while path:
+        yield path
+        path = path.rpartition(b"/")[0]

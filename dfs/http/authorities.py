@@ -32,7 +32,7 @@ def client_context(ca_file: str = "") -> ssl.SSLContext:
     """
     if ca_file:
         context = _empty_context()
-        _load(context, ca_file, "ca_file")
+        load(context, ca_file, "ca_file")
         return context
     named = os.environ.get(VARIABLE, "").strip()
     system = ssl.get_default_verify_paths()
@@ -46,7 +46,7 @@ def refusal(error: ssl.SSLCertVerificationError) -> str:
         return text
     if named := os.environ.get(VARIABLE, "").strip():
         try:
-            _load(_empty_context(), named, VARIABLE)
+            load(_empty_context(), named, VARIABLE)
         except Failure as failure:
             return f"{text}; {failure.message}"
     return f"{text}; name the file of its authority in {VARIABLE}"
@@ -60,7 +60,7 @@ def _default_context(named: str, *_versions: int) -> ssl.SSLContext:
         with suppress(OSError):  # OpenSSL skips the system's file if the variable is set
             context.load_verify_locations(ssl.get_default_verify_paths().openssl_cafile)
         try:
-            _load(context, named, VARIABLE)
+            load(context, named, VARIABLE)
         except Failure as failure:
             log.warning("%s; only the system's authorities are trusted", failure.message)
     return context
@@ -74,7 +74,8 @@ def _empty_context() -> ssl.SSLContext:
     return context
 
 
-def _load(context: ssl.SSLContext, path: str, about: str) -> None:
+def load(context: ssl.SSLContext, path: str, about: str) -> None:
+    """Add the authorities of a file. Raises Failure(CONFIG), whose text begins with `about`."""
     data = text_file.read(path, about)
     try:
         if data.startswith(_DER_SEQUENCE):

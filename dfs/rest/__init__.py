@@ -1,7 +1,6 @@
 """A client of the web gateway's REST API. It needs a URL and a token, and no cluster key.
 
-It uses only the standard library and trio, and runs on every operating system. It must not import
-`dfs.client` or `dfs.runtime`.
+It runs on every operating system, and must not import `dfs.client` or `dfs.runtime`.
 """
 
 from dfs.rest.client import Download, RestClient

@@ -10,18 +10,23 @@ from __future__ import annotations
 import io
 import json
 import os
-import select
 import ssl
 from collections import deque
 from collections.abc import Callable, Mapping
-from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
+from http.client import HTTPException
 from typing import IO, Any, TypeVar
 from urllib.parse import quote, urlencode, urlsplit
 
 import trio
+from urllib3 import HTTPResponse
+from urllib3.connection import HTTPConnection
+from urllib3.exceptions import HTTPError
 
+from dfs import __version__
 from dfs.errors import Code, Failure
 from dfs.rest import errors
+from dfs.rest.connections import BLOCK_BYTES as BLOCK_BYTES
+from dfs.rest.connections import Connector
 
 T = TypeVar("T")
 Query = Mapping[str, str | bytes | int]
@@ -32,9 +37,9 @@ RETRY_FOR_S = 60.0
 SILENCE_S = 300.0  # without a byte of an answer; a large copy takes long
 PAUSE_S, PAUSE_MAX_S = 0.1, 2.0
 KEPT_CONNECTIONS = 16
-BLOCK_BYTES = 1 << 20
 PACED_BYTES = 64 << 10
 ERROR_MAX_BYTES = 1 << 16
+_OF_NETWORK = OSError, HTTPException, HTTPError
 
 
 class _UnsentError(Exception):
@@ -60,7 +65,9 @@ class _Paced(io.BytesIO):
 class RestClient:
     """One user's requests to one gateway. Tasks may share it."""
 
-    def __init__(self, url: str, token: str, retry_for_s: float | None = None) -> None:
+    def __init__(
+        self, url: str, token: str, retry_for_s: float | None = None, ca_file: str = ""
+    ) -> None:
         try:
             parts = urlsplit(url)
             host, port = parts.hostname, parts.port
@@ -70,10 +77,11 @@ class RestClient:
             raise Failure(Code.CONFIG, "the gateway's URL must look like https://HOST[:PORT]")
         if not (token.isascii() and token.isprintable()):
             raise Failure(Code.CONFIG, "the token has characters that no token has: copy it again")
-        self.url, self._base = url.rstrip("/"), quote(parts.path.rstrip("/"), "/%") + API
-        self._tls = ssl.create_default_context() if parts.scheme == "https" else None
-        self._address = host, port or (443 if self._tls else 80)
-        self._headers = {"Authorization": f"Bearer {token}"}
+        self.url = url.rstrip("/")
+        self.connector = Connector(parts.scheme, host, port, ca_file)
+        self._base = self.connector.prefix + quote(parts.path.rstrip("/"), "/%") + API
+        self._headers = {"Authorization": f"Bearer {token}", "User-Agent": f"dfs/{__version__}"}
+        self._headers |= self.connector.headers
         self._retry_for_s = RETRY_FOR_S if retry_for_s is None else retry_for_s
         self._idle = deque[HTTPConnection]()
         self._has_answered = False
@@ -116,8 +124,6 @@ class RestClient:
             while block := answer.read(PACED_BYTES):
                 received(len(block))
                 blocks.append(block)
-            if answer.length:
-                raise ConnectionResetError("the answer has ended early")
             self.release(connection)
             return b"".join(blocks)
 
@@ -151,7 +157,7 @@ class RestClient:
             try:
                 connection = self._kept() or await _in_thread(self._connect)
                 return await _in_thread(attempt, connection)
-            except (OSError, HTTPException) as error:
+            except _OF_NETWORK as error:
                 failure = errors.of_network(error, self.url)
             except _UnsentError as unsent:
                 failure, is_unsent = errors.of_network(unsent.error, self.url), True
@@ -169,23 +175,13 @@ class RestClient:
     def _kept(self) -> HTTPConnection | None:
         while self._idle:
             connection = self._idle.pop()
-            if not _is_readable(connection):
+            if connection.is_connected:
                 return connection
             connection.close()  # the gateway has closed it
         return None
 
     def _connect(self) -> HTTPConnection:
-        how: dict[str, Any] = {
-            "timeout": min(self._retry_for_s, SILENCE_S),
-            "blocksize": BLOCK_BYTES,
-        }
-        connection = (
-            HTTPSConnection(*self._address, context=self._tls, **how)
-            if self._tls
-            else HTTPConnection(*self._address, **how)
-        )
-        connection.connect()
-        return connection
+        return self.connector.connect(min(self._retry_for_s, SILENCE_S))
 
     def _exchange(
         self,
@@ -201,18 +197,27 @@ class RestClient:
             headers["Content-Length"] = str(body.seek(0, os.SEEK_END))
             body.seek(0)
         if self._has_answered:
-            connection.sock.settimeout(SILENCE_S)
+            connection.timeout = SILENCE_S
         try:
-            connection.request(method, self._base + target, body, headers)
+            connection.request(
+                method,
+                self._base + target,
+                body,
+                headers,
+                preload_content=False,
+                decode_content=False,
+            )
         except (ConnectionError, ssl.SSLEOFError) as error:
             if connection.sock is None:
                 raise _UnsentError(error) from None
             try:
                 answer = connection.getresponse()  # a refusal may have come before the body's end
-            except (OSError, HTTPException):
+            except _OF_NETWORK:
                 raise _UnsentError(error) from None
         else:
             answer = connection.getresponse()
+        if answer.status == 407 and self.connector.proxy is not None:
+            raise self.connector.proxy.refusal(answer.status)
         if answer.status >= 300:
             raise errors.of_answer(answer.status, answer.read(ERROR_MAX_BYTES), self.url, about)
         self._has_answered = True
@@ -225,9 +230,9 @@ class Download:
     def __init__(self, rest: RestClient, connection: HTTPConnection, answer: HTTPResponse) -> None:
         self._rest, self._answer = rest, answer
         self._connection: HTTPConnection | None = connection
-        self.etag = answer.getheader("ETag", "")
+        self.etag = answer.headers.get("ETag", "")
         self.is_range = answer.status == 206
-        self.length_bytes = answer.length
+        self.length_bytes = answer.length_remaining
 
     async def read(self, length_bytes: int) -> bytes:
         """Return exactly so many bytes. Raises CONNECTION_LOST if the answer ends before."""
@@ -238,14 +243,14 @@ class Download:
         except trio.Cancelled:
             self._connection = None  # the thread still uses it
             raise
-        except (OSError, HTTPException) as error:
+        except _OF_NETWORK as error:
             self._end(is_whole=False)
             raise errors.of_network(error, self._rest.url) from None
         return data
 
     def close(self) -> None:
         """End the download, also before its end."""
-        self._end(is_whole=self._answer.length == 0)
+        self._end(is_whole=self._answer.length_remaining == 0)
 
     def _end(self, *, is_whole: bool) -> None:
         connection, self._connection = self._connection, None
@@ -259,11 +264,3 @@ class Download:
 
 async def _in_thread(work: Callable[..., T], *arguments: object) -> T:
     return await trio.to_thread.run_sync(work, *arguments, abandon_on_cancel=True)
-
-
-def _is_readable(connection: HTTPConnection) -> bool:
-    if not hasattr(select, "poll"):  # Windows; elsewhere select() fails for high descriptors
-        return bool(select.select([connection.sock], [], [], 0)[0])
-    poll = select.poll()
-    poll.register(connection.sock, select.POLLIN)
-    return bool(poll.poll(0))

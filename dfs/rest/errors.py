@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import errno
 import json
+import ssl
+import sys
 
 from dfs.errors import Code, Failure, os_failure, printable
+from dfs.http import authorities
 
 # These mean just what the errno means.
 _PLAIN = {
@@ -63,11 +66,25 @@ def of_answer(status: int, body: bytes, url: str, about: str) -> Failure:
     return Failure(Code.ERRNO, f"{(code and about) or url}: {text}", errno=number, detail=code)
 
 
+def cause_of(error: Exception) -> Exception:
+    """Return the system's error, if urllib3 has wrapped one."""
+    for inner in () if isinstance(error, OSError) else (*error.args, error.__cause__):
+        if isinstance(inner, Exception):
+            return cause_of(inner)
+    return error
+
+
 def of_network(error: Exception, url: str) -> Failure:
     """Return the failure for a connection that could not be made, or has ended."""
+    error = cause_of(error)
     text = f"cannot reach the gateway {url}: {getattr(error, 'strerror', None) or error}"
     if getattr(error, "reason", "") in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
         text = f"cannot reach the gateway {url}: it does not speak TLS; try http://"
+    if isinstance(error, ssl.SSLCertVerificationError) and hasattr(error, "verify_code"):
+        why = authorities.refusal(error)
+        if why.endswith(authorities.VARIABLE) or sys.platform != "linux":  # whose codes differ
+            why += "; `dfs drive login --ca FILE` stores a private authority"
+        text = f"cannot reach the gateway {url}: {why}"
     if isinstance(error, TimeoutError):
         return Failure(Code.TIMEOUT, text)
     number = error.errno if isinstance(error, ConnectionError) else None

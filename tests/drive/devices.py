@@ -75,6 +75,7 @@ class Link:
         self.fate: Callable[[str], tuple[float, str]] = lambda route: (0.001, "")
         self.on_request: Callable[[str, bytes], None] = lambda route, body: None
         self.routes: list[str] = []
+        self.body_max_bytes = math.inf  # of a proxy
         self.shared: list[int] = []  # the ids of received shares
         self.sent_bytes = self.received_bytes = 0
 
@@ -87,6 +88,8 @@ class Link:
             answers.append(await self.user.ask(method, route.lstrip("/"), body))
             done.set()
 
+        if len(body) > self.body_max_bytes:
+            raise errors.of_answer(413, b"<html>", "the gateway", "")
         self.routes.append(route)
         self.on_request(route, body)
         if lost != "request":

@@ -5,6 +5,9 @@
 Each wanted line (`tests.drive.users`) has to survive outside of the trashes, and no file is ever
 torn. In the end all devices have what the cluster has. In one seed of three only one user writes.
 Then the result is exactly their tree.
+
+At rest a device says "synced" exactly if it has what the cluster has. Its status names each of its
+paths that differs, and each conflict copy.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ from __future__ import annotations
 import argparse
 import gc
 import logging
+import math
 import os
 import sys
 import tempfile
@@ -32,7 +36,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename
 from dfs.sync import messages
 from tests.client.doors import Doors
-from tests.drive.devices import Device, Drives, MortalGateway, with_drives
+from tests.drive.devices import Device, Drives, MortalGateway, reasons, with_drives
 from tests.drive.fake_folder import FLAVOURS, Inode
 from tests.drive.users import HELD_S, DeviceUser, Edits, MountUser, S3User, lines_of
 from tests.simulation.taps import Taps
@@ -239,6 +243,8 @@ class Run:
             files = [{p: d for p, d in one.items() if d is not None} for one in (tree, written)]
             assert not any(b"conflict" in path for path in tree), f"conflict: {_short(tree)}"
             assert files[0] == files[1], f"not the lone writer's: {[*map(_short, files)]}"
+        if self.kind == "hidden":
+            await self.refuse_for_a_while()
         while self.kind == "case" and await self.rename_capitals():
             await self.until_calm(("synced", "incomplete"))
         tree = await self.drives.tree()
@@ -272,6 +278,31 @@ class Run:
             is_calm = all(one.engine and one.engine.phase in phases for one in self.devices)
             calm = calm + 1 if is_calm else 0
         assert calm, f"no end: {[one.engine and one.engine.status() for one in self.devices]}"
+        tree = await self.drives.tree()
+        for device in self.devices:
+            _must_tell_the_truth(device, tree)
+
+    async def refuse_for_a_while(self) -> None:
+        """A proxy refuses a device's larger edits."""
+        device = self.random.choice(self.devices)
+        device.link.body_max_bytes = 2000
+        device.write("refused", self.edits.written(bytes(3000)))
+        await self.until_calm(("synced", "incomplete"))
+        assert "proxy" in reasons(device.engine.status())["refused"]
+        device.link.body_max_bytes = math.inf
+        await self.until_calm(("synced",))
+
+
+def _must_tell_the_truth(device: Device, tree: dict[bytes, bytes | None]) -> None:
+    status, own = device.engine.status(), device.folder.tree()
+    different = {path for path, _ in own.items() ^ tree.items()}
+    assert (status.phase == "synced") == (not different), f"untrue: {status} {different}"
+    named = tuple(one.path + b"/" for one in status.unsynced)
+    unnamed = [path for path in different & own.keys() if not (path + b"/").startswith(named)]
+    unnamed = [path for path in unnamed if not any(n.startswith(path + b"/") for n in named)]
+    assert not unnamed, f"unnamed: {device.name} {unnamed} {status}"
+    copies = sorted(path for path in own if b"(conflict" in path.rpartition(b"/")[2])
+    assert status.conflicts == copies, f"conflicts: {status} {copies}"
 
 
 def _short(tree):

@@ -8,13 +8,14 @@ import struct
 
 import msgspec
 import pytest
+import trio
 from msgspec.structs import replace
 
 from dfs.client import snapshots
 from dfs.config import MasterLimits
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.gateway.web.saving import Destination
-from dfs.gateway.web.sync import batches
+from dfs.gateway.web.sync import batches, stamps
 from dfs.messages.common import ROOT
 from dfs.messages.feed import GetChanges
 from dfs.messages.operations import SetQuota, SetXattr
@@ -193,5 +194,47 @@ def test_a_device_is_confirmed_in_the_browser_and_makes_nothing_that_outlives_it
         assert b"Revoke &lt;pc&gt;" in (await ann.ask("GET", "/account")).data
         await ann.post(f"/account/tokens/{digest[-16:]}/end")
         assert (await device.ask("GET", "me")).status == 401
+
+    on_site(tmp_path, work)
+
+
+@pytest.mark.parametrize("limit", ["directory", "may_change"])
+def test_a_limited_token_displaces_only_its_own_stamps(tmp_path, monkeypatch, limit) -> None:
+    async def work(site: Site) -> None:
+        async def status(user: User, drive: int, seen: int) -> int:
+            asked = messages.GetChanges(top, Stamp(f"{drive:032x}", seen, seen + 1))
+            return (await post(user, "changes", asked)).status
+
+        top = int(await site.folder(ANN, "/ann/a"))
+        limits = {limit: top if limit == "directory" else False}
+        users = [await site.user(ANN), *[await site.user(ANN, **limits) for _ in range(2)]]
+        for drive in range(8):
+            assert await status(users[min(drive, 2)], drive, 0) == 200
+        assert [await status(users[drive], drive, 1) for drive in range(3)] == [200, 200, 409]
+
+    monkeypatch.setattr(stamps, "STAMPS_MAX", 3)
+    on_site(tmp_path, work)
+
+
+@pytest.mark.parametrize(("ended", "status"), [("token", 401), ("share", 404)])
+def test_a_request_that_waits_ends_with_its_right(tmp_path, ended, status) -> None:
+    async def work(site: Site) -> None:
+        async def wait() -> None:
+            assert (await post(bob, "wait", messages.Wait(top, cursor))).status == status
+
+        top = int(await site.folder(ANN, "/ann/a"))
+        ann, bob = await site.user(ANN), await site.user(BOB, 1)
+        (share,) = (await ann.good("POST", f"files/{top}/share", {"users": ["bob"]}))["shares"]
+        answer = await post(bob, "changes", messages.GetChanges(top, stamp()))
+        cursor = msgspec.msgpack.decode(answer.data, type=messages.Changes).cursor
+        with site.scene.clock.fail_after(3):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(wait)
+                await site.scene.clock.sleep(1)
+                if ended == "share":
+                    await ann.ask("DELETE", f"shares/{share['share_id']}")
+                else:
+                    secret = bob.headers["authorization"].removeprefix("Bearer ")
+                    await site.gateways[0].parts.tokens.documents.remove(digest_of(secret))
 
     on_site(tmp_path, work)

@@ -47,11 +47,11 @@ async def link(drives: Drives, path: str) -> None:
 
 async def linked_paths(drives: Drives) -> set[str]:
     shares = await drives.devices[0].link.user.good("GET", "shares")
-    return {one["file"]["path"].removeprefix("/ann/") for one in shares["made"] if one["file"]}
+    return {one["file"]["path"].removeprefix("/ann/") for one in shares["given"]}
 
 
 @on_drives
-async def test_modes_follow_any_renames_and_edits(drives):
+async def test_links_and_modes_follow_any_renames_and_edits(drives):
     tops = [f"{number}/" for number in range(len(HISTORIES))]
     files = {top + path: data for top in tops for path, data in FILES.items()}
     one, two = await two_devices(drives, files)
@@ -59,6 +59,8 @@ async def test_modes_follow_any_renames_and_edits(drives):
     for top, (history, paths, others) in zip(tops, HISTORIES, strict=True):
         await chmod(drives, f"{top}a", 0o600)
         await chmod(drives, f"{top}d", 0o700)
+        await link(drives, f"{top}a")
+        await link(drives, f"{top}d")
         act(one, history, top)
         same |= {top + path for path in paths.split()}
         copies |= {top + path for path in others.split()}
@@ -66,6 +68,18 @@ async def test_modes_follow_any_renames_and_edits(drives):
     await in_turn(one, two)
     assert await drives.tree() == two.folder.tree() == written
     assert await private_paths(drives) == same | copies
+    assert await linked_paths(drives) == same
+
+
+@on_drives
+async def test_what_takes_a_name_does_not_get_its_link(drives):
+    device, _ = await two_devices(drives, FILES)
+    for path in ("b", "d"):
+        await link(drives, path)
+    act(device, "mv a b, rm d, edit d/unshared")
+    await device.sync()
+    assert await drives.files() == device.files()
+    assert await linked_paths(drives) == set()
 
 
 @pytest.mark.parametrize(

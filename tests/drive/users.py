@@ -134,11 +134,18 @@ class DeviceUser:
             folder.link(parent, old, None)
         elif directory is inode or any(directory is one for _, _, one in inode.walk()):
             return
+        elif there not in (None, inode) and there.kind == inode.kind == "file" and what < 0.85:
+            self._tell("swaps", path, "with", above, name)
+            folder.link(parent, old, there)
+            folder.link(directory, name, inode)
         elif there in (None, inode) or there.kind == inode.kind == "file":
             self._tell("moves", path, "to", above, name)
             self._edits.replaced(b"" if there in (None, inode) else there.data)
             folder.link(parent, old, None)
             folder.link(directory, name, inode)
+            if what > 0.9 and inode.kind == "file":
+                folder.change(inode, self._edits.edited(inode.data))
+                self._tell("and writes", lines_of(inode.data))
 
     def write_to(self, inode: Inode) -> None:
         """Write in place, if that is one of the user's files."""

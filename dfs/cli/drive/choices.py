@@ -8,9 +8,10 @@ import click
 
 from dfs.cli import output
 from dfs.cli.drive import folders
+from dfs.drive.names import folded
 from dfs.drive.real.process import GONE
 from dfs.drive.real.settings import Order, Own
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, quoted
 
 
 @click.command()
@@ -21,6 +22,8 @@ def exclude(path: str) -> None:
     if not inner:
         raise Failure(Code.CONFIG, "that is the whole folder: `dfs drive remove` stops syncing it")
     settings, is_there = own.read(), os.path.lexists(path)
+    if inner in settings.excluded:  # what had that path first may have another one by now
+        settings.excluded.append(own.followed().present_path(inner))
     settings.excluded = list(dict.fromkeys((*settings.excluded, inner)))
     own.write(settings)
     output.line(f"{output.shown(inner)} is excluded{_when(own)}")
@@ -34,10 +37,13 @@ def include(path: str) -> None:
     """Sync an excluded PATH again."""
     own, inner = folders.containing(path)
     settings = own.read()
-    if inner not in settings.excluded:
-        names = ", ".join(map(os.fsdecode, settings.excluded)) or "nothing"
+    present = own.followed().present_path
+    meant = [one for one in settings.excluded if inner in (one, present(one))]
+    meant = meant or [one for one in settings.excluded if folded(present(one)) == folded(inner)]
+    if not meant:
+        names = ", ".join(quoted(present(one)) for one in settings.excluded) or "nothing"
         raise Failure(Code.CONFIG, f"{path} was not excluded; excluded is {names}")
-    settings.excluded.remove(inner)
+    settings.excluded = [one for one in settings.excluded if one not in meant]
     own.write(settings)
     output.line(f"{output.shown(inner)} is included{_when(own)}")
 

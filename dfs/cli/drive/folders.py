@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
+from unicodedata import normalize
 
 from dfs.drive.real import settings
 from dfs.drive.real.settings import Own
@@ -21,9 +23,27 @@ def is_within(path: str, folder: str) -> bool:
     return os.path.join(path, "").startswith(os.path.join(folder, ""))
 
 
+def spelled(path: str) -> str:
+    """Return an absolute path, with accents and capitals as its directories have them."""
+    if not os.path.lexists(path):
+        path = os.path.expanduser(path)  # the shells of Windows do not
+    above, name = os.path.split(os.path.abspath(path))
+    if not name:
+        return above
+    above = spelled(above)
+    with suppress(OSError):
+        if name not in (listed := os.listdir(above)):
+            exists = os.path.lexists(os.path.join(above, name))
+            for other in listed:
+                ours, theirs = normalize("NFC", name), normalize("NFC", other)
+                if ours == theirs or (exists and ours.casefold() == theirs.casefold()):
+                    return os.path.join(above, other)
+    return os.path.join(above, name)
+
+
 def containing(path: str) -> tuple[Own, bytes]:
     """Return the folder that has a path, and the path from its top. It need not exist."""
-    above, name = os.path.split(os.path.abspath(path))
+    above, name = os.path.split(path := spelled(path))
     for real in (os.path.join(os.path.realpath(above), name), os.path.realpath(path)):
         for own in all_folders():
             if is_within(real, own.folder):

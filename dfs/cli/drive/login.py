@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import hashlib
 import os
+import ssl
 import sys
 import webbrowser
 from contextlib import closing
@@ -19,8 +20,10 @@ import click
 import trio
 
 from dfs.cli import output
+from dfs.config import text_file
 from dfs.drive.real import settings
 from dfs.errors import Code, Failure, ignoring
+from dfs.http import authorities
 from dfs.rest import RestClient
 from dfs.sync.messages import device_code
 
@@ -31,28 +34,42 @@ PATIENCE_S, POLL_S = 600.0, 1.0
 @click.argument("url")
 @click.option("--token", help="Use this token, and no browser; - reads it from standard input.")
 @click.option("--device", metavar="NAME", help="Its name in conflict copies (the host's).")
-def login(url: str, token: str | None, device: str | None) -> None:
+@click.option("--ca", metavar="FILE", help="Store a private authority (that of SSL_CERT_FILE).")
+def login(url: str, token: str | None, device: str | None, ca: str | None = None) -> None:
     """Log in at a web gateway. It is confirmed in a browser."""
     url = (url if "://" in url else f"https://{url}").rstrip("/").removesuffix("/api/v1")
     device = (device or settings.read_machine().device).strip()
     if not (0 < len(device) <= 100 and device.isprintable()):
         raise click.BadParameter("use 1 to 100 printable characters", param_hint="--device")
     token = (
-        (sys.stdin.readline() if token == "-" else token or "").strip()
+        (text_file.read_secret(sys.stdin.buffer) if token == "-" else token or "").strip()
         if token is not None
         else None
     )
     if token == "":
         raise click.BadParameter("it is empty", param_hint="--token")
     secret = token or "dfs_" + os.urandom(32).hex()
-    with closing(RestClient(url, secret, 10.0)) as rest:
+    with closing(RestClient(url, secret, 10.0, ca_file=ca or "")) as rest:
         me = trio.run(_me, rest) if token else trio.run(_confirmed, rest, secret, device)
+    authority = _authority(ca) if rest.connector.has_tls else b""
     with settings.changing_machine() as machine:
+        if authority:
+            rest.connector.stored_authority.parent.mkdir(0o700, exist_ok=True)
+            rest.connector.stored_authority.write_bytes(authority)
         was_logged_in = url in machine.tokens and machine.folders
         machine.url, machine.device, machine.tokens[url] = url, device, secret
     output.line(f"logged in at {url} as {me['name']}")
     if was_logged_in:
         output.remark("this replaces your earlier login there, for the synced folders too")
+
+
+def _authority(ca: str | None) -> bytes:
+    """Return the file to store; nothing if the variable's is unusable, and so was not needed."""
+    path = ca or os.environ.get(authorities.VARIABLE, "").strip()
+    with ignoring(Code.CONFIG):
+        authorities.load(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), path, "")
+        return text_file.read(path)
+    return b""
 
 
 async def _me(rest: RestClient) -> Any:

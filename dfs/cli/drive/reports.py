@@ -12,17 +12,25 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from dfs import windows
 from dfs.cli import output
-from dfs.drive.names import IGNORE_FILE, Rules
+from dfs.drive.names import is_conflict_copy_of
 from dfs.drive.real.settings import Own
 from dfs.drive.status import Phase, Status, Unsynced
-from dfs.errors import Failure, printable, quoted
+from dfs.errors import Failure, printable, quoted, text_of
 
 SHOWN_MAX = 20  # files that only wait, unless a path is asked for
 LOGGED_EVERY_S = 10.0
+CONFLICT = "a conflict copy; take what you need from it, then remove or rename it"
 
 
 def summary(status: Status) -> str:
+    if not status.conflicts:
+        return _state(status)
+    return f"{_state(status)}; {output.counted(len(status.conflicts), 'conflict')} to resolve"
+
+
+def _state(status: Status) -> str:
     problems = sum(one.is_problem for one in status.unsynced)
     if status.phase == "incomplete":
         return f"{output.counted(problems, 'name')} cannot be synced"
@@ -40,26 +48,50 @@ def lines(own: Own, status: Status, inner: bytes = b"", path: str | None = None)
     for count, where in zip(status.held, ("here", "at the cluster"), strict=False):
         if count:
             found.append(f"  {output.counted(count, 'file')} would be removed {where}.")
-            top = shlex.quote(own.folder)
+            top = f'"{own.folder}"' if windows.is_windows() else shlex.quote(own.folder)
             found.append(f"  `dfs drive confirm {top}` does it; `undo` copies them back.")
-    files = sorted(status.unsynced, key=lambda one: (not one.is_problem, one.path))
+    copies = [Unsynced(one, CONFLICT, is_problem=True) for one in status.conflicts]
+    files = sorted((*status.unsynced, *copies), key=lambda one: (not one.is_problem, one.path))
     most = len(files) if path else SHOWN_MAX
     found += [f"  {quoted(one.path)}: {printable(one.reason)}" for one in files[:most]]
     if len(files) > most:
         found.append(f"  … and {len(files) - most} more; `dfs drive status FOLDER` names all")
     with suppress(OSError, Failure):
-        found += [] if inner else [f"  ({quoted(one)}: excluded)" for one in own.read().excluded]
+        found += [] if inner else _left_out(own)
     return found
+
+
+def _excluded(own: Own) -> list[bytes]:
+    return list(dict.fromkeys(map(own.followed().present_path, own.read().excluded)))
+
+
+def _left_out(own: Own) -> list[str]:
+    """Name what is excluded, and what is ignored although no rule has its path."""
+    followed, rules = own.followed(), own.rules([], lambda _: "")
+    notes = [(path, "excluded") for path in _excluded(own)]
+    for folder in followed.folders:
+        if folder.path != folder.former and _exists(own, folder.path):
+            notes.append(
+                (folder.path, f"was renamed, and the rule {folder.rule} still holds in it")
+            )
+    for file in followed.files:
+        if _exists(own, file.path) and followed.ignores(rules, file.path, is_folder=True):
+            notes.append((file.path, f"ignored as {file.rule}"))
+    return [f"  ({quoted(path)}: {printable(text)})" for path, text in dict.fromkeys(notes)]
+
+
+def _exists(own: Own, path: bytes) -> bool:
+    return os.path.lexists(os.path.join(own.folder, text_of(path)))
 
 
 def fields(own: Own, status: Status) -> dict[str, object]:
     """Return the status for programs."""
     source, url, excluded = None, None, list[bytes]()
     with suppress(OSError, Failure):
-        source, url, excluded = (known := own.read()).source, known.url, known.excluded
+        source, url, excluded = (known := own.read()).source, known.url, _excluded(own)
     held = dict(zip(("here", "at_cluster"), status.held or (0, 0), strict=True))
     unsynced = [
-        {"path": os.fsdecode(one.path), "reason": one.reason, "is_problem": one.is_problem}
+        {"path": text_of(one.path), "reason": one.reason, "is_problem": one.is_problem}
         for one in status.unsynced
     ]
     return {
@@ -69,8 +101,9 @@ def fields(own: Own, status: Status) -> dict[str, object]:
         "state": status.phase,
         "message": status.message,
         "unsynced": unsynced,
+        "conflicts": [text_of(one) for one in status.conflicts],
         "held_removals": held,
-        "excluded": [os.fsdecode(one) for one in excluded],
+        "excluded": [text_of(one) for one in excluded],
         "left_bytes": status.left_bytes,
         "left_s": status.left_s,
     }
@@ -84,12 +117,17 @@ def narrowed(own: Own, status: Status, inner: bytes) -> Status:
         one for one in status.unsynced if _is_below(one.path, inner) or _is_below(inner, one.path)
     ]
     near += _by_rules(own, inner)
-    if not near and not os.path.lexists(os.path.join(own.folder, os.fsdecode(inner))):
+    conflicts = [
+        one for one in status.conflicts if _is_below(one, inner) or is_conflict_copy_of(one, inner)
+    ]
+    if status.phase == "syncing" and not status.is_exhaustive:
+        return Status("syncing", unsynced=near, conflicts=conflicts)
+    if not near and not _exists(own, inner):
         near = [Unsynced(inner, "there is no such file", True)]
     if status.phase not in ("synced", "syncing", "incomplete"):
-        return replace(status, unsynced=near)
+        return replace(status, unsynced=near, conflicts=conflicts)
     phase: Phase = "incomplete" if all(one.is_problem for one in near) else "syncing"
-    return Status(phase if near else "synced", unsynced=near)
+    return Status(phase if near else "synced", unsynced=near, conflicts=conflicts)
 
 
 def _is_below(path: bytes, folder: bytes) -> bool:
@@ -98,14 +136,16 @@ def _is_below(path: bytes, folder: bytes) -> bool:
 
 def _by_rules(own: Own, inner: bytes) -> list[Unsynced]:
     with suppress(OSError, ValueError, Failure):
-        ignored, excluded = Path(own.folder, os.fsdecode(IGNORE_FILE)), own.read().excluded
-        rules = Rules(ignored.read_bytes() if ignored.exists() else b"", excluded, lambda _: "")
+        followed, rules = own.followed(), own.rules([], lambda _: "")
+        excluded = set(map(rules.comparable, _excluded(own)))
         names = inner.split(b"/")
         for path in (b"/".join(names[: count + 1]) for count in range(len(names))):
             is_folder = path != inner or Path(own.folder, os.fsdecode(path)).is_dir()
-            problem = "excluded" if path in excluded else rules.problem(path, is_folder=is_folder)
-            if problem:
-                return [Unsynced(path, f"it is {problem}", True)]
+            if rules.comparable(path) in excluded:
+                return [Unsynced(path, "it is excluded", True)]
+            was_ignored = followed.ignores(rules, path, is_folder=is_folder)
+            if was_ignored or rules.problem(path, is_folder=is_folder):
+                return [Unsynced(path, "it is ignored", True)]
     return []
 
 
@@ -123,7 +163,8 @@ class Progress:
             self._since_s.pop(folder, None)
             self.clear()
             if not self._once and self._last.get(folder) != text:
-                output.remark(text)
+                for line in lines(Own(folder), status):
+                    output.remark(line)
             self._last[folder] = text
         elif self._quiet:
             return

@@ -53,7 +53,8 @@ def run(once: bool, quiet: bool) -> None:
     for own in folders.all_folders():
         statuses.append(status := _sync(own, show))
         show.clear()
-        if status.phase in ("synced", "incomplete") and not (quiet and status.phase == "synced"):
+        is_silent = quiet and status.phase == "synced" and not status.conflicts
+        if status.phase in ("synced", "incomplete") and not is_silent:
             output.lines(reports.lines(own, status))
         elif status.phase != "synced":
             output.complain(f"{own.folder}: {status.phase}: {status.message}")
@@ -71,25 +72,26 @@ async def _until_signal(show: process.Show) -> None:
         nursery.cancel_scope.cancel()
 
 
-def _sync(own: Own, show: process.Show) -> Status:
+def _sync(own: Own, show: process.Show, inner: bytes = b"") -> Status:
     """Sync a folder, or have the client do it that is running."""
     limits = Limit(), Limit()
     while True:
         try:
             status = trio.run(lambda: process.Syncer(own.folder, limits, show).attempt(once=True))
         except Timeout:
-            status = _awaited(own, show)
+            status = _awaited(own, show, inner)
         if status is not None:
             return status
 
 
-def _awaited(own: Own, show: process.Show) -> Status | None:
-    """Return the running client's status once it has looked at everything; None if it ends."""
+def _awaited(own: Own, show: process.Show, inner: bytes) -> Status | None:
+    """Return the running client's status once it is done with that path; None if it ends."""
     order = own.give(Order("check"))
     while True:
         began_s = time.process_time()
         is_running, report = own.is_running(), own.last_report()
-        if report is not None and order in report.orders and report.status.phase != "syncing":
+        is_current = report is not None and order in report.orders
+        if report and is_current and reports.narrowed(own, report.status, inner).phase != "syncing":
             return report.status
         if not is_running:
             return None
@@ -107,7 +109,7 @@ def status(path: str | None, wait: bool, as_json: bool) -> None:
     found = [folders.containing(path)] if path else [(own, b"") for own in folders.all_folders()]
     show, results = reports.Progress(quiet=as_json, once=True), []
     for own, inner in found:
-        now = _sync(own, show) if wait else _last(own)
+        now = _sync(own, show, inner) if wait else _last(own)
         show.clear()
         results.append((own, reports.narrowed(own, now, inner), inner))
     texts = [text for own, now, inner in results for text in reports.lines(own, now, inner, path)]

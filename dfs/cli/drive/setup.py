@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import os
+import re
+import shutil
 import sys
 from contextlib import closing, suppress
+from unicodedata import normalize
 
 import click
 import trio
 from filelock import Timeout
+from msgspec.structs import replace
 
 from dfs.cli import output, sizes
 from dfs.cli.drive import folders
@@ -38,7 +42,7 @@ def add(
     """
     if path is not None and share is not None:
         raise click.UsageError("Give a PATH or --share, not both")
-    machine, own = settings.read_machine(), Own(os.path.realpath(folder))
+    machine, own = settings.read_machine(), Own(os.path.realpath(folders.spelled(folder)))
     if not machine.url:
         raise Failure(Code.CONFIG, "you are not logged in: `dfs drive login URL`")
     _check_place(own.folder)
@@ -73,9 +77,14 @@ def _check_place(folder: str) -> None:
 
 def _below(folder: str, path: str) -> bytes:
     """Return a path from the folder's top. It may have been given with the folder's own."""
-    if os.path.isabs(path) and folders.is_within(os.path.realpath(path), folder):
-        path = os.path.relpath(os.path.realpath(path), folder)
-    return os.fsencode(os.path.normpath(path).replace(os.sep, "/").strip("/"))
+    real = os.path.realpath(folders.spelled(path))
+    is_from_top = os.path.lexists(os.path.join(folder, path)) and not os.path.isabs(path)
+    if folders.is_within(real, folder) and real != folder and not is_from_top:
+        path = os.path.relpath(real, folder)
+    inner = os.path.normpath(path).replace(os.sep, "/").strip("/")
+    if inner.partition("/")[0] in ("", ".", ".."):
+        raise Failure(Code.CONFIG, f"--exclude {path}: name a path below {folder}")
+    return os.fsencode(inner)
 
 
 async def _source(
@@ -102,7 +111,10 @@ async def _source(
         path = f"{above.rstrip('/')}/{path}"
     assert path is not None
     wanted = os.fsencode(path)
-    if create and not await connection.find(wanted):
+    for form in dict.fromkeys((path, normalize("NFC", path), normalize("NFD", path))):
+        if top := await connection.find(os.fsencode(form)):
+            return top[0], os.fsencode(form)
+    if create:
         await rest.call("POST", "/posix/mkdir", {"path": wanted.rstrip(b"/")}, about=quoted(wanted))
     if not (top := await connection.find(wanted)):
         text = f"the cluster has no folder {path} for you: name another, or make it with --create"
@@ -132,13 +144,16 @@ def _forget(own: Own) -> None:
     for path in own.path.iterdir():
         if path.name.startswith(("state.db", "status.json", "settings.json")):
             path.unlink()
+    shutil.rmtree(own.path / "staging", ignore_errors=True)
+    if (followed := own.followed()).exclusions:  # what is ignored stays so
+        own.keep_followed(replace(followed, exclusions=[]))
 
 
 @click.command()
 @click.argument("folder")
 def remove(folder: str) -> None:
     """Stop syncing FOLDER. Its files stay, here and at the cluster."""
-    own = Own(os.path.realpath(folder))
+    own = Own(os.path.realpath(folders.spelled(folder)))
     if not own.settings_path.exists():
         (own,) = folders.meant(folder)
     with settings.changing_machine() as machine:
@@ -156,7 +171,8 @@ def remove(folder: str) -> None:
 def _rate(_: click.Context, __: click.Parameter, text: str | None) -> int | None:
     if text is None:
         return None
-    rate = 0 if text in ("none", "off") else sizes.size(text.removesuffix("/s"))
+    text = re.sub(r"^(\d+),(\d\d?)(?!\d)", r"\1.\2", text.strip())  # a decimal comma
+    rate = 0 if text.lower() in ("none", "off") else sizes.size(text.removesuffix("/s"))
     if 0 < rate < RATE_MIN:
         raise click.BadParameter("use at least 8K, with a unit, or 0 for no limit.")
     return rate
@@ -189,6 +205,8 @@ def autostart(off: bool) -> None:
         output.line("dfs drive no longer starts by itself")
         return
     entry.path.parent.mkdir(parents=True, exist_ok=True)
+    entry.path.touch(0o600)
+    entry.path.chmod(0o600)  # it may have a proxy's password
     entry.path.write_bytes(entry.data)
     if problem := starting.run(entry.start):
         raise Failure(Code.ERRNO, f"{entry.path} is written, but could not be started: {problem}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 
 import click
 
@@ -15,7 +14,7 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import Progress, Silent
 from dfs.cli.target import FileSession, Target, cluster_options
-from dfs.errors import os_failure
+from dfs.errors import os_failure, text_of
 
 
 @click.command("cat")
@@ -54,9 +53,9 @@ async def _pour_file(
     side = ends.remote
     node = await side.find(path)
     if node is None:
-        raise os_failure(errno.ENOENT, os.fsdecode(path))
+        raise os_failure(errno.ENOENT, text_of(path))
     if node.is_directory:
-        raise os_failure(errno.EISDIR, os.fsdecode(path))
+        raise os_failure(errno.EISDIR, text_of(path))
     progress.begin(path, node.size_bytes)
     source = await side.open(node)
     try:

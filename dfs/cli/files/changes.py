@@ -15,7 +15,7 @@ from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.paths import in_cluster, the_root
 from dfs.cli.target import FileSession, Target, WebSession, cluster_options
-from dfs.errors import Code, Failure, ignoring
+from dfs.errors import Code, Failure, ignoring, text_of
 from dfs.library.backend import Backend, Feed
 from dfs.library.records import Change
 
@@ -91,7 +91,7 @@ async def print_feed(
                     errno.ENOENT, errno.ESTALE, errno.ENOTDIR, errno.EINVAL, errno.EACCES
                 ):
                     target = await links.read_link(change.stat, os.fsencode(change.path))
-                    line["target"] = os.fsdecode(target)
+                    line["target"] = text_of(target)
             emit(json.dumps(line))
         if feed.cursor != printed:
             printed = feed.cursor

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import dataclass, field
 
 import click
@@ -12,6 +11,7 @@ from dfs.cli.files.walk import Visited, walk
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, the_root
 from dfs.cli.target import FileSession, Target, cluster_options
+from dfs.errors import text_of
 
 
 @dataclass
@@ -100,7 +100,7 @@ async def add_up(
 def show(found: list[tuple[bytes, int]], human: bool, as_json: bool) -> None:
     """Print the sums."""
     if as_json:
-        output.emit_json([{"path": os.fsdecode(p), "bytes": n} for p, n in found])
+        output.emit_json([{"path": text_of(p), "bytes": n} for p, n in found])
         return
     rows = [[output.human_bytes(n) if human else str(n), output.shown(p)] for p, n in found]
     output.lines(output.table(rows, right=frozenset({0})))

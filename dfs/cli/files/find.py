@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import fnmatch
-import os
 import stat
 
 import click
@@ -14,6 +13,7 @@ from dfs.cli.files.walk import Visited, walk
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, the_root
 from dfs.cli.target import FileSession, Target, cluster_options
+from dfs.errors import text_of
 from dfs.namespace.paths import base_name
 
 _KINDS = {
@@ -73,5 +73,5 @@ def matches(visited: Visited, pattern: str | None, kind: str | None) -> bool:
     """Whether the entry has that kind, and a name that matches the pattern."""
     if kind is not None and stat.S_IFMT(visited.attributes.mode) != _KINDS[kind]:
         return False
-    name = os.fsdecode(base_name(visited.path))
+    name = text_of(base_name(visited.path))
     return pattern is None or fnmatch.fnmatchcase(name, pattern)

@@ -7,6 +7,7 @@ import sys
 
 import click
 
+from dfs import windows
 from dfs.cli.files.cat import pour_out
 from dfs.cli.files.copy_options import CopyOptions, copy_options
 from dfs.cli.files.ends import ends_of
@@ -49,5 +50,5 @@ async def get(
             await pour_out(session, paths, progress, outcome)
         else:
             transfer = Transfer(ends.remote, ends.local, ends.options, progress, outcome)
-            await transfer.copy_all(paths, os.fsencode(destination))
+            await transfer.copy_all(paths, os.fsencode(windows.with_slashes(destination)))
     return outcome.exit_code()

@@ -10,6 +10,7 @@ import contextlib
 import errno
 import json
 import os
+import posixpath
 import shutil
 import stat
 import sys
@@ -90,7 +91,7 @@ class LocalSide:
     ) -> AsyncIterator[Node]:
         names = await self._env.run_blocking(lambda: sorted(os.listdir(directory.path)))
         for name in names:
-            path = os.path.join(directory.path, name)
+            path = posixpath.join(directory.path, name)
             try:
                 status = await self._env.run_blocking(partial(os.lstat, path))
             except OSError as error:  # removed meanwhile, or the mount of a dead process
@@ -153,8 +154,8 @@ class LocalSide:
         directory = os.path.dirname(path.rstrip(b"/"))
         found = self._find(directory or b".", True)
         if self._other is not None and found is not None and found.is_in_cluster:
-            return os.path.join(directory, self._other.temporary_name())
-        return os.path.join(directory, temporary_name(self._env.random.token(TOKEN_BYTES)))
+            return posixpath.join(directory, self._other.temporary_name())
+        return posixpath.join(directory, temporary_name(self._env.random.token(TOKEN_BYTES)))
 
     @asynccontextmanager
     async def new_tree(self, path: bytes) -> AsyncIterator[bytes]:

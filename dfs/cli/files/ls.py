@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import stat
 from dataclasses import dataclass
 from typing import Any
@@ -13,7 +12,7 @@ from dfs.cli import output
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, the_root
 from dfs.cli.target import FileSession, Target, cluster_options
-from dfs.errors import Failure
+from dfs.errors import Failure, text_of
 from dfs.library.records import Stat
 from dfs.namespace.paths import join
 
@@ -115,7 +114,8 @@ class Listing:
 
     def _head(self, path: bytes) -> None:
         if self._headed and not self._options.as_json:
-            output.line(f"{'' if self._first else os.linesep}{output.shown(path)}:")
+            gap = "" if self._first else "\n"
+            output.line(f"{gap}{output.shown(path)}:")
         self._first = False
 
     def _show(self, rows: list[Row], directory: bytes) -> None:
@@ -149,8 +149,8 @@ def as_dict(row: Row, directory: bytes) -> dict[str, Any]:
     attributes = row.attributes
     path = join(directory, row.name) if directory else row.name
     made: dict[str, Any] = {
-        "path": os.fsdecode(path),
-        "name": os.fsdecode(row.name.rpartition(b"/")[2]),
+        "path": text_of(path),
+        "name": text_of(row.name.rpartition(b"/")[2]),
         "type": output.kind(attributes.mode),
         "mode": f"{stat.S_IMODE(attributes.mode):04o}",
         "inode": attributes.inode,
@@ -165,7 +165,7 @@ def as_dict(row: Row, directory: bytes) -> dict[str, Any]:
         "btime_ns": attributes.btime_ns,
     }
     if row.target:
-        made["target"] = os.fsdecode(row.target)
+        made["target"] = text_of(row.target)
     return made
 
 

@@ -7,6 +7,7 @@ import stat
 
 import click
 
+from dfs import windows
 from dfs.cli.files.copy_options import CopyOptions, copy_options
 from dfs.cli.files.ends import ends_of
 from dfs.cli.files.streams import STDIN, StreamSource
@@ -51,5 +52,6 @@ async def put(
             source = StreamSource(session.env, STDIN)
             await transfer.pour(source, into, stat.S_IMODE(0o666), like=None)
         else:
-            await transfer.copy_all([os.fsencode(source) for source in sources], into)
+            paths = [os.fsencode(one) for source in sources for one in windows.expanded(source)]
+            await transfer.copy_all(paths, into)
     return outcome.exit_code()

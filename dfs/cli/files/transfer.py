@@ -9,17 +9,21 @@ from __future__ import annotations
 
 import errno
 import os
+import posixpath
 import stat
-from collections.abc import Awaitable, Callable
+import unicodedata
+from collections.abc import AsyncIterator, Awaitable, Callable
 
 import trio
 
+from dfs import windows
 from dfs.cli.files.copy_options import CopyOptions
+from dfs.cli.files.local_side import LocalSide
 from dfs.cli.files.streams import StreamTarget
 from dfs.cli.outcome import Outcome
 from dfs.cli.output import remark
 from dfs.cli.progress import Progress
-from dfs.errors import ChangedError, Code, Failure, quoted
+from dfs.errors import ChangedError, Code, Failure, quoted, text_of
 from dfs.library.sides import Node, Side, Source, Target
 from dfs.namespace.paths import base_name
 from dfs.namespace.snapshot_inodes import is_history, is_link, is_listing
@@ -51,9 +55,13 @@ class Transfer:
             code = errno.ENOENT if found is None and len(sources) == 1 else errno.ENOTDIR
             raise OSError(code, os.strerror(code), destination)
         written: set[bytes] = set()
+        spellings: dict[str, bytes] = {}
         for source in dict.fromkeys(sources):
             path = _path_in(destination, source) if into else destination
             try:
+                if path != destination:
+                    self._check_name(source)
+                    await self._must_differ(path, spellings.setdefault(_folded(path), path))
                 await self._copy_argument(source, path, written)
                 written.add(path)
             except (Failure, OSError) as error:
@@ -86,23 +94,57 @@ class Transfer:
 
     async def _fill(self, top: Node, destination: bytes) -> None:
         pending, made = [(top, destination)], []
+        similar: list[tuple[Node, bytes, bytes]] = []  # with the path that was there first
         slots = trio.Semaphore(self._options.parallel_files)
         async with trio.open_nursery() as nursery:
             while pending:
                 directory, path = pending.pop()
+                spellings: dict[str, bytes] = {}
                 try:
                     await self._make_directory(directory, path)
                     made.append((directory, path))
-                    async for node in self._origin.entries(directory, self._outcome.fail):
-                        below = os.path.join(path, base_name(node.path))
-                        if node.is_directory:
+                    async for node in self._entries(directory):
+                        below = posixpath.join(path, base_name(node.path))
+                        first = spellings.setdefault(_folded(below), below)
+                        if first != below:
+                            similar.append((node, below, first))
+                        elif node.is_directory:
                             pending.append((node, below))
-                            continue
-                        await slots.acquire()
-                        nursery.start_soon(self._copy_counted, node, below, slots.release)
+                        else:
+                            await slots.acquire()
+                            nursery.start_soon(self._copy_counted, node, below, slots.release)
                 except (Failure, OSError) as error:
                     self._outcome.fail(error, directory.path)
+        for node, path, first in similar:
+            try:
+                await self._must_differ(path, first)
+                await (self._fill if node.is_directory else self._copy_node)(node, path)
+            except (Failure, OSError) as error:
+                self._outcome.fail(error, node.path)
         await self._finish_directories(made[::-1])
+
+    async def _entries(self, directory: Node) -> AsyncIterator[Node]:
+        async for node in self._origin.entries(directory, self._outcome.fail):
+            try:
+                self._check_name(node.path)
+            except Failure as failure:
+                self._outcome.fail(failure, node.path)
+            else:
+                yield node
+
+    def _check_name(self, source: bytes) -> None:
+        if isinstance(self._goal, LocalSide) and (why := windows.name_refusal(base_name(source))):
+            text = f"{quoted(source)}: {why}; get it by itself, under another name"
+            raise Failure(Code.ERRNO, text, errno=errno.EINVAL)
+
+    async def _must_differ(self, path: bytes, first: bytes) -> None:
+        """Windows and macOS take `A` for `a`, so the second copy would replace the first."""
+        if path == first or not isinstance(self._goal, LocalSide):
+            return
+        ours, theirs = [await self._goal.find(one, follow=False) for one in (path, first)]
+        if ours is not None and theirs is not None and ours.identity == theirs.identity:
+            text = f"{quoted(path)}: this file system takes its name for {quoted(base_name(first))}"
+            raise Failure(Code.ERRNO, text, errno=errno.EEXIST)
 
     async def _must_not_contain(self, top: Node, destination: bytes) -> None:
         """Refuse to copy a directory into itself, which would never end."""
@@ -221,10 +263,14 @@ def must_not_replace(path: bytes, written: set[bytes], source: bytes) -> None:
         raise Failure(Code.ERRNO, text, errno=errno.EEXIST)
 
 
+def _folded(path: bytes) -> str:
+    return unicodedata.normalize("NFD", text_of(base_name(path))).casefold()
+
+
 def _path_in(directory: bytes, source: bytes) -> bytes:
     """Return the destination of a source.
 
     The entries of `.` and `..` are copied directly into it.
     """
     name = base_name(source)
-    return directory if name in (b".", b"..") else os.path.join(directory, name)
+    return directory if name in (b".", b"..") else posixpath.join(directory, name)

@@ -9,8 +9,12 @@ import sys
 from pathlib import Path
 from typing import NamedTuple
 
+from dfs.config.text_file import absolute_path
+
 NAME = "dfs-drive"
 COMMAND = sys.executable, "-m", "dfs.cli.main", "drive", "run"
+_PROXIES = "HTTPS_PROXY", "HTTP_PROXY", "ALL_PROXY", "NO_PROXY"
+_PATHS = "XDG_CONFIG_HOME", "SSL_CERT_FILE", "SSL_CERT_DIR"
 
 
 class Entry(NamedTuple):
@@ -22,9 +26,17 @@ class Entry(NamedTuple):
     stop: list[str]
 
 
+def _variables() -> dict[str, str]:
+    """Return the settings of this shell that the system's own environment would lack."""
+    found = {name: value for name, value in os.environ.items() if name.upper() in _PROXIES}
+    return found | {
+        name: absolute_path(os.environ[name]) for name in _PATHS if os.environ.get(name)
+    }
+
+
 def entry(platform: str = sys.platform) -> Entry:
-    home, base = Path.home(), os.environ.get("XDG_CONFIG_HOME")
-    variables = {"XDG_CONFIG_HOME": base} if base else {}
+    home = Path.home()
+    variables = _variables()
     if platform == "darwin":
         path = home / "Library/LaunchAgents" / f"{NAME}.plist"
         agent = {"Label": NAME, "ProgramArguments": COMMAND, "KeepAlive": True}
@@ -33,18 +45,23 @@ def entry(platform: str = sys.platform) -> Entry:
             path, data, *(["launchctl", how, "-w", str(path)] for how in ("load", "unload"))
         )
     if platform == "win32":
-        startup = home / "AppData/Roaming/Microsoft/Windows/Start Menu/Programs/Startup"
-        command = subprocess.list2cmdline(COMMAND).replace("%", "%%")
-        return Entry(
-            startup / f"{NAME}.cmd", f'@start "{NAME}" /min {command}\r\n'.encode(), [], []
-        )
+        roaming = Path(os.environ.get("APPDATA") or home / "AppData/Roaming")
+        path = roaming / "Microsoft/Windows/Start Menu/Programs/Startup" / f"{NAME}.cmd"
+        script = [
+            "@chcp 65001 >nul",  # or cmd.exe reads the next lines in the OEM code page
+            *(f'@set "{name}={value}"' for name, value in variables.items()),
+            f'@start "{NAME}" /min "{COMMAND[0]}" {" ".join(COMMAND[1:])}\r\n',
+        ]
+        return Entry(path, "\r\n".join(script).replace("%", "%%").encode(), [], [])
     lines = [
         "[Unit]\nDescription=dfs drive: keeps local folders synced\n\n[Service]",
         "ExecStart=" + " ".join(_quoted(word).replace("$", "$$") for word in COMMAND),
         *(f"Environment={_quoted(f'{name}={value}')}" for name, value in variables.items()),
         "Restart=on-failure\nRestartSec=10\n\n[Install]\nWantedBy=default.target\n",
     ]
-    path = Path(base or home / ".config", "systemd/user", f"{NAME}.service")
+    path = Path(
+        variables.get("XDG_CONFIG_HOME") or home / ".config", "systemd/user", f"{NAME}.service"
+    )
     start = ["systemctl", "--user", "enable", "--now", str(path)]
     stop = ["systemctl", "--user", "disable", "--now", path.name]
     return Entry(path, os.fsencode("\n".join(lines)), start, stop)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import errno
 import os
-import re
 import shutil
 import stat
 import sys
@@ -18,6 +17,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
+from dfs import windows
 from dfs.drive.real import renames
 from dfs.drive.real.births import birth_of
 from dfs.drive.real.renames import Path
@@ -29,10 +29,6 @@ _HAS_DESCRIPTORS = os.open in os.supports_dir_fd
 # Where a directory can be opened as a mere path, that causes no event for the watcher to drop.
 _AS_PATH = getattr(os, "O_PATH", os.O_RDONLY)
 _NUMBER_MASK, _TIME_MAX = 2**63 - 1, 2**63 - 1
-_NOT_ON_WINDOWS = re.compile(
-    r'.*[<>:"\\|?*\x00-\x1f\udc80-\udcff].*|.*[. ]|(con|prn|aux|nul|com\d|lpt\d)(\..*)?',
-    re.IGNORECASE | re.DOTALL,
-)
 _OF_DEAD_MOUNTS = errno.ENOTCONN, errno.ESTALE, errno.EACCES, errno.EHOSTDOWN, errno.ETIMEDOUT
 _PROBE = "\N{LATIN SMALL LETTER E WITH ACUTE}".encode()
 
@@ -54,12 +50,14 @@ class RealFolder:
     """Raises OSError unless the directory has the client's own one."""
 
     def __init__(self, path: str) -> None:
-        self._root = os.fsencode(path)
+        self._root = os.fsencode(windows.long_path(path))
         self._prefix = os.path.join(self._root, b"")
         self._own = os.lstat(os.path.join(self._root, OWN))
+        if self._own.st_mode & 0o077:  # a restore may have opened it; it has copies of all files
+            with suppress(OSError):
+                os.chmod(os.path.join(self._root, OWN), 0o700)
         self.identity()
         self._mode_mask, self._decomposes = 0o7777, False
-        self.folds_case = os.path.lexists(os.path.join(self._root, OWN, b"STAGING"))
         self._probe()
 
     def _probe(self) -> None:
@@ -70,7 +68,9 @@ class RealFolder:
         file = self.create(name)
         try:
             file.set(None, 0o600)
-            self._mode_mask = 0o7666 if file.stat().mode & stat.S_IXUSR else 0o7777
+            # Python on Windows derives the bit from a name's ending.
+            lacks_bit = file.stat().mode & stat.S_IXUSR or windows.is_windows()
+            self._mode_mask = 0o7666 if lacks_bit else 0o7777
         finally:
             file.close()
         self._decomposes = _PROBE not in self.names(STAGING)
@@ -81,20 +81,21 @@ class RealFolder:
             raise OSError(errno.ESTALE, "another directory has taken the folder's path")
         for directory in (TRASH, STAGING):  # users empty the trash by removing it
             with suppress(FileExistsError):
-                os.mkdir(os.path.join(self._root, directory.path), 0o700)
+                os.mkdir(self._path_of(directory), 0o700)
         return self._own.st_ino & _NUMBER_MASK
 
     def refusal(self, name: bytes) -> str:
         text = name.decode(errors="surrogateescape")
-        if sys.platform == "win32" and _NOT_ON_WINDOWS.fullmatch(text):
-            return "Windows does not allow its name"
         if self._decomposes and not unicodedata.is_normalized("NFD", text):
             return "this file system would change the accents in its name"
-        return ""
+        return windows.name_refusal(name)
+
+    def _path_of(self, directory: Directory) -> bytes:
+        return self._prefix + directory.path.replace(b"/", os.sep.encode())
 
     def _opened(self, directory: Directory, how: int = _AS_PATH, name: bytes = b"") -> _Opened:
         """Open a directory. Without a descriptor the name is a whole path."""
-        path, descriptor, is_expected = self._prefix + directory.path, None, False
+        path, descriptor, is_expected = self._path_of(directory), None, False
         try:
             if _HAS_DESCRIPTORS:
                 flags = os.O_DIRECTORY | (os.O_NOFOLLOW if directory.path else 0)
@@ -167,8 +168,14 @@ class RealFolder:
 
     def _open(self, name: Name, flags: int) -> _File:
         with self._at(name) as at:
-            descriptor = os.open(at.name, flags | _FLAGS, 0o666, dir_fd=at.directory)
-            return _File(self, descriptor, at.name, is_new=bool(flags & os.O_RDWR))
+            if sys.platform == "win32" and flags == os.O_RDONLY:
+                descriptor = windows.open_shared(at.name)
+            else:
+                descriptor = os.open(at.name, flags | _FLAGS, 0o666, dir_fd=at.directory)
+            file = _File(self, descriptor, at.name, is_new=bool(flags & os.O_RDWR))
+            with suppress(OSError):
+                file.align_ctime(at)
+            return file
 
     def rename(self, old: Name, new: Name) -> None:
         with self._at(old) as source, self._at(new) as target:
@@ -180,6 +187,8 @@ class RealFolder:
 
     def unlink(self, name: Name) -> None:
         with self._at(name) as at:
+            if windows.is_windows():  # which removes no read-only file
+                os.chmod(at.name, stat.S_IWRITE)
             os.unlink(at.name, dir_fd=at.directory)
 
     def make_directory(self, name: Name, mode: int = 0o777) -> None:
@@ -195,7 +204,7 @@ class RealFolder:
             renames.sync_file_system(descriptor)
 
     def is_writable(self, directory: Directory) -> bool:
-        return os.access(os.path.join(self._root, directory.path), os.W_OK)
+        return os.access(self._path_of(directory), os.W_OK)
 
     def free_bytes(self) -> int:
         return shutil.disk_usage(self._root).free
@@ -207,6 +216,17 @@ class _File:
     def __init__(self, folder: RealFolder, descriptor: int, path: bytes, *, is_new: bool) -> None:
         self._folder, self._descriptor, self._path, self._is_new = folder, descriptor, path, is_new
         self._position = 0
+        self._ctimes: dict[int, int] = {}  # lstat's, by fstat's
+
+    def align_ctime(self, at: Path) -> None:
+        """Report the ctime of lstat until the file changes.
+
+        From Python 3.12 on Windows, lstat gives the time of creation and fstat that of the change.
+        """
+        opened = os.fstat(self._descriptor)
+        named = os.lstat(at.name, dir_fd=at.directory)
+        if opened.st_ino == named.st_ino:
+            self._ctimes = {opened.st_ctime_ns: named.st_ctime_ns}
 
     def _seek(self, offset: int) -> None:
         """A small file is read or written by one call, which needs no seek."""
@@ -215,7 +235,8 @@ class _File:
         self._position = -1
 
     def stat(self) -> Stat:
-        return self._folder._stat(os.fstat(self._descriptor), Path(self._descriptor, b""))
+        found = self._folder._stat(os.fstat(self._descriptor), Path(self._descriptor, b""))
+        return found._replace(ctime_ns=self._ctimes.get(found.ctime_ns, found.ctime_ns))
 
     def read(self, offset: int, length_bytes: int) -> bytes:
         self._seek(offset)
@@ -233,6 +254,8 @@ class _File:
             rest = rest[os.write(self._descriptor, rest) :]
 
     def set(self, mtime_ns: int | None, mode: int | None) -> None:
+        if self._is_new and windows.is_windows():  # or a delayed write sets the time again
+            os.fsync(self._descriptor)
         with suppress(PermissionError):
             if mtime_ns is not None:
                 target = self._descriptor if os.utime in os.supports_fd else self._path

@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 from threading import Lock
 from typing import TypeVar
+from unicodedata import normalize
 
 import trio
 
@@ -109,7 +110,8 @@ class Connection:
         found = {}
         for one in (await self.rest.call("GET", "/shares"))["received"]:
             own = one["file"]["file_name"]
-            is_meant = name in (own, one["file"]["path"], f"{one['maker']}/{own}", one["share_id"])
+            names = own, one["file"]["path"], f"{one['maker']}/{own}", one["share_id"]
+            is_meant = normalize("NFC", name) in (normalize("NFC", other) for other in names)
             if is_meant and one["file"]["kind"] == "folder":
                 found[int(one["file"]["file_id"])] = own
         return found

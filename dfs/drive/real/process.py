@@ -20,7 +20,7 @@ from filelock import Timeout
 from msgspec.structs import replace
 
 from dfs.drive.engine import Engine, Setup
-from dfs.drive.names import IGNORE_FILE, Rules
+from dfs.drive.names import IGNORE_FILE
 from dfs.drive.real import memory, settings, watcher
 from dfs.drive.real.folder import RealFolder
 from dfs.drive.real.machine import Connection, Limit, RealEnv
@@ -95,13 +95,24 @@ class Syncer:
         if wanted.url not in machine.tokens:
             raise Failure(Code.CONFIG, f"you are not logged in: `dfs drive login {wanted.url}`")
         connection = Connection(wanted.url, machine.tokens[wanted.url], *self._limits)
-        rules, status = self._rules(wanted, folder), None
+        rules, status = self._own.rules(wanted.excluded, folder.refusal), None
         with closing(_connect(self._own.database)) as database, closing(connection.rest):
             connection.is_current = lambda: self._marks() == marks
             top = wanted.top, wanted.path, connection.find, partial(self._remember, wanted)
             about = rules, machine.device, *top, self._changed
             async with trio.open_nursery() as nursery:
-                engine = Engine(Setup(self._env, folder, database, connection, *about), nursery)
+                engine = Engine(
+                    Setup(
+                        self._env,
+                        folder,
+                        database,
+                        connection,
+                        *about,
+                        followed=self._own.followed(),
+                        keep_followed=self._own.keep_followed,
+                    ),
+                    nursery,
+                )
                 self._take_orders(engine)
                 self._is_due = trio.Event()
                 self._publish(Status("syncing"))
@@ -119,15 +130,6 @@ class Syncer:
         if (top, path) != (known.top, known.path):
             self._own.write(replace(self._own.read(), top=top, path=path))
             known.top, known.path = top, path
-
-    def _rules(self, wanted: FolderSettings, folder: RealFolder) -> Rules:
-        path = Path(self._own.folder, os.fsdecode(IGNORE_FILE))
-        try:
-            return Rules(
-                path.read_bytes() if os.path.lexists(path) else b"", wanted.excluded, folder.refusal
-            )
-        except (ValueError, OSError) as error:
-            raise Failure(Code.CONFIG, f"{path} cannot be used: {error}") from None
 
     def _marks(self) -> object:
         """Return what changes when the engine has to begin again."""
@@ -211,6 +213,7 @@ async def run_all(show: Show) -> NoReturn:
 
 
 def _connect(path: Path) -> sqlite3.Connection:
+    os.close(os.open(path, os.O_RDONLY | os.O_CREAT, 0o600))  # it has the texts for merging
     database = sqlite3.connect(path)
     try:
         for setting in (
@@ -218,6 +221,7 @@ def _connect(path: Path) -> sqlite3.Connection:
             "journal_mode=WAL",
             "synchronous=FULL",
             "fullfsync=1",
+            "secure_delete=1",
         ):
             database.execute(f"PRAGMA {setting}")
         database.execute("PRAGMA cache_size=-16000")

@@ -4,6 +4,7 @@
     FOLDER/.dfs/settings.json   `FolderSettings`
     FOLDER/.dfs/orders/NAME     an `Order`, which the client removes when it has taken it
     FOLDER/.dfs/status.json     the client's `Report`
+    FOLDER/.dfs/followed.json   `Followed`: where excluded and ignored paths are now
     FOLDER/.dfs/lock            is locked by the client that syncs the folder
 
 CONFIG is `$XDG_CONFIG_HOME/dfs` if that variable is set, else the system's place for settings.
@@ -14,23 +15,28 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Literal, TypeVar
 
 import msgspec
-import platformdirs
 from filelock import FileLock, Timeout
 from msgspec import Struct, field
 
+from dfs import windows
+from dfs.drive.choices import Followed
+from dfs.drive.names import IGNORE_FILE, Rules
 from dfs.drive.seams import OWN
 from dfs.drive.status import Status
 from dfs.errors import Code, Failure, quoted, unknown_format
+from dfs.rest.connections import config_directory
 
 T = TypeVar("T")
 
 FORMAT = "dfs drive 1"
+REPLACE_ATTEMPTS, REPLACE_PAUSE_S = 50, 0.02
 
 
 class Machine(Struct):
@@ -78,8 +84,7 @@ class Report(Struct):
 
 
 def machine_path() -> Path:
-    base = os.environ.get("XDG_CONFIG_HOME")
-    return (Path(base, "dfs") if base else platformdirs.user_config_path("dfs")) / "drive.json"
+    return config_directory() / "drive.json"
 
 
 def read_machine() -> Machine:
@@ -116,6 +121,25 @@ class Own:
     def write(self, settings: FolderSettings) -> None:
         _write(self.settings_path, msgspec.json.format(msgspec.json.encode(settings)), sync=True)
 
+    def followed(self) -> Followed:
+        try:
+            return msgspec.json.decode((self.path / "followed.json").read_bytes(), type=Followed)
+        except (OSError, msgspec.DecodeError):
+            return Followed()
+
+    def keep_followed(self, followed: Followed) -> None:
+        _write(self.path / "followed.json", msgspec.json.encode(followed), sync=True)
+
+    def rules(self, excluded: list[bytes], refusal: Callable[[bytes], str]) -> Rules:
+        """Raises Failure CONFIG."""
+        path = Path(self.folder, os.fsdecode(IGNORE_FILE))
+        folds_case = os.path.lexists(self.path / self.settings_path.name.upper())
+        try:
+            ignored = path.read_bytes() if os.path.lexists(path) else b""
+            return Rules(ignored, excluded, refusal, folds_case)
+        except (ValueError, OSError) as error:
+            raise Failure(Code.CONFIG, f"{path} cannot be used: {error}") from None
+
     @contextmanager
     def locked(self, wait_s: float = 0.2) -> Iterator[None]:
         """A context in which nobody else syncs the folder. Raises Timeout."""
@@ -149,9 +173,13 @@ class Own:
         return found
 
     def report(self, report: Report) -> None:
-        """A full disk must not stop the client."""
-        with suppress(OSError):
+        """A full disk must not stop the client, or leave an old "synced"."""
+        try:
             _write(self._status, msgspec.json.encode(report), sync=False)
+        except OSError:
+            with suppress(OSError):
+                self._status.unlink()
+                _write(self._status, msgspec.json.encode(report), sync=False)
 
     def last_report(self) -> Report | None:
         try:
@@ -179,7 +207,17 @@ def _write(path: Path, data: bytes, *, sync: bool) -> None:
             file.flush()
             if sync:
                 os.fsync(file.fileno())
-        os.replace(new, path)
+        _replace(new, path)
     except OSError:
         new.unlink(missing_ok=True)
         raise
+
+
+def _replace(new: Path, path: Path) -> None:
+    """Windows refuses while another process reads the file."""
+    for _ in range(REPLACE_ATTEMPTS if windows.is_windows() else 0):
+        with suppress(PermissionError):
+            os.replace(new, path)
+            return
+        time.sleep(REPLACE_PAUSE_S)
+    os.replace(new, path)

@@ -65,7 +65,7 @@ async def watch(
                 await trio.to_thread.run_sync(
                     follow, not ready.is_set(), skips, abandon_on_cancel=True
                 )
-            except (OSError, RuntimeError) as error:
+            except (OSError, RuntimeError, ImportError) as error:
                 skips |= isinstance(error, PermissionError)
                 if pause_s == PAUSE_S and UNDECODABLE not in str(error):
                     log.warning("%s: changes may be noticed late: %s", path, error)
@@ -100,4 +100,5 @@ def _by_library(path: str, stop: threading.Event, skips: bool) -> Iterator[list[
         real = {above: os.path.join(os.path.realpath(above), b"") for above in dict(found)}
         inside = (one for one in found if real[one[0]].startswith(prefix))
         paths = [real[above].removeprefix(prefix) + name for above, name in inside]
+        paths = [one.replace(os.sep.encode(), b"/") for one in paths]
         yield [one for one in paths if one.partition(b"/")[0] not in (OWN, b"")]

@@ -59,6 +59,7 @@ async def batch(call: Call) -> Response:
             for change in changes:
                 if not len(some) % CHANGES_PER_YIELD:
                     await trio.lowlevel.checkpoint()
+                    await scope.confirm()
                 some.append(await _result(scope, change))
             results += some
             if kind is MakeFolder:
@@ -83,6 +84,8 @@ async def _carry_out(scope: Scope, change: messages.Change) -> messages.Node | N
             return await _touch(scope, change)
         case Move():
             return await _move(scope, change)
+        case MakeFolder() if change.renews:
+            return await _renew_folder(scope, change)
         case MakeFolder():
             return await _make_folder(scope, change)
         case Remove():
@@ -237,6 +240,26 @@ async def _make_folder(scope: Scope, make: MakeFolder) -> messages.Node:
     if make.permissions is not None:
         await _restrict(scope, made.inode, files.caller, make.permissions)
     return _entry(scope, folder, make.name, await files.attributes(made.inode))
+
+
+async def _renew_folder(scope: Scope, make: MakeFolder) -> messages.Node:
+    """End what a removal would end. So it needs the right to remove the folder and its files."""
+    parts, node = scope.call.parts, await scope.child(make.folder, make.name)
+    if node.inode != make.renews or not node.is_folder:
+        raise os_failure(errno.ESTALE)
+    node.remover()
+    node.caller_for(CHANGE)
+    identities = parts.share_rights.identities
+    identity = (await identities.held_by(node.inode)).number
+    if identity or not identities.is_available:
+        async for share in parts.shares.each():
+            if share.identity == identity if share.identity else share.inode == node.inode:
+                await parts.shares.remove(share)
+                scope.call.record("unshare", node, "a device has replaced the folder")
+        await parts.uploads.purge_forbidden()
+        if thread := await parts.comments.thread_of(node):
+            await parts.comments.threads.remove(thread)
+    return described(node)
 
 
 async def _remove(scope: Scope, remove: Remove) -> None:

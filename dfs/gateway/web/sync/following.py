@@ -71,14 +71,19 @@ async def changes(call: Call) -> Response:
 
 async def wait(call: Call) -> Response:
     wanted, feed = await body_of(call, messages.Wait), call.parts.feed
-    top, cursor = (await Scope.of(call, wanted.top)).top.inode, _parsed(wanted.cursor)
+    scope = await Scope.of(call, wanted.top)
+    top, cursor, has_changes = scope.top.inode, _parsed(wanted.cursor), False
     with call.parts.env.clock.move_on_after(messages.WAIT_MAX_S):
-        while True:
+        while not has_changes:
             page = await page_after(call, await feed.wait_past(cursor))
-            if top in page.changed.values() or await _folders_below(call, page, top):
-                return answer(messages.Waited(str(cursor), True))
-            cursor = max(cursor, page.end)
-    return answer(messages.Waited(str(cursor), False))
+            await scope.confirm()  # the end of a token or share is a change, too
+            changed = page.changed.values()
+            if any(step.attributes.inode in changed for step in scope.top.ancestry[:-1]):
+                scope = await Scope.of(call, top)  # such as a chmod further up
+            has_changes = top in changed or bool(await _folders_below(call, page, top))
+            cursor = cursor if has_changes else max(cursor, page.end)
+    await scope.confirm()
+    return answer(messages.Waited(str(cursor), has_changes))
 
 
 def _parsed(cursor: str) -> Cursor:

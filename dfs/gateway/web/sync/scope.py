@@ -15,13 +15,13 @@ from dfs.errors import Code, Failure, os_failure
 from dfs.files import encrypted
 from dfs.files.user_files import stamp_of
 from dfs.gateway.common.rights import Node
-from dfs.gateway.web import errors
+from dfs.gateway.web import authentication, errors
 from dfs.gateway.web.api.schemas import kind_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.folders import must_be_folder
 from dfs.gateway.web.share_rights import reached
-from dfs.gateway.web.sync.stamps import Stamped, stamped
+from dfs.gateway.web.sync.stamps import Stamped, maker_of, stamped
 from dfs.http.connection import Response
 from dfs.messages.common import ROOT, Attributes
 from dfs.namespace.permissions import EXECUTE, READ
@@ -104,9 +104,19 @@ class Scope:
         """Whether any right on the top allows changes, there or further down."""
         return any(right.may_change for right in self.top.rights)
 
+    async def confirm(self) -> None:
+        """Raise 401 or 404 if the login or a share has ended since the request began."""
+        if not await self.call.is_still_allowed():
+            if await authentication.principal_of(self.call.parts, self.call.request) is None:
+                raise authentication.unknown()
+            await Scope.of(self.call, self.top.inode)
+            raise WebError(503, "unavailable", "Your rights have just changed.", "Try again.")
+
     def stamped(self, stamp: messages.Stamp) -> AbstractAsyncContextManager[Stamped]:
         """See `dfs.gateway.web.sync.stamps`."""
-        return stamped(self.root, self.call.principal.account.uid, stamp)
+        return stamped(
+            self.root, self.call.principal.account.uid, stamp, maker_of(self.call.principal)
+        )
 
     async def folder(self, id: int) -> Node:
         """Return the top, or a folder below it. Raises ENOENT."""

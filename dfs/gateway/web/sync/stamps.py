@@ -14,6 +14,9 @@ remove a stamp.
 
 The attribute `MADE` has the number of the last batch that made folders, and their ids, in decimal
 digits with spaces between. So a client that has lost the answer can tell them from a colleague's.
+
+The attribute `MAKER` names the token that has made the stamp, after `LIMITED` if that is for one
+folder or for reading. Those stamps are counted apart, so they never displace their owner's others.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from contextlib import asynccontextmanager
 
 from dfs.errors import ignoring
 from dfs.files.user_files import HIDDEN, Files, attribute_of
+from dfs.gateway.accounts.principal import Principal
 from dfs.gateway.web.errors import WebError
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetXattr
@@ -31,7 +35,8 @@ from dfs.sync.messages import Stamp
 
 FOLDER = HIDDEN, b"drives"
 NUMBER, MADE = b"user.dfs.stamp", b"user.dfs.made"
-STAMPS_MAX = 500  # of one person; the least recently used ones go
+MAKER, LIMITED = b"user.dfs.maker", b"limited "
+STAMPS_MAX = 500  # of one person, and as many of their limited tokens
 
 
 class Stamped:
@@ -52,9 +57,11 @@ class Stamped:
 
 
 @asynccontextmanager
-async def stamped(root: Files, uid: int, stamp: Stamp) -> AsyncIterator[Stamped]:
+async def stamped(
+    root: Files, uid: int, stamp: Stamp, maker: bytes = b""
+) -> AsyncIterator[Stamped]:
     """A context for a request's work. All is committed at its end. Raises 409 `other_history`."""
-    inode = await _find(root, uid, stamp)
+    inode = await _find(root, uid, stamp, maker)
     stored = await attribute_of(root.client, inode, NUMBER, ROOT) or b""
     if not _is_known(stamp, int(stored or 0)):
         raise other_history()
@@ -71,21 +78,41 @@ def _is_known(stamp: Stamp, last: int) -> bool:
     return stamp.seen <= last < stamp.number and not any(a < last < b for a, b in stamp.gaps)
 
 
-async def _find(root: Files, uid: int, stamp: Stamp) -> int:
+async def _find(root: Files, uid: int, stamp: Stamp, maker: bytes) -> int:
     folder = await root.descend(root.client.root_inode, FOLDER, make=True)
     assert folder is not None
     prefix = b"%d-" % uid
     name = prefix + stamp.drive.encode()
     found = await root.child(folder, name)
     if found is None and not stamp.seen:
-        own = [(one.attributes.ctime_ns, one.name) async for one in root.listed(folder, prefix)]
-        for _, old in sorted(own)[: 1 - STAMPS_MAX]:
-            await root.unlink(folder, old)
+        await _make_room(root, folder, prefix, maker)
         await root.touch(folder, name)
         found = await root.child(folder, name)
+        if found is not None and maker:
+            await root.perform(SetXattr(found.inode, MAKER, maker, 0, ROOT))
     if found is None:
         raise other_history()
     return found.inode
+
+
+def maker_of(principal: Principal) -> bytes:
+    is_limited = principal.top or not principal.may_change
+    return (LIMITED if is_limited else b"") + principal.token.encode()
+
+
+async def _make_room(root: Files, folder: int, prefix: bytes, maker: bytes) -> None:
+    """Remove the least recently used stamps of the token that has most."""
+    entries = [one async for one in root.listed(folder, prefix)]
+    if len(entries) < STAMPS_MAX:
+        return
+    by_maker = dict[bytes, list[bytes]]()
+    for entry in sorted(entries, key=lambda one: one.attributes.ctime_ns):
+        with ignoring(errno.ENOENT):
+            other = await attribute_of(root.client, entry.attributes.inode, MAKER, ROOT) or b""
+            if other.startswith(LIMITED) == maker.startswith(LIMITED):
+                by_maker.setdefault(other, []).append(entry.name)
+    for _ in range(sum(map(len, by_maker.values())) + 1 - STAMPS_MAX):
+        await root.unlink(folder, max(by_maker.values(), key=len).pop(0))
 
 
 def other_history() -> WebError:

@@ -1,0 +1,85 @@
+"""What a user ignores or excludes stays so, however it is written and whoever renames it."""
+
+from __future__ import annotations
+
+import pytest
+
+from dfs.drive.names import Rules
+from dfs.drive.nodes import IGNORED
+from tests.drive.devices import in_turn, on_drives, two_devices
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Bu\u0308ro/\n".encode(),
+        "*.log\r\n/Büro/key.pem\r\n".encode("utf-16"),
+        "Büro/*\r\n".encode("utf-16-le"),
+        "# Schlüssel\r\n*.pem\r\n".encode("cp1252"),
+        ".\\Büro\\key.pem".encode("utf-8-sig"),
+        "BÜRO\\".encode(),
+    ],
+)
+def test_a_rule_matches_as_people_write_it(text: bytes) -> None:
+    rules = Rules(text, (), lambda _: "", folds_case=True)
+    for path in ("Büro/key.pem", "Bu\u0308ro/key.pem"):
+        assert rules.problem(path.encode(), is_folder=False) == IGNORED
+    assert rules.problem(b"other", is_folder=False) == ""
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Büro/\r\n".encode("cp1252"),
+        b"*.log\n" + "key.pem\r\n".encode("utf-16-le"),
+        "*.log\r\n".encode("utf-16") + b"keys.pem\r\n",
+    ],
+)
+def test_an_encoding_that_is_in_doubt_is_refused(text: bytes) -> None:
+    with pytest.raises(ValueError, match="as UTF-8"):
+        Rules(text, (), lambda _: "")
+
+
+@on_drives
+async def test_what_is_ignored_stays_so_through_renames_and_a_restore(drives):
+    one, two = await two_devices(drives, {"a/b/f": b"f"})
+    two.ignored = b"/a/b/*.pem\n/secrets/\n*.tmp\n"
+    for path in ("a/b/key.pem", "secrets/s", "draft.tmp"):
+        two.write(path, b"local")
+    await two.sync()
+    one.move("a", "x")
+    two.move("a/b", "a/y")
+    two.move("secrets", "vault")
+    two.move("draft.tmp", "draft")
+    await in_turn(one, two)
+    two.write("x/y/later.pem", b"local")
+    two.folder.restore(two.folder.image(), keeps_inodes=False)
+    await two.sync()
+    assert (await drives.files()).keys() == {"x/y/f", "draft"}
+    two.ignored = b""
+    await two.sync()
+    assert await drives.files() == two.files()
+
+
+@on_drives
+async def test_an_exclusion_follows_its_file_or_folder_and_leaves_the_old_name(drives):
+    one, two = await two_devices(drives, {"a/film": b"1", "big/f": b"2", "disk": b"3"})
+    two.excluded = [b"a/film", b"big", b"disk"]
+    await two.sync()
+    one.write("a/film", b"saved")
+    await in_turn(one, two)
+    one.move("a", "b")
+    one.move("big", "huge")
+    one.move("disk", "image")
+    for path in (newcomers := {"a/film", "big/new", "disk"}):
+        one.write(path, b"new")
+    await in_turn(one, two)
+    assert two.files().keys() == newcomers
+    one.move("b/film", "movie")
+    await in_turn(one, two)
+    two.folder.restore(two.folder.image(), keeps_inodes=False)
+    await two.sync()
+    assert two.files().keys() == newcomers
+    two.excluded = []
+    await two.sync()
+    assert two.files() == one.files()

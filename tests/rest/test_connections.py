@@ -1,0 +1,90 @@
+"""The REST client with proxies and a private authority. All servers are on loopback."""
+
+from __future__ import annotations
+
+import ssl
+import threading
+from contextlib import closing, contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+import trio
+
+from dfs.cli import main
+from dfs.errors import Code, Failure
+from dfs.rest import RestClient
+from tests.support.certificates import make_certificate
+from tests.support.forward_proxy import clear_proxy_variables, forward_proxy
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self) -> None:
+        body = b'{"name": "ann"}'
+        self.send_response_only(200)
+        self.send_header("Content-Length", str(len(body) + self.path.endswith("/short")))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+@pytest.fixture(autouse=True)
+def plain_machine(tmp_path, monkeypatch) -> None:
+    clear_proxy_variables(monkeypatch)
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    monkeypatch.chdir(tmp_path)
+
+
+@contextmanager
+def serving(scheme: str, directory):
+    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        if scheme == "https":
+            make_certificate(directory / "ca.pem", directory / "key.pem")
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            context.load_cert_chain(directory / "ca.pem", directory / "key.pem")
+            server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        try:
+            yield f"{scheme}://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
+def name_at(url: str) -> str:
+    with closing(RestClient(url, "dfs_token")) as rest:
+        return trio.run(rest.call, "GET", "/me")["name"]
+
+
+@pytest.mark.parametrize("options", [(), ("--ca", "ca.pem")])
+def test_the_authority_of_a_login_is_kept_for_that_gateway(tmp_path, monkeypatch, options) -> None:
+    with serving("https", tmp_path) as url:
+        with pytest.raises(Failure, match="login --ca FILE"):
+            name_at(url)
+        with monkeypatch.context() as shell:
+            if not options:
+                shell.setenv("SSL_CERT_FILE", "ca.pem")
+            assert main.run(["drive", "login", url, "--token", "dfs_token", *options]) == 0
+        (tmp_path / "ca.pem").rename("moved.pem")
+        assert name_at(url) == "ann"
+        monkeypatch.setenv("SSL_CERT_FILE", "moved.pem")
+        with pytest.raises(Failure, match="mismatch"):
+            name_at(url.replace("127.0.0.1", "localhost"))
+
+
+@pytest.mark.parametrize(("scheme", "method"), [("http", "GET"), ("https", "CONNECT")])
+def test_the_proxy_variables_hold(tmp_path, monkeypatch, scheme, method) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", "ca.pem")
+    with serving(scheme, tmp_path) as url:
+        with forward_proxy(monkeypatch) as methods:
+            assert (name_at(url), methods) == ("ann", [method])
+        with forward_proxy(monkeypatch, "ann:wrong"):
+            with pytest.raises(Failure, match=r"the proxy .* 407"):
+                name_at(url)
+            monkeypatch.setenv("NO_PROXY", "127.0.0.0/8")
+            assert name_at(url) == "ann"
+
+
+def test_an_answer_that_ends_early_is_an_error(tmp_path) -> None:
+    with serving("http", tmp_path) as url, closing(RestClient(url, "dfs_token", 1.0)) as rest:
+        with pytest.raises(Failure) as raised:
+            trio.run(rest.send, "GET", "/short", b"", int, int)
+        assert raised.value.code is Code.CONNECTION_LOST
