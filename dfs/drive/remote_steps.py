@@ -68,7 +68,7 @@ class RemoteSteps:
                 return messages.Remove(*at.remote, synced.remote.version, with_folder)
             case steps.MoveFile():
                 self._note_sent(step.to.local, step.synced.local)
-                return messages.Move(*at.remote, step.inode, *step.to.remote)
+                return messages.Move(*at.remote, step.inode, *step.to.remote, may_copy=True)
             case steps.Touch():
                 self._note_sent(at.local, step.local)
                 version = step.remote.version
@@ -76,7 +76,7 @@ class RemoteSteps:
             case steps.MoveFolder():
                 pair = state.pairs[step.key]
                 state.set_pair(step.key, replace(pair, moving=(REMOTE, step.to.spot)))
-                return messages.Move(*at.remote, pair.keys[REMOTE], *step.to.remote)
+                return messages.Move(*at.remote, pair.keys[REMOTE], *step.to.remote, may_copy=True)
             case steps.RenewFolder():
                 return messages.MakeFolder(*at.remote, renews=step.pair.keys[REMOTE])
             case steps.RemoveFolder() if step.litter:
@@ -129,6 +129,9 @@ class RemoteSteps:
                 raise nonsense("a result lacks its file")
             else:
                 self._done(step, change, remote_of(result.node))
+        for (step, _), result in zip(requests, results, strict=True):
+            if result.copies:
+                self._follow_copies(step, dict(result.copies))
         await self._state.commit()
         return sum(not result.error for result in results)
 
@@ -153,6 +156,22 @@ class RemoteSteps:
                 pair = Pair((step.other, remote.id), at.spot, remote.permissions)
                 state.set_pair(step.key or state.new_key(), pair)
                 state.set_note(at.local)
+
+    def _follow_copies(self, move: Step, copies: dict[messages.Version, messages.Version]) -> None:
+        """Let the records of what was moved name its copies."""
+        state = self._state
+        spots = [move.to.spot] if isinstance(move, steps.MoveFile) else []
+        for (old, _), (new, _) in copies.items():
+            if key := state.paired[REMOTE].get(old):
+                pair = state.pairs[key]
+                state.set_pair(key, replace(pair, keys=(pair.keys[LOCAL], new)))
+                spots += [(key, name) for name in state.synced_in(key)]
+        for spot in spots:
+            synced = state.synced(spot)
+            if synced is not None and synced.remote.version in copies:
+                id, version = copies[synced.remote.version]
+                remote = replace(synced.remote, id=id, data_version=version)
+                state.set_synced(spot, replace(synced, remote=remote))
 
     def _refused(self, step: Step, change: messages.Change, result: messages.Result) -> None:
         if isinstance(step, steps.RemoveFile):

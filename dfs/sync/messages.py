@@ -233,13 +233,17 @@ class Touch(Struct, tag="touch"):
 
 
 class Move(Struct, tag="move"):
-    """Give the file or folder with that id a free name."""
+    """Give the file or folder with that id a free name.
+
+    `may_copy`: if quota or key differ, the gateway may copy and remove it. See `Result.copies`.
+    """
 
     folder: Number
     name: bytes
     id: Number
     new_folder: Number
     new_name: bytes
+    may_copy: bool = False
 
 
 class MakeFolder(Struct, tag="mkdir"):
@@ -279,11 +283,15 @@ class Batch(Struct):
 
 
 class Result(Struct):
-    """The outcome of one change. `message` is for people."""
+    """The outcome of one change. `message` is for people.
+
+    `copies` has the old and the new version of each file and folder that a move has copied.
+    """
 
     node: Node | None = None
     error: Text = ""
     message: str = ""
+    copies: list[tuple[Version, Version]] = []
 
 
 def device_code(digest: str) -> str:

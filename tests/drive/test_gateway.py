@@ -198,7 +198,7 @@ def test_a_device_is_confirmed_in_the_browser_and_makes_nothing_that_outlives_it
     on_site(tmp_path, work)
 
 
-@pytest.mark.parametrize("limit", ["directory", "may_change"])
+@pytest.mark.parametrize("limit", ["directory", "scope"])
 def test_a_limited_token_displaces_only_its_own_stamps(tmp_path, monkeypatch, limit) -> None:
     async def work(site: Site) -> None:
         async def status(user: User, drive: int, seen: int) -> int:
@@ -206,7 +206,7 @@ def test_a_limited_token_displaces_only_its_own_stamps(tmp_path, monkeypatch, li
             return (await post(user, "changes", asked)).status
 
         top = int(await site.folder(ANN, "/ann/a"))
-        limits = {limit: top if limit == "directory" else False}
+        limits = {limit: top if limit == "directory" else "read"}
         users = [await site.user(ANN), *[await site.user(ANN, **limits) for _ in range(2)]]
         for drive in range(8):
             assert await status(users[min(drive, 2)], drive, 0) == 200

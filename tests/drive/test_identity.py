@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from dfs.messages.common import ROOT
+from dfs.messages.operations import SetQuota
 from tests.drive.devices import Device, Drives, chmod, in_turn, on_drives, two_devices, with_drives
+from tests.gateway.web.site import ANN
 
 FILES = {"a": b"private", "b": b"public", "d/f": b"inner"}
 # What a user does; where the private file "a" and the private folder "d" are then; what else has to
@@ -47,7 +50,8 @@ async def link(drives: Drives, path: str) -> None:
 
 async def linked_paths(drives: Drives) -> set[str]:
     shares = await drives.devices[0].link.user.good("GET", "shares")
-    return {one["file"]["path"].removeprefix("/ann/") for one in shares["given"]}
+    inodes = {int(one["file"]["file_id"]) for one in shares["given"]}
+    return {path.decode() for path, _, found in await drives.entries() if found.inode in inodes}
 
 
 @on_drives
@@ -139,3 +143,31 @@ async def test_a_rename_is_seen_while_the_new_name_is_still_written_to(drives):
     await drives.clock.sleep(4)
     assert await drives.files() == device.files()
     assert await private_paths(drives) == {"d/c"}
+
+
+@on_drives
+async def test_links_and_modes_follow_a_move_into_a_quota_with_an_edit(drives):
+    limited = int(await drives.site.folder(ANN, "/ann/q"))
+    await drives.site.mount.perform(SetQuota(limited, 100, 0, 0, ROOT))
+    one, two = await two_devices(drives, FILES | {"d/x/g": b"g", "d/x/h": b"h"})
+    for path in ("a", "d", "d/f"):
+        await chmod(drives, path, 0o700)
+        await link(drives, path)
+    act(one, "mv a q/c, edit q/c, mv d q/e, edit q/e/f, rm q/e/x/h")
+    written = one.files()
+    await in_turn(one, two)
+    assert await drives.files() == two.files() == written
+    assert await linked_paths(drives) == await private_paths(drives) == {"q/c", "q/e", "q/e/f"}
+
+
+@on_drives
+async def test_a_folder_that_was_removed_file_by_file_is_restored_whole(drives):
+    device, _ = await two_devices(drives, files := {f"d/{n}": b"%d" % n for n in range(4)})
+    for path in (*files, "d"):
+        device.remove(path)
+        await device.sync()
+    ann = device.link.user
+    (listed,) = (one for one in (await ann.good("GET", "trash")).values() if isinstance(one, list))
+    await ann.good("POST", f"kept/{listed[0]['kept_id']}/restore", {})
+    await device.sync()
+    assert device.files() == files

@@ -62,9 +62,9 @@ async def test_what_desktops_leave_goes_with_its_folder(drives):
 
 @on_drives
 async def test_refusals_name_their_cause_and_small_files_pass_a_proxy(drives):
-    device, _ = await two_devices(drives, {"full/f": b"f"})
-    inode = (await drives.attributes("full")).inode
-    await drives.site.mount.perform(SetQuota(inode, 0, 1, 1, ROOT))
+    device = await drives.device()
+    inode = int(await drives.site.folder(ANN, "/ann/full"))
+    await drives.site.mount.perform(SetQuota(inode, 0, 1, 0, ROOT))
     device.link.body_max_bytes = 10_000
     for number in range(8):
         device.write(f"photo{number}", LARGE[:3000])
@@ -101,7 +101,7 @@ async def test_a_download_goes_on_after_a_restart_unless_its_part_is_damaged(dri
 @on_drives
 async def test_a_file_that_outruns_its_upload_arrives_whole_and_is_reported(drives):
     device = await drives.device()
-    device.link.fate = lambda route: (2.0 if "/upload/" in route or "piece" in route else 0.001, "")
+    device.link.fate = lambda route: (2.0 if route.endswith(("/0", "/piece")) else 0.001, "")
     drives.nursery.start_soon(partial(device.run, once=False))
     versions, said = [], set()
     for number in range(8):

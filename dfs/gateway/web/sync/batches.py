@@ -29,6 +29,7 @@ from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.saving import MODE, Destination
 from dfs.gateway.web.sync.contents import outline_of
+from dfs.gateway.web.sync.copy_moves import move_by_copy
 from dfs.gateway.web.sync.scope import Scope, answer, body_of, described, refusal_of
 from dfs.http.connection import Response
 from dfs.layout import CONTENTS_MAX_BYTES
@@ -70,6 +71,10 @@ async def batch(call: Call) -> Response:
 
 async def _result(scope: Scope, change: messages.Change) -> Result:
     try:
+        if isinstance(change, Move) and change.may_copy:
+            with ignoring(errno.EXDEV):
+                return Result(await _move(scope, change))
+            return await move_by_copy(scope, change)
         return Result(await _carry_out(scope, change))
     except (Failure, WebError) as error:
         refusal = refusal_of(error)
@@ -264,7 +269,7 @@ async def _renew_folder(scope: Scope, make: MakeFolder) -> messages.Node:
 
 async def _remove(scope: Scope, remove: Remove) -> None:
     node = await scope.child(remove.folder, remove.name)
-    keep = int(Keep.WITH_DIRECTORY if remove.with_folder else Keep.ALONE)
+    keep = int(Keep.WITH_DIRECTORY if remove.with_folder else Keep.IN_RUN)
     where = remove.folder, remove.name, node.remover()
     if node.inode != remove.version[0]:
         raise os_failure(errno.ESTALE)
