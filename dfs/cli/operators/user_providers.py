@@ -12,6 +12,7 @@ from msgspec.structs import asdict
 from dfs.cli import output
 from dfs.cli.operators.accounts import managing, people_of
 from dfs.cli.target import CommandSession
+from dfs.config import text_file
 from dfs.errors import Code, Failure
 from dfs.gateway.accounts.registry import Registry, refusal
 from dfs.gateway.people.identities import Identities
@@ -40,7 +41,7 @@ def read_secret(what: str) -> str:
     """Return a line of standard input, or ask for it."""
     if sys.stdin.isatty():
         return str(click.prompt(what, hide_input=True, err=True))
-    if not (secret := sys.stdin.readline(4096).strip()):
+    if not (secret := text_file.read_secret(sys.stdin.buffer).strip()):
         raise click.UsageError(f"{what} is missing: standard input is empty.")
     return secret
 
@@ -53,6 +54,7 @@ def read_secret(what: str) -> str:
 @click.option("--secret-stdin", is_flag=True, help="Read the client's secret from standard input.")
 @click.option("--label", default="", help="The text on the login button; by default NAME.")
 @click.option("--create-accounts", "creates", is_flag=True, help="For whoever it vouches for.")
+@click.option("--trust-email", "trusts_email", is_flag=True, help="Take unverified addresses, too.")
 @click.option("--require-group", "required", multiple=True, help="Only its members may log in.")
 @click.option("--group", "pairs", multiple=True, metavar="THEIRS=OURS", help="Follow a group.")
 @click.option("--admin-group", "admins", multiple=True, help="Just its members are administrators.")
@@ -102,6 +104,7 @@ async def list_command(session: CommandSession, registry: Registry, as_json: boo
         people: list[dict[str, Any]] = [
             {"name": await registry.accounts.shown(one.uid), "subject": one.subject}
             | {"checked": output.timestamp(one.checked_ns), "refused": one.is_refused}
+            | {"doubt": one.doubt}
             async for _, one in providers.identities.each()
             if one.provider == provider.name
         ]
@@ -112,6 +115,7 @@ async def list_command(session: CommandSession, registry: Registry, as_json: boo
                 one["name"],
                 one["subject"],
                 "refused" if one["refused"] else f"checked {one['checked']}",
+                one["doubt"],
             ]
             for one in people
         ]
@@ -166,7 +170,7 @@ async def unlink_command(
 @command.command("check")
 @managing
 async def check_command(session: CommandSession, _registry: Registry) -> None:
-    """Ask the providers about all their people now, as a gateway does daily."""
+    """Ask the providers about all their people now, as a gateway does hourly."""
     if problems := await _identities(session).check_all():
         text = "; ".join(f"{name} cannot be asked: {why}" for name, why in problems.items())
         raise Failure(Code.UNAVAILABLE, text)

@@ -1,15 +1,17 @@
-"""Turns what a provider says into an account, and asks it daily whether that still holds.
+"""Turns what a provider says into an account, and asks it hourly whether that still holds.
 
-A refusal suspends the account: its sessions, tokens, S3 keys and shares do nothing until that
-provider lets the person log in again. A provider that is away changes nothing. One that gives no
-refresh token cannot be asked, so its people have to log in every `UNCHECKED_NS`.
+A check has one of four results:
+
+- The provider vouches for the person. Groups and role follow, and a suspension ends.
+- It refuses. The account is suspended: its sessions, tokens, S3 keys and shares do nothing.
+- It does neither, as when it wants a new login or has given no refresh token. After half of
+  `UNCHECKED_NS` the sessions end, so that the person logs in. After all of it, that is a refusal.
+- It is away, which changes nothing.
 """
 
 from __future__ import annotations
 
 import logging
-import re
-import unicodedata
 from functools import partial
 from typing import NoReturn
 
@@ -20,8 +22,17 @@ from dfs.client import Client, origin
 from dfs.errors import Code, Failure, ignoring
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.common.election import Turn
+from dfs.gateway.people.claims import (
+    PROFILE,
+    Claims,
+    group_claim_names,
+    has_too_many_groups,
+    name_stem,
+    trusted_email,
+)
+from dfs.gateway.people.claims import groups_in as groups_in
 from dfs.gateway.people.management import ENABLED, People
-from dfs.gateway.people.open_id import Claims, OpenId, RefusedError, Vouched
+from dfs.gateway.people.open_id import OpenId, RefusedError, UnconfirmedError, Vouched
 from dfs.gateway.people.providers import Identity, Provider, name_of
 from dfs.gateway.s3.auth.accounts import follow
 from dfs.runtime import Env
@@ -30,17 +41,13 @@ log = logging.getLogger(__name__)
 
 DAY_NS = 86_400 * 10**9
 UNCHECKED_NS = 14 * DAY_NS
-LOOK_S, NAMES_TRIED = 1800.0, 100
+CHECKED_FOR_NS = 2400 * 10**9  # Authelia's refresh tokens end after 90 minutes without use
+LOOK_S, NAMES_TRIED = 900.0, 100
+FAILURES_MAX = 10  # in a row, without a sign of life; then a provider is left alone for this round
 
 
-def groups_in(claims: Claims, provider: Provider) -> set[str]:
-    """The claim may be nested, as `realm_access.roles`."""
-    found = claims.get(provider.groups_claim)
-    if found is None:
-        found = claims
-        for part in provider.groups_claim.split("."):
-            found = found.get(part) if isinstance(found, dict) else None
-    return {one for one in (found if isinstance(found, list) else [found]) if isinstance(one, str)}
+class _GoneError(RefusedError):
+    """The refresh token still works, so later checks can end the suspension."""
 
 
 class Identities:
@@ -56,9 +63,7 @@ class Identities:
     async def can_be_checked(self, provider: Provider, vouched: Vouched) -> bool:
         """Whether there is a refresh token. Some providers give one only with a new consent."""
         known = await self._documents.read(name_of(provider, (vouched.claims or {})["sub"]))
-        return bool(
-            vouched.refresh_token or (known and known.refresh_token and not known.is_refused)
-        )
+        return bool(vouched.refresh_token or (known and _working_token(known)))
 
     async def link(self, provider: Provider, subject: str, uid: int) -> None:
         """Bind an identity to an account. Raises RefusedError if another one has it."""
@@ -73,7 +78,12 @@ class Identities:
         claims = vouched.claims or {}
         name, now_ns = name_of(provider, claims["sub"]), self._env.clock.wall_ns()
         identity = await self._documents.read(name)
-        if not _is_admitted(provider, claims):
+        groups = None if has_too_many_groups(claims, provider) else groups_in(claims, provider)
+        was_admitted = identity and identity.refresh_token and not identity.is_refused
+        if groups is None and provider.required and not was_admitted:
+            remedy = "an administrator has to add the scope User.Read"
+            raise RefusedError(f"you are in too many groups for it to name them: {remedy}")
+        if not _is_admitted(provider, groups):
             if identity is not None:
                 await self._suspend(name, identity)
             raise RefusedError("you are in none of the groups that may log in here")
@@ -81,13 +91,17 @@ class Identities:
             await self.link(provider, claims["sub"], (await self._create(provider, claims)).uid)
 
         def vouched_for(old: Identity) -> Identity:
-            token = vouched.refresh_token or old.refresh_token
-            return replace(old, checked_ns=now_ns, refresh_token=token, is_refused=False)
+            token = vouched.refresh_token or _working_token(old)
+            new = _confirmed(old, vouched, now_ns)
+            return replace(new, refresh_token=token, user_info=vouched.user_info)
 
         identity = await self._documents.change(name, vouched_for)
-        account = identity and await self._apply(provider, claims, identity.uid)
+        account = identity and await self._apply(provider, groups, identity.uid)
         if not account or not account.enabled:
             raise RefusedError("your account is disabled here")
+        if not account.email and (email := trusted_email(claims, provider)):
+            with ignoring(Code.CONFIG):  # another account has that address
+                return await self._people.change(account, await self._people.checked(email=email))
         return account
 
     async def _create(self, provider: Provider, claims: Claims) -> Account:
@@ -95,34 +109,22 @@ class Identities:
         if not provider.creates or people.machine.rules:
             remedy = "link it on your account page, or ask an administrator to link the subject"
             raise RefusedError(f"no account here has that login: {remedy} {claims['sub']}")
-        email = claims.get("email") if claims.get("email_verified") is True else None
-        wish = str(claims.get("preferred_username") or claims.get("email") or "").partition("@")[0]
-        stem = re.sub(r"[^a-z0-9_.-]", "", unicodedata.normalize("NFKD", wish.lower()))
-        stem, uid = (
-            stem.lstrip("0123456789.-")[:28] or "user",
-            await people.registry.new_number(provider.name),
-        )
+        stem = name_stem(claims)
+        uid = await people.registry.new_number(provider.name)
         for name in (stem, *(f"{stem}{number}" for number in range(2, NAMES_TRIED))):
-            is_taken = await people.machine.user(name) or await self._accounts.by_name(name)
-            for values in (
-                () if is_taken else ({"email": email} if isinstance(email, str) else {}, {})
-            ):
-                with ignoring(Code.CONFIG):  # its home, its name in S3 or its address is taken
-                    account = await people.create(name, "user", uid, await people.checked(**values))
+            if not (await people.machine.user(name) or await self._accounts.by_name(name)):
+                with ignoring(Code.CONFIG):  # its home or its name in S3 is taken
+                    account = await people.create(name, "user", uid, {})
                     origin.note("provider", detail=f"{provider.name} has made the account {name}")
                     return account
         raise RefusedError(f"no name like {stem} is free here")
 
-    async def _apply(self, provider: Provider, claims: Claims, uid: int) -> Account | None:
-        """Give the account the groups and the role of the claims, and end its suspension."""
-        account, theirs = await self._accounts.find(uid), groups_in(claims, provider)
+    async def _apply(self, provider: Provider, groups: set[str] | None, uid: int) -> Account | None:
+        """End the account's suspension, and follow the provider's groups if they are known."""
+        account = await self._accounts.find(uid)
         if account is None:
             return None
-        own = (gid for gid in account.groups if gid not in provider.groups.values())
-        mapped = (gid for name, gid in provider.groups.items() if name in theirs)
-        new = replace(account, groups=tuple(dict.fromkeys((*own, *mapped))))
-        if provider.admins and (account.role == "admin") == theirs.isdisjoint(provider.admins):
-            new = replace(new, role="user" if account.role == "admin" else "admin")
+        new = account if groups is None else _with_groups(account, provider, groups)
         if account.is_suspended and not any(one.is_refused for one in await self.providers.of(uid)):
             await self._accounts.documents.change(
                 str(uid), lambda old: replace(old, **ENABLED) if old.is_suspended else old
@@ -135,18 +137,20 @@ class Identities:
         await follow(self._people.keys, self._accounts, uid)
         return await self._accounts.find(uid)
 
-    async def _suspend(self, name: str, identity: Identity) -> None:
+    async def _suspend(self, name: str, identity: Identity, *, keeps_token: bool = False) -> None:
         def suspended(old: Account) -> Account:
             return replace(old, enabled=False, is_suspended=True) if old.enabled else old
 
         await self._accounts.documents.change(str(identity.uid), suspended)
         await follow(self._people.keys, self._accounts, identity.uid)
-        await self._documents.change(name, partial(replace, is_refused=True, refresh_token=""))
+        await self._documents.change(name, partial(replace, is_refused=True))
+        if not keeps_token:
+            await self._documents.change(name, partial(replace, refresh_token=""))
         text = f"{identity.provider} refuses {await self._accounts.shown(identity.uid)}"
         origin.note("provider", detail=f"{text}: suspended")
         log.info("%s: %s: the account is suspended", self._env.name, text)
 
-    # -- the daily check
+    # -- the hourly check
 
     async def run(self) -> NoReturn:
         """Check identities until cancelled."""
@@ -154,60 +158,152 @@ class Identities:
             await self._env.clock.sleep(self._env.clock.about(LOOK_S))
             try:
                 if await self._documents.has_folder() and await self._turn.take():
-                    for provider, problem in (await self.check_all(DAY_NS)).items():
+                    problems = await self.check_all(CHECKED_FOR_NS, is_elected=True)
+                    for provider, problem in problems.items():
                         log.warning("%s: %s cannot be asked: %s", self._env.name, provider, problem)
             except Failure as failure:
                 log.info("%s: identities are checked later: %s", self._env.name, failure.message)
 
-    async def check_all(self, older_ns: int = 0) -> dict[str, str]:
+    async def check_all(self, older_ns: int = 0, *, is_elected: bool = False) -> dict[str, str]:
         """Check those that are due. Returns the problems by provider."""
         if (own := self._events.origin_of("")) is None:
-            return await self._check_all(older_ns)
+            return await self._check_all(older_ns, is_elected)
         with origin.working_for(own):
-            problems = await self._check_all(older_ns)
+            problems = await self._check_all(older_ns, is_elected)
         await self._events.send(own)
         return problems
 
-    async def _check_all(self, older_ns: int) -> dict[str, str]:
-        problems, failures = dict[str, str](), dict[str, int]()
-        async for name, identity in self._documents.each():
-            provider = await self.providers.documents.read(identity.provider)
-            is_due = identity.checked_ns + older_ns <= self._env.clock.wall_ns()
-            if (
-                provider
-                and is_due
-                and not identity.is_refused
-                and failures.get(provider.name, 0) < 10
-            ):
-                try:
-                    await self._check(provider, name, identity)
-                    failures[provider.name] = 0
-                except RefusedError:
-                    now = await self._documents.read(name)
-                    if now and now.checked_ns == identity.checked_ns:  # else it has just logged in
-                        await self._suspend(name, identity)
-                except Failure as failure:
-                    problems[provider.name] = failure.message
-                    failures[provider.name] = failures.get(provider.name, 0) + 1
+    async def _check_all(self, older_ns: int, is_elected: bool) -> dict[str, str]:
+        problems = dict[str, str]()
+        for provider in (await self.providers.documents.all()).values():
+            if problem := await self._check_people(provider, older_ns, is_elected):
+                problems[provider.name] = problem
         return problems
 
-    async def _check(self, provider: Provider, name: str, identity: Identity) -> None:
+    async def _check_people(self, provider: Provider, older_ns: int, is_elected: bool) -> str:
+        """Returns the last problem. Those come last whose checks have failed for longest."""
+        known = (await self._documents.all()).items()
+        times = {name: one.checked_ns for name, one in known if one.provider == provider.name}
+        problem = ""
+        failures = 0
+        is_alive = False
+        for name in sorted(times, key=times.__getitem__, reverse=True):
+            if failures >= FAILURES_MAX or (is_elected and not await self._turn.take()):
+                break  # two gateways would use up each other's refresh tokens
+            identity = await self._documents.read(name)
+            if identity is None or (identity.is_refused and not identity.refresh_token):
+                continue
+            if identity.checked_ns + older_ns > self._env.clock.wall_ns():
+                continue
+            try:
+                is_alive |= await self._check(provider, name, identity)
+            except Failure as failure:
+                problem = failure.message
+                if is_alive:  # some providers answer 500 for a person whom they no longer know
+                    await self._note_doubt(name, identity, problem)
+                else:
+                    failures += 1
+        return problem
+
+    async def _check(self, provider: Provider, name: str, identity: Identity) -> bool:
+        """Returns whether the provider has vouched. Raises Failure if it is away."""
+        try:
+            await self._ask(provider, name, identity)
+        except UnconfirmedError as error:
+            await self._note_doubt(name, identity, error.message)
+        except _GoneError:
+            if not identity.is_refused and await self._has_not_logged_in(name, identity):
+                await self._suspend(name, identity, keeps_token=True)
+        except RefusedError:
+            if await self._documents.read(name) == identity:  # else there is a newer token
+                await self._suspend(name, identity)
+        else:
+            return True
+        return False
+
+    async def _has_not_logged_in(self, name: str, identity: Identity) -> bool:
+        present = await self._documents.read(name)
+        return present is not None and present.checked_ns == identity.checked_ns
+
+    async def _ask(self, provider: Provider, name: str, identity: Identity) -> None:
         now_ns = self._env.clock.wall_ns()
         if not identity.refresh_token:
-            if now_ns > identity.checked_ns + UNCHECKED_NS:
-                await self.open_id.discover(provider)  # or the person could not log in again
-                raise RefusedError("the last login is too long ago")
-            return
+            await self.open_id.discover(provider)  # or the person could not log in again
+            raise UnconfirmedError("the provider has given no refresh token")
         tokens = await self.open_id.refresh(provider, identity.refresh_token)
         if token := tokens.get("refresh_token"):
             await self._documents.change(name, partial(replace, refresh_token=str(token)))
-        claims = await self.open_id.claims_after(provider, tokens, identity.subject)
-        if claims is not None:
-            if not _is_admitted(provider, claims):
-                raise RefusedError("it is in none of the required groups")
-            await self._apply(provider, claims, identity.uid)
-        await self._documents.change(name, partial(replace, checked_ns=now_ns))
+        vouched = await self.open_id.vouched_after(provider, tokens, identity.subject)
+        if _has_lost(PROFILE, identity, vouched):  # Authelia still answers for a deleted person
+            raise _GoneError("it knows nothing of the person any more")
+        groups = _groups_after(provider, identity, vouched, has_id_token="id_token" in tokens)
+        if not _is_admitted(provider, groups):
+            raise _GoneError("it is in none of the required groups")
+        if groups is None and provider.required:
+            raise UnconfirmedError("the provider does not name the groups")
+        await self._documents.change(name, lambda old: _confirmed(old, vouched, now_ns))
+        await self._apply(provider, groups, identity.uid)
+
+    async def _note_doubt(self, name: str, identity: Identity, doubt: str) -> None:
+        if identity.is_refused or not await self._has_not_logged_in(name, identity):
+            return
+        if not identity.doubt:
+            await self._documents.change(name, partial(replace, doubt=doubt))
+        unchecked_ns = self._env.clock.wall_ns() - identity.checked_ns
+        if unchecked_ns > UNCHECKED_NS:
+            await self._suspend(name, identity)
+        elif unchecked_ns > UNCHECKED_NS // 2 and not identity.is_logged_out:
+            await self._people.registry.sessions.end_all(identity.uid)
+            await self._documents.change(name, partial(replace, is_logged_out=True))
 
 
-def _is_admitted(provider: Provider, claims: Claims) -> bool:
-    return not provider.required or not groups_in(claims, provider).isdisjoint(provider.required)
+def _working_token(identity: Identity) -> str:
+    return "" if identity.is_refused or identity.doubt else identity.refresh_token
+
+
+def _confirmed(identity: Identity, vouched: Vouched, now_ns: int) -> Identity:
+    """A claim that userinfo has once given is expected from it until the next login."""
+    return replace(
+        identity,
+        checked_ns=now_ns,
+        is_refused=False,
+        user_info=tuple(dict.fromkeys((*identity.user_info, *vouched.user_info))),
+        doubt="",
+        is_logged_out=False,
+    )
+
+
+def _has_lost(names: tuple[str, ...], identity: Identity, vouched: Vouched) -> bool:
+    """Whether userinfo has given one of these claims before, and now answers without any."""
+    had = any(name in identity.user_info for name in names)
+    has = any(name in vouched.user_info for name in names)
+    return had and bool(vouched.user_info) and not has
+
+
+def _groups_after(
+    provider: Provider, identity: Identity, vouched: Vouched, *, has_id_token: bool
+) -> set[str] | None:
+    """Return the groups after a refresh; None if it does not tell. No groups often is no claim."""
+    claims = vouched.claims or {}
+    names = group_claim_names(provider)
+    if has_too_many_groups(claims, provider):
+        return None
+    if _has_lost(names, identity, vouched):
+        return set()
+    if has_id_token or any(name in claims for name in names):
+        return groups_in(claims, provider)
+    return None
+
+
+def _with_groups(account: Account, provider: Provider, theirs: set[str]) -> Account:
+    own = (gid for gid in account.groups if gid not in provider.groups.values())
+    mapped = (gid for name, gid in provider.groups.items() if name in theirs)
+    new = replace(account, groups=tuple(dict.fromkeys((*own, *mapped))))
+    if provider.admins and (account.role == "admin") == theirs.isdisjoint(provider.admins):
+        return replace(new, role="user" if account.role == "admin" else "admin")
+    return new
+
+
+def _is_admitted(provider: Provider, groups: set[str] | None) -> bool:
+    """Groups that are not known refuse nobody."""
+    return groups is None or not provider.required or not groups.isdisjoint(provider.required)

@@ -9,9 +9,10 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
+import re
 from collections.abc import Mapping
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from urllib.parse import quote_plus, urlencode
 
 import msgspec
@@ -21,6 +22,8 @@ from joserfc.jwk import KeySet
 from joserfc.jws import JWSRegistry
 
 from dfs.errors import Code, Failure, printable
+from dfs.gateway.people.claims import Claims as Claims
+from dfs.gateway.people.claims import has_too_many_groups
 from dfs.gateway.people.providers import Provider
 from dfs.http import json_client
 from dfs.runtime import Env
@@ -28,9 +31,22 @@ from dfs.runtime import Env
 ALGORITHMS = (
     *(kind + bits for kind in ("RS", "PS", "ES") for bits in ("256", "384", "512")),
     "Ed25519",
+    "EdDSA",
 )
 SKEW_S, DISCOVERED_S, SUBJECT_MAX = 60, 300.0, 255
-Claims = dict[str, Any]
+# Answers to a refresh that ask for a new login, and say nothing against the person. "Expired or
+# revoked" is none of them: Google and Okta say that of people who have left, too.
+_LOGIN_IS_DUE = re.compile(
+    r"\b(interaction|login|consent|mfa)_required"
+    r"|AADSTS(70043|70044|70008|700082|700084|50055|50072|50076|50078|50079|50158)\b"  # Entra ID
+    r"|invalid_rapt"  # Google's session length
+    r"|token is not active|session not active"  # Keycloak
+    r"|token (has |is )?expired(?! or)",
+    re.IGNORECASE,
+)
+_KEYCLOAK_LOGIN = "/protocol/openid-connect/auth"
+_GRAPH_USER_INFO = "/oidc/userinfo"
+_GRAPH_GROUPS_AT_ONCE = 20
 
 
 class RefusedError(Failure):
@@ -38,6 +54,13 @@ class RefusedError(Failure):
 
     def __init__(self, text: str) -> None:
         super().__init__(Code.UNAUTHENTICATED, printable(text[:300]))
+
+
+class UnconfirmedError(Failure):
+    """The provider works, but neither vouches for the person nor refuses."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(Code.UNAVAILABLE, printable(text[:300]))
 
 
 class Discovery(msgspec.Struct):
@@ -50,6 +73,7 @@ class Discovery(msgspec.Struct):
     userinfo_endpoint: str = ""
     scopes_supported: list[str] = []
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
+    claims_supported: list[str] | None = None
 
 
 class Attempt(NamedTuple):
@@ -61,10 +85,11 @@ class Attempt(NamedTuple):
 
 
 class Vouched(NamedTuple):
-    """`claims` is None if the provider has sent none."""
+    """`claims` is None if the provider has sent none. `user_info` names those of userinfo."""
 
     claims: Claims | None
     refresh_token: str
+    user_info: tuple[str, ...] = ()
 
 
 def verified(
@@ -135,15 +160,25 @@ class OpenId:
         self._discovered[provider.issuer] = found, now_s
         return found
 
+    async def asks_offline(self, provider: Provider, prompt: str) -> bool:
+        """Whether a login with this prompt asks for a refresh token that outlasts the session.
+
+        Keycloak ends single sign-on if a session's first login does, so there a second one asks.
+        """
+        found = await self.discover(provider)
+        is_keycloak = found.authorization_endpoint.endswith(_KEYCLOAK_LOGIN)
+        return not is_keycloak or prompt == "consent" or "offline_access" in provider.scopes
+
     async def login_url(self, provider: Provider, attempt: Attempt, back: str, prompt: str) -> str:
         """Return where the browser is to go. `prompt` is "", "login" or "consent"."""
         found, digest = await self.discover(provider), hashlib.sha256(attempt.verifier.encode())
         is_known = "offline_access" in found.scopes_supported
+        is_offline = is_known and await self.asks_offline(provider, prompt)
         query = {
             "response_type": "code",
             "client_id": provider.client_id,
             "redirect_uri": back,
-            "scope": provider.scopes + " offline_access" * is_known,
+            "scope": provider.scopes + " offline_access" * is_offline,
             "state": attempt.state,
             "nonce": attempt.nonce,
             "code_challenge": base64.urlsafe_b64encode(digest.digest()).decode().rstrip("="),
@@ -160,8 +195,9 @@ class OpenId:
         grant = {"code": code, "redirect_uri": back, "code_verifier": attempt.verifier}
         answer = await self._tokens(provider, {"grant_type": "authorization_code", **grant})
         claims = await self._verified(provider, answer, attempt.nonce)
-        more = await self._user_info(provider, answer, claims["sub"])
-        return Vouched((more or {}) | claims, str(answer.get("refresh_token") or ""))
+        more = await self._user_info(provider, answer, claims["sub"]) or {}
+        claims = await self._with_all_groups(provider, answer, more | claims)
+        return Vouched(claims, str(answer.get("refresh_token") or ""), tuple(more))
 
     async def refresh(self, provider: Provider, token: str) -> Claims:
         """Return new tokens. The old one may be used up then."""
@@ -169,13 +205,42 @@ class OpenId:
 
     async def claims_after(self, provider: Provider, tokens: Claims, subject: str) -> Claims | None:
         """Return what the provider says of the person after a `refresh`, if anything."""
-        claims = await self._user_info(provider, tokens, subject)
-        if "id_token" in tokens:
+        return (await self.vouched_after(provider, tokens, subject)).claims
+
+    async def vouched_after(self, provider: Provider, tokens: Claims, subject: str) -> Vouched:
+        """Userinfo counts before the ID token, which may repeat the claims of the login."""
+        fresh = await self._user_info(provider, tokens, subject) or {}
+        signed: Claims = {}
+        if tokens.get("id_token"):
             try:
-                claims = (claims or {}) | await self._verified(provider, tokens, None)
+                signed = await self._verified(provider, tokens, None)
             except RefusedError as error:  # that is the provider's mistake, or our clock's
                 raise _away(error.message) from None
-        return claims if claims is None or claims.get("sub") == subject else None
+            if signed["sub"] != subject:
+                raise UnconfirmedError("the provider's token names another person")
+        claims = await self._with_all_groups(provider, tokens, signed | fresh)
+        return Vouched(claims or None, str(tokens.get("refresh_token") or ""), tuple(fresh))
+
+    async def _with_all_groups(self, provider: Provider, tokens: Claims, claims: Claims) -> Claims:
+        """Ask Microsoft Graph, which has Entra ID's userinfo, for groups that a token lacks."""
+        user_info = (await self.discover(provider)).userinfo_endpoint
+        if not (has_too_many_groups(claims, provider) and user_info.endswith(_GRAPH_USER_INFO)):
+            return claims
+        url = f"{user_info.removesuffix(_GRAPH_USER_INFO)}/v1.0/me/checkMemberGroups"
+        headers = {
+            "Authorization": f"Bearer {tokens.get('access_token')}",
+            "Content-Type": "application/json",
+        }
+        named = list(dict.fromkeys((*provider.required, *provider.admins, *provider.groups)))
+        groups = list[str]()
+        for start in range(0, len(named), _GRAPH_GROUPS_AT_ONCE):
+            body = msgspec.json.encode({"groupIds": named[start : start + _GRAPH_GROUPS_AT_ONCE]})
+            work = partial(json_client.ask, "POST", url, body, headers)
+            status, answer = await self._env.run_blocking(work, "providers")
+            if status != 200 or not isinstance(answer.get("value"), list):
+                return claims
+            groups += answer["value"]
+        return claims | {provider.groups_claim: groups}
 
     async def _tokens(self, provider: Provider, form: dict[str, str]) -> Claims:
         found, authorization = await self.discover(provider), ""
@@ -186,8 +251,8 @@ class OpenId:
             form["client_id"] = provider.client_id
             form |= {"client_secret": provider.secret} if provider.secret else {}
         status, answer = await self._ask(found.token_endpoint, form, authorization)
-        if status in (400, 401, 403) and answer.get("error") == "invalid_grant":
-            raise RefusedError("it does not accept the login any more")
+        if status in (400, 401, 403):
+            _raise_if_about_person(answer, is_refresh="refresh_token" in form)
         if status != 200 or not answer:
             raise _away(f"the provider answers {status} {str(answer.get('error', ''))[:100]}")
         return answer
@@ -204,9 +269,23 @@ class OpenId:
         if not url:
             return None
         status, claims = await self._ask(url, None, f"Bearer {tokens.get('access_token')}")
+        if status in (401, 403, 404):
+            raise UnconfirmedError(f"the provider answers {status} about the person")
         if status != 200 or claims.get("sub") != subject:
             raise _away(f"the provider answers {status} about the person, or names another one")
         return {name: value for name, value in claims.items() if name != "auth_time"}
+
+
+def _raise_if_about_person(answer: Claims, *, is_refresh: bool) -> None:
+    """Other errors of the token endpoint are about this client, such as an expired secret."""
+    error = answer.get("error")
+    said = f"{error}: {answer.get('error_description', '')} {answer.get('error_hint', '')}".strip()
+    if is_refresh and error != "invalid_client" and _LOGIN_IS_DUE.search(said):
+        raise UnconfirmedError(f"the provider wants a new login ({said[:120]})")
+    if error in ("invalid_grant", "access_denied"):
+        raise RefusedError("it does not accept the login any more")
+    if is_refresh and error in ("invalid_request", "unauthorized"):
+        raise UnconfirmedError(f"the provider answers {said}")
 
 
 def _away(text: str) -> Failure:

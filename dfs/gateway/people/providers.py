@@ -19,6 +19,7 @@ class Provider(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `groups` leads from its names to gids. Members of `admins` get that role, and others lose it.
     If there are `required` groups, a person has to be in one. It `creates` missing accounts.
+    If it `trusts_email`, addresses count that it does not call verified.
     """
 
     name: str
@@ -32,10 +33,16 @@ class Provider(msgspec.Struct, frozen=True, omit_defaults=True):
     admins: tuple[str, ...] = ()
     required: tuple[str, ...] = ()
     creates: bool = False
+    trusts_email: bool = False
 
 
 class Identity(msgspec.Struct, frozen=True, omit_defaults=True):
-    """It was last vouched for at `checked_ns`. If `is_refused`, the account is suspended."""
+    """It was last vouched for at `checked_ns`. If `is_refused`, the account is suspended.
+
+    `user_info` names the claims that the userinfo endpoint has given then. `doubt` says why the
+    last check could not confirm the person. `is_logged_out`: its sessions were ended for that.
+    Older gateways ignore these three fields, and drop them when they write.
+    """
 
     provider: str
     subject: str
@@ -43,6 +50,9 @@ class Identity(msgspec.Struct, frozen=True, omit_defaults=True):
     checked_ns: int = 0
     refresh_token: str = ""
     is_refused: bool = False
+    user_info: tuple[str, ...] = ()
+    doubt: str = ""
+    is_logged_out: bool = False
 
 
 def name_of(provider: Provider, subject: str) -> str:

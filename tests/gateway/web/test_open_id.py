@@ -19,6 +19,7 @@ from joserfc.jwk import ECKey, OctKey
 from msgspec.structs import replace
 
 from dfs.gateway.accounts.tokens import Token
+from dfs.gateway.people.claims import name_stem, trusted_email
 from dfs.gateway.people.identities import DAY_NS
 from dfs.gateway.people.providers import Provider
 from dfs.gateway.s3.auth.keys import Key
@@ -35,10 +36,13 @@ class Idp(HTTPServer):
         self.key = self.signer = ECKey.generate_key(parameters={"kid": "1"})
         self.claims, self.asked, self.now_s = {}, {}, 0
         self.refuses = self.is_away = False
+        self.described, self.answers = {}, {}  # more of its description; answers by path
 
     def answer(self, path: str, form: dict[str, str], authorization: str) -> tuple[int, dict]:
         if self.is_away:
             return 503, {}
+        if path in self.answers:
+            return self.answers[path]
         if path == "/keys":
             return 200, {"keys": [self.key.as_dict(private=False)]}
         if path != "/token":
@@ -47,7 +51,8 @@ class Idp(HTTPServer):
                 "token_endpoint": "/token",
                 "jwks_uri": "/keys",
             }
-            return 200, {"issuer": self.url} | {name: self.url + end for name, end in ends.items()}
+            urls = {name: self.url + end for name, end in ends.items()}
+            return 200, {"issuer": self.url} | urls | self.described
         assert authorization == f"Basic {base64.b64encode(b'dfs:sesame').decode()}"
         digest = hashlib.sha256(form.get("code_verifier", "").encode()).digest()
         is_proven = base64.urlsafe_b64encode(digest).decode()[:-1] == self.asked["code_challenge"]
@@ -243,5 +248,134 @@ def test_a_person_who_has_left_loses_all_access_until_the_next_login(
         assert await access() == [True] * 4
         await parts.people.disable(me["uid"])
         assert (await log_in(site, idp)).status == 403
+
+    on_site(tmp_path, work)
+
+
+@pytest.mark.parametrize(
+    ("login", "email", "name"),
+    [
+        ("Søren", "", "soren"),
+        ("CORP\\ann", "", "ann"),
+        ("王芳", "fang@example.org", "fang"),
+        ("Иван", "", "ivan"),
+        ("4711", "kim@example.org", "kim"),
+        ("4711", "", "user4711"),
+    ],
+)
+def test_new_accounts_get_names_that_colleagues_know(login, email, name) -> None:
+    assert name_stem({"preferred_username": login, "email": email}) == name
+
+
+def test_only_addresses_that_people_cannot_choose_are_taken() -> None:
+    provider, claims = Provider("work", "", ""), {"email": "a@example.org"}
+    assert trusted_email(claims | {"tid": "1"}, provider)
+    assert trusted_email(claims | {"email_verified": "true"}, provider)
+    assert not trusted_email(claims, provider)
+    assert trusted_email(claims | {"email_verified": False}, replace(provider, trusts_email=True))
+
+
+async def is_enabled_after(site: Site, days: int = 0) -> bool:
+    """Let the last confirmation age, and check the provider's only person."""
+    parts = site.gateways[0].parts
+    documents = parts.identities.providers.identities
+    [name] = await documents.names()
+    identity = await documents.change(
+        name, lambda one: replace(one, checked_ns=one.checked_ns - days * DAY_NS)
+    )
+    await parts.identities.check_all()
+    return (await parts.accounts.find(identity.uid)).enabled
+
+
+def test_a_due_login_is_no_refusal_for_two_weeks(tmp_path: Path, idp: Idp) -> None:
+    def answer(description: str, error: str = "invalid_grant") -> None:
+        idp.answers["/token"] = 400, {"error": error, "error_description": description}
+
+    async def work(site: Site) -> None:
+        await add(site, idp)
+        person = await browser(site, idp)
+        for description in ("AADSTS70043: sign-in frequency", "The refresh token expired."):
+            answer(description)
+            assert await is_enabled_after(site, days=3)
+        assert (await person.ask("GET", "me")).status == 200
+        assert await is_enabled_after(site, days=2)
+        assert (await person.ask("GET", "me")).status == 401
+        assert not await is_enabled_after(site, days=7)
+        for description in ("AADSTS50057: disabled", "Token has been expired or revoked."):
+            idp.answers.clear()
+            await browser(site, idp)
+            answer("The secret has expired", "invalid_client")
+            assert await is_enabled_after(site, days=1)
+            answer(description)
+            assert not await is_enabled_after(site)
+
+    on_site(tmp_path, work)
+
+
+def test_userinfo_counts_before_a_token_that_repeats_the_login(tmp_path: Path, idp: Idp) -> None:
+    async def work(site: Site) -> None:
+        idp.described = {"userinfo_endpoint": f"{idp.url}/me"}
+        idp.claims = whole = {"sub": "17", "name": "Kim", "groups": ["staff"]}
+        idp.answers["/me"] = 200, whole
+        await add(site, idp)
+        await browser(site, idp)
+        for required, said in (((), {}), (("staff",), {"name": "Kim"})):
+            await add(site, idp, required=required)
+            idp.answers["/me"] = 200, {"sub": "17"} | said
+            assert not await is_enabled_after(site)
+            idp.answers["/me"] = 200, whole  # its directory was only away
+            assert await is_enabled_after(site)
+
+    on_site(tmp_path, work)
+
+
+def test_groups_that_a_token_leaves_out_are_asked_for(tmp_path: Path, idp: Idp) -> None:
+    async def work(site: Site) -> None:
+        graph = "/v1.0/me/checkMemberGroups"
+        idp.described = {"userinfo_endpoint": f"{idp.url}/oidc/userinfo"}
+        idp.claims = {"_claim_names": {"groups": "src1"}}
+        idp.answers = {"/oidc/userinfo": (200, {"sub": "17"}), graph: (403, {})}
+        await add(site, idp, required=("staff",))
+        assert "User.Read" in (await log_in(site, idp)).json["help"]
+        idp.answers[graph] = 200, {"value": ["staff"]}
+        await browser(site, idp)
+        idp.answers[graph] = 403, {}
+        assert await is_enabled_after(site)
+        idp.answers[graph] = 200, {"value": []}
+        assert not await is_enabled_after(site)
+
+    on_site(tmp_path, work)
+
+
+def test_keycloak_is_asked_for_offline_access_only_second(tmp_path: Path, idp: Idp) -> None:
+    async def work(site: Site) -> None:
+        idp.described = {
+            "authorization_endpoint": f"{idp.url}/protocol/openid-connect/auth",
+            "scopes_supported": ["offline_access"],
+        }
+        await add(site, idp)
+        again = await log_in(site, idp)
+        assert "offline_access" not in idp.asked["scope"]
+        await come_back(site, idp, again.headers["Location"], cookie(again))
+        assert "offline_access" in idp.asked["scope"]
+        assert (await log_in(site, idp)).headers["Location"] == "/"
+
+    on_site(tmp_path, work)
+
+
+def test_a_new_login_confirms_actions_if_the_provider_tells_no_time(
+    tmp_path: Path, idp: Idp
+) -> None:
+    async def work(site: Site) -> None:
+        await add(site, idp)
+        sessions = site.gateways[0].parts.sessions.documents
+        for begin, claims, proven in (
+            ("", {}, 0),
+            ("?again", {"auth_time": 1}, 0),
+            ("?again", {}, 1),
+        ):
+            idp.claims = claims
+            await log_in(site, idp, begin)
+            assert sum(bool(one.proven_ns) for one in (await sessions.all()).values()) == proven
 
     on_site(tmp_path, work)

@@ -14,7 +14,7 @@ from contextlib import suppress
 import msgspec
 
 from dfs.errors import Code, Failure
-from dfs.gateway.people.open_id import Attempt, RefusedError
+from dfs.gateway.people.open_id import Attempt, Claims, RefusedError
 from dfs.gateway.people.providers import Provider
 from dfs.gateway.web import authentication
 from dfs.gateway.web.call import Call, Route
@@ -29,7 +29,7 @@ FRESH_S = 120  # a login at the provider that is younger proves who sits at the 
 
 
 class _Pending(msgspec.Struct, array_like=True):
-    """`uid` is the account that is being linked, or 0."""
+    """`uid` is the account that is being linked, or 0. A first round may prove a subject."""
 
     provider: str
     attempt: Attempt
@@ -37,6 +37,7 @@ class _Pending(msgspec.Struct, array_like=True):
     prompt: str
     uid: int
     ends_ns: int
+    proven_subject: str = ""
 
 
 def _signature(key: bytes, text: str) -> str:
@@ -79,7 +80,9 @@ def _problem(call: Call, provider: Provider, failure: Failure) -> WebError:
     return WebError(502, "unavailable", f"{label} cannot be used just now.", help)
 
 
-async def _send_away(call: Call, next: str, prompt: str = "", uid: int = 0) -> Response:
+async def _send_away(
+    call: Call, next: str, prompt: str = "", uid: int = 0, proven_subject: str = ""
+) -> Response:
     provider, parts = await _provider(call), call.parts
     attempt = Attempt(*(parts.env.random.token(32).hex() for _ in Attempt._fields))
     try:
@@ -88,7 +91,8 @@ async def _send_away(call: Call, next: str, prompt: str = "", uid: int = 0) -> R
         )
     except Failure as failure:
         raise _problem(call, provider, failure) from None
-    pending = _Pending(provider.name, attempt, next, prompt, uid, call.began_ns + PENDING_S * 10**9)
+    ends_ns = call.began_ns + PENDING_S * 10**9
+    pending = _Pending(provider.name, attempt, next, prompt, uid, ends_ns, proven_subject)
     text = base64.urlsafe_b64encode(msgspec.msgpack.encode(pending)).decode()
     value = f"{text}.{_signature(parts.client.shared.pool.keys[0], text)}"
     is_local = authentication.is_local(call.request)
@@ -136,15 +140,17 @@ async def _finish(call: Call, provider: Provider, pending: _Pending) -> Response
         provider, pending.attempt, _back(call, provider), query["code"]
     )
     claims = vouched.claims or {}
+    if not await identities.open_id.asks_offline(provider, pending.prompt):
+        vouched = vouched._replace(refresh_token="")  # it ends with the session at the provider
     if pending.uid:
         await identities.link(provider, claims["sub"], pending.uid)
         call.record("provider", None, f"linked to {provider.name}")
     can_be_checked = await identities.can_be_checked(provider, vouched)
     account = await identities.log_in(provider, vouched)
+    is_fresh = await _is_fresh(call, provider, pending, claims)
     if not can_be_checked and pending.prompt != "consent":
-        return await _send_away(call, pending.next, "consent")
-    typed_s = claims.get("auth_time")
-    is_fresh = isinstance(typed_s, int | float) and typed_s > call.began_ns / 1e9 - FRESH_S
+        proven_subject = claims["sub"] if is_fresh else ""
+        return await _send_away(call, pending.next, "consent", proven_subject=proven_subject)
     is_same = (
         call.known is not None
         and bool(call.known.session)
@@ -152,6 +158,18 @@ async def _finish(call: Call, provider: Provider, pending: _Pending) -> Response
     )
     how = login.Begin(pending.next, bool(account.factor) and not is_same, is_proven=is_fresh)
     return await login.begin_session(call, account, how)
+
+
+async def _is_fresh(call: Call, provider: Provider, pending: _Pending, claims: Claims) -> bool:
+    """Whether the login confirms who sits at the browser, as far as the provider can tell."""
+    typed_s = claims.get("auth_time")
+    if isinstance(typed_s, int | float):
+        return typed_s > call.began_ns / 1e9 - FRESH_S
+    described = await call.parts.identities.open_id.discover(provider)
+    if "auth_time" in (described.claims_supported or ()):
+        return bool(pending.proven_subject == claims["sub"])
+    # Google tells no time. That it was asked for a new login has to do.
+    return pending.prompt == "login" or pending.proven_subject == claims["sub"]
 
 
 ROUTES = (
