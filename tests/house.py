@@ -124,7 +124,6 @@ _PATH_METHODS = frozenset({"read_text", "write_text", "read_bytes", "write_bytes
 
 # (path prefix, name) -> why. The name "" stands for all.
 ALLOWED: dict[tuple[str, str], str] = {
-    ("dfs/config/key_file.py", "builtins.open"): "reads the key file, before any Env exists",
     ("dfs/config/text_file.py", "builtins.open"): "reads settings, before any Env exists",
     ("dfs/gateway/search/embedded.py", "pathlib.Path.read_bytes"): "tantivy's list of segments",
     ("dfs/library/connection.py", ""): "the threads and futures of the program that uses it",

@@ -134,7 +134,7 @@ PASSED = [
     (house.seams, "dfs/runtime/real/x.py", "import socket, time, threading"),
     (house.seams, CODE, "import trio\nx = trio.Event()\ny = trio.sleep_forever()"),
     (house.seams, CODE, "def f(env) -> None:\n    env.disk.open('x')\n    env.clock.sleep(1)"),
-    (house.seams, "dfs/config/key_file.py", "open('x')"),
+    (house.seams, "dfs/config/text_file.py", "open('x')"),
     (house.seams, CODE, "def f(time: int) -> str:\n    return str(time.real)"),
     (house.mutable_globals, CODE, "LIMITS = {'a': 1}\ndef f() -> int:\n    return LIMITS['a']"),
     (house.mutable_globals, CODE, "x = []\ndef f() -> None:\n    x = []\n    x.append(1)"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from typing import Any
 
 import click
@@ -11,7 +12,17 @@ from dfs.config import units
 
 END = 2**63  # the end of the numbers that messages and rows can hold
 
-COUNT = click.IntRange(0, END - 1)
+
+class Count(click.IntRange):
+    """A whole number, also as `1e6`."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        with suppress(ValueError):  # click names the mistake
+            value = units.count(str(value))
+        return int(super().convert(value, param, ctx))
+
+
+COUNT = Count(0, END - 1)
 ID = click.IntRange(1, END - 1)
 
 

@@ -21,6 +21,7 @@ import os
 import re
 import stat
 
+from dfs.config import text_file
 from dfs.errors import Code, Failure
 
 log = logging.getLogger(__name__)
@@ -100,11 +101,7 @@ def read_keys(path: str) -> tuple[bytes, ...]:
 
 
 def _read(path: str) -> bytes:
-    try:
-        with open(path, "rb") as file:
-            content = file.read()
-    except OSError as error:
-        raise Failure(Code.CONFIG, f"key file {path}: {error.strerror}") from None
+    content = text_file.read(path, "key file")
     if len(content.strip()) < KEY_MIN_BYTES:
         raise Failure(Code.CONFIG, f"key file {path}: expected at least {KEY_MIN_BYTES} bytes")
     return content

@@ -34,7 +34,17 @@ _CALLED = {
 }
 _PORT_MAX, _PORT_DIGITS = 65_535, 5
 _MAY_BE_EMPTY = frozenset(
-    {"advertise", "ca_file", "cluster", "machine", "metrics_listen", "prefix", "zone"}
+    {
+        "advertise",
+        "buckets_dir",
+        "ca_file",
+        "cluster",
+        "keys_dir",
+        "machine",
+        "metrics_listen",
+        "prefix",
+        "zone",
+    }
 )
 # Numbers that may be 0, which turns something off. All others must be greater than 0.
 _MAY_BE_ZERO = frozenset(
@@ -144,7 +154,10 @@ def _scalar(hint: Any, value: Any, about: str) -> Any:
             raise Failure(Code.CONFIG, f"{about}: it is empty")
     elif isinstance(value, str):
         try:
-            value = units.switch(value) if hint is bool else units.number(key, value)
+            text = value
+            value = units.switch(text) if hint is bool else units.number(key, text)
+            if hint is int and text.strip().endswith(".000"):  # one, or a thousand?
+                value = units.count(text)
         except ValueError as error:
             raise Failure(Code.CONFIG, f"{about}: {error}") from None
     if hint is int and type(value) is float and value.is_integer():
@@ -200,6 +213,7 @@ def check_address(address: str, about: str) -> None:
     host, _, port = address.rpartition(":")
     if not (
         host
+        and not any(character in host for character in ",/ ")
         and port.isascii()
         and port.isdigit()
         and len(port) <= _PORT_DIGITS
@@ -245,13 +259,25 @@ def _with_absolute_paths(made: C, base: str) -> C:
     changes: dict[str, Any] = {}
     for name in ("key_file", "data_dir"):
         if hasattr(made, name):
-            changes[name] = os.path.join(base, getattr(made, name))
+            changes[name] = _resolved(getattr(made, name), base)
     for name in ("keys_dir", "buckets_dir"):
         if given := os.path.expanduser(getattr(made, name, "")):
             beside = os.path.join(base, given)
             # Releases before 0.10.0 began at the working directory.
             is_as_before = os.path.isdir(given) and not os.path.isdir(beside)
             changes[name] = os.path.abspath(given if is_as_before else beside)
+    for name in ("keys_dir", "buckets_dir"):
+        if path := getattr(made, name, ""):
+            resolved = _resolved(path, base)
+            # Releases before 0.10.0 looked for these in the working directory.
+            is_at_old_place = os.path.isdir(path) and not os.path.exists(resolved)
+            changes[name] = os.path.abspath(path) if is_at_old_place else resolved
     if hasattr(made, "data_dirs"):
-        changes["data_dirs"] = tuple(os.path.join(base, d) for d in made.data_dirs)
+        changes["data_dirs"] = tuple(_resolved(d, base) for d in made.data_dirs)
     return typing.cast(C, dataclasses.replace(typing.cast(Any, made), **changes))
+
+
+def _resolved(path: str, base: str) -> str:
+    """Releases before 0.10.0 took `~` for a directory's name. Data that is there stays in use."""
+    literal = os.path.join(base, path)
+    return literal if os.path.lexists(literal) else text_file.absolute_path(path, base)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import codecs
 import os
+import re
 from typing import IO
 
 from dfs.errors import Code, Failure
@@ -68,12 +69,26 @@ def _encoding_of(data: bytes) -> str:
     return "utf-8"
 
 
+def pem_blocks(data: bytes, kind: str = "[A-Z0-9 ]+") -> str:
+    """Return the certificates or keys of a file as plain PEM, without the text around them."""
+    text = data.replace(b"\0", b"").decode("latin-1")  # PEM is ASCII, in whatever encoding
+    blocks = re.findall(rf"-----BEGIN {kind}-----.*?-----END {kind}-----", text, re.DOTALL)
+    return "".join(f"{line.strip()}\n" for block in blocks for line in block.splitlines())
+
+
 def secret_in(data: bytes, about: str) -> str:
     """Return the first line that is not empty, with its spaces. Raises Failure(CONFIG)."""
     try:
         return decode(data).lstrip("\n").partition("\n")[0]
     except ValueError as error:
         raise Failure(Code.CONFIG, f"{about}: {error}") from None
+
+
+def cleaned(value: str) -> str:
+    """Return a token, URL or path without what `$(cat FILE)` or a file of variables adds to it."""
+    value = value.removeprefix("\ufeff").strip()
+    is_quoted = len(value) > 1 and value[0] == value[-1] and value[0] in "\"'"
+    return value[1:-1] if is_quoted else value
 
 
 def read_secret(stream: IO[bytes], about: str = "standard input") -> str:

@@ -15,6 +15,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from urllib.parse import unquote_to_bytes
 
+from dfs.config import text_file
+
 # A password may have any character, since people rarely percent-encode it.
 _PROXY = re.compile(
     r"(?:(?P<scheme>\w+)://)?(?:(?P<credentials>.*)@)?"
@@ -73,8 +75,7 @@ def is_loopback(host: str) -> bool:
 
 
 def _variable(name: str) -> str:
-    """Docker's files of variables keep quotes and carriage returns in the values."""
-    return os.environ.get(name, os.environ.get(name.upper(), "")).strip().strip("\"'")
+    return text_file.cleaned(os.environ.get(name, os.environ.get(name.upper(), "")))
 
 
 def _parse(value: str) -> ForwardProxy | None:

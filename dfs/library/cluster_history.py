@@ -16,6 +16,7 @@ from dfs.client.tree import Tree, naming
 from dfs.client.versions import Frozen
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.files import encrypted, from_snapshot
+from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import Files
 from dfs.library import records
 from dfs.library.access import Access
@@ -142,6 +143,7 @@ async def _make_parents(session: Access, files: Files, snapshot: Snapshot, path:
         made = await files.make_directory(place.parent, place.name, 0o700)
         await take_over(session, made.inode, node_of(above, then), above)
         await from_snapshot.copy_attributes(files, then.inode, made.inode, _OF_DIRECTORIES)
+        await IdentityFinder(files.client).revive(then.inode, made.inode, place.parent)
 
 
 async def _frozen(session: Access, path: bytes, name: bytes) -> Frozen:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from importlib.util import find_spec
 
 from dfs import config
+from dfs.config import text_file
 from dfs.errors import Code, Failure
 from dfs.local.layout import default_root
 
@@ -46,14 +47,14 @@ def locate(config_or_url: str | os.PathLike[str] | None, token: str | None = Non
         if not token:
             text = f"a gateway needs a token: give one, or set {TOKEN_VARIABLE}"
             raise Failure(Code.CONFIG, text)
-        return Location(url=url, token=token.strip())
+        return Location(url=text_file.cleaned(url), token=text_file.cleaned(token))
     if token is not None:
         raise Failure(Code.CONFIG, "a token is for a gateway: give its URL, such as https://HOST")
     if is_small_installation():
         text = f"give only {URL_VARIABLE} and {TOKEN_VARIABLE}: a client.toml {NEEDS_FULL}"
         raise Failure(Code.CONFIG, text, errno=errno.ENOTSUP)
     path = named or os.environ.get(config.ENVIRONMENT_VARIABLE) or default_config()
-    return Location(config=os.path.abspath(path))
+    return Location(config=os.path.abspath(os.path.expanduser(path)))
 
 
 def gateway_url() -> str:

@@ -18,6 +18,7 @@ from dfs.cli.files.restore import time_ns
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session
 from dfs.client.tree import naming
+from dfs.config import text_file
 from dfs.errors import Code, Failure, ignoring, os_failure, printable
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
 from dfs.gateway.common.rights import Finder, Right
@@ -97,6 +98,8 @@ def _engine(engine: str, directory: str | None) -> Engine:
 
         if directory is None:
             raise click.UsageError("Give --index DIR, where the index is to be kept.")
+        if not os.path.exists(directory):
+            directory = os.path.expanduser(directory)
         os.makedirs(directory, 0o700, exist_ok=True)
         if os.listdir(directory) and not os.path.exists(os.path.join(directory, "meta.json")):
             raise click.UsageError(f"{directory} has other files: give an empty directory.")
@@ -108,7 +111,8 @@ def _engine(engine: str, directory: str | None) -> Engine:
         raise click.UsageError("--engine is tantivy or https://HOST:PORT; http only on localhost.")
     if ":" in engine.partition("//")[2].rpartition("@")[0]:
         raise click.UsageError(f"Others can see a password in --engine: use {PASSWORD_VARIABLE}.")
-    return OpenSearch(engine, os.environ.get(PASSWORD_VARIABLE, ""))
+    password = os.fsencode(os.environ.get(PASSWORD_VARIABLE, ""))
+    return OpenSearch(engine, text_file.secret_in(password, PASSWORD_VARIABLE))
 
 
 @command.command("run")

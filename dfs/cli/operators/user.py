@@ -16,6 +16,7 @@ from dfs.cli.operators.accounts import managing, people_of, run_managed
 from dfs.cli.paths import in_cluster
 from dfs.cli.progress import shown_progress
 from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.config import text_file
 from dfs.gateway.accounts import passwords
 from dfs.gateway.accounts.accounts import Account, Role
 from dfs.gateway.accounts.invitations import Invitations
@@ -62,7 +63,7 @@ def _read_password() -> str:
     if sys.stdin.isatty():
         typed = str(click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True))
     else:
-        typed = sys.stdin.buffer.readline(8 * passwords.LONGEST).decode(errors="replace")
+        typed = text_file.read_secret(sys.stdin.buffer)
     password = typed.rstrip("\r\n")
     if not passwords.is_acceptable(password):
         raise click.UsageError(f"{passwords.RULE} Choose another one.")

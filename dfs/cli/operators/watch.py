@@ -28,6 +28,7 @@ from dfs.cli.operators import status_screen
 from dfs.cli.operators.notices import Debouncer, Notice, iso
 from dfs.cli.operators.webhook import Webhook, parse
 from dfs.client.masters.direct_queries import Answer, ask_patiently
+from dfs.config import text_file
 from dfs.daemon import hangups
 from dfs.errors import Code, Failure, printable
 from dfs.rpc.retry import Backoff
@@ -146,8 +147,7 @@ def _secret(url: str) -> str:
     """Return the URL. `@FILE` reads it from a file, since all users can read command lines."""
     if not url.startswith("@"):
         return url
-    with open(url[1:], encoding="utf-8", errors="replace") as file:
-        return file.read().strip()
+    return text_file.cleaned(text_file.secret_in(text_file.read(url[1:]), url[1:]))
 
 
 async def watch(env: Env, settings: Settings, show: Show, notifier: Notifier | None) -> None:

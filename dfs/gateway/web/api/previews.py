@@ -6,6 +6,7 @@ import stat
 from itertools import groupby
 from typing import Literal
 
+from dfs.client import origin
 from dfs.files.content import start_of
 from dfs.files.user_files import Files
 from dfs.gateway.common.rights import Node
@@ -44,6 +45,7 @@ async def send_thumbnail(call: Call, node: Node) -> Response:
     if call.request.query.get("v") == version:
         headers["Cache-Control"] = _FOR_A_MONTH
     if call.request.headers.get("if-none-match") == headers["ETag"]:
+        origin.note_read(node.inode)
         return Response(304, headers)
     picture = await call.parts.thumbnails.of(files, node.attributes, size)
     if not picture:

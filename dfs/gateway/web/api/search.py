@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
+from datetime import UTC
 
 from msgspec import Struct
 
+from dfs.client import origin
+from dfs.config import units
 from dfs.gateway.common.rights import Node
 from dfs.gateway.search.finding import KINDS, Searcher, Wanted
 from dfs.gateway.web.api.files import all_described
@@ -37,6 +39,8 @@ async def search(call: Call) -> Found:
     ).find()
     files = await all_described(call, [node for node, _ in found.files.values()])
     snippets = {str(inode): text for inode, (_, text) in found.files.items() if text}
+    for inode in snippets:
+        origin.note_read(int(inode), "a search's snippet")
     return Found(files, found.complete, snippets, found.in_contents)
 
 
@@ -67,7 +71,7 @@ async def _wanted(call: Call) -> Wanted:
 
 def _time_ns(text: str) -> int:
     try:
-        time = datetime.fromisoformat(text)
+        time = units.moment(text)
     except ValueError:
         raise invalid("`since` is no time.", "Write 2026-03-01 or 2026-03-01T12:00:00Z.") from None
     seconds = int(time.replace(tzinfo=time.tzinfo or UTC).timestamp())
