@@ -80,6 +80,8 @@ class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
         """gzip, zipfile, pickle and pandas do not close a file that they are given."""
         if self.closed or self._file._loop.is_inherited:
             return
+        if not self.loc:  # most likely, making its wrapper has failed
+            self.discard()
         try:
             self.close()
         except (OSError, ValueError) as error:

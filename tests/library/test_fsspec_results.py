@@ -66,6 +66,7 @@ def test_a_file_that_its_wrapper_leaves_open_is_saved(fs, here):
         file.write(b"a")
     with fs.open(f"{here}/f.gz", "ab", compression="infer") as file:
         file.write(b"b")
+    fs.open(f"{here}/f.gz", "wb")  # neither written nor closed
     assert fs.cat(f"{here}/f.gz", compression="gzip") == b"ab"
 
 

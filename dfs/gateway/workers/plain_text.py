@@ -98,8 +98,8 @@ def _without_mark(sample: bytes) -> str | None:
     if more > len(sample) * 0.4 and not fewer:
         return encoding
     if more > 4 * fewer and _fits(sample, encoding, is_cut=len(sample) == SAMPLE_BYTES):
-        words = sample.decode(encoding, "ignore").split()
-        if len(words) > 1 and all(word.isprintable() for word in words):
+        text = sample.decode(encoding, "ignore")
+        if (" " in text or "\n" in text) and all(word.isprintable() for word in text.split()):
             return encoding
     return None
 
