@@ -33,7 +33,7 @@ def test_variables_lose_quotes_and_marks():
 
 def test_a_tilde_is_the_home_unless_data_is_under_that_name(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", str(tmp_path))
-    (tmp_path / "client.toml").write_text('masters = ["a:1"]\nkey_file = "~/key"')
+    (tmp_path / "client.toml").write_text('cluster = "c"\nmasters = ["a:1"]\nkey_file = "~/key"')
     assert config.load(config.Client, "~/client.toml").key_file == f"{tmp_path}/key"
     (tmp_path / "~/key").mkdir(parents=True)
     assert config.load(config.Client, "~/client.toml").key_file == f"{tmp_path}/~/key"
@@ -52,7 +52,7 @@ def test_a_certificate_may_be_utf_16_but_its_key_not_locked(tmp_path):
 
 
 def test_keys_and_buckets_are_relative_to_the_file(tmp_path):
-    usual = 'masters = ["a:1"]\nlisten = "b:1"\nkey_file = "k"\ndata_dirs = ["d"]\n'
+    usual = 'cluster = "c"\nmasters = ["a:1"]\nlisten = "b:1"\nkey_file = "k"\ndata_dirs = ["d"]\n'
     (tmp_path / "c.toml").write_text(f'{usual}keys_dir = "vault"\nbuckets_dir = ""')
     loaded = config.load(config.Chunkserver, str(tmp_path / "c.toml"))
     assert (loaded.keys_dir, loaded.buckets_dir) == (f"{tmp_path}/vault", "")

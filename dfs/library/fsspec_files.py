@@ -15,6 +15,7 @@ from typing import Any
 from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from fsspec.transaction import Transaction
 
+from dfs.library import aio
 from dfs.library.blocking import complete
 
 
@@ -24,7 +25,7 @@ class DfsFile(AbstractBufferedFile):  # type: ignore[misc]
     def __init__(self, fs: AbstractFileSystem, path: str, mode: str = "rb", **options: Any) -> None:
         self._closed = True
         self.outer_layer: Any = None  # set in a transaction, whose end must flush it
-        library = fs.fs._aio
+        library: aio.FileSystem = fs.fs._aio
         if mode == "rb":
             self._file = complete(library._open(path, mode))
             options["size"] = complete(self._file.size())
