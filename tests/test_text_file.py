@@ -53,6 +53,6 @@ def test_a_certificate_may_be_utf_16_but_its_key_not_locked(tmp_path):
 
 def test_keys_and_buckets_are_relative_to_the_file(tmp_path):
     usual = 'cluster = "c"\nmasters = ["a:1"]\nlisten = "b:1"\nkey_file = "k"\ndata_dirs = ["d"]\n'
-    (tmp_path / "c.toml").write_text(f'{usual}keys_dir = "vault"\nbuckets_dir = ""')
+    (tmp_path / "c.toml").write_text(f'{usual}id = 1\nkeys_dir = "vault"\nbuckets_dir = ""')
     loaded = config.load(config.Chunkserver, str(tmp_path / "c.toml"))
     assert (loaded.keys_dir, loaded.buckets_dir) == (f"{tmp_path}/vault", "")
