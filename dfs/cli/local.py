@@ -103,7 +103,10 @@ def up_command(root_path: str | None, mount: str | None, **given: Any) -> int:
 @click.option("--purge", is_flag=True, help="Remove the root with all data.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask before removing.")
 def down_command(root_path: str | None, force: bool, purge: bool, yes: bool) -> int:
-    """Unmount and stop everything; the data stays unless --purge."""
+    """Unmount and stop everything; the data stays unless --purge.
+
+    If the masters have died, they are started first, so that mounts lose nothing.
+    """
     root = _root(root_path)
     if purge and not yes:
         refusal = "--purge removes all data of the cluster: add --yes."

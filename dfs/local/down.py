@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 import trio
 
 from dfs import config
-from dfs.errors import Code, Failure, ignoring
+from dfs.errors import Code, Failure, first_failure, ignoring
 from dfs.local import mounts, processes, state
 from dfs.local.launcher import Launcher
 from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, SEARCH, WEB, Member, Root
@@ -100,8 +100,9 @@ async def _restart_masters(env: Env, root: Root, members: Sequence[Member], repo
         if (known := state.load(root)) is not None:
             with Launcher() as launcher:
                 await start_servers(env, root, known, launcher, _RESTART_S, report)
-    except Failure as failure:
-        report(failure.message)
+    except* Failure as failures:
+        report(first_failure(failures).message)
+        await env.clock.sleep(_SLOW_S)  # other masters may be about to end, too
     return have_majority()
 
 

@@ -248,3 +248,13 @@ def test_down_starts_dead_masters_for_the_last_writes(local: Local) -> None:
 def test_an_empty_root_does_not_mean_the_default_one(local: Local) -> None:
     done = local.dfs("local", "status", "--root", "")
     assert (done.returncode, "--root is empty" in done.stderr) == (2, True)
+
+
+@pytest.mark.long
+def test_down_ends_an_idle_mount_whose_master_cannot_start(local: Local) -> None:
+    local.ok("up", "--masters", 1, "--chunkservers", 1, "--mount", local.mount)
+    os.kill(local.pids()["master", 1], signal.SIGKILL)
+    (local.root / "master-1.toml").write_text("broken")
+    done = local("down")
+    assert (done.returncode, "not valid TOML" in done.stderr) == (0, True), done.stderr
+    assert mounts.mounted_at(str(local.mount)) is None
