@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from dfs.drive.nodes import Remote
 from dfs.drive.seams import Random, Transport
 from dfs.drive.state import MADE, State
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, ignoring
 from dfs.sync import messages
 from dfs.sync.messages import Stamp
 
@@ -69,6 +69,14 @@ class Api:
     async def list_folders(self, folders: list[tuple[int, bytes]]) -> list[messages.Listing]:
         found = await self._call("list", messages.List(self.top, folders), list[messages.Listing])
         return _counted(found, 1, len(folders))
+
+    async def earlier_ids(self, files: list[tuple[int, bytes]]) -> list[list[int]]:
+        with ignoring(Code.ERRNO):  # an older gateway, or one that cannot tell
+            found = await self._call(
+                "versions", messages.GetVersions(self.top, files), list[list[int]]
+            )
+            return _counted(found, len(files), len(files))
+        return [[] for _ in files]
 
     async def fetch(self, files: list[messages.File], *, with_data: bool) -> list[messages.Fetched]:
         found = await self._stamped(

@@ -183,6 +183,13 @@ class Choices:
             if not tree.incomplete and (node := tree.get(one.place)):
                 one.id = node.id  # it may have been saved
 
+    def pass_exclusion(self, old: int, new: int) -> bool:
+        """A file has been saved, and got another id. Returns whether it is excluded."""
+        found = [one for one in self._followed.exclusions if one.id == old]
+        for one in found:
+            one.id = new
+        return bool(found)
+
     def is_excluded_here(self, path: bytes) -> bool:
         return bool(self._excluded) and self._rules.comparable(path) in self._excluded
 

@@ -187,6 +187,9 @@ class Engine:
                 self._progress.restart()
                 await self._scanner.scan()  # so that the status names what is not synced
                 self._plan()
+                sleep_s = min(
+                    sleep_s, max(OFFLINE_S, self._scanner.next_due() - self._clock.monotonic())
+                )
             await self._state.commit()
             self.phase = "syncing" if self._orders else phase
             self._setup.report(self.status)
@@ -275,6 +278,8 @@ class Engine:
         self._progress.restart()
         self._state.tidy_made()
         self._state.tidy_begun()
+        self._state.saved_there.clear()
+        self._state.saved_here.clear()
         if not self._planned:
             self._sums.clear()
             self._remote.unmovable.clear()
@@ -340,6 +345,7 @@ class Engine:
     def _begin_anew(self, top: int) -> None:
         state = self._state
         state.forget_history()
+        state.saved_there.clear()
         self._choices.unbind()
         state.remote.reset(Remote(top, top))
         state.set_pair(TOP, Pair((TOP, top), (0, b"")))

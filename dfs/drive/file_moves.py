@@ -179,7 +179,37 @@ class FileMoves:
         ]
 
     def new_name(self, side: int, synced: Synced) -> Arrival | None:
-        """Return where a synced file has turned up."""
+        """Return where a synced file has turned up, or the version that it was saved as."""
+        if found := self._itself(side, synced):
+            return found
+        found = self._saved_version(side, synced)
+        if found is None or found.at.on(side) in self._known_places[side]:
+            return None
+        return None if self._state.synced(found.at.spot) == synced else found
+
+    @cached_property
+    def _known_places(self) -> list[set[Place]]:
+        """Where synced files have turned up. None of them is a version of another."""
+        records = [seen.synced for seen in self.departures if seen.synced]
+        return [
+            {found.at.on(side) for synced in records if (found := self._itself(side, synced))}
+            for side in SIDES
+        ]
+
+    def _saved_version(self, side: int, synced: Synced) -> Arrival | None:
+        arrived = self._arrived_files[side]
+        if side == REMOTE:
+            return arrived.get(self._state.saved_there.get(synced.remote.id, 0))
+        identity, passed = synced.local.identity, set[tuple[int, int]]()
+        while identity in self._state.saved_here and identity not in passed:
+            passed.add(identity)
+            identity = self._state.saved_here[identity]
+            found = arrived.get(identity[0])
+            if found and isinstance(found.node, Local) and found.node.identity == identity:
+                return found
+        return None
+
+    def _itself(self, side: int, synced: Synced) -> Arrival | None:
         if side == REMOTE:
             return self._arrived_files[REMOTE].get(synced.remote.id)
         old = synced.local

@@ -25,6 +25,7 @@ from dfs.sync import messages
 EVERYTHING_NS = 86_400 * 10**9
 WAIT_S = messages.WAIT_MAX_S + 15  # after which a connection is taken for dead
 FOLDERS_AT_ONCE = 200
+ASKED_MAX = 200  # new files of one catch-up whose earlier versions are asked for
 CURSOR, LISTED, PATH = "cursor", "listed", "path"
 
 
@@ -38,6 +39,8 @@ class Follower:
         self._api, self._rules = api, rules
         self.is_due, self.may_change = True, True
         self._reads = 0
+        self._left: dict[int, Place] = {}  # in this catch-up: the ids of files that lost a name
+        self._arrived: dict[Place, messages.Node] = {}  # and the files that got one
         self._skipped = "", ""  # between these cursors nothing has changed
         self._choices = choices or Choices(state, rules)
 
@@ -73,10 +76,11 @@ class Follower:
             while self._tree.incomplete:
                 await self._list_all()
                 await self._read()
+            await self._find_saved_files()
         except BaseException:
             self.is_due = True
             raise
-        self.is_due |= bool(self._tree.unsure or self._tree.detached)
+        self.is_due |= bool(self._tree.unsure or self._tree.detached or self._tree.incomplete)
 
     async def _read(self) -> None:
         tree, has_more = self._tree, True
@@ -133,7 +137,7 @@ class Follower:
         if not listing.error:
             for name in tree.names(key):
                 if name not in names:
-                    tree.put((key, name), None, self._reads)
+                    self._take((key, name), None, is_renamed=False)
         elif key == tree.top:
             tree.set_incomplete(key, True)
             raise nonsense(f"the folder cannot be listed: {listing.error}")
@@ -143,6 +147,7 @@ class Follower:
 
     def _take(self, place: Place, node: messages.Node | None, is_renamed: bool) -> None:
         tree = self._tree
+        self._note_other_file(place, node)
         if node is None:
             tree.put(place, None, self._reads)
             return
@@ -154,6 +159,34 @@ class Follower:
         tree.put(place, remote, self._reads)
         if remote.key and (is_news or was_unknown):
             tree.set_incomplete(remote.key, True)
+
+    def _note_other_file(self, place: Place, node: messages.Node | None) -> None:
+        old = self._tree.get(place)
+        if old is not None and node is not None and old.id == node.id:
+            return
+        self._arrived.pop(place, None)
+        synced = self._state.synced((self._state.paired[REMOTE].get(place[0], 0), place[1]))
+        if synced is not None and node is not None and synced.remote.id == node.id:
+            return  # its own upload
+        if old is not None and not old.key and (synced or old.problem == EXCLUDED):
+            self._left[old.id] = place
+        if node is not None and node.kind == "file" and len(self._arrived) < ASKED_MAX:
+            self._arrived[place] = node
+
+    async def _find_saved_files(self) -> None:
+        """A file that was both renamed and saved has neither its name nor its id any more (D8)."""
+        present = {node.id for node in self._arrived.values()}
+        missing = {id: place for id, place in self._left.items() if id not in present}
+        places = [place for place, node in self._arrived.items() if node.id not in self._left]
+        if missing and places and len({*missing.values(), *places}) > 1:
+            for place, ids in zip(places, await self._api.earlier_ids(places), strict=True):
+                for id in (id for id in ids if missing.get(id, place) != place):
+                    node = self._arrived[place]
+                    self._state.saved_there[id] = node.id
+                    if self._choices.pass_exclusion(id, node.id) and place[0] in self._tree.folders:
+                        self._take(place, node, is_renamed=True)
+        self._left.clear()
+        self._arrived.clear()
 
     def _problem(self, place: Place, node: messages.Node) -> str:
         if refusal := self._rules.refusal(place[1]):

@@ -38,6 +38,7 @@ RETRY_S = 0.1
 EVERYTHING_S = 600.0
 SCAN_SHARE = 0.005  # of the time; full scans that take longer come less often, at least hourly
 EVENTS_MAX = 1000  # after so many, some may have been dropped
+SAVES_MAX = 10_000  # that are remembered while the client is offline or busy
 NAMES_AT_ONCE = 500
 ATTEMPTS = 3  # to sum a file, after which it is reported
 _NOT_SYNCED = {
@@ -462,11 +463,17 @@ class Scanner:
         old = self._tree.get(place)
         return old is None or not (old.may_be(found) or place in self._tree.unsure)
 
+    def _note_save(self, old: Local, new: Local) -> None:
+        if len(self._state.saved_here) < SAVES_MAX:
+            self._state.saved_here[old.identity] = new.identity
+
     def _put(self, place: Place, node: Local | None) -> None:
         old = self._tree.get(place)
         if place not in self._tree.unsure and not (old and node and old.may_be(node)):
             has_arrived = node is not None and node.inode in self._hinted_inodes
             self._suspects_rename |= old is not None or has_arrived
+            if old and node and old.birth and node.birth and not (old.key or node.key):
+                self._note_save(old, node)
         self._tree.put(place, node, self._env.clock.monotonic())
 
 

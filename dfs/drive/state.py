@@ -91,6 +91,9 @@ class State:
         self.dirty_pairs, self._committing = dict.fromkeys(self.pairs), trio.Lock()
         self.needs_sync = False
         self.in_the_way: set[Place] = set()  # local names that were taken for another spelling
+        # What saved files have become since the last rest: ids at the cluster, and identities here.
+        self.saved_there: dict[int, int] = {}
+        self.saved_here: dict[tuple[int, int], tuple[int, int]] = {}
         query = "SELECT folder, name FROM nodes WHERE side=? AND instr(name, ?)"
         self._copies: dict[Place, None] = dict.fromkeys(self.run(query, (LOCAL, CONFLICT_MARK)))
 

@@ -124,6 +124,16 @@ class Listing(Struct):
     error: Text = ""
 
 
+class GetVersions(Struct):
+    """`versions`: for each folder and name, the ids that its file had before it was saved.
+
+    They come from the trash, and so may be incomplete. Gateways before 0.10.0 lack this call.
+    """
+
+    top: Number
+    files: Annotated[list[tuple[Number, bytes]], Few]
+
+
 # -- contents
 
 

@@ -16,6 +16,7 @@ import pytest
 import dfs
 from tests.drive.laptops import Laptop
 from tests.local.driver import Local
+from tests.support.packages import ROOT
 from tests.waiting import until
 
 pytestmark = pytest.mark.xdist_group("drive")
@@ -110,9 +111,11 @@ def test_autostart_gives_systemd_a_unit_and_takes_it_back(tmp_path) -> None:
     (tmp_path / "systemctl").write_text(f'#!/bin/sh\necho "$2" >> {calls}\n')
     (tmp_path / "systemctl").chmod(0o755)
     laptop.variables["PATH"] = str(tmp_path)
+    laptop.variables["https_proxy"] = "http://ann:secret@127.0.0.1:3128"
     laptop.ok("autostart")
     (unit,) = tmp_path.rglob("dfs-drive.service")
     assert f'Environment="XDG_CONFIG_HOME={tmp_path}/100%% mine/config"' in unit.read_text()
+    assert ("https_proxy=" in unit.read_text(), unit.stat().st_mode & 0o777) == (True, 0o600)
     laptop.ok("autostart", "--off")
     assert (unit.exists(), calls.read_text().split()) == (False, ["enable", "disable"])
 
@@ -141,3 +144,31 @@ def test_mistakes_get_one_line(gateway, tmp_path) -> None:
     assert "there is no such file" in laptop.ok("status", laptop.folder / "typo")
     (laptop.folder / ".dfsignore").write_text("[a-Z]*.log\n")
     refused(1, ".dfsignore cannot be used", "run", "--once")
+
+
+@pytest.mark.long
+def test_a_folder_of_the_last_release_goes_on(gateway, tmp_path) -> None:
+    archive = subprocess.run(["git", "archive", "2d3aa8b7", "dfs"], cwd=ROOT, capture_output=True)
+    if archive.returncode:
+        pytest.skip("needs the history of this repository")
+    subprocess.run(["tar", "-x", "-C", tmp_path], input=archive.stdout, check=True)
+    old, new, top = Laptop(tmp_path, gateway), Laptop(tmp_path, gateway), f"{HOME}/upgraded"
+    old.variables |= {"PYTHONPATH": str(tmp_path), "PYTHONSAFEPATH": "1"}
+    assert "--ca" not in old.ok("login", "--help")
+    with dfs.connect(old.url, token=old.token) as files:
+        old.begin("laptop", top, "--create", "--exclude", "big")
+        for name in ("big", "empty"):
+            files.mkdir(f"{top}/{name}")
+        inode = files.stat(f"{top}/empty").inode
+        (old.folder / "f").write_bytes(b"old")
+        old.ok("run", "--once")
+        files.rename(f"{top}/big", f"{top}/huge")
+        old.ok("run", "--once")
+        (new.folder / "f").write_bytes(b"new")
+        assert new.synced()["excluded"] == ["huge"]
+        (new.folder / "empty").rename(new.folder / "renamed")
+        new.ok("include", new.folder / "huge")
+        new.ok("run", "--once")
+        assert files.stat(f"{top}/renamed").inode == inode
+    old.ok("run", "--once")
+    assert sorted(os.listdir(new.folder)) == [".dfs", "f", "huge", "renamed"]

@@ -171,3 +171,34 @@ async def test_a_folder_that_was_removed_file_by_file_is_restored_whole(drives):
     await ann.good("POST", f"kept/{listed[0]['kept_id']}/restore", {})
     await device.sync()
     assert device.files() == files
+
+
+@on_drives
+async def test_another_device_follows_a_file_that_was_renamed_and_saved(drives):
+    one, two = await two_devices(drives, {"a.txt": b"1\n2\n3\n", "b": b"b", "film": b"f"})
+    two.excluded = [b"film"]
+    await two.sync()
+    two.write("a.txt", b"one\n2\n3\n")
+    two.inode("b").mode = 0o600
+    act(one, "save b")
+    await one.sync()
+    act(one, "mv a.txt c.txt, edit c.txt, mv b x/b, mv film movie, edit movie")
+    await in_turn(one, two)
+    assert two.files() == {"c.txt": b"one\n2\n3\n, edited", "x/b": b"b, saved"}
+    assert two.inode("x/b").mode == 0o600
+
+
+@on_drives
+async def test_a_client_that_runs_offline_follows_renames_and_saves(drives):
+    device, other = await two_devices(drives, FILES)
+    await link(drives, "a")
+    device.link.fate = lambda route: (0.001, "request")
+    drives.nursery.start_soon(lambda: device.run(once=False))
+    for step in ("save a", "mv a c", "save c", "edit a"):
+        act(device, step)
+        await drives.clock.sleep(2)
+    device.link.fate = other.link.fate
+    device.engine.check_all()
+    await drives.clock.sleep(3)
+    assert await drives.files() == device.files()
+    assert await linked_paths(drives) == {"c"}

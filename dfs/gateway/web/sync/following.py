@@ -21,10 +21,13 @@ from dfs.gateway.web.share_rights import reached
 from dfs.gateway.web.sync.scope import LIST, Scope, answer, body_of, described, refusal_of
 from dfs.gateway.web.sync.stamps import other_history
 from dfs.http.connection import Response
+from dfs.messages.trash import How, ListLost, LostNames
+from dfs.namespace.permissions import READ
 from dfs.sync import messages
 from dfs.sync.messages import Entry, Listing
 
 ENTRIES_MAX = 5000  # in one answer
+VERSIONS_MAX = 100  # of one file
 PAGES_MAX = 20  # of the feed, for one answer
 
 
@@ -67,6 +70,26 @@ async def changes(call: Call) -> Response:
         made = await stamp.made()
     top = scope.may_change, scope.top.path
     return answer(messages.Changes(entries, str(cursor), cursor != end, *top, repairs, made))
+
+
+async def versions(call: Call) -> Response:
+    wanted = await body_of(call, messages.GetVersions)
+    scope = await Scope.of(call, wanted.top)
+    return answer([await _earlier_ids(scope, folder, name) for folder, name in wanted.files])
+
+
+async def _earlier_ids(scope: Scope, folder: int, name: bytes) -> list[int]:
+    ids = list[int]()
+    with ignoring(Code.ERRNO):
+        caller = (await scope.child(folder, name)).caller_for(READ)
+        asked = ListLost(folder, caller, name, moved=True)
+        page: LostNames = await scope.call.parts.client.cluster_call(asked)
+        for lost in page.lost:
+            if lost.is_deleted:  # it and its versions were another file
+                ids.clear()
+            elif not lost.has_moved_on and (lost.renamed or lost.how == How.REPLACED):
+                ids.append(lost.inode)
+    return ids[-VERSIONS_MAX:]
 
 
 async def wait(call: Call) -> Response:
@@ -129,6 +152,7 @@ async def _nearest(scope: Scope, directory: int) -> Node | None:
 
 
 ROUTES = (
+    Route("POST", f"{API}/sync/versions", versions, "Sync: earlier ids of files", bytes, bytes),
     Route("POST", f"{API}/sync/list", list_folders, "Sync: list many folders", bytes, bytes),
     Route("POST", f"{API}/sync/changes", changes, "Sync: what has changed", bytes, bytes),
     Route("POST", f"{API}/sync/wait", wait, "Sync: wait for a change", bytes, bytes),
