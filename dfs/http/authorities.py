@@ -9,7 +9,6 @@ from __future__ import annotations
 import functools
 import logging
 import os
-import re
 import ssl
 from contextlib import suppress
 
@@ -20,7 +19,6 @@ log = logging.getLogger(__name__)
 
 VARIABLE = "SSL_CERT_FILE"
 CONTEXTS_KEPT = 8
-_PEM = re.compile(r"-----BEGIN CERTIFICATE-----([\w\s+/=]+)-----END CERTIFICATE-----", re.ASCII)
 _DER_SEQUENCE = b"\x30\x82"
 _UNKNOWN_ISSUER = (2, 18, 19, 20, 21)  # OpenSSL's X509_V_ERR_ codes
 
@@ -80,16 +78,12 @@ def load(context: ssl.SSLContext, path: str, about: str) -> None:
     try:
         if data.startswith(_DER_SEQUENCE):
             context.load_verify_locations(cadata=data)
-        elif bodies := _PEM.findall(data.replace(b"\0", b"").decode("latin-1")):
-            context.load_verify_locations(cadata="".join(map(_pem_block, bodies)))
+        elif pem := text_file.pem_blocks(data, "CERTIFICATE"):
+            context.load_verify_locations(cadata=pem)
         else:  # OpenSSL's own forms, such as TRUSTED CERTIFICATE
             context.load_verify_locations(os.path.expanduser(path))
-    except ssl.SSLError:
+    except (ssl.SSLError, TypeError):  # the second for letters that are not ASCII
         raise Failure(Code.CONFIG, f"{about} {path}: it has no certificate") from None
-
-
-def _pem_block(body: str) -> str:
-    return "\n".join((ssl.PEM_HEADER, *body.split(), ssl.PEM_FOOTER, ""))
 
 
 def _changed_ns(path: str) -> int:

@@ -86,7 +86,7 @@ def test_a_configuration_comes_before_the_gateway(run, site, here, monkeypatch, 
 
 
 WITHOUT_LINUX = """
-import click, fsspec, os, signal, sys, time, trio
+import click, fsspec, os, platformdirs, signal, sys, time, trio
 
 for name in "fcntl pwd grp resource termios ctypes msgspec xxhash lmdb cryptography".split():
     sys.modules[name] = None
