@@ -113,8 +113,7 @@ class ChunkServer:
             )
             moving = ReplicaMover(self._env, self._config.limits, self.store)
             control.on_drained = moving.drain
-            control.on_registered, control.storage = packs.registered, packs.storage.report
-            packs.on_inspected = control.note_setup
+            _connect_packs(control, packs)
             self.metrics.control = control
             data_path.fence.confirmed_at = control.confirmed_at
             data_path.fence.returned_at = control.returned_at
@@ -164,3 +163,9 @@ async def run(
     address = await own_address(env, config)
     server = ChunkServer(env, config, Keyring.load(config.key_file), address)
     await server.run(stop, task_status=task_status)
+
+
+def _connect_packs(control: ControlConnection, packs: PackService) -> None:
+    control.on_registered = packs.registered
+    control.storage = packs.storage.report
+    packs.on_inspected = control.note_setup

@@ -96,6 +96,11 @@ def test_keys_of_earlier_releases_are_read_and_noted(
     assert "limits: max_chunks_per_request has no effect any more" in caplog.text
 
 
+def test_the_directories_of_keys_and_buckets_are_relative_to_the_file(tmp_path: Path) -> None:
+    server = load(Chunkserver, f'keys_dir = "k/"\nbuckets_dir = "./b"\n{CHUNKSERVER}', tmp_path)
+    assert (server.keys_dir, server.buckets_dir) == (f"{tmp_path}/k", f"{tmp_path}/b")
+
+
 def test_a_directory_is_given_once(tmp_path: Path) -> None:
     (tmp_path / "real").mkdir()
     (tmp_path / "link").symlink_to("real")

@@ -129,11 +129,10 @@ async def _repeat(
 ) -> Remaining:
     """Raises Failure UNAVAILABLE if jobs fail and nothing moves."""
     clock = client.shared.env.clock
-    left: Remaining = Remaining(-1, 0, 0)
+    before = Remaining(-1, 0, 0)
     since = clock.monotonic()
     while True:
-        before = left
-        left = await _call(client, ask(left.below))
+        left: Remaining = await _call(client, ask(before.below))
         on_progress(left)
         if not left.count:
             return left
@@ -141,6 +140,7 @@ async def _repeat(
             since = clock.monotonic()
         elif clock.monotonic() > since + STUCK_S:
             raise Failure(Code.UNAVAILABLE, left.problem)
+        before = left
         await clock.sleep(AGAIN_S)
 
 

@@ -26,6 +26,7 @@ from dfs.messages.classes import (
     ListClasses,
     PackStatus,
     Remaining,
+    Storage,
     StorageClass,
     Unapplied,
 )
@@ -109,12 +110,12 @@ class PackService:
 
     async def _watch_storages(self) -> None:
         """When keys or buckets change, find out whether classes need them, and list the buckets."""
-        before = None
+        before: tuple[list[Storage], list[str]] = [], []
         while True:
             await self._shared.env.clock.sleep(self._shared.limits.repair_interval_s)
             storages = self.placing.storages()
             now = [one for one in storages.values() if one.keys or one.buckets], self._buckets()
-            if before is not None and now != before:
+            if now != before:
                 self._census.wake()
                 self._checks.listings.wake()
             before = now

@@ -65,6 +65,8 @@ class Packs:
         data = self.files[name]
         source = await self.client.open_file(await self.inode(name), ROOT, write=False)
         copy = await self.client.open_file(await self.write(new_name, b""), ROOT, write=True)
+        number = (await self.client.attributes(source.inode)).storage_class
+        await self.set_class(number, new_name)  # files with different keys share nothing
         assert await copy.clone(source, 0, 0, len(data)) == len(data)
         self.files[new_name] = data
         await source.close()

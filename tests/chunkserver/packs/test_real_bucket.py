@@ -41,6 +41,7 @@ def test_the_largest_object_goes_through_tls_without_a_copy(tmp_path: Path) -> N
     data = random.Random(1).randbytes(LARGEST_BYTES)
 
     async def work(bucket: Bucket) -> None:
+        await bucket.list("")  # reading `ca_file` takes a large buffer, once
         tracemalloc.start()
         try:
             await bucket.put("k", data)
@@ -105,7 +106,7 @@ def test_data_that_does_not_match_its_checksum_is_not_stored(minio: Minio) -> No
             return digest
 
     bucket = Bucket(Flipping("server"), "cold", minio.settings)
-    with closing(bucket), pytest.raises(Failure, match="XAmzContentSHA256Mismatch"):
+    with closing(bucket), pytest.raises(Failure, match=r"XAmzContentSHA256Mismatch|BadDigest"):
         trio.run(bucket.put, "k", data)
     assert use(minio.settings, lambda bucket: bucket.list("")) == ([], "")
 
@@ -118,3 +119,35 @@ def test_throttling_is_an_error_only_while_it_lasts(tmp_path: Path) -> None:
             assert refused(server.settings, work, "answers (429|503)") is Code.UNAVAILABLE
         unread.close()
         assert use(server.settings, lambda bucket: bucket.get("k", 0, 1)) == b"\0"
+
+
+def test_no_version_stays_of_a_deleted_object(minio: Minio) -> None:  # noqa: F811
+    with closing(minio.client()) as client:
+        use(minio.settings, lambda bucket: bucket.put("before", b"x"))
+        client.put_bucket_versioning(Bucket="cold", VersioningConfiguration={"Status": "Enabled"})
+
+        async def work(bucket: Bucket) -> None:
+            for key in ("k +", "k +", "k +.label"):
+                await bucket.put(key, b"x")
+            for key in ("before", "k +", "absent"):
+                await bucket.delete(key)
+
+        use(minio.settings, work)
+        left = client.list_object_versions(Bucket="cold")
+    assert [version["Key"] for version in left["Versions"]] == ["dfs/k +.label"]
+    assert "DeleteMarkers" not in left
+
+
+def test_object_lock_takes_objects_and_its_refusal_to_delete_shows(minio: Minio) -> None:  # noqa: F811
+    rule = {"DefaultRetention": {"Mode": "COMPLIANCE", "Days": 1}}
+    with closing(minio.client()) as client:
+        where = {"LocationConstraint": minio.settings.region}
+        client.create_bucket(
+            Bucket="locked", CreateBucketConfiguration=where, ObjectLockEnabledForBucket=True
+        )
+        lock = {"ObjectLockEnabled": "Enabled", "Rule": rule}
+        client.put_object_lock_configuration(Bucket="locked", ObjectLockConfiguration=lock)
+    settings = replace(minio.settings, bucket="locked")
+    use(settings, lambda bucket: bucket.put("k", b"x"))
+    use(settings, lambda bucket: bucket.delete("absent"))
+    assert refused(settings, lambda bucket: bucket.delete("k"), "WORM") is Code.CONFIG

@@ -152,6 +152,7 @@ def test_after_any_history_all_files_leave_their_old_key(tmp_path, expected_logs
                     await p.clone(name, b"copy %d" % step)
                 case 1 | 2:
                     await p.truncate(name, offset)
+                    await p.world.clock.sleep(3)  # the client shortens the replicas afterwards
                 case 3:
                     await p.overwrite(name, offset, content(step + 2, 40_000))
                 case 4:
