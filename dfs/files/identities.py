@@ -95,6 +95,9 @@ class IdentityFinder:
     async def revive(self, earlier: int, inode: int, directory: int) -> None:
         """Let the restored copy of an earlier version be that file again, unless it exists."""
         (identity,) = await self.of_versions([earlier])
+        await self.pass_if_deleted(identity, inode, directory)
+
+    async def pass_if_deleted(self, identity: FileIdentity, inode: int, directory: int) -> None:
         if identity.number and not await self._has_name(identity.holder):
             await self.pass_to(identity, inode, directory)
 

@@ -21,7 +21,9 @@ from dfs.messages.identities import (
     PassIdentity,
 )
 from dfs.namespace.queries import find_inode
+from dfs.namespace.records import NUMBER_END, decode_entry, key
 from dfs.namespace.site_rows import is_name
+from dfs.namespace.tables import DENTRIES
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import IDENTITY
 from master.history.snapshots.view import View
@@ -61,7 +63,11 @@ class IdentityService:
 
     async def _expect_copy_move(self, request: Request) -> object:
         asked: ExpectCopyMove = request.message
-        if is_name(asked.name) and self._has_attachments(asked.source):
+        if not is_name(asked.name) or not 0 < asked.directory < NUMBER_END:
+            return Done()
+        entry = self._tables.get(DENTRIES, key(asked.directory) + asked.name)
+        replaces_holder = entry and records.held_by(self._tables, decode_entry(entry)[0])
+        if replaces_holder or self._has_attachments(asked.source):
             return await self._commit(request)
         return Done()
 

@@ -15,12 +15,14 @@ from dfs.errors import Code, ignoring
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Done
 from dfs.messages.identities import ExpectCopyMove
+from dfs.namespace import saves
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, decode_entry, key, key_number
 from dfs.namespace.saves import GAP_NS
 from dfs.namespace.tables import DENTRIES
 from master.state import name_index
 from master.state.expiring_notes import ExpiringNotes
+from master.state.identities import records as identities
 from master.state.transaction import Transaction
 
 COPYING_MAX_NS = 7 * 86_400 * 10**9
@@ -42,6 +44,7 @@ class Copy(NamedTuple):
 
 
 _MOVES = ExpiringNotes(b"m", _Move, lasts_ns=COPYING_MAX_NS)  # by the source's inode
+_DISPLACED = ExpiringNotes(b"d", int, lasts_ns=GAP_NS)  # the mover, by the inode that he replaces
 
 
 def expect_copy_move(transaction: Transaction, command: ExpectCopyMove) -> Done:
@@ -51,7 +54,32 @@ def expect_copy_move(transaction: Transaction, command: ExpectCopyMove) -> Done:
     replaces = present.inode.number if present else 0
     move = _Move(command.uid, destination, replaces, transaction.now_ns)
     _MOVES.put(transaction, key(command.source), move)
+    if replaces and _is_other_file(transaction, command, replaces):
+        _DISPLACED.put(transaction, key(replaces), command.uid)
     return Done()
+
+
+def _is_other_file(transaction: Transaction, command: ExpectCopyMove, replaced: int) -> bool:
+    """Whether the rename would have replaced a holder without being its save."""
+    tables = transaction.tables
+    version, source = identities.held_by(tables, replaced), find_inode(tables, command.source)
+    if version is None or source is None:
+        return False
+    return identities.held_by(tables, source.number) is not None or not any(
+        saves.is_new_version(
+            name,
+            command.name,
+            born_ns=source.btime_ns,
+            since_ns=version.since_ns,
+            now_ns=transaction.now_ns,
+        )
+        for _, name in name_index.names_of(tables, source.number, 1)
+    )
+
+
+def is_displaced(transaction: Transaction, holder: int) -> bool:
+    """Whether a holder loses its name to the copy of another file. That looks like a save."""
+    return _DISPLACED.take(transaction, key(holder)) == transaction.uid
 
 
 def copy_of(transaction: Transaction, at: bytes, source: Inode) -> Copy | None:

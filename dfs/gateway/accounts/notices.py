@@ -34,6 +34,7 @@ class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
     count: int = 1
     folder: int = 0  # of a file, which gets another inode when it is saved
     identity: int = 0  # of the file; without one, it is looked for by `folder` and `name`
+    comment: str = ""  # its id
 
     @property
     def sentence(self) -> str:
@@ -81,14 +82,27 @@ class Notices:
             return (await self._client.lookup(notice.folder, notice.name.encode())).inode
         return notice.inode
 
-    async def send(self, uids: Iterable[int], notice: Notice) -> None:
-        """Notify people, also by mail if that is set up and wanted."""
+    async def send(self, uids: Iterable[int], notice: Notice, *, protect_as: int = 0) -> None:
+        """Notify people, also by mail if that is set up and wanted. See `Documents.add`."""
         notice = replace(notice, text=notice.text[:TEXT_MAX], time_ns=self._env.clock.wall_ns())
         for uid in dict.fromkeys(uids):
             if (account := await self._accounts.active(uid)) is not None:
-                await self.inboxes.put(str(uid), lambda old: (old or Inbox()).adding(notice))
+                await self.inboxes.put(
+                    str(uid), lambda old: (old or Inbox()).adding(notice), protect_as=protect_as
+                )
                 if account.email and account.wants_mail:
                     await self.outbox.add("notices", uid)
+
+    async def withdraw(self, uids: Iterable[int], comment: str) -> None:
+        """Remove the notices of the comment with that id, since they quote it."""
+
+        def without(inbox: Inbox) -> Inbox:
+            return replace(
+                inbox, notices=tuple(one for one in inbox.notices if one.comment != comment)
+            )
+
+        for uid in dict.fromkeys(uids):
+            await self.inboxes.change(str(uid), without)
 
     async def of(self, uid: int) -> Inbox:
         return await self.inboxes.read(str(uid)) or Inbox()

@@ -27,7 +27,7 @@ from dfs.gateway.common.rights import Node, Right, first_allowed
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import BringBack, How, ListLost, LostName, LostNames, ShowLost
-from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.namespace.permissions import EXECUTE, READ, may, owns
 from dfs.namespace.saves import GAP_NS
 from dfs.namespace.snapshot_inodes import present_of
 from dfs.runtime import Env
@@ -45,6 +45,10 @@ class InTrash:
     holder: int
     lost: LostName
 
+    @property
+    def inode(self) -> int:
+        return self.lost.inode
+
 
 @dataclass(frozen=True, slots=True)
 class InSnapshot:
@@ -53,6 +57,10 @@ class InSnapshot:
     name: bytes
     snapshot: Snapshot
     attributes: Attributes
+
+    @property
+    def inode(self) -> int:
+        return self.attributes.inode
 
 
 Version = InTrash | InSnapshot
@@ -199,7 +207,25 @@ class History:
             found = next((one for one in await self.in_trash(name) if one.lost.id == number), None)
         if found is None:
             raise os_failure(errno.ENOENT)
+        await self._require_present_file(found)
         return found
+
+    async def _require_present_file(self, version: Version) -> None:
+        """A version keeps its old mode. Raise EACCES if its file has since become private.
+
+        One that has moved on with its file is here only for its replacer and the folder's owner.
+        """
+        callers = [right.caller for right in _rights_to_history(self.folder)]
+        if isinstance(version, InTrash) and version.lost.has_moved_on:
+            uids = {self.folder.attributes.uid, version.lost.uid}
+            if not any(caller.uid in uids and caller.actor is None for caller in callers):
+                raise os_failure(errno.EACCES)
+            return
+        now = await self._entry(self.folder.inode, version.name)
+        if now is None or any(may(now, one, READ) or owns(now, one) for one in callers):
+            return
+        if any(one.inode == version.inode for one in await self.of_file(version.name, now)):
+            raise os_failure(errno.EACCES)
 
     async def open(self, version: Version) -> tuple[Credentials, OpenFile]:
         """Open a version for reading, on behalf of the first user who may. Returns that user, too.

@@ -17,6 +17,7 @@ import unicodedata
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
+from itertools import dropwhile
 from typing import NamedTuple, TypeVar
 
 from dfs.client import Client
@@ -26,8 +27,9 @@ from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import CHANGE, HIDDEN
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder, Step
 from dfs.layout import NAME_MAX_BYTES, PATH_MAX_BYTES
-from dfs.messages.common import Attributes, Credentials
+from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.names import GetNames, Names
+from dfs.messages.trash import ListLost, LostNames
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
 
@@ -220,7 +222,7 @@ class Finder:
     async def successor(self, inode: int) -> Node | None:
         """Return the present version of a replaced file, or None.
 
-        For a file without an identity, that is the one which has its name now. Only folders that
+        For a file without an identity, that is the one which has replaced it. Only folders that
         the principal may list count, and the trash has to remember the name.
         """
         if not 0 < inode < snapshot_inodes.HISTORY:
@@ -237,7 +239,10 @@ class Finder:
             folder = None if ancestry is None else await self._reached(ancestry)
             if name and folder is not None and folder.right_to(READ | EXECUTE):
                 found = await self.child(folder, name)
-                if found is not None and found.inode != inode:
+                page: LostNames = await self._client.cluster_call(ListLost(directory, ROOT, name))
+                since = dropwhile(lambda one: one.inode != inode, page.lost)
+                is_other_file = any(one.is_deleted or one.has_moved_on for one in since)
+                if found is not None and found.inode != inode and not is_other_file:
                     return found
         return None
 

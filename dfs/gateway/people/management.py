@@ -11,7 +11,7 @@ from dfs.gateway.accounts.accounts import Account, Role
 from dfs.gateway.accounts.registry import Registry, home_names, refusal
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.people.providers import Providers
-from dfs.gateway.s3.auth.accounts import follow, release
+from dfs.gateway.s3.auth.accounts import follow, release, withdraw
 from dfs.gateway.s3.auth.keys import Keys
 from dfs.runtime import Env
 
@@ -63,8 +63,9 @@ class People:
         await self._must_be_free_in_s3(old.uid, new.get("name", ""), new.get("email", ""))
         if "home" in values:
             await self.registry.make_home(account)
-        if "email" in new:  # a link may have gone to the wrong person
+        if "email" in new or values.get("password"):  # a link may have gone to the wrong person
             values = values | {"invitation": ""}
+        await withdraw(self.keys, old, account)
         await self.accounts.set(account.uid, **values)
         if values.get("password"):
             await self.registry.sessions.end_all(account.uid)

@@ -7,7 +7,6 @@ each of them any request.
 from __future__ import annotations
 
 import logging
-from functools import partial
 
 from dfs.audit.events import EventSender
 from dfs.client import Client, origin
@@ -105,10 +104,9 @@ class Gateway:
                 if "origin" in request.headers:
                     request.for_pages = await self._for_pages(request, bucket)
                 operation, handler = routing.operation_of(request, bucket, key)
-                identity, signer = await self.identify(request)
-                guard = TransferGuard(self._env, partial(self._is_still_valid, identity))
-                guard.guard_request(request)
-                call = await self._call(request, identity, signer, operation, bucket, key)
+                guard = TransferGuard(self._env, lambda: call.is_still_allowed())
+                guard.guard_request(request)  # before the call takes the body
+                call: Call = await self._call(request, operation, bucket, key)
                 response = guard.guard_response(await handler(call))
         except S3Error as error:
             response = _refusal(request, error)
@@ -124,21 +122,8 @@ class Gateway:
         response.headers = request.for_pages | response.headers
         return operation, response
 
-    async def _is_still_valid(self, identity: Identity) -> bool:
-        if identity.is_anonymous:
-            return True
-        key = await self.parts.keys.find(identity.access_key)
-        return key is not None and {*identity.credentials.groups} <= {*key.groups}
-
-    async def _call(
-        self,
-        request: Request,
-        identity: Identity,
-        signer: ChunkSigner | None,
-        operation: str,
-        bucket: str,
-        key: str,
-    ) -> Call:
+    async def _call(self, request: Request, operation: str, bucket: str, key: str) -> Call:
+        identity, signer = await self.identify(request)
         request.who, request.operation = identity.name or "-", operation
         if not identity.is_anonymous:
             origin.identify(identity.uid)

@@ -15,6 +15,7 @@ from typing import Literal
 from msgspec import Struct
 
 from dfs.daemon import memory_budget
+from dfs.gateway.accounts.accounts import Names
 from dfs.gateway.common.history import History, InSnapshot, Version, right_to_history
 from dfs.gateway.common.rights import Node, check_name
 from dfs.gateway.web.api.schemas import Kind, claimed_for, kind_of, text_of, time_of
@@ -88,7 +89,7 @@ async def described(call: Call, folder: Node, version: Version) -> Kept:
     lost, kind = version.lost, kind_of(version.lost.mode)
     id, size = _id(folder, str(lost.id), name), 0 if kind == "folder" else lost.size_bytes
     when, until, modified = map(time_of, (lost.lost_ns, lost.ends_ns, lost.mtime_ns))
-    by = await call.parts.accounts.shown(lost.uid)
+    by = await Names(call.parts.accounts).of(lost.uid, lost.lost_ns)
     return Kept(id, *place, kind, size, when, by, _HOW[lost.how], until, modified)
 
 

@@ -15,6 +15,7 @@ from contextlib import aclosing
 from functools import partial
 from typing import NamedTuple
 
+from dfs.audit.records import path_text
 from dfs.client import OpenFile
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files import trees
@@ -279,8 +280,15 @@ class Work:
     async def _copy_and_remove(self, node: Node, place: JobTarget) -> None:
         files, items = await self._survey(node, reads=True, removes=True)
         rename = Rename(node.directory, node.name, place.folder.inode, place.name, 0, files.caller)
-        await files.client.expect_copy_move(rename)
+        # What a receiver takes out of a share stays its owner's file, which he can restore.
+        if files.caller.actor is None or files.caller in place.folder.callers_for(CHANGE):
+            await files.client.expect_copy_move(rename)
         top, made = await self._copy(items, files, place, moves=True)
+        names = [step.name for step in place.folder.ancestry]
+        self._call.record(
+            "rename", node, f"by a copy, to {path_text(b'/'.join((*names, place.name)))}"
+        )
+        await self._call.parts.events.flush()  # while the source's files have their paths
         people = self._call.principal.account.uid, files.caller.uid
         try:
             if node.is_folder:
@@ -323,9 +331,15 @@ class Work:
         return copy
 
     async def _copy_version(self, history: History, version: Version, place: JobTarget) -> None:
+        is_other_file = place.old is not None and not await _is_version_of(
+            history, version, place.old
+        )
+        first = await self._beside(place) if is_other_file else place
         reader, source = await history.open(version)
         earlier = source.attributes
-        copy = await self._copy_file(self._call.files(reader), source, place, is_version=True)
+        copy = await self._copy_file(self._call.files(reader), source, first, is_version=True)
+        if is_other_file:
+            await self._take_over(first, place)
         if (place.folder.inode, place.name) == (history.folder.inode, version.name):
             identities = self._call.parts.share_rights.identities
             await identities.revive(earlier.inode, copy.inode, place.folder.inode)
@@ -364,6 +378,13 @@ class Work:
             )
         if is_folder:
             await self._take_over(first, place)
+
+
+async def _is_version_of(history: History, version: Version, file: Node) -> bool:
+    """Another file must not get the permissions and shares of the one that it replaces."""
+    is_in_place = (file.directory, file.name) == (history.folder.inode, version.name)
+    own = await history.of_file(file.name, file.attributes) if is_in_place else []
+    return any(one.inode == version.inode for one in own)
 
 
 def _folder_exists() -> WebError:

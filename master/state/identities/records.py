@@ -82,6 +82,16 @@ def described(tables: Readable, inode: int) -> FileIdentity:
     return FileIdentity(version.identity, holder, version.directory, version.since_ns)
 
 
+def are_other_files(tables: Readable, changes: Changes, old: int, new: int) -> bool:
+    """Whether identities show, after these changes, that `new` is no version of `old`."""
+    if identity_key(old) in changes.get(SYMLINKS, {}):
+        return False  # it passes its identity on
+    if held_by(tables, old):
+        return True
+    arriving, leaving = held_by(tables, new), version_of(tables, old)
+    return arriving is not None and (leaving is None or leaving.identity != arriving.identity)
+
+
 def give(tables: Readable, changes: Changes, inode: int, version: Version) -> None:
     """Add the changes by which an inode becomes the holder of an identity."""
     rows = changes.setdefault(SYMLINKS, {})

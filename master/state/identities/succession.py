@@ -99,7 +99,8 @@ class _Step:
             return  # it is replaced: `_arrive` decides
         elif holder.nlink or self._pass_on_removal(holder, at, version):
             return
-        if not self._transaction.keep and self._may_save(holder):
+        is_displaced = copy_moves.is_displaced(self._transaction, holder.number)
+        if not self._transaction.keep and not is_displaced and self._may_save(holder):
             vacancy = _Vacancy(self._program, holder.number, holder.uid, version)
             _VACANCIES.put(self._transaction, at, vacancy)
 
@@ -144,7 +145,11 @@ class _Step:
             is_save = not self._was_deleted_by_hand(restore)
         else:
             is_save = self._is_upload(number) or self._is_new_version(new, at, version, old.uid)
-        if is_save:
+        # The web gateway moves without a hidden name, so its uploads are always saves.
+        is_displaced = (
+            copy_moves.is_displaced(self._transaction, replaced) and not self._transaction.keep
+        )
+        if is_save and not is_displaced:
             self._give(number, at, version)
 
     def _fill(self, number: int, at: bytes, vacancy: _Vacancy) -> None:

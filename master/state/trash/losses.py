@@ -62,7 +62,11 @@ def follow(transaction: Transaction, changes: Changes) -> None:
     gone, moved = _left_entries(transaction.tables, changes)
     emptied = _emptied(transaction, changes)
     for at, inode in gone:
-        _lose_name(transaction, at, inode, replaced=changes[DENTRIES][at] is not None)
+        after = changes[DENTRIES][at]
+        is_displaced = after is not None and identities.are_other_files(
+            transaction.tables, changes, inode, decode_entry(after)[0]
+        )
+        _lose_name(transaction, at, inode, replaced=after is not None, is_final=is_displaced)
     # All are looked up first: two names may be exchanged.
     moves = [
         (at, inode, of_name(transaction.tables, key_number(at), at[8:])) for at, inode in moved
@@ -142,7 +146,10 @@ def _emptied(transaction: Transaction, changes: Changes) -> list[Inode]:
     return found
 
 
-def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bool) -> None:
+def _lose_name(
+    transaction: Transaction, at: bytes, number: int, *, replaced: bool, is_final: bool
+) -> None:
+    """A file that another one displaces `is_final`. It counts as deleted, not as a version."""
     tables, directory = transaction.tables, key_number(at)
     row, above = tables.get(INODES, key(number)), tables.get(INODES, at[:8])
     if row is None or above is None or at[8:].startswith(HIDDEN):
@@ -151,12 +158,11 @@ def _lose_name(transaction: Transaction, at: bytes, number: int, *, replaced: bo
     earlier, has_trees = of_name(tables, directory, at[8:]), transaction.level >= TREES_LEVEL
     age, is_listed = _leave(transaction, at, inode, earlier), _is_listed(transaction, at)
     has_versions = bool(earlier)
-    is_final = False
     if not replaced and transaction.level >= IDENTITY:
         may_have_moved = has_versions or identities.version_of(tables, number) is not None
         has_moved = may_have_moved and versions.follow_copy(transaction, at, inode, earlier)
         is_final = has_moved or _is_by_gateway(transaction)
-    if not (replaced or is_listed) and (saved := _saved_over(transaction, at, number)):
+    if not (replaced or is_listed or is_final) and (saved := _saved_over(transaction, at, number)):
         at, age, replaced, has_versions = at.removesuffix(BACKUP), saved, True, True
     how = How.REPLACED if replaced else How.REMOVED
     least_ns, own = trees.PART_NS * is_listed, None
@@ -354,7 +360,7 @@ def _record(
     is_alone = transaction.keep == Keep.ALONE
     load = trash_usage.weigh(tables, held)
     lost = Lost(how, inode, *times, transaction.uid, directory_ns, is_alone, age.brief, *load)
-    if is_final and not is_alone:
-        lost = lost._replace(is_final=True)
+    if is_final:
+        lost = lost._replace(how=How.REMOVED, is_final=True)
     records.put(tables, at + b"\0" + key(transaction.take_number()), lost)
     return lost

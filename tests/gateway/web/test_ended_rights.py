@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from contextlib import aclosing
 
 import pytest
 
 from dfs.http.connection import Request
+from dfs.messages.common import ROOT
+from dfs.messages.operations import SetAttributes
 from tests.files.access_methods import KEY, S3
 from tests.gateway.web.site import ANN, BOB, Body, on_site
 from tests.support.web_shares import share
@@ -41,6 +44,16 @@ def test_downloads_stop_with_their_share_link_or_key(tmp_path):
         change = "PATCH", f"shares/{link['share_id']}", {"password": "new"}
         await broken_off_by(site, download, lambda: ann.good(*change))
         await s3.good("PUT", "/box/a", LARGE)
+        denial = {
+            "Effect": "Deny",
+            "Principal": "*",
+            "Action": "s3:GetObject",
+            "Resource": "arn:aws:s3:::box/*",
+        }
+        policy = json.dumps({"Version": "2012-10-17", "Statement": [denial]}).encode()
+        download = await s3.begin("GET", "/box/a")
+        await broken_off_by(site, download, lambda: s3.good("PUT", "/box?policy", policy))
+        await s3.good("DELETE", "/box?policy")
         keys = s3.gateway.parts.keys.documents
         await broken_off_by(site, await s3.begin("GET", "/box/a"), lambda: keys.remove(KEY[0]))
 
@@ -107,7 +120,38 @@ def test_notices_follow_their_file_and_end_with_the_share(tmp_path):
         saved = (await ann.good("PUT", "content/ann/b"))["file_id"]
         notices = (await bob.good("GET", "notices"))["notices"]
         assert [one["file_id"] for one in notices] == [saved, saved]
+        hers = (await ann.good("GET", f"files/{saved}/comments"))["comments"][-1]
+        await ann.good("DELETE", f"files/{saved}/comments/{hers['comment_id']}")
+        assert [one["kind"] for one in (await bob.good("GET", "notices"))["notices"]] == ["share"]
         await ann.good("DELETE", f"shares/{given['share_id']}")
         assert (await bob.good("GET", "notices"))["notices"] == []
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_versions_close_with_their_file(tmp_path):
+    async def work(site):
+        ann, bob = await site.user(ANN), await site.user(BOB, 1)
+        await site.folder(ANN, "/open")
+        await site.put(ANN, "/open/a", b"old")
+        file = (await ann.good("PUT", "content/open/a", b"new"))["file_id"]
+        (version,) = (await bob.good("GET", f"files/{file}/versions"))["versions"]
+        download = "GET", f"kept/{version['kept_id']}/download"
+        assert (await bob.ask(*download)).data == b"old"
+        await site.mount.perform(SetAttributes(int(file), ROOT, mode=0o600))
+        assert (await bob.ask(*download)).status == 403
+        await ann.good("POST", "posix/rename?path=/open/a&to=/ann/a")
+        assert [(await one.ask(*download)).status for one in (ann, bob)] == [200, 403]
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_keys_end_with_the_role_and_invitations_with_a_new_password(tmp_path):
+    async def work(site):
+        s3, parts = await S3.at(site), site.gateways[0].parts
+        await parts.invitations.make(ANN.uid)
+        await parts.people.change(ANN, {"role": "guest", "password": "a hash"})
+        assert (await s3.begin("PUT", "/box/a", b"x")).status == 403
+        assert not (await parts.accounts.find(ANN.uid)).invitation
 
     on_site(tmp_path, work, masters=1)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from posixpath import split
+from uuid import UUID
 
 import pytest
 
@@ -23,7 +24,7 @@ from dfs.messages.operations import (
 from dfs.messages.trash import SetKeep
 from dfs.upgrade import levels
 from master import upgrade
-from tests.files.access_methods import stat
+from tests.files.access_methods import S3, stat
 from tests.gateway.web.site import ANN, BOB, EVE, on_site
 from tests.support.web_files import with_quota
 from tests.support.web_shares import share
@@ -46,6 +47,11 @@ SEQUENCES = {
     "mv before.txt a.txt": None,
     "rm a.txt; mv before.txt a.txt": None,
     "rm a.txt; wait; write a.txt": None,
+}
+ONLY_IN_WEBDAV = {
+    "rm a.txt; create a.txt": "a.txt",
+    "rm a.txt; reserve a.txt; write a.txt": "a.txt",
+    "mv a.txt ~x.tmp; reserve a.txt; write a.txt; rm ~x.tmp": "a.txt",
 }
 ONLY_ON_MOUNTS = {
     "write new; exchange new a.txt; rm new": "new",
@@ -108,6 +114,13 @@ class Dav(Mount):
     async def write(self, path):
         await self.user.good("PUT", f"{self.top}/{path}", path.encode())
 
+    async def create(self, path):
+        await self.user.good("PUT", f"{self.top}/{path}", path.encode(), if_none_match="*")
+
+    async def reserve(self, path):
+        lock = await self.user.ask("LOCK", f"{self.top}/{path}", b'<lockinfo xmlns="DAV:"/>')
+        await self.user.good("UNLOCK", f"{self.top}/{path}", lock_token=lock.headers["Lock-Token"])
+
     async def mv(self, old, new):
         await self.user.good("MOVE", f"{self.top}/{old}", destination=f"{self.top}/{new}")
 
@@ -126,7 +139,7 @@ async def sent_by(site, link):
 
 @pytest.mark.parametrize(("way", "has_trash"), [("mount", False), ("dav", True), ("dav", False)])
 def test_a_link_follows_saves_and_nothing_else(tmp_path, way, has_trash):
-    wanted = SEQUENCES | ONLY_ON_MOUNTS if way == "mount" else SEQUENCES
+    wanted = SEQUENCES | (ONLY_ON_MOUNTS if way == "mount" else ONLY_IN_WEBDAV)
 
     async def work(site):
         ann, found = await site.user(ANN), {}
@@ -200,6 +213,13 @@ def test_shares_and_versions_follow_mv_into_another_quota(tmp_path):
         assert [one["size"] for one in (await ann.good("GET", f"{file}/versions"))["versions"]] == [
             5
         ]
+
+        await site.put(ANN, "/ann/secret", b"secret")
+        link = await link_to(ann, await site.put(ANN, "/ann/q/public"))
+        with pytest.raises(Failure):
+            await mount.mv("secret", "q/public")
+        await mount.run("rm q/public; write q/public secret; rm secret")
+        assert await sent_by(site, link) is None
 
     on_site(tmp_path, work, masters=1)
 
@@ -278,5 +298,57 @@ def test_what_is_moved_into_a_team_folder_becomes_the_teams(tmp_path):
         private = await site.put(ANN, "/team/private", b"", 0o600)
         await ann.good("PATCH", f"files/{private}", {"parent_folder_id": project})
         assert (await bob.ask("GET", "content/team/project/private")).status == 403
+
+    on_site(tmp_path, work, masters=1)
+
+
+async def move_by_job(site, user, id, to):
+    order = {"do": "move", "files": [id], "to": to, "on_conflict": "replace"}
+    await user.good("PUT", f"jobs/{UUID(int=int(id))}", order)
+    await site.scene.clock.sleep(1)
+
+
+def test_a_file_that_is_moved_over_is_deleted_and_comes_back_as_itself(tmp_path):
+    async def work(site):
+        ann, folder = await site.user(ANN), await site.folder(ANN, "/ann/d")
+        await site.put(ANN, "/ann/d/a", b"secret", 0o600)
+        await snapshots.create(site.mount, b"then")
+        link = await link_to(ann, public := await site.put(ANN, "/ann/a", b"public"))
+        await move_by_job(site, ann, public, folder)
+        assert (await ann.good("GET", f"files/{public}/versions"))["versions"] == []
+        assert [one["path"] for one in (await ann.good("GET", "trash"))["kept"]] == ["/ann/d/a"]
+        frozen = (await ann.good("GET", "posix/versions?path=/ann/d/a"))["versions"][-1]
+        await ann.good("POST", f"kept/{frozen['kept_id']}/restore")
+        assert await sent_by(site, link) is None
+        assert (await stat(site, "/ann/d/a")).mode & 0o777 == 0o600
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_a_receiver_takes_only_a_copy_out_of_a_share(tmp_path):
+    async def work(site):
+        ann, bob = await site.user(ANN), await site.user(BOB, 1)
+        await share(ann, await site.folder(ANN, "/ann/d"), users=["bob"], permission="edit")
+        link = await link_to(ann, file := await site.put(ANN, "/ann/d/a", b"hers"))
+        await move_by_job(site, bob, file, str((await stat(site, "/bob")).inode))
+        (kept,) = (await ann.good("GET", "trash"))["kept"]
+        await ann.good("POST", f"kept/{kept['kept_id']}/restore")
+        assert await sent_by(site, link) == "hers"
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_an_object_keeps_its_link_when_its_delete_marker_is_removed(tmp_path):
+    async def work(site):
+        ann, s3 = await site.user(ANN), await S3.at(site)
+        enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+        await s3.good("PUT", "/box?versioning", enabled)
+        await s3.good("PUT", "/box/a", b"first")
+        link = await link_to(ann, (await stat(site, "/s3/box/a")).inode)
+        await s3.good("PUT", "/box/a", b"second")
+        marker = (await s3.begin("DELETE", "/box/a")).headers["x-amz-version-id"]
+        assert await sent_by(site, link) is None
+        await s3.good("DELETE", f"/box/a?versionId={marker}")
+        assert await sent_by(site, link) == "second"
 
     on_site(tmp_path, work, masters=1)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from urllib.parse import quote
 
 from dfs.gateway.s3.api.payload import Payload
@@ -81,6 +82,8 @@ class Call:
     version: str | None = None  # the version of the object, if the URL does not name it
     said: dict[str, str] | None = None  # headers about the object that an earlier request has sent
     found: Found | None = None  # unused; older programs pass it
+    # The first check that has passed, which `is_still_allowed` repeats.
+    _admission: Callable[[Call], object] | None = field(default=None)
 
     @property
     def bucket(self) -> Bucket:
@@ -140,6 +143,22 @@ class Call:
 
     # -- permissions
 
+    async def is_still_allowed(self) -> bool:
+        """Whether the key, and the bucket's present policy and grants, would admit it again."""
+        if not self.identity.is_anonymous:
+            key = await self.parts.keys.find(self.identity.access_key)
+            then = self.identity.credentials
+            if key is None or not {then.gid, *then.groups} <= {key.gid, *key.groups}:
+                return False
+        if self._admission is not None:
+            try:
+                bucket = await self.parts.buckets.find(self.bucket_name)
+                if bucket != self._bucket:
+                    self._admission(replace(self, _bucket=bucket))
+            except S3Error as error:
+                return error.code != "AccessDenied"  # the request meets other errors by itself
+        return True
+
     def must(self, action: str, permission: str = "") -> None:
         """Raise S3Error AccessDenied unless the caller may do this with the bucket.
 
@@ -148,6 +167,8 @@ class Call:
         """
         if not self.may(action, permission):
             raise S3Error("AccessDenied", f"{action} on {self.bucket_name} is not permitted")
+        if self._admission is None:
+            self._admission = lambda call: call.must(action, permission)
 
     def may(self, action: str, permission: str = "", more: Context | None = None) -> bool:
         """Whether the caller may do this with the bucket. `more`: further values for conditions."""
@@ -190,6 +211,8 @@ class Call:
         acl = () if action.endswith("Tagging") else found.record.acl or ()
         if not self._may(action, permission, acl, owners, found.key, more):
             raise S3Error("AccessDenied", f"{action} of {found.key!r} is not permitted")
+        if self._admission is None:
+            self._admission = lambda call: call.must_object(action, permission, found, more)
         return found
 
     def owner_of(self, found: Found) -> int:

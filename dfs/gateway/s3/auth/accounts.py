@@ -42,6 +42,19 @@ async def release(keys: Keys, uid: int) -> None:
     await _name(keys, uid, User(f"uid-{uid}"))
 
 
+async def withdraw(keys: Keys, before: Account, after: Account) -> None:
+    """Take from the keys what their account has just lost: its role, or a key's own group."""
+    left = {*before.groups} - {after.gid, *after.groups}
+    is_demoted = after.role == "guest" and before.role != "guest"
+
+    def reduced(key: Key) -> Key:
+        key = replace(key, gid=after.gid) if key.gid in left else key
+        return replace(key, enabled=False, suspended=False) if is_demoted else key
+
+    if left or is_demoted:
+        await _change_keys(keys, after.uid, reduced)
+
+
 async def _copy(keys: Keys, account: Account) -> None:
     await _change_keys(keys, account.uid, partial(_following, account))
     await _name(keys, account.uid, User(account.name, account.email))

@@ -14,14 +14,16 @@ inode.
 from __future__ import annotations
 
 import errno
+import os
 import stat
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
-from dfs.client import Client
+from dfs.client import Client, origin
 from dfs.client.classes import set_class
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring
+from dfs.files.identities import IdentityFinder
 from dfs.files.inheritance import take_after
 from dfs.files.replacing import NewFile
 from dfs.files.user_files import listed
@@ -263,6 +265,9 @@ class Versions:
         like, files = newest.found.attributes, self._files.anew()
         is_given = like.storage_class == await self._objects.classes.given(bucket, key)
         rules = Rules(check, like=like, storage_class=None if is_given else like.storage_class)
+        origin.note_read_of_version(like.inode, bucket.directory, os.fsencode(key))
+        identities = IdentityFinder(self._client)
+        (identity,) = await identities.of_versions([like.inode])
         try:
             back = await self._objects.copy(files, newest.found, bucket, key, record, rules)
         except S3Error as error:
@@ -274,6 +279,7 @@ class Versions:
                 raise
             return False
         was_there = await self._replaced(newest, back)
+        await identities.pass_if_deleted(identity, back.attributes.inode, back.directory)
         await self._tidy(bucket, key)
         if not was_there and not await self.bring_back(bucket, key, back, but):
             # Other clients have removed it meanwhile.

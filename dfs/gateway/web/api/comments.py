@@ -103,8 +103,9 @@ async def add(call: Call) -> Comment:
         text,
         folder=above.inode if (above := node.parent) else 0,
         identity=(await parts.share_rights.identities.held_by(node.inode)).number,
+        comment=new.id,
     )
-    await parts.notices.send(others, notice)
+    await parts.notices.send(others, notice, protect_as=node.attributes.storage_class)
     return await _shown(call, node, new)
 
 
@@ -121,7 +122,8 @@ async def remove(call: Call) -> None:
         raise WebError(404, "not_found", "There is no such comment.", "It may be removed.")
     if not _may_remove(call, node, found):
         raise os_failure(errno.EACCES)
-    await store.threads.change(name, lambda old: tuple(one for one in old if one.id != id))
+    rest = await store.threads.change(name, lambda old: tuple(one for one in old if one.id != id))
+    await call.parts.notices.withdraw((node.attributes.uid, *(one.uid for one in rest or ())), id)
     call.record("comment", node, f"removed one of {await call.parts.accounts.shown(found.uid)}")
 
 

@@ -186,8 +186,12 @@ async def _purge(call: Call, folder: Node, names: Sequence[InTrash]) -> int:
         count += (
             await client.cluster_call(PurgeLost(folder.inode, some, caller), may_last=True)
         ).names
-    for one in names if count else ():
-        origin.note("purge", folder.inode, one.name)
+    history = kept.history_of(call, folder)
+    refused = {one.lost.id async for one in history.lost()} if count < len(names) else set()
+    for one in names:
+        if one.lost.id not in refused:
+            origin.note("purge", folder.inode, one.name)
+            await call.parts.events.flush(at_least=LISTED)
     return count
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import re
+from contextlib import AsyncExitStack
 from functools import partial
 from uuid import UUID
 
@@ -12,7 +13,7 @@ from msgspec.structs import replace
 from dfs.errors import ignoring
 from dfs.files.user_files import CHANGE
 from dfs.gateway.web.call import Call
-from dfs.gateway.web.dav import documents
+from dfs.gateway.web.dav import documents, safe_saves
 from dfs.gateway.web.dav.documents import DAV
 from dfs.gateway.web.dav.resources import Resource, find
 from dfs.gateway.web.errors import WebError, invalid
@@ -81,8 +82,11 @@ async def lock(call: Call, resource: Resource) -> Response:
     if node is None:  # it is reserved by an empty file
         await call.require_free(resource.parent(), name, comes_or_goes=True)
         files = call.files(caller)
-        with ignoring(errno.EEXIST):
-            await files.perform(Create(new.folder, name, 0o666, True, caller, files.umask))
+        async with AsyncExitStack() as undo:
+            if await safe_saves.reinstate(call, resource.parent(), name, None, undo):
+                undo.pop_all()  # the former file reserves the name for its new version
+            with ignoring(errno.EEXIST):
+                await files.perform(Create(new.folder, name, 0o666, True, caller, files.umask))
         resource = await find(call, call.segments["path"])
     await locks.take(above, name, new, node.inode if node and node.is_folder and new.is_deep else 0)
     token = {"Lock-Token": f"<{new.token}>"}

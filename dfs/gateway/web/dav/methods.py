@@ -83,13 +83,19 @@ async def put(call: Call, resource: Resource) -> Response:
     if old is not None and conditions == Conditions() and "[" in headers.get("if", ""):
         etag = etag_of(old.attributes, promotions=call.promotions)  # must hold to the end
         conditions = Conditions(etag, promotions=call.promotions)
+    may_be_save = old is None and await safe_saves.was_vacated(
+        call, resource.parent(), resource.names[-1]
+    )
+    if may_be_save:
+        conditions.check(None)
+        conditions = Conditions()  # the former file is put back, and would fail them
     options = SaveOptions(resource.place[1], "replace", time_ns, conditions)
     if old is not None and resource.folder is None:
         new = await replace_file(call, old, options, body)
     else:
         to = Destination.of(call, resource.parent(), options)
         async with AsyncExitStack() as undo:
-            if old is None and conditions == Conditions():
+            if may_be_save:
                 body = _Then(body, partial(_follow_former, call, resource, None, undo))
             new, _ = await to.save(body)
     if old is not None:

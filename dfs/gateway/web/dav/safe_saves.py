@@ -68,6 +68,10 @@ async def _vacated_by_principal(call: Call, folder: Node) -> list[_Vacated]:
     return [one for one in await _vacated(call, folder) if one.uid == call.principal.account.uid]
 
 
+async def was_vacated(call: Call, folder: Node, name: bytes) -> bool:
+    return any(one.name == name for one in await _vacated_by_principal(call, folder))
+
+
 async def has_vacated(call: Call, folder: Node, file: Node) -> bool:
     return any(one.inode == file.inode for one in await _vacated_by_principal(call, folder))
 
