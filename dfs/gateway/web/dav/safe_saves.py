@@ -104,9 +104,25 @@ async def reinstate(
     old = await former_file(call, folder, name)
     if old is None or (new is not None and not await is_save(call, new, folder, Step(name, old))):
         return False
-    if not await link_back(call, folder, name, old):
+    if await link_back(call, folder, name, old):
+        undo.push_async_callback(unlink_again, call, folder, name, old)
+        return True
+    # No link is possible if the file has another key than its folder.
+    undo.push_async_callback(_hand_over, call, folder, Step(name, old), name)
+    return False
+
+
+async def _hand_over(call: Call, folder: Node, old: Step, name: bytes) -> bool:
+    """Let the file that has got a name stand for `old`. Returns False if it is no save of that."""
+    new = await call.finder.child(folder, name)
+    if new is None or not await is_save(call, new, folder, old):
         return False
-    undo.push_async_callback(unlink_again, call, folder, name, old)
+    identities = call.parts.share_rights.identities
+    await take_over(call, new, folder, old.attributes)
+    await identities.pass_to(
+        await identities.held_by(old.attributes.inode), new.inode, folder.inode
+    )
+    await call.parts.client.commit()
     return True
 
 
@@ -149,20 +165,14 @@ async def _identify_arrival(
 
 async def before_deletion(call: Call, folder: Node, old: Node) -> None:
     """Deleting a file is the last step of one kind of save, and the first of another."""
-    if old.is_folder or folder.replacer(old.attributes) is None:
+    if old.is_folder or saves.is_temporary(old.name) or folder.replacer(old.attributes) is None:
         return
-    identities = call.parts.share_rights.identities
-    identity = await identities.held_by(old.inode)
     for moved in await _vacated_by_principal(call, folder):
         is_backup = moved.inode == old.inode and saves.may_be_backup(old.name, moved.name)
-        if is_backup and not saves.is_temporary(old.name):
-            new = await call.finder.child(folder, moved.name)
-            if new is not None and await is_save(call, new, folder, old.ancestry[-1]):
-                await take_over(call, new, folder, old.attributes)
-                await identities.pass_to(identity, new.inode, folder.inode)
-                return
-    if not saves.is_temporary(old.name):
-        await note_vacated(call, folder, old, identity)
+        if is_backup and await _hand_over(call, folder, old.ancestry[-1], moved.name):
+            return
+    identity = await call.parts.share_rights.identities.held_by(old.inode)
+    await note_vacated(call, folder, old, identity)
 
 
 async def link_back(call: Call, folder: Node, name: bytes, old: Attributes) -> bool:
