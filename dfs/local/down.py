@@ -114,23 +114,25 @@ async def _end_mount(
     patience_s, lost, unmounted = _FORCED_S if force else _flushing_s(root), "", False
     if not has_masters:
         patience_s = _HOPELESS_S
-    is_synced = False
+    is_loss_known = False
     if directory is not None and mounts.mounted_at(directory) is not None:
         answers = await mounts.answers(env, directory, _END_S)
         if process is None and answers:
             return ""  # another program has mounted something there
         report(f"unmounting {directory}")
-        if answers:  # after the unmount it could not report errors any more
+        if answers and not has_masters:
+            lost = await mounts.unwritten(env, directory, _END_S)
+            is_loss_known = True
+        elif answers:  # after the unmount it could not report errors any more
             async with _reported_when_slow(env, member, patience_s, report):
                 lost = await mounts.sync(env, directory, patience_s)
-            is_synced = not lost
         unmounted = await _unmount(env, directory, patience_s, force=force, lazy=not answers)
     if lost:  # most of the time was spent on the sync
         patience_s = _END_S if has_masters else _HOPELESS_S
     if process is None or await _mount_ended(env, member, process, patience_s, unmounted, report):
         return lost
-    if is_synced and unmounted and not has_masters:  # it has only waited to close its session
-        return ""
+    if is_loss_known and unmounted:  # it has waited for a master in vain
+        return lost
     return f"{member.name} did not end and was killed: what it had not written out is lost"
 
 

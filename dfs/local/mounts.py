@@ -18,6 +18,10 @@ from dfs.errors import Code, Failure
 from dfs.runtime import Env
 
 KILLED_S = 5.0  # a killed child leaves its mount within two seconds
+_PRINT_UNWRITTEN = """
+import json, os, sys
+sys.stderr.write(json.loads(os.getxattr(sys.argv[1], "system.dfs.mount"))["unwritten"])
+"""
 
 
 async def answers(env: Env, directory: str, patience_s: float) -> bool:
@@ -32,6 +36,14 @@ async def sync(env: Env, directory: str, patience_s: float) -> str:
         return f"{directory}: not everything is durable after {patience_s:.0f} s"
     exit_code, stderr = ended
     return stderr.strip().removeprefix("dfs: ") if exit_code else ""
+
+
+async def unwritten(env: Env, directory: str, patience_s: float) -> str:
+    """Return a sentence about what the mount would lose now, or "". It needs no master."""
+    ended = await _run(env, [sys.executable, "-c", _PRINT_UNWRITTEN, directory], patience_s)
+    if ended is None or ended[0]:
+        return f"{directory}: no master runs, so what was not written out is lost"
+    return f"{directory}: no master runs, so this is lost: {ended[1]}" if ended[1] else ""
 
 
 async def unmount(env: Env, directory: str, patience_s: float, *, lazy: bool = False) -> None:
