@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import dataclass, field
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 from tests.across.office import ENCRYPTED, TEAM, Person
 
@@ -74,6 +74,7 @@ class Model:
         self._check_contents()
         for document in self.present:
             self._check_readers(document)
+            self._check_writers(document)
             self._check_attachments(document)
         self._check_links()
         self._check_addresses()
@@ -98,6 +99,15 @@ class Model:
                 self._downloads.add((person.name, document.path))
         readers = self.users_of(document) + ([self.office.cy] if self.shares_of(document) else [])
         assert found == dict.fromkeys(readers, document.contents[-1]), f"readers of {document.path}"
+
+    def _check_writers(self, document):
+        for person in self.users_of(document):
+            answer = person.try_rest("GET", f"/posix/writable?path={quote(document.path)}")
+            assert answer.status == 204, (
+                person,
+                document.path,
+                self.office.on_mount(document.path).stat(),
+            )
 
     def _check_attachments(self, document):
         user, file = self.users_of(document)[0], f"/files/{self.id_of(document)}"

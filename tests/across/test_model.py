@@ -32,7 +32,10 @@ pytestmark = [
 def office(tmp_path):
     local = Local(tmp_path)
     try:
-        yield Office(local, tmp_path)
+        office = Office(local, tmp_path)
+        yield office
+        for record in office.new_records():  # those of an action that has failed
+            print(*record.values())
     finally:
         local("down", "--force", "--purge", "--yes")
 

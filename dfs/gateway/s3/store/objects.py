@@ -23,6 +23,7 @@ from dfs.files.content import ChangedError, Content, Span, Version, whole
 from dfs.files.inheritance import take_after
 from dfs.files.replacing import PRIVATE as PRIVATE
 from dfs.files.replacing import FinalName, NewFile
+from dfs.files.user_files import attribute_of
 from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
@@ -39,6 +40,7 @@ from dfs.gateway.s3.store.record import Found, Grant, Lock, Record, stamp_of
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes
+from dfs.namespace import acls
 from dfs.namespace.flags import IMMUTABLE
 from dfs.namespace.permissions import READ, WRITE, may
 from dfs.namespace.storage_classes import when_restored
@@ -198,6 +200,12 @@ class Objects:
                     raise  # otherwise the directory was just removed with its last object
         raise S3Error("OperationAborted", "the object's directory is removed again and again")
 
+    async def _mode_in(self, bucket: Bucket, directory: int) -> int:
+        """Where files' permissions decide, a default ACL may let the group write, as for a team."""
+        if bucket.as_mounted and await attribute_of(self._client, directory, acls.DEFAULT, ROOT):
+            return MODE | stat.S_IWGRP
+        return MODE
+
     async def create(
         self,
         files: Files,
@@ -225,7 +233,8 @@ class Objects:
             return files.hidden_name()
 
         namer = lasting_name if lasts else None
-        new = await NewFile.begin(files, directory, MODE, replaces=old is not None, namer=namer)
+        mode = await self._mode_in(bucket, directory)
+        new = await NewFile.begin(files, directory, mode, replaces=old is not None, namer=namer)
         if storage_class is not None:
             async with new:
                 await new.take_class(when_restored(storage_class, new.attributes.storage_class))
@@ -332,7 +341,8 @@ class Objects:
         self, files: Files, bucket: Bucket, new: Found, name: bytes, rules: Rules
     ) -> None:
         """Check the file under that name, and replace it if it has not changed since."""
-        file = NewFile(files, new.directory, new.name, new.attributes, MODE)
+        mode = await self._mode_in(bucket, new.directory)
+        file = NewFile(files, new.directory, new.name, new.attributes, mode)
         for _ in range(ATTEMPTS):
             current = await self.find(files, bucket, new.key)
             if current is not None and current.attributes.inode == new.attributes.inode:
