@@ -5,7 +5,6 @@ No client caches the rows of identities, so their changes need no recall.
 
 from __future__ import annotations
 
-import stat
 from collections.abc import Callable
 
 from dfs.errors import Code, Failure
@@ -20,16 +19,14 @@ from dfs.messages.identities import (
     GetIdentities,
     PassIdentity,
 )
-from dfs.namespace.queries import find_inode
-from dfs.namespace.records import NUMBER_END, decode_entry, key
+from dfs.namespace.records import NUMBER_END
 from dfs.namespace.site_rows import is_name
-from dfs.namespace.tables import DENTRIES
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import IDENTITY
 from master.history.snapshots.view import View
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import name_index, trash
+from master.state import name_index
 from master.state.identities import records
 from master.state.level import level_at_least
 
@@ -63,24 +60,11 @@ class IdentityService:
 
     async def _expect_copy_move(self, request: Request) -> object:
         asked: ExpectCopyMove = request.message
-        if not is_name(asked.name) or not 0 < asked.directory < NUMBER_END:
-            return Done()
-        entry = self._tables.get(DENTRIES, key(asked.directory) + asked.name)
-        replaces_holder = entry and records.held_by(self._tables, decode_entry(entry)[0])
-        if replaces_holder or self._has_attachments(asked.source):
+        is_possible = is_name(asked.name) and 0 < asked.directory < NUMBER_END
+        # A cluster without the index has no web gateway, so `mv` need not wait for a commit there.
+        if is_possible and name_index.is_whole(self._tables):
             return await self._commit(request)
         return Done()
-
-    def _has_attachments(self, number: int) -> bool:
-        """Whether something may have to follow. `mv *` must not leave a note for every file."""
-        source = find_inode(self._tables, number)
-        if source is None:
-            return False
-        if records.held_by(self._tables, number):
-            return True
-        for directory, name in name_index.names_of(self._tables, number, 1):
-            return stat.S_ISDIR(source.mode) or bool(trash.of_name(self._tables, directory, name))
-        return False
 
     async def _commit(self, request: Request) -> object:
         if not level_at_least(self._tables, IDENTITY):

@@ -3,7 +3,7 @@
 A rename between two quotas or keys fails with EXDEV. Programs then copy the file or tree, and
 remove the source. The client reports such a refusal (`ExpectCopyMove`). When that user later
 removes a file of the source, and an equally long one has appeared at its place in the destination,
-that is its copy. Files inside a tree are found only while the index of names is kept.
+that is its copy. This needs the index of names, which a web gateway turns on.
 """
 
 from __future__ import annotations
@@ -80,6 +80,11 @@ def _is_other_file(transaction: Transaction, command: ExpectCopyMove, replaced: 
 def is_displaced(transaction: Transaction, holder: int) -> bool:
     """Whether a holder loses its name to the copy of another file. That looks like a save."""
     return _DISPLACED.take(transaction, key(holder)) == transaction.uid
+
+
+def is_expected(transaction: Transaction, source: int) -> bool:
+    """Whether this very inode is being moved. It is much cheaper than `copy_of`."""
+    return _MOVES.find(transaction, key(source)) is not None
 
 
 def copy_of(transaction: Transaction, at: bytes, source: Inode) -> Copy | None:

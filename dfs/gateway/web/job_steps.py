@@ -100,11 +100,11 @@ class Work:
         return await self._arrived(_result(node), place)
 
     async def move(
-        self, node: Node, to: Node, name: bytes = b"", *, is_save: bool = False
+        self, node: Node, to: Node, name: bytes = b"", *, keeps_permissions: bool = False
     ) -> Result | None:
         """Move a file or tree into a folder, under its own name or another.
 
-        `is_save`: it has got the permissions of the file that it replaces, and keeps them.
+        Unless it `keeps_permissions`, it gets those of a team folder that it enters.
         """
         node.remover()
         source = node.parent
@@ -117,7 +117,7 @@ class Work:
         callers = _changers_of_both(source, to)
         if not callers or not await self._rename(node, callers, place):
             await self._copy_and_remove(node, place)
-        if not is_save:
+        if not keeps_permissions:
             await team_moves.adopt(self._call, source, to, place.name)
         return await self._arrived(_result(node), place)
 

@@ -26,7 +26,7 @@ from dfs.namespace.records import ID_END, Inode, decode_entry, key, key2, key_nu
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS
 from dfs.upgrade.levels import IDENTITY
-from master.state import name_ages, quota_use, trash_usage
+from master.state import copy_moves, name_ages, quota_use, trash_usage
 from master.state.identities import records as identities
 from master.state.level import level_at_least
 from master.state.name_ages import GAP_NS, Age
@@ -159,7 +159,11 @@ def _lose_name(
     age, is_listed = _leave(transaction, at, inode, earlier), _is_listed(transaction, at)
     has_versions = bool(earlier)
     if not replaced and transaction.level >= IDENTITY:
-        may_have_moved = has_versions or identities.version_of(tables, number) is not None
+        may_have_moved = (
+            has_versions
+            or identities.version_of(tables, number) is not None
+            or copy_moves.is_expected(transaction, number)
+        )
         has_moved = may_have_moved and versions.follow_copy(transaction, at, inode, earlier)
         is_final = has_moved or _is_by_gateway(transaction)
     if not (replaced or is_listed or is_final) and (saved := _saved_over(transaction, at, number)):

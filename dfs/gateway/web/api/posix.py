@@ -177,7 +177,7 @@ async def rename(call: Call) -> None:
         raise os_failure(errno.EACCES)
     if call.request.query.get("by") == "copy":  # as a job does, if it cannot be renamed
         with Work(call, "fail" if on_conflict == "fail" or node.is_folder else "replace") as work:
-            await work.move(node, folder, name, is_save=True)
+            await work.move(node, folder, name, keeps_permissions=True)
         return
     old = await call.finder.alike(folder.inode, name)
     if old is not None and old.attributes.inode != node.inode:

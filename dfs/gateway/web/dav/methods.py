@@ -220,7 +220,7 @@ async def _move(call: Call, resource: Resource, to: Resource) -> None:
             source = await call.finder.child(above, source.name) or source
         with Work(call, "replace" if old else "fail") as work:
             await _clear_unlike(work, source, to)
-            await work.move(source, folder, name, is_save=is_save)
+            await work.move(source, folder, name, keeps_permissions=is_save)
     if not source.is_folder:
         await safe_saves.note_vacated(call, above, source)
     await locking.set_end(call, resource, GAP_S)  # a new version may be on its way

@@ -30,7 +30,9 @@ async def move_by_copy(scope: Scope, move: Move) -> Result:
         raise os_failure(errno.ESTALE)
     originals = await _by_path(scope, node)
     with ignoring(errno.EACCES, errno.EPERM), Work(scope.call) as work:
-        await work.move(node, await scope.folder(move.new_folder), move.new_name, is_save=True)
+        await work.move(
+            node, await scope.folder(move.new_folder), move.new_name, keeps_permissions=True
+        )
         moved = await scope.child(move.new_folder, move.new_name)
         copies = [
             (stamp_of(originals[path]), stamp_of(copy))
