@@ -22,6 +22,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeSymlink, SetAttributes, SetXattr
 from dfs.namespace import acls
 from dfs.namespace.permissions import in_group
+from dfs.namespace.storage_classes import key_of
 
 
 class Copier:
@@ -62,12 +63,18 @@ class Copier:
         await self._writer.commit()
 
     async def file(
-        self, source: OpenFile, directory: int, name: bytes, *, replaces: Attributes | None = None
+        self,
+        source: OpenFile,
+        directory: int,
+        name: bytes,
+        *,
+        replaces: Attributes | None = None,
+        keeps_key: bool = False,
     ) -> Attributes:
         """Copy an open file, and close it. The copy is committed with the next changes.
 
         A copy that `replaces` a file takes after that file. Raises EncryptedError: nobody could
-        read the copy of ciphertext.
+        read the copy of ciphertext. `keeps_key`: it stays encrypted in a directory without a key.
         """
         files, version = self._writer, await Version.of(self._reader, source)
         like = version.attributes
@@ -76,6 +83,8 @@ class Copier:
         try:
             new = await NewFile.begin(files, directory, mode, replaces=bool(replaces), namer=namer)
             async with new:
+                if keeps_key and not key_of(new.attributes.storage_class):
+                    await new.protect_as(like.storage_class)
                 await version.copy_to(new.file)
                 await new.finish()
                 await self._make_like(new.attributes.inode, like)

@@ -2,7 +2,7 @@
 
 A rename between two quotas or keys fails with EXDEV. Programs then copy the file or tree, and
 remove the source. The client reports such a refusal (`ExpectCopyMove`). When that user later
-removes a file of the source, and an equally long one has appeared at its place in the destination,
+removes a file of the source, and one of its type has appeared at its place in the destination,
 that is its copy. This needs the index of names, which a web gateway turns on.
 """
 
@@ -99,8 +99,9 @@ def copy_of(transaction: Transaction, at: bytes, source: Inode) -> Copy | None:
 
 
 def _is_alike(copy: Inode, source: Inode) -> bool:
+    """A mount may commit the copy's size only after the removal of the source."""
     has_same_type = stat.S_IFMT(copy.mode) == stat.S_IFMT(source.mode)
-    return has_same_type and copy.size_bytes == source.size_bytes and copy.number != source.number
+    return has_same_type and copy.size_bytes <= source.size_bytes and copy.number != source.number
 
 
 def _in_destination(transaction: Transaction, at: bytes, number: int) -> Copy | None:

@@ -202,12 +202,13 @@ def test_shares_and_versions_follow_mv_into_another_quota(tmp_path):
         await with_quota(site, "/ann/q")
         await share(ann, await site.folder(ANN, "/ann/d"), users=["bob"])
         link = await link_to(ann, await site.put(ANN, "/ann/d/a", b"first"))
-        await ann.good("PUT", "content/ann/d/a", b"second")
+        second = "x" * 20_000  # a mount writes so much behind, after the source's removal
+        await ann.good("PUT", "content/ann/d/a", second.encode())
         with pytest.raises(Failure) as refusal:
             await mount.mv("d", "q/e")
         assert refusal.value.errno == errno.EXDEV
-        await mount.run("mkdir q/e; write q/e/a second; rm d/a; rmdir d")
-        assert await sent_by(site, link) == "second"
+        await mount.run(f"mkdir q/e; write q/e/a {second}; rm d/a; rmdir d")
+        assert await sent_by(site, link) == second
         file = f"files/{(await stat(site, '/ann/q/e/a')).inode}"
         assert (await bob.good("GET", file))["path"] == "e/a"
         assert [one["size"] for one in (await ann.good("GET", f"{file}/versions"))["versions"]] == [
