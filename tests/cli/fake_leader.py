@@ -97,7 +97,7 @@ class FakeLeader:
     def _server(self, id: int) -> ServerStatus:
         alive = id not in DEAD_FOR_S
         disks = tuple(
-            DiskReport(disk, 4 * GIB, 3 * GIB, chunks, True)
+            DiskReport(disk, 4 * GIB, 3 * GIB, chunks, True, held_bytes=GIB)
             for (server, disk), chunks in self._chunks.items()
             if server == id and alive
         )

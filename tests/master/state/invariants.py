@@ -5,6 +5,7 @@ from __future__ import annotations
 from dfs.messages.checking import Severity
 from master.check.findings import Found, severity_of
 from master.check.state import check_state
+from master.state.chunkmap import ERASED_TAIL
 from master.state.records import VERSIONS_KEY
 from master.tables import SETTINGS, Tables
 
@@ -15,4 +16,5 @@ def check(tables: Tables) -> None:
     found = [f for f in found if severity_of(f.kind) != Severity.NOTE]
     if tables.get(SETTINGS, VERSIONS_KEY):  # a dump may have files whose items are gone by now
         found = [f for f in found if "needs items that pack" not in f.text]
+        found = [f for f in found if ERASED_TAIL not in f.text]
     assert not found, "\n".join(f"{f.kind}: {f.text}" for f in found)
