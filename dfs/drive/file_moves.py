@@ -344,6 +344,16 @@ class FileMoves:
                 return [Agree(move.home.at, move.synced, one.at)]
         return self._own_transfers(move.home)
 
+    @cached_property
+    def _unrecorded(self) -> set[Spot]:
+        """Where the client itself has moved a file. That is no conflict with the next one (D4)."""
+        return {
+            one.at.spot
+            for move in self._moves.values()
+            for side, one in move.new.items()
+            if self._is_own(side, one.at, move.synced)
+        }
+
     def _own_transfers(self, seen: Seen) -> list[Step]:
         local = file_or_none(seen.local) if self._unclaimed(LOCAL, seen) else None
         remote = file_or_none(seen.remote) if self._unclaimed(REMOTE, seen) else None
@@ -364,7 +374,7 @@ class FileMoves:
     def _follow(self, move: _Move, source: Arrival) -> list[Step]:
         side, to = 1 - move.leader, move.target
         there = Seen.of(self._state, to)
-        if to.spot in self._moves:
+        if to.spot in self._moves or to.spot in self._unrecorded:
             return [Wait(move.home.at)]
         if (node := there.on(side)) and node.key:  # that folder may wait for this file to leave it
             if source.at.pair == to.pair:

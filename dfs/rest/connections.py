@@ -14,7 +14,6 @@ from contextlib import suppress
 from pathlib import Path
 from urllib.parse import quote
 
-import platformdirs
 import truststore
 from urllib3.connection import HTTPConnection, HTTPSConnection, ProxyConfig
 from urllib3.exceptions import HTTPError
@@ -29,6 +28,8 @@ BLOCK_BYTES = 1 << 20
 
 
 def config_directory() -> Path:
+    import platformdirs  # a connection without TLS does not need it
+
     base = os.environ.get("XDG_CONFIG_HOME")
     return Path(base, "dfs") if base else platformdirs.user_config_path("dfs")
 

@@ -119,6 +119,7 @@ def test_a_client_recognizes_its_own_steps(victim, seed, tmp_path, monkeypatch) 
 SCENARIOS = {
     # Its own step is not taken for a user's.
     "2 mv a b, 2 sync, 1 dies, 2 rm b, 2 write a new, 2 sync": "a=new x/f=f",
+    "2 mv a b, 2 sync, 1 dies, 2 mv x/f b, 2 sync": "b=f",
     "1 mv a b, 1 dies, 1 mv b c": "c=old x/f=f",
     "1 mv a b, 1 write a new, 1 dies, 1 mv b c, 1 rm a": "c=old x/f=f",
     "1 mv a b, 1 dies, 2 sync, 2 write a new, 2 sync, 1 mv b c": "a=new c=old x/f=f",

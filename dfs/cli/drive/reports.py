@@ -137,7 +137,7 @@ def _is_below(path: bytes, folder: bytes) -> bool:
 def _by_rules(own: Own, inner: bytes) -> list[Unsynced]:
     with suppress(OSError, ValueError, Failure):
         followed, rules = own.followed(), own.rules([], lambda _: "")
-        excluded = set(map(rules.comparable, _excluded(own)))
+        excluded = [rules.comparable(path) for path in _excluded(own)]
         names = inner.split(b"/")
         for path in (b"/".join(names[: count + 1]) for count in range(len(names))):
             is_folder = path != inner or Path(own.folder, os.fsdecode(path)).is_dir()
