@@ -35,7 +35,7 @@ from dfs.library.blocking import FileSystem, complete
 from dfs.library.connection import Connection
 from dfs.library.fsspec_files import CompressingFile, DeferredAppend, NestingTransaction, TextWriter
 from dfs.library.fsspec_files import DfsFile as DfsFile
-from dfs.library.fsspec_moves import Move, lstat_or_none
+from dfs.library.fsspec_moves import Move, lstat_or_none, make_like
 from dfs.library.fsspec_paths import Pair, Selection, as_text, error_at
 from dfs.library.location import Location
 from dfs.library.records import Stat
@@ -232,7 +232,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def cp_file(self, path1: str, path2: str, **_: Any) -> None:
         source, target = self._strip_protocol(path1), self._strip_protocol(path2)
         if (found := self.fs.stat(source)).is_directory:
-            self._make_like(target, found.mode)
+            make_like(self.fs, target, found)
         else:
             self._with_parents(target, lambda: self.fs.copy(source, target))
 
@@ -241,11 +241,6 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
     ) -> None:
         """Rename each path. Only a move to another quota or key copies."""
         Move(self.fs, Selection(self, recursive, maxdepth), path1, path2).run()
-
-    def _make_like(self, path: str, mode: int) -> None:
-        """Copy a directory without its entries. A private one stays so, if modes can be set."""
-        is_private = not mode & 0o077 and not self.fs._aio._connection.location.url
-        self.fs.mkdir(path, 0o700 if is_private else None, parents=True, exist_ok=True)
 
     def get(
         self,

@@ -11,6 +11,7 @@ import stat
 from collections.abc import Sequence
 
 from dfs.client import OpenFile
+from dfs.client.classes import set_class
 from dfs.errors import os_failure
 from dfs.files.content import Version
 from dfs.files.inheritance import for_another_group
@@ -22,7 +23,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeSymlink, SetAttributes, SetXattr
 from dfs.namespace import acls
 from dfs.namespace.permissions import in_group
-from dfs.namespace.storage_classes import key_of
+from dfs.namespace.storage_classes import key_of, when_restored
 
 
 class Copier:
@@ -46,9 +47,14 @@ class Copier:
         self._progress, self._hide, self._exact = progress, hide, exact
         self.top: Item | None = None  # the copy of a tree's top, as soon as it exists
         self.made: dict[int, int] = {}  # the copy of each inode of the tree
+        self._left_key: int | None = None  # of the directory that a moved tree leaves
 
     async def tree(self, items: Sequence[Item], directory: int, name: bytes) -> None:
         """Copy a surveyed tree to a free name, and commit that."""
+        if self._exact:
+            self._left_key = key_of(
+                (await self._client.attributes(items[0].directory)).storage_class
+            )
         self.top = Item(directory, name, await self._one(items[0], directory, name))
         made = self.made = {items[0].attributes.inode: self.top.attributes.inode}
         for item in items[1:]:
@@ -69,12 +75,11 @@ class Copier:
         name: bytes,
         *,
         replaces: Attributes | None = None,
-        keeps_key: bool = False,
     ) -> Attributes:
         """Copy an open file, and close it. The copy is committed with the next changes.
 
         A copy that `replaces` a file takes after that file. Raises EncryptedError: nobody could
-        read the copy of ciphertext. `keeps_key`: it stays encrypted in a directory without a key.
+        read the copy of ciphertext.
         """
         files, version = self._writer, await Version.of(self._reader, source)
         like = version.attributes
@@ -83,8 +88,7 @@ class Copier:
         try:
             new = await NewFile.begin(files, directory, mode, replaces=bool(replaces), namer=namer)
             async with new:
-                if keeps_key and not key_of(new.attributes.storage_class):
-                    await new.protect_as(like.storage_class)
+                await new.take_class(self._class_of(new.attributes, like))
                 await version.copy_to(new.file)
                 await new.finish()
                 await self._make_like(new.attributes.inode, like)
@@ -93,6 +97,13 @@ class Copier:
             await version.close()
         self._progress.bytes += like.size_bytes
         return new.attributes
+
+    def _class_of(self, copy: Attributes, like: Attributes) -> int:
+        """An exact copy keeps its class, unless it enters or leaves a directory's key."""
+        leaves_key = self._left_key == key_of(like.storage_class) != key_of(copy.storage_class)
+        if not self._exact or leaves_key:
+            return copy.storage_class
+        return when_restored(like.storage_class, copy.storage_class)
 
     async def _name(self, new: NewFile, place: FinalName) -> None:
         if place.old is not None:
@@ -104,7 +115,10 @@ class Copier:
         found, files = item.attributes, self._writer
         if item.is_folder:
             mode = 0o700 if self._exact else _mode_like(found) | 0o700
-            return await files.make_directory(directory, name, mode)
+            made = await files.make_directory(directory, name, mode)
+            if (storage_class := self._class_of(made, found)) != made.storage_class:
+                await set_class(self._client, made.inode, storage_class, ROOT)
+            return made
         if stat.S_ISLNK(found.mode):
             target = await self._client.read_link(found.inode)
             link = await files.perform(MakeSymlink(directory, name, target, files.caller))

@@ -499,6 +499,18 @@ class FileSystem:
 
         await self._change(work, source, target)
 
+    async def readlink(self, path: Path) -> str:
+        """Return the target of a symbolic link. Any other file raises EINVAL."""
+        at = _bytes(path)
+
+        async def work(backend: Backend) -> bytes:
+            link = await backend.stat(at, follow=False)
+            if not link.is_symlink:
+                raise os_failure(errno.EINVAL)
+            return await backend.read_link(link, at)
+
+        return os.fsdecode(await self._run(work, path))
+
     async def listxattr(self, path: Path) -> list[str]:
         """Return the names of the extended attributes, sorted."""
         at = _bytes(path)

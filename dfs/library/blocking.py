@@ -248,6 +248,7 @@ class FileSystem:
     remove = _blocking(aio.FileSystem.remove)
     rmdir = _blocking(aio.FileSystem.rmdir)
     copy = _blocking(aio.FileSystem.copy)
+    readlink = _blocking(aio.FileSystem.readlink)
     listxattr = _blocking(aio.FileSystem.listxattr)
     getxattr = _blocking(aio.FileSystem.getxattr)
     setxattr = _blocking(aio.FileSystem.setxattr)

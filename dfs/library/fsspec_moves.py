@@ -29,11 +29,18 @@ def lstat_or_none(fs: FileSystem, path: str) -> Stat | None:
         return None
 
 
+def make_like(fs: FileSystem, path: str, directory: Stat) -> None:
+    """Copy a directory without its entries. A private one stays so."""
+    is_private = not directory.mode & 0o077
+    fs.mkdir(path, 0o700 if is_private else None, parents=True, exist_ok=True)
+
+
 class Move:
     """One call of `mv`. Making it plans the renames, and `run` does them."""
 
     def __init__(self, fs: FileSystem, selection: Selection, sources: Any, targets: Any) -> None:
         self._fs = fs
+        self._splits_directories = selection.maxdepth is not None
         self._renames = dict[Pair, bool]()  # whether each replaces a file
         self._merged = list[str]()  # directories whose entries move one by one, the deepest first
         pairs = selection.pairs(sources, targets, selection.fs, only_tops=True)
@@ -46,12 +53,23 @@ class Move:
 
     def run(self) -> None:
         for (source, target), replaces in self._renames.items():
-            self._fs.mkdir(posixpath.dirname(target), parents=True, exist_ok=True)
+            self._make_parents(source, target)
             self._fs.rename(source, target, replace=replaces, may_copy=True)
         filled = {above for pair in self._renames for above in ancestors(pair.target)}
         for directory in self._merged:
             if directory not in filled:
                 self._fs.rmdir(directory)
+
+    def _make_parents(self, source: str, target: str) -> None:
+        """A directory that is made for moved entries is as private as the one that they leave."""
+        old, new = posixpath.dirname(source), posixpath.dirname(target)
+        if self._fs.exists(new):
+            return
+        if self._splits_directories:
+            self._make_parents(old, new)
+            make_like(self._fs, new, self._fs.stat(old))
+        else:
+            self._fs.mkdir(new, parents=True, exist_ok=True)
 
     def _plan(self, pair: Pair) -> None:
         source, target = pair
@@ -77,7 +95,9 @@ class Move:
             self._renames[pair] = True
 
     def _leads_to(self, link: str, file: Stat) -> bool:
-        return self._fs.exists(link) and self._fs.stat(link).inode == file.inode
+        """A gateway follows no links, so the first one is followed here."""
+        named = posixpath.join(posixpath.dirname(link), self._fs.readlink(link))
+        return self._fs.exists(named) and self._fs.stat(named).inode == file.inode
 
 
 def _goes_with_parent(pair: Pair, chosen: frozenset[Pair]) -> bool:

@@ -131,9 +131,12 @@ class WebBackend:
         return old
 
     async def mkdir(self, path: bytes, mode: int | None = None) -> None:
-        if mode is not None:
+        if mode not in (None, 0o700):
             raise unsupported("setting permissions")
-        await self._posix("POST", "mkdir", _named(path))
+        await self._posix("POST", "mkdir", _named(path), private="true" if mode else "false")
+        if mode and (await self.stat(path)).mode & 0o077:  # a gateway before 0.10.0
+            await self._posix("POST", "rmdir", path)
+            raise unsupported("setting permissions")
 
     async def rename(self, source: bytes, target: bytes, *, replace: bool) -> None:
         if source.endswith(b"/") or target.endswith(b"/"):

@@ -204,3 +204,21 @@ def test_caching_wrappers_write_through(fs, here, tmp_path, cache):
     cached.mv(f"{here}/f[1]", f"{here}/g[1]")
     assert tree(fs, here) == {"g[1]": "text"}
     assert cached.cat(f"{here}/g[1]") == b"text"
+
+
+def test_the_entries_of_a_private_directory_stay_in_a_private_one(fs, here):
+    fs.fs.mkdir(f"{here}/d", 0o700)
+    make(fs, here, "d/a d/deeper/b")
+    fs.cp(f"{here}/d", f"{here}/copied", recursive=True)
+    fs.mv(f"{here}/d", f"{here}/moved", recursive=True, maxdepth=1)
+    assert [fs.fs.stat(f"{here}/{name}").mode & 0o777 for name in ("copied", "moved")] == [
+        0o700
+    ] * 2
+
+
+def test_a_link_never_replaces_its_own_target(site, fs, here, tmp_path):
+    make(fs, here, "a")
+    (tmp_path / "link").symlink_to("a")
+    command(site, "put", "-r", tmp_path / "link", f"{here}/link")
+    with pytest.raises(OSError, match="link cannot replace"):
+        fs.mv(f"{here}/link", f"{here}/a")

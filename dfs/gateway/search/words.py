@@ -41,10 +41,11 @@ _LINE_END_HYPHEN = re.compile(r"[-\xad‐](?<=[^\W\d].)[ \t]{0,9}\r?\n\s{0,80}(?
 _NUMBER = re.compile(
     r"(?<![0-9.,])(?:(?P<iso>[0-9]{4}-[01][0-9]-[0-3][0-9])"
     r"|(?P<dotted>[0-3]?[0-9]\.[01]?[0-9]\.[0-9]{4})"
-    r"|(?P<whole>[0-9]{1,3}(?:[,.'’\xa0\u202f][0-9]{3}){1,5}|[0-9]{4,15}(?=[.,][0-9]))"
+    r"|(?P<whole>[0-9]{1,3}(?:[,.'’ \xa0\u202f][0-9]{3}){1,5}|[0-9]{4,15}(?=[.,][0-9]))"
     r"(?P<cents>[.,][0-9]{1,2})?)(?![0-9])"
 )
 _WITH_UMLAUT = re.compile(r"\b\w{0,40}?[äöü]\w{0,40}", re.IGNORECASE)
+_AFTER_COLOUR = re.compile(r"\x1b\[[0-9;]{0,20}m(\w{1,40})")  # in the log of a terminal
 _UMLAUTS = str.maketrans({"ä": "ae", "ö": "oe", "ü": "ue"})
 SPELLINGS_MAX = 50_000  # of one text
 
@@ -110,6 +111,8 @@ def _respelled(text: str) -> Iterator[tuple[int, str]]:
         yield found.start(), " ".join(whole_words[bool(start) : -1 if stop < len(text) else None])
     for found in _NUMBER.finditer(text):
         yield from ((found.start(), spelling) for spelling in _number_spellings(found))
+    for found in _AFTER_COLOUR.finditer(text):
+        yield found.start(), found[1]
     for found in () if text.isascii() else _WITH_UMLAUT.finditer(text):
         yield found.start(), found[0].lower().translate(_UMLAUTS)
 
@@ -124,7 +127,9 @@ def _number_spellings(found: re.Match[str]) -> list[str]:
         day, month, year = map(int, found[0].split("."))
         return [f"{year}-{month:02}-{day:02}"]
     year, month, day = map(int, found[0].split("-"))
-    return [f"{day:02}.{month:02}.{year}", f"{month}/{day}/{year}"]
+    spellings = [f"{day:02}.{month:02}.{year}", f"{day}.{month}.{year}", f"{month}/{day}/{year}"]
+    has_time = found.string.startswith("T", found.end())  # which joins the day's token
+    return [*spellings, found[0]] if has_time else spellings
 
 
 def trigrams(name: str) -> list[str]:

@@ -326,9 +326,7 @@ class Work:
         old = None if place.old is None else place.old.attributes
         namer = self._leftovers.temporary_name
         copier = Copier(reader, target, self._progress, namer, exact=is_version and old is None)
-        copy = await copier.file(
-            source, place.folder.inode, place.name, replaces=old, keeps_key=is_version
-        )
+        copy = await copier.file(source, place.folder.inode, place.name, replaces=old)
         await target.commit()
         return copy
 

@@ -110,7 +110,7 @@ class _Formatter:
         self._format_ids = [int(xf.get("numFmtId", 0)) for xf in styles.iterfind("{*}cellXfs/*")]
         self._codes = "".join(
             f'<numFmt numFmtId="{int(one.get("numFmtId", 0))}" '
-            f'formatCode="{escape(one.get("formatCode", ""))}"/>'
+            f'formatCode="{escape(_quoting_currencies(one.get("formatCode", "")))}"/>'
             for one in styles.iterfind("{*}numFmts/*")
         )
         options = _small_part(archive, "xl/workbook.xml").find("{*}workbookPr")
@@ -156,3 +156,9 @@ class _Formatter:
             for name, xml in parts.items():
                 archive.writestr(zipfile.ZipInfo(name), xml)
         return package.getvalue()
+
+
+def _quoting_currencies(code: str) -> str:
+    """Excel takes a bare currency sign in a number format, but the formatter needs it escaped."""
+    literal_or_sign = r'"[^"]*"|\[[^\]]*\]|[\\_*].|([¢£¥₠-₿])'
+    return re.sub(literal_or_sign, lambda found: f"\\{found[1]}" if found[1] else found[0], code)

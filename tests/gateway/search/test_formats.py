@@ -78,7 +78,11 @@ def test_a_stray_byte_does_not_garble_utf_8():
         ("well-\nknown", "known"),
         ("1,234.50", "1234,50"),
         ("1234.50", "1.234,50"),
+        ("9 876,50", "9876.50"),
         ("2026-03-15", "15.03.2026"),
+        ("2025-04-07", "7.4.2025"),
+        ("2026-05-06T10:00:00", "2026-05-06"),
+        ("\x1b[1;31mrefused", "refused"),
     ],
 )
 def test_other_spellings_are_found_and_shown(written, question):
@@ -97,13 +101,13 @@ def test_cells_are_shown_in_their_formats(workers, is_1904, day):
     parts = {
         "xl/workbook.xml": f'<w><workbookPr date1904="{is_1904}"/>'
         '<sheets><sheet name="Orders" sheetId="1"/></sheets></w>',
-        "xl/styles.xml": '<s><numFmts><numFmt numFmtId="164" formatCode="00000"/></numFmts>'
+        "xl/styles.xml": '<s><numFmts><numFmt numFmtId="164" formatCode="00000 €"/></numFmts>'
         f"<cellXfs>{styles}</cellXfs></s>",
         "xl/sharedStrings.xml": "<sst><si><t>東京</t><rPh><t>トウキョウ</t></rPh></si></sst>",
         "xl/worksheets/sheet1.xml": f'<w><row hidden="1">{cells}</row></w>',
         "xl/comments1.xml": "<c><text><t>paid</t></text></c>",
     }
-    expected = ["Orders", f"0.3|{day}|1,234.50|7%|01067||東京|TRUE", "paid"]
+    expected = ["Orders", f"0.3|{day}|1,234.50|7%|01067 €||東京|TRUE", "paid"]
     assert shown(workers, "a.xlsx", package(parts)) == expected
 
 

@@ -7,8 +7,9 @@ from pathlib import Path
 from dfs.client import classes
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
+from tests.files.access_methods import stat
 from tests.gateway.web.site import ANN, Site, on_site
-from tests.support.web_files import id_at, names_in
+from tests.support.web_files import id_at, names_in, with_quota
 from tests.support.web_uploads import INITIATE, new
 
 
@@ -41,3 +42,18 @@ def test_files_that_are_downloaded_are_not_idle(tmp_path: Path) -> None:
         assert [(await site.mount.attributes(one)).storage_class for one in files] == [cold, warm]
 
     on_site(tmp_path, work)
+
+
+def test_a_move_into_another_quota_keeps_the_classes(tmp_path):
+    async def work(site):
+        ann, cold = await site.user(ANN), await create(site, "cold")
+        await with_quota(site, "/ann/q")
+        folder = await site.folder(ANN, "/ann/d")
+        await site.put(ANN, "/ann/d/plain")
+        for id in (await site.put(ANN, "/ann/d/cold"), folder):
+            await classes.set_class(site.mount, int(id), cold, ROOT)
+        await ann.good("MOVE", "/dav/d", destination="/dav/q/d")
+        moved = [await stat(site, f"/ann/q/{path}") for path in ("d", "d/cold", "d/plain")]
+        assert [one.storage_class for one in moved] == [cold, cold, 0]
+
+    on_site(tmp_path, work, masters=1)

@@ -162,7 +162,8 @@ async def mkdir(call: Call) -> None:
     if await call.finder.alike(folder.inode, name):
         raise os_failure(errno.EEXIST)
     await call.require_free(folder, name, comes_or_goes=True)
-    made = await files.make_directory(folder.inode, name)
+    mode = 0o700 if call.request.query.get("private") == "true" else 0o777
+    made = await files.make_directory(folder.inode, name, mode)
     await files.commit()
     call.note(str(made.inode), name)
 
@@ -270,13 +271,14 @@ async def change_xattr(call: Call) -> None:
 
 _AT, _PATH = API + "/posix", {"path": str}
 _PAGE, _TO, _NAME = {**_PATH, "after": str}, {**_PATH, "to": str}, {**_PATH, "name": str}
+_MKDIR = {**_PATH, "private": bool}
 _RENAME = {**_TO, "on_conflict": Literal["fail", "replace"], "by": Literal["copy"]}
 ROUTES = (
     Route("GET", _AT, cluster, "Which cluster this is", Cluster),
     Route("GET", f"{_AT}/stat", lstat, "The attributes of a path", Inode, query=_PATH),
     Route("GET", f"{_AT}/list", listing, "A page of a directory", Listing, query=_PAGE),
     Route("GET", f"{_AT}/writable", writable, "Whether a PUT may save", query=_PATH, status=204),
-    Route("POST", f"{_AT}/mkdir", mkdir, "Make a directory", query=_PATH, status=204),
+    Route("POST", f"{_AT}/mkdir", mkdir, "Make a directory", query=_MKDIR, status=204),
     Route("POST", f"{_AT}/rename", rename, "Rename atomically", query=_RENAME, status=204),
     Route("POST", f"{_AT}/unlink", unlink, "Remove a file", query=_PATH, status=204),
     Route("POST", f"{_AT}/rmdir", rmdir, "Remove an empty directory", query=_PATH, status=204),
