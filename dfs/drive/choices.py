@@ -10,16 +10,24 @@ outlives the database. Ids and keys count only in the database, and not after a 
 from __future__ import annotations
 
 from collections.abc import Callable
+from posixpath import basename
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from dfs.drive.ignore_file import depends_on_folder, is_one_path
 from dfs.drive.names import Rules, is_ignored_by_default, is_scratch_name_of
 from dfs.drive.nodes import IGNORED, Place
+from dfs.drive.similarity import Sample
 from dfs.drive.state import State
 
 SETTING = "followed"
+SAMPLES = "samples"  # a setting: of the ignored files, by their rules. It has no copy outside.
+SUSPECTED = (
+    "it resembles a missing file that the rule {} ignores; "
+    "name it in .dfsignore, with a leading ! to sync it"
+)
 EXCLUDED_IDS = "excluded"  # the setting of dfs 0.9.0: the given paths, by the ids of folders
 
 
@@ -43,11 +51,15 @@ class RuledFolder(Struct):
 
 
 class IgnoredFile(Struct):
-    """A local file or folder that a rule has named by its whole path."""
+    """A local file or folder that a rule has named by its whole path.
+
+    `is_suspected`: it only resembles such a file, so the status reports it.
+    """
 
     rule: str
     path: bytes
     identity: tuple[int, int]
+    is_suspected: bool = False
 
 
 class Followed(Struct):
@@ -63,7 +75,8 @@ class Followed(Struct):
         above, _, name = path.rpartition(b"/")
         if rules.rule_for(path, is_folder=is_folder):
             return False
-        if any(one.path == path and one.rule in rules.lines for one in self.files):
+        files = (one for one in self.files if not one.is_suspected)
+        if any(one.path == path and one.rule in rules.lines for one in files):
             return True
         folders = (one for one in self.folders if one.path == above)
         return any(_applies(rules, one, name, is_folder=is_folder) for one in folders)
@@ -95,6 +108,8 @@ class Choices:
             folders=[one for one in stored.folders if one.rule in rules.lines],
             files=[one for one in stored.files if one.rule in rules.lines],
         )
+        samples = state.setting(SAMPLES, dict[str, Sample], {})
+        self._samples = {rule: one for rule, one in samples.items() if rule in rules.lines}
         if stored is copy:
             self.unbind()
         self._bind_to_known_tree()
@@ -231,8 +246,9 @@ class Choices:
         if rule:
             self._remember(rule, side, place[0], path, identity)
             return IGNORED
-        if self._is_ignored_file(path, identity):
-            return IGNORED
+        if files := self._ignored_files(path, identity):
+            is_suspected = all(one.is_suspected for one in files)
+            return SUSPECTED.format(files[0].rule) if is_suspected else IGNORED
         for folder in self._ruled(side, place[0], path) if self._folders else ():
             if _applies(self._rules, folder, place[1], is_folder=is_folder):
                 return IGNORED
@@ -244,15 +260,52 @@ class Choices:
             self._folders.setdefault((side, key), []).append(one)
         return self._folders.get((side, key), [])
 
-    def _is_ignored_file(self, path: bytes, identity: tuple[int, int]) -> bool:
+    def _ignored_files(self, path: bytes, identity: tuple[int, int]) -> list[IgnoredFile]:
         if not identity[1]:
-            return False
+            return []
         files = self._followed.files
-        same = [one for one in files if one.identity == identity]
-        found = same or [one for one in files if one.path == path]
+        for one in [one for one in files if one.identity == identity and one.path != path]:
+            self._move(one, path)
+        found = [one for one in files if one.path == path]
         for one in found:
-            one.path, one.identity = path, identity
-        return bool(found)
+            one.identity = identity
+        return found
+
+    def _move(self, file: IgnoredFile, path: bytes) -> None:
+        """If it becomes a backup, the new version under its old name is ignored, too."""
+        files = self._followed.files
+        files[:] = [one for one in files if (one.rule, one.path) != (file.rule, path)]
+        if is_scratch_name_of(basename(path), basename(file.path)):
+            files.append(replace(file, identity=(0, 0)))
+        file.path = path
+
+    def follow_rename(self, old: bytes, new: bytes) -> None:
+        """Take a local rename from its event. By the next scan, the inode may be another."""
+        if is_scratch_name_of(basename(old), basename(new)):
+            return
+        for one in list(self._followed.files):
+            if one.path == old or one.path.startswith(old + b"/"):
+                self._move(one, new + one.path.removeprefix(old))
+
+    def take_sample(self, path: bytes, read_head: Callable[[], bytes]) -> None:
+        """Remember what an ignored file looks like, if a rule has named it by its whole path."""
+        for one in self._followed.files:
+            if one.path == path and (head := read_head()):
+                sample = Sample.of(head)
+                if sample != self._samples.get(one.rule):
+                    self._samples[one.rule] = sample
+                    self._state.set_setting(SAMPLES, self._samples)
+
+    def samples(self) -> list[tuple[IgnoredFile, Sample]]:
+        files = (one for one in self._followed.files if one.rule in self._samples)
+        return [
+            (one, self._samples[one.rule])
+            for one in files
+            if not is_ignored_by_default(one.path, is_folder=False)
+        ]
+
+    def suspect(self, missing: IgnoredFile, path: bytes, identity: tuple[int, int]) -> None:
+        self._followed.files.append(IgnoredFile(missing.rule, path, identity, is_suspected=True))
 
     def _remember(
         self, rule: str, side: int, key: int, path: bytes, identity: tuple[int, int]

@@ -135,6 +135,10 @@ class Engine:
         self._follower.is_due |= not self._follower.may_change  # new rights are not in the feed
         self._wake()
 
+    def renamed(self, renames: Iterable[tuple[bytes, bytes]]) -> None:
+        """See `Scanner.renamed`."""
+        self._scanner.renamed(renames)
+
     def check_all(self) -> None:
         """Scan everything, read the feed, and try again what has failed."""
 

@@ -25,7 +25,9 @@ from dfs.drive.choices import Choices
 from dfs.drive.jobs import Jobs
 from dfs.drive.names import Rules
 from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, TOP, Local, Place
+from dfs.drive.rename_trail import RenameTrail
 from dfs.drive.seams import Directory, Env, Folder, Name, Stat
+from dfs.drive.similarity import SIMILAR, head_of
 from dfs.drive.state import State
 from dfs.drive.tree import NOT_LOOKED
 from dfs.sync.messages import SMALL_BYTES
@@ -80,6 +82,20 @@ class Scanner:
         self._restless: set[bytes] = set()  # paths that were not quiet when they were last scanned
         self._links: dict[int, dict[Place, None]] = {}  # by inode: the names of files with several
         self._by_inode = {node.inode: key for key, node in self._tree.folders.items()}
+        self._trail = RenameTrail(state, self._nearest)
+        self._renames: list[tuple[bytes, bytes]] = []  # that the trail has not got yet
+
+    def renamed(self, renames: Iterable[tuple[bytes, bytes]]) -> None:
+        """Take the old and new paths of renames, in their order. Each path needs a hint, too."""
+        for old, new in renames:
+            self._choices.follow_rename(old, new)
+            if len(self._renames) < SAVES_MAX:
+                self._renames.append((old, new))
+
+    def _follow_renames(self) -> None:
+        for old, new in self._renames:
+            self._trail.follow(old, new)
+        self._renames.clear()
 
     def hint(self, paths: Iterable[bytes]) -> None:
         """Take the paths of events. The path b"" means that any name may have changed.
@@ -141,7 +157,8 @@ class Scanner:
         failed, self._unsure = set[int](), {}
         for key, name in tree.unsure:
             self._unsure.setdefault(key, []).append(name)
-        self._suspects_rename = False
+        self._follow_renames()
+        self._suspects_rename = bool(wanted and self._trail)
         await self._scan_all(wanted, failed)
         if self._suspects_rename:
             for key, name in map(self._nearest, filter(None, self._events)):
@@ -156,6 +173,8 @@ class Scanner:
                 tree.drop(key)
         tree.unsure = {at: since for at, since in tree.unsure.items() if at[0] in tree.folders}
         self._collect_sums()
+        self._follow_renames()
+        self._trail.note_saves()
         took_s = self._env.clock.monotonic() - now
         if self._everything_s == now + EVERYTHING_S:
             self._everything_s += max(
@@ -393,6 +412,10 @@ class Scanner:
     def _take_file(self, place: Place, name: Name, found: Stat, is_hinted: bool) -> None:
         path, old = b"/".join(filter(None, (name.directory.path, name.name))), self._tree.get(place)
         problem = self._problem(place, path, found)
+        if found.kind == "file" and problem == IGNORED:
+            self._choices.take_sample(path, partial(head_of, self._folder, name))
+        elif found.kind == "file" and not problem and (old is None or not old.sum):
+            problem = self._suspicion(place, path, found)
         if problem := problem or _NOT_SYNCED.get(found.kind, ""):
             self._put(place, Local(0, 0, problem=problem))
             return
@@ -420,6 +443,21 @@ class Scanner:
                 self._summed(place, node, reading.read_small(self._folder, name, node)[1], is_racy)
             except OSError as error:
                 self._not_summed(place, node, error)
+
+    def _suspicion(self, place: Place, path: bytes, found: Stat) -> str:
+        """Hold back a new file that resembles a missing ignored one. Events may be lacking."""
+        state, samples = self._state, self._choices.samples()
+        spot = state.paired[LOCAL].get(place[0], 0), place[1]
+        if not samples or state.synced(spot) is not None:
+            return ""
+        for ignored, sample in samples:
+            above, _, name = ignored.path.rpartition(b"/")
+            if self._stats(Directory(above), [name]) != [None]:
+                continue
+            if sample.share_in(head_of(self._folder, state.name(place))) >= SIMILAR:
+                self._choices.suspect(ignored, path, (found.inode, found.birth))
+                return self._ignored(place, path, found)
+        return ""
 
     def _collect_sums(self) -> None:
         for place, (node, is_racy) in list(self._summing.items()):

@@ -222,6 +222,8 @@ class Device:
         self.folder.link(*self.place(old), None)
         if target:
             self.folder.link(*target, inode)
+            if self.engine is not None and not self.loses_event():
+                self.engine.renamed([(old.encode(), new.encode())])
 
     def remove(self, path: str) -> None:
         self.move(path, None)

@@ -6,7 +6,8 @@ import pytest
 
 from dfs.drive.names import Rules
 from dfs.drive.nodes import IGNORED
-from tests.drive.devices import in_turn, on_drives, two_devices
+from tests.drive.devices import in_turn, on_drives, reasons, two_devices
+from tests.drive.test_identity import act
 
 
 @pytest.mark.parametrize(
@@ -83,3 +84,31 @@ async def test_an_exclusion_follows_its_file_or_folder_and_leaves_the_old_name(d
     two.excluded = []
     await two.sync()
     assert two.files() == one.files()
+
+
+@on_drives
+async def test_an_ignored_file_stays_so_when_it_is_renamed_and_saved_at_once(drives):
+    device = await drives.device()
+    device.ignored = b"/a\n/b\n/c\n"
+    act(device, "edit a, edit b, edit c")
+    drives.nursery.start_soon(lambda: device.run(once=False))
+    await drives.clock.sleep(3)
+    act(device, "mv a x, save x, save b, mv b y, mv c z, mv z z.bak, edit z, edit other")
+    await drives.clock.sleep(8)
+    assert (await drives.files()).keys() == {"other"}
+    assert device.engine.status().phase == "synced"
+
+
+@on_drives
+async def test_what_resembles_a_missing_ignored_file_is_held_back(drives):
+    device = await drives.device()
+    device.ignored = b"/key\n"
+    device.write("key", b"correct horse battery staple")
+    await device.sync()
+    act(device, "mv key moved, save moved, edit other")
+    for _ in range(2):
+        assert "the rule /key" in reasons(await device.sync("incomplete"))["moved"]
+        assert (await drives.files()).keys() == {"other"}
+    device.ignored += b"!/moved\n"
+    await device.sync()
+    assert await drives.files() == device.files()

@@ -202,3 +202,16 @@ async def test_a_client_that_runs_offline_follows_renames_and_saves(drives):
     await drives.clock.sleep(3)
     assert await drives.files() == device.files()
     assert await linked_paths(drives) == {"c"}
+
+
+@on_drives
+async def test_a_running_client_follows_a_rename_and_a_save_in_one_moment(drives):
+    device, _ = await two_devices(drives, FILES)
+    for path in FILES:
+        await link(drives, path)
+    drives.nursery.start_soon(lambda: device.run(once=False))
+    await drives.clock.sleep(3)
+    act(device, "mv a x, save x, edit a, save b, mv b new/y, mv d/f z, mv z z~, edit z, rm z~")
+    await drives.clock.sleep(5)
+    assert await drives.files() == device.files()
+    assert await linked_paths(drives) == {"x", "new/y", "z"}

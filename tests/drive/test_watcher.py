@@ -87,3 +87,13 @@ def test_an_overflow_asks_for_a_full_scan_and_loses_no_folder(top, changed) -> N
     assert b"" in changed()
     (top / "unseen/file").touch()
     assert changed() == {b"unseen/file"}
+
+
+def test_inotify_reports_renames_in_their_order(top) -> None:
+    renames = []
+    with closing(inotify.changes(bytes(top), threading.Event(), 0, renames.extend)) as events:
+        next(events)
+        (top / "file").touch()
+        (top / "file").rename(top / "a/moved").rename(top / "last").rename(top.parent / "away")
+        next(events)
+    assert renames == [(b"file", b"a/moved"), (b"a/moved", b"last")]

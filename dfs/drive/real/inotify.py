@@ -16,7 +16,7 @@ import os
 import select
 import struct
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from dfs.drive.seams import OWN
 
@@ -30,10 +30,16 @@ _IDLE_MS = 1000  # between two looks at `stop`
 _NO_WATCHES = "there are more folders than the setting fs.inotify.max_user_watches allows"
 
 
-def changes(top: bytes, stop: threading.Event, step_s: float) -> Iterator[list[bytes]]:
+def changes(
+    top: bytes,
+    stop: threading.Event,
+    step_s: float,
+    renamed: Callable[[list[tuple[bytes, bytes]]], None] | None = None,
+) -> Iterator[list[bytes]]:
     """Yield changed paths, relative to `top`; first none, when all is watched. Raises OSError.
 
-    The path b"" means that any name may have changed.
+    The path b"" means that any name may have changed. `renamed` gets the old and new paths of
+    renames, in their order, before these paths are yielded.
     """
     paths = list[bytes]()
     while not stop.is_set():
@@ -42,7 +48,10 @@ def changes(top: bytes, stop: threading.Event, step_s: float) -> Iterator[list[b
             watches.add(b"")
             yield paths
             while not (stop.wait(step_s) or watches.has_overflowed):
-                yield watches.read()
+                paths = watches.read()
+                if renamed is not None and watches.renames:
+                    renamed(watches.renames)
+                yield paths
         finally:
             watches.close()
         paths = [b""]
@@ -59,6 +68,8 @@ class _Watches:
         self._poll.register(self._descriptor, select.POLLIN)
         self._prefixes: dict[int, bytes] = {}  # each ends with a slash, except the top's
         self.has_overflowed = self._has_unreadable = False
+        self.renames: list[tuple[bytes, bytes]] = []  # of the last read
+        self._sources: dict[int, bytes] = {}  # by cookie: old paths that await their new ones
 
     def add(self, top: bytes) -> list[bytes]:
         """Watch a directory and all below it, and return them. Old watches get their new paths."""
@@ -90,12 +101,19 @@ class _Watches:
         """Wait a while for events, and return their paths."""
         data = os.read(self._descriptor, _READ_BYTES) if self._poll.poll(_IDLE_MS) else b""
         paths, left, come = dict[bytes, None](), set[bytes](), dict[bytes, None]()
-        for watch, mask, name in _events(data):
+        earlier_sources = self._sources  # a read may end between the two events of a rename
+        self._sources = {}
+        self.renames = []
+        for watch, mask, cookie, name in _events(data):
             self.has_overflowed |= bool(mask & (_OVERFLOW | _UNMOUNT))
             if mask & _IGNORED:
                 self._prefixes.pop(watch, None)
             elif name and watch in self._prefixes:
                 paths[path := self._prefixes[watch] + name] = None
+                if mask & _MOVED_FROM:
+                    self._sources[cookie] = path
+                elif source := self._sources.pop(cookie, None) or earlier_sources.get(cookie):
+                    self.renames.append((source, path))
                 if mask & _ISDIR and mask & _MOVED_FROM:
                     left.add(path)
                 elif mask & _ISDIR and mask & (
@@ -127,12 +145,12 @@ def _above(path: bytes) -> Iterator[bytes]:
         yield path
 
 
-def _events(data: bytes) -> Iterator[tuple[int, int, bytes]]:
+def _events(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
     at = 0
     while at < len(data):
-        watch, mask, _, length = _EVENT.unpack_from(data, at)
+        watch, mask, cookie, length = _EVENT.unpack_from(data, at)
         at += _EVENT.size + length
-        yield watch, mask, data[at - length : at].rstrip(b"\0")
+        yield watch, mask, cookie, data[at - length : at].rstrip(b"\0")
 
 
 def _checked(result: int) -> int:

@@ -120,7 +120,9 @@ class Syncer:
                 nursery.start_soon(self._obey, engine, marks, nursery.cancel_scope)
                 if not once:
                     nursery.start_soon(memory.trim_when_idle, engine.drop_caches)
-                    await nursery.start(watcher.watch, self._own.folder, engine.hint)
+                    await nursery.start(
+                        watcher.watch, self._own.folder, engine.hint, engine.renamed
+                    )
                 await engine.run(once=once)
                 status, self.failure = engine.status(), engine.failure
                 nursery.cancel_scope.cancel()

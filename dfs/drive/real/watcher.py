@@ -31,6 +31,7 @@ UNDECODABLE = "Unable to decode path"  # the library's words
 async def watch(
     path: str,
     hint: Callable[[list[bytes]], None],
+    renamed: Callable[[list[tuple[bytes, bytes]]], None] | None = None,
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> NoReturn:
@@ -40,9 +41,13 @@ async def watch(
     token = trio.lowlevel.current_trio_token()
     skips = False  # unreadable directories; that also hides the lack of watches
 
+    def pass_renames(renames: list[tuple[bytes, bytes]]) -> None:
+        if renamed is not None and not stop.is_set():
+            token.run_sync_soon(renamed, renames)
+
     def follow(is_first: bool, skips: bool) -> None:
         if USES_INOTIFY:
-            events = inotify.changes(os.fsencode(path), stop, STEP_MS / 1000)
+            events = inotify.changes(os.fsencode(path), stop, STEP_MS / 1000, pass_renames)
         else:
             events = _by_library(path, stop, skips)
         for number, paths in enumerate(events):
