@@ -75,7 +75,7 @@ class Packer:
         self._limits, self._meter = shared.limits, shared.meter
         self._chunkservers, self._resync, self._jobs = chunkservers, resync, jobs
         self._due: dict[int, dict[int, _Due]] = {}  # by class and handle
-        self._given_up: set[int] = set()  # classes with a chunk that is left to the next walk
+        self._given_up: dict[int, int] = {}  # by class: the last chunk left to the next walk
         self._packing = jobs.queue.owner(self._turn_to_pack)  # keys: class, and which of its jobs
         self._unpacking = jobs.queue.owner(self._turn_to_unpack)
         self._similar = Similar(shared.tables, jobs, self._is_alone)
@@ -117,6 +117,15 @@ class Packer:
         self._queue_jobs()
         return lacking
 
+    def recheck_failure(self, number: int) -> None:
+        """Walk early if the chunk that could not be packed has left that class, or is deleted."""
+        if number not in self._given_up:
+            return
+        chunk = queries.readable_chunk(self._tables, self._given_up[number])
+        if chunk is None or chunk.storage_class != number:
+            del self._given_up[number]
+            self.finding.wake()
+
     async def _find(self) -> None:
         rules = Rules(self._shared)
         wanted: set[tuple[int, Goal | None]] = set()  # with the number of a class
@@ -139,7 +148,7 @@ class Packer:
             for goal in Goal:  # a chunk that has failed may be gone, or stay as it is
                 if (number, goal) not in wanted and not self._due.get(number):
                     self._jobs.succeeded(number, goal.name)
-                    self._given_up.discard(number)
+                    self._given_up.pop(number, None)
 
     def _consider(self, rules: Rules, chunk: Chunk, *, is_asked: bool) -> Goal | None:
         goal = rules.goal(chunk, is_asked=is_asked)
@@ -317,7 +326,7 @@ class Packer:
         due.at = self._now() + self._jobs.queue.backoff_s(WorkKind.PACKING, due.failures)
         if due.failures >= GIVEN_UP_AFTER:
             del self._due[number][why.handle]
-            self._given_up.add(number)
+            self._given_up[number] = why.handle
         if why.code == Code.STALE_VERSION:
             self._resync.suspect(why.handle, version)
 

@@ -344,6 +344,7 @@ class PackService:
         why = self.jobs.problem(one.number, least=LASTING_FAILURES)
         if why and not found:
             found.append(ClassProblem(one.name, "jobs", why))
+            self.packer.recheck_failure(one.number)
         return found
 
     def _has_replicas(self, one: StorageClass) -> bool:

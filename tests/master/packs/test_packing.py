@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
+import trio
 
 from dfs.chunk.recipes import Recipe
 from dfs.client import classes
@@ -226,6 +228,31 @@ def test_a_job_with_bad_memory_replaces_nothing(tmp_path, monkeypatch, expected_
         assert len(p.packs()) == 1
 
     simulate(tmp_path, 3, scenario)
+
+
+def test_status_forgets_a_failure_with_its_file(tmp_path, monkeypatch, expected_logs) -> None:
+    expected_logs("is not packed")
+    encode = Recipe.encode
+
+    def swapped(recipe: Recipe) -> bytes:
+        recipe.parts = recipe.parts[::-1]
+        return encode(recipe)
+
+    monkeypatch.setattr(Recipe, "encode", swapped)
+
+    async def scenario(p: Packs) -> None:
+        await p.write(b"f", content(1, 500_000))
+        with trio.move_on_after(2), suppress(Failure):
+            await p.apply()
+        await p.world.clock.sleep(120)
+        assert "PACKING_FAILS" in [one.code for one in (await p.health()).problems]
+        await p.remove(b"f")
+        for _ in range(3):
+            await p.world.clock.sleep(10)
+            health = await p.health()
+        assert not health.problems
+
+    simulate(tmp_path, 3, scenario, knobs=replace(CHUNKS, pack_interval_s=600.0))
 
 
 @pytest.mark.long
