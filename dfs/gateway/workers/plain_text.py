@@ -117,11 +117,14 @@ def _codec_named(label: str) -> str:
 
 
 def _guessed(data: bytes) -> str:
-    sample = _sample(data)
-    as_utf_8 = sample.decode(errors="replace")
+    first = _HIGH_BYTE.search(data)
+    start = max(0, first.start() - _WORD_BYTES) if first else 0
+    span = data[start : start + _SAMPLED_SPAN_BYTES]
+    as_utf_8 = span.decode(errors="replace")
     broken = as_utf_8.count("\ufffd")
     if sum(letter > "\x7f" for letter in as_utf_8) - broken > 3 * broken:
         return "utf-8"  # with a few stray bytes
+    sample = _sample(span)
     if not _NOT_WESTERN.search(_USUAL_WORDS.sub(b"", sample)):  # statistics fail on a few accents
         return _WESTERN
     import chardet  # its models take memory, and most processes never need them
@@ -136,9 +139,7 @@ def _guessed(data: bytes) -> str:
 
 def _sample(data: bytes) -> bytes:
     """Return the first words that are not ASCII, with their neighbours. Repetitions mislead."""
-    first = _HIGH_BYTE.search(data)
-    start = max(0, first.start() - _WORD_BYTES) if first else 0
-    words = _WORD.findall(data, start, start + _SAMPLED_SPAN_BYTES)
+    words = _WORD.findall(data)
     chosen = dict[bytes, None]()
     for at, word in enumerate(words):
         if not word.isascii() and word not in chosen:

@@ -62,6 +62,8 @@ def test_the_encoding_is_found(workers, encoding, line):
 
 def test_a_stray_byte_does_not_garble_utf_8():
     assert decoded("Größe für Müller ".encode() + b"\xff") == "Größe für Müller \ufffd"
+    log = "Grüße\n" * 20
+    assert decoded(log.encode() + b"caf\xe9") == log + "caf\ufffd"
 
 
 @pytest.mark.parametrize(
