@@ -20,7 +20,9 @@ import trio
 from dfs.drive import follower, planner
 from dfs.drive.api import REPAIRS, STAMP, Api
 from dfs.drive.choices import Choices, Followed
+from dfs.drive.doubtful_saves import DoubtfulSaves
 from dfs.drive.executor import Executor, changes_cluster
+from dfs.drive.file_moves import Unexplained
 from dfs.drive.jobs import Jobs
 from dfs.drive.local_steps import LocalSteps
 from dfs.drive.mass_removals import MassRemovals
@@ -109,6 +111,8 @@ class Engine:
         work = transfers, self._jobs(TRANSFERS_AT_ONCE, TRANSFERS_MAX), self._sums, advance
         self._executor = Executor(env, state, folder, api, self._follower, sides, *work)
         self._removals = MassRemovals(env.clock, state)
+        self._saves = DoubtfulSaves(state, folder, api)
+        self._unexplained_files = Unexplained()
         self._planned: list[Step] = []
         self._has_backlog = False
         self._held: set[Step] = set()
@@ -219,6 +223,8 @@ class Engine:
         began_s = clock.monotonic()
         due = self._plan()
         planning_s = clock.monotonic() - began_s
+        if await self._saves.check(due, self._unexplained_files):
+            due = self._plan()
         self._progress.follow(due, began_s)
         is_looking = any(tree.incomplete or tree.detached for tree in state.trees)
         self._is_exhaustive = not (is_looking or self._orders or self._local.trash.is_busy)
@@ -233,6 +239,7 @@ class Engine:
         if is_settled:
             await self._executor.tidy(self._planned)
         tried = await self._executor.run(due, max(ROUND_S, 20 * planning_s))
+        self._local.make_private()
         self._removals.count(tried)
         outdated = (
             one for one in tried if isinstance(one, Upload) and self._restless.needs_copy(one)
@@ -265,9 +272,12 @@ class Engine:
         """Returns the steps that are due."""
         self._follow_choices()
         self._planned = []  # or two large plans are in memory
-        plan = planner.plan(self._state, self._sums, self._remote.unmovable)
+        planning = planner.Planner(self._state, self._sums, self._remote.unmovable)
+        plan = planning.plan()
+        self._unexplained_files = planning.unexplained_files
         self._state.set_clean(plan.clean_spots, plan.clean_pairs)
-        steps, outcomes = self._restless.with_running_uploads(plan.steps), self._outcomes
+        steps = self._restless.with_running_uploads(self._saves.corrected(plan.steps))
+        outcomes = self._outcomes
         self._planned = steps
         if not self._follower.may_change:
             self._planned = [undone(s) if changes_cluster(s) else s for s in steps]

@@ -64,6 +64,13 @@ class Arrival(NamedTuple):
     node: Node
 
 
+class Unexplained(NamedTuple):
+    """The spots whose local file was replaced and is nowhere else, and the new local names."""
+
+    replaced: Container[Spot] = ()
+    new: Iterable[Place] = ()
+
+
 class _Move(NamedTuple):
     """A synced file's old spot, and its new name on each side that has moved it."""
 
@@ -195,6 +202,20 @@ class FileMoves:
             {found.at.on(side) for synced in records if (found := self._itself(side, synced))}
             for side in SIDES
         ]
+
+    def unexplained_files(self) -> Unexplained:
+        left = [seen for seen in self.departures if not seen.has_synced_file(LOCAL)]
+        found = [(seen, self.new_name(LOCAL, seen.synced)) for seen in left if seen.synced]
+        replaced = {seen.at.spot for seen, arrival in found if seen.local and arrival is None}
+        if not replaced:
+            return Unexplained()
+        known = {arrival.at.local for _, arrival in found if arrival}
+        new = [
+            at.local
+            for at, _ in self._arrived_files[LOCAL].values()
+            if at.local not in known and self._state.synced(at.spot) is None
+        ]
+        return Unexplained(replaced, new)
 
     def _saved_version(self, side: int, synced: Synced) -> Arrival | None:
         arrived = self._arrived_files[side]

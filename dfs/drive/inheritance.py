@@ -33,7 +33,7 @@ def inherited(state: State, dirty: list[Seen], moves: FileMoves) -> Iterator[Inh
             yield from _restrict(state, found.at, original.permissions)
         elif not original.has_usual_acl:
             is_missing = seen.local is None or seen.local.key
-            if is_missing and _is_private(state, original.permissions, seen.at.pair):
+            if is_missing and is_private(state, original.permissions, seen.at.pair):
                 missing.append(original.permissions)
     folders = list(_missing_folders(state))
     if not missing and not folders:
@@ -55,7 +55,7 @@ def _restrict(state: State, at: At, permissions: Permissions) -> Iterator[Inheri
         yield Inherit(at, wanted)
 
 
-def _is_private(state: State, permissions: Permissions, parent: int) -> bool:
+def is_private(state: State, permissions: Permissions, parent: int) -> bool:
     """Whether some people may not read it who could read a new file beside it."""
     mode, gid = permissions
     folder = state.pairs[parent].permissions if parent in state.pairs else None
@@ -69,7 +69,7 @@ def _missing_before_upload(state: State, dirty: list[Seen]) -> Iterator[Permissi
     for at, local, _, synced in dirty:
         if local is None and synced is None and at.local in state.local.unsure:
             noted = state.note(at.local).permissions
-            if noted and _is_private(state, noted, at.pair):
+            if noted and is_private(state, noted, at.pair):
                 yield noted
 
 
@@ -78,15 +78,25 @@ def _missing_folders(state: State) -> Iterator[tuple[Pair, Permissions]]:
     for key in (*state.dirty_pairs, *filter(None, map(state.paired[LOCAL].get, detached))):
         pair = state.pairs[key]
         remote = state.remote.folders.get(pair.keys[REMOTE])
-        if state.local.is_attached(pair.keys[LOCAL]) or (remote and remote.has_usual_acl):
+        is_present = state.local.is_attached(pair.keys[LOCAL]) and not _successor(state, pair)
+        if is_present or (remote and remote.has_usual_acl):
             continue
         permissions = remote.permissions if remote else pair.permissions
-        if permissions and _is_private(state, permissions, pair.home[0]):
+        if permissions and is_private(state, permissions, pair.home[0]):
             yield pair, permissions
+
+
+def _successor(state: State, pair: Pair) -> int:
+    """Return the new local folder, perhaps a copy, that has taken a synced one's name, or 0."""
+    parent = state.pairs.get(pair.home[0])
+    node = state.local.get((parent.keys[LOCAL], pair.home[1])) if parent else None
+    return node.key if node and node.key not in state.paired[LOCAL] else 0
 
 
 def _may_be_folder(state: State, new: int, missing: Pair) -> bool:
     """Whether a new local folder may be the missing one, or a copy of it."""
+    if state.local.is_attached(missing.keys[LOCAL]) and new != _successor(state, missing):
+        return False
     if not (state.local.folders[new].birth and missing.identity[1]):
         return True
     return not set(state.local.names(new)).isdisjoint(state.remote.names(missing.keys[REMOTE]))

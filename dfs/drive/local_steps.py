@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import hashlib
+import stat
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial, reduce
@@ -323,6 +324,17 @@ class LocalSteps:
         local = local if step.mtime_ns is None else replace(local, mtime_ns=now.mtime_ns)
         local = local if bit is None else replace(local, is_executable=now.is_executable)
         agree(self._state, step.at, replace(step.synced, local=local, remote=step.remote))
+
+    def make_private(self) -> None:
+        """Close to others what a chmod at the cluster has closed, where the system can (D11)."""
+        state = self._state
+        while state.newly_private:
+            place, _ = state.newly_private.popitem()
+            with suppress(OSError), closing(self._folder.open(state.name(place))) as file:
+                found, node = file.stat(), state.local.get(place)
+                if node is not None and node.may_be(found) and found.mode & 0o077:
+                    self._scanner.doubt(place)
+                    file.set(None, found.mode & 0o7700 | (stat.S_IXUSR if node.key else 0))
 
     def _make_folder(self, step: steps.MakeFolder) -> None:
         self._scanner.doubt(step.at.local)

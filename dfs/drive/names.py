@@ -120,6 +120,10 @@ def is_conflict_copy(name: bytes) -> bool:
     return _CONFLICT.search(name) is not None
 
 
+def without_conflict_mark(name: bytes) -> bytes:
+    return _CONFLICT.sub(b"", name, count=1)
+
+
 def is_conflict_copy_of(name: bytes, original: bytes) -> bool:
     """The original may be a conflict copy itself."""
     return any(

@@ -21,11 +21,21 @@ from typing import NamedTuple, TypeVar
 
 from dfs.drive import steps
 from dfs.drive.executable_bit import as_synced, lacks_chmod, own_chmod
-from dfs.drive.file_moves import FileMoves, Seen, file_or_none
+from dfs.drive.file_moves import FileMoves, Seen, Unexplained, file_or_none
 from dfs.drive.folder_plans import HERE, FolderPlans, Presence, is_unchanged
 from dfs.drive.inheritance import inherited
 from dfs.drive.merging import is_text_name
-from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, REMOTE, SIDES, Local, Remote, Spot, Synced
+from dfs.drive.nodes import (
+    EXCLUDED,
+    IGNORED,
+    LOCAL,
+    REMOTE,
+    SIDES,
+    Local,
+    Remote,
+    Spot,
+    Synced,
+)
 from dfs.drive.state import State
 from dfs.drive.steps import Agree, At, Step, Wait
 from dfs.sync.messages import SMALL_BYTES
@@ -45,16 +55,19 @@ class Plan(NamedTuple):
 
 def plan(state: State, sums: Mapping[tuple[int, int], bytes], unmovable: Container[int]) -> Plan:
     """`sums` has those of remote versions, and `unmovable` the ids that cannot be moved."""
-    return _Planner(state, sums, unmovable).plan()
+    return Planner(state, sums, unmovable).plan()
 
 
-class _Planner:
+class Planner:
+    """Makes one plan. Afterwards `unexplained_files` is as in `FileMoves`."""
+
     def __init__(
         self, state: State, sums: Mapping[tuple[int, int], bytes], unmovable: Container[int]
     ) -> None:
         self._state, self._trees, self._sums, self._unmovable = state, state.trees, sums, unmovable
         self._folders = FolderPlans(state, unmovable)
         self._seen = [Seen.of(state, self._folders.at(spot)) for spot in state.dirty()]
+        self.unexplained_files = Unexplained()
 
     def plan(self) -> Plan:
         moves = FileMoves(
@@ -66,6 +79,7 @@ class _Planner:
             for_files=self._for_files,
         )
         decided = moves.decide()
+        self.unexplained_files = moves.unexplained_files()
         found: dict[Step, None] = dict.fromkeys(inherited(self._state, self._seen, moves))
         spots, pairs = [], []
         for seen in self._seen:

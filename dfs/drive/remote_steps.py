@@ -20,7 +20,7 @@ from dfs.drive.nodes import LOCAL, REMOTE, Local, Pair, Place, Remote, stricter
 from dfs.drive.outcomes import STALE_CODES, Outcomes
 from dfs.drive.state import State
 from dfs.drive.steps import Step
-from dfs.drive.transfers import Transfers
+from dfs.drive.transfers import Transfers, revived_by
 from dfs.errors import Failure
 from dfs.rest.errors import PROXY_LIMIT
 from dfs.sync import messages
@@ -48,13 +48,18 @@ class RemoteSteps:
             permissions = stricter(
                 synced.remote.permissions, permissions or synced.remote.permissions
             )
+        original = self._transfers.originals.name_of(step)
+        if old is None and synced is None:
+            permissions = self._transfers.originals.permissions(at, permissions, original)
         is_kept = old and synced and synced.local.is_executable == local.is_executable
         self._note_sent(at.local, local)
         if not upload and is_text_name(at.name):
             self._state.set_base(local.sum, data)
         (folder, name), version = at.remote, old.version if old else None
         what = local.sum, local.mtime_ns, None if is_kept else local.is_executable, permissions
-        return step, messages.Save(folder, name, version, *what, data, upload)
+        return step, messages.Save(
+            folder, name, version, *what, data, upload, copy_of=original, revives=revived_by(step)
+        )
 
     def prepare(self, step: Step) -> Request:
         return step, self._prepare(step)
@@ -89,6 +94,8 @@ class RemoteSteps:
                 return messages.Remove(*at.remote, (id, 0), with_folder)
         assert isinstance(step, steps.MakeFolder), step
         known = state.pairs[step.key].permissions if step.key else state.permissions(at.local)
+        if not step.key:
+            known = self._transfers.originals.permissions(at, known)
         state.set_made(REMOTE, step.other, at.spot)
         return messages.MakeFolder(*at.remote, known)
 
@@ -99,6 +106,7 @@ class RemoteSteps:
 
     async def carry_out(self, requests: Sequence[Request]) -> int:
         """Returns how many have succeeded. Raises Failure."""
+        self._transfers.originals.forget()
         if not requests:
             return 0
         self._state.needs_sync = self._follower.is_due = True

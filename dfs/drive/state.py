@@ -91,6 +91,7 @@ class State:
         self.dirty_pairs, self._committing = dict.fromkeys(self.pairs), trio.Lock()
         self.needs_sync = False
         self.in_the_way: set[Place] = set()  # local names that were taken for another spelling
+        self.newly_private: dict[Place, None] = {}  # local names, after a chmod at the cluster
         # What saved files have become since the last rest: ids at the cluster, and identities here.
         self.saved_there: dict[int, int] = {}
         self.saved_here: dict[tuple[int, int], tuple[int, int]] = {}
@@ -167,7 +168,10 @@ class State:
         return int(self._query("SELECT count(*) FROM synced").fetchone()[0])
 
     def set_synced(self, spot: Spot, synced: Synced | None) -> None:
-        (old,) = _base_of(spot[1], self._synced.get(spot))
+        before = self._synced.get(spot)
+        if before and synced and _has_lost_readers(before.remote.permissions, synced.remote):
+            self.newly_private[self.pairs[spot[0]].keys[LOCAL], spot[1]] = None
+        (old,) = _base_of(spot[1], before)
         self._synced.put(spot, synced)
         if old and not self._query("SELECT 1 FROM synced WHERE base=?", old).fetchone():
             self.run("DELETE FROM bases WHERE sum=?", (old,))
@@ -267,6 +271,10 @@ class State:
         old = self.pairs.get(key)
         if local := self.local.folders.get(pair.keys[LOCAL]):
             pair = replace(pair, identity=local.identity)
+        place = self.local.where.get(pair.keys[LOCAL])
+        remote = self.remote.folders.get(pair.keys[REMOTE])
+        if old and place and remote and _has_lost_readers(old.permissions, remote):
+            self.newly_private[place] = None
         self.pairs[key], self.dirty_pairs[key] = pair, None
         self.run("REPLACE INTO pairs VALUES (?, ?)", (key, encode(pair)))
         self.set_dirty(pair.home)
@@ -341,6 +349,10 @@ class State:
             self.dirty_pairs[key] = None
             if with_contents:
                 self._set_all_dirty(key)
+
+
+def _has_lost_readers(before: Permissions | None, now: Remote) -> bool:
+    return before is not None and bool(before[0] & ~now.permissions[0] & 0o044)
 
 
 def _base_of(name: bytes, synced: Synced | None) -> tuple[bytes | None]:

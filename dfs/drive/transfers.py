@@ -19,6 +19,7 @@ from dfs.drive import reading
 from dfs.drive.api import Api
 from dfs.drive.executable_bit import to_download
 from dfs.drive.nodes import Local, Remote
+from dfs.drive.originals import Originals
 from dfs.drive.restless import RestlessFiles
 from dfs.drive.seams import Env, File, Folder, Name, Stat
 from dfs.drive.staging import SPARE_BYTES as SPARE_BYTES
@@ -51,6 +52,11 @@ def file_of(step: Download | Upload, remote: Remote) -> messages.File:
     return messages.File(*step.at.remote, remote.version)
 
 
+def revived_by(step: Upload) -> messages.File | None:
+    """Return the removed file that an edit brings back."""
+    return file_of(step, step.synced.remote) if step.synced and not step.replaces else None
+
+
 def with_bit(mode: int, is_executable: bool) -> int:
     """Return the mode with which those who may read may also execute, or nobody."""
     if is_executable == bool(mode & stat.S_IXUSR):
@@ -66,6 +72,7 @@ class Transfers:
         self._advance = advance
         self.staging = Staging(folder, env.random)
         self.restless = RestlessFiles(state)
+        self.originals = Originals(state, folder)
         self._uploads = state.setting(UPLOADS, dict[str, UploadKey], {})
 
     # -- downloads
@@ -224,6 +231,8 @@ class Transfers:
         same = sorted(same, key=lambda one: -one[1])[:ITEMS_MAX]
         old = None if step.replaces is None else file_of(step, step.replaces)
         wanted = messages.BeginUpload(self._api.top, key[0], step.local.size_bytes, old, same)
+        wanted.copy_of = self.originals.name_of(step)
+        wanted.revives = revived_by(step)
         upload = await self._patiently(self._api.begin_upload, wanted)
         self._uploads[upload.id] = key
         self._state.set_setting(UPLOADS, self._uploads)

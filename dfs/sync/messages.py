@@ -182,13 +182,18 @@ class Outlined(Struct):
 
 
 class BeginUpload(Struct):
-    """`uploads`: begin a large file. `same`: where it equals the file that it replaces, `base`."""
+    """`uploads`: begin a large file. `same`: where it equals the file that it replaces, `base`.
+
+    `copy_of` and `revives` are as in `Save`.
+    """
 
     top: Number
     folder: Number
     size_bytes: Annotated[int, Meta(ge=0, le=1 << 50)]
     base: File | None = None
     same: Annotated[list[Range], Few] = []
+    copy_of: bytes = b""
+    revives: File | None = None
 
 
 class Upload(Struct):
@@ -219,7 +224,12 @@ class Seal(Struct):
 
 
 class Save(Struct, tag="save"):
-    """Make `data`, or a sealed upload, the file of that name. `replaces` None: the name is free."""
+    """Make `data`, or a sealed upload, the file of that name. `replaces` None: the name is free.
+
+    A new file may be a `copy_of` another name in the folder. Or it `revives` a file that was
+    removed from its name, and gets that one's links. It keeps the encrypted class of either.
+    Gateways before 0.10.0 ignore both.
+    """
 
     folder: Number
     name: bytes
@@ -230,6 +240,8 @@ class Save(Struct, tag="save"):
     permissions: Permissions | None = None  # of a new file
     data: bytes = b""
     upload: Text = ""
+    copy_of: bytes = b""
+    revives: File | None = None
 
 
 class Touch(Struct, tag="touch"):

@@ -28,6 +28,7 @@ from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.saving import MODE, Destination
+from dfs.gateway.web.sync import originals
 from dfs.gateway.web.sync.contents import outline_of
 from dfs.gateway.web.sync.copy_moves import move_by_copy
 from dfs.gateway.web.sync.scope import Scope, answer, body_of, described, refusal_of
@@ -109,7 +110,9 @@ async def _save(scope: Scope, save: Save) -> messages.Node:
     to = Destination.of(call, folder, SaveOptions(save.name))
     if not save.upload:
         _must_match(hashlib.sha256(save.data).digest(), save.sum)
-    if _is_new_and_plain(save) and call.parts.client.shared.leases.small_files:
+    encrypted_class = await originals.encrypted_class(scope, save)
+    is_plain = _is_new_and_plain(save) and not (encrypted_class or save.revives)
+    if is_plain and call.parts.client.shared.leases.small_files:
         await to.require_free(FinalName(save.name, None))
         return _entry(scope, folder, save.name, await _create_small(to, save))
     written: list[Attributes] = []
@@ -138,9 +141,11 @@ async def _save(scope: Scope, save: Save) -> messages.Node:
         await call.parts.uploads.purge(save.upload)
     else:
         async with await to.begin_replacing(old, to.leftovers.temporary_name, mode=mode) as new:
+            await new.protect_as(encrypted_class)
             await new.file.write(0, save.data)
             await new.finish()
             await new.publish(place, adjust)
+    await originals.revive(scope, save, written[0].inode)
     return _entry(scope, folder, save.name, written[0])
 
 

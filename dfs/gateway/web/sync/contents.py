@@ -22,6 +22,7 @@ from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.saving import Destination
+from dfs.gateway.web.sync import originals
 from dfs.gateway.web.sync.scope import Scope, answer, body_of, described, refusal_of
 from dfs.gateway.web.uploads import Upload
 from dfs.http.connection import Response
@@ -116,9 +117,9 @@ async def begin_upload(call: Call) -> Response:
     id = call.parts.uploads.new_id(call.principal.account.uid)
     upload = Upload(id, wanted.folder, b"", 0, wanted.size_bytes, options, is_of_device=True)
     await uploads.require_space(call, upload)
-    upload = await uploads.begin(
-        call, upload, await to.begin_replacing(base.attributes if base else None, mode=PRIVATE)
-    )
+    async with await to.begin_replacing(base.attributes if base else None, mode=PRIVATE) as new:
+        await new.protect_as(await originals.encrypted_class(scope, wanted))
+    upload = await uploads.begin(call, upload, new)
     if base is not None and wanted.same:
         try:
             async with scope.reading(base) as source:

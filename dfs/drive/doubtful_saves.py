@@ -1,0 +1,102 @@
+"""Tells a save from a new file that has taken the name of one that was renamed and saved (D8).
+
+Without events both look alike: the synced inode is gone, its name has a new one, and there are new
+names. So the contents are compared with the cluster's version.
+
+    the file with the old name resembles it    a save
+    only a file with a new name does           a removal, which ends the links, and two new files
+    none does                                  a save
+
+New files that may be the old one become as private as that (D11).
+"""
+
+from __future__ import annotations
+
+from functools import cache
+
+from msgspec.structs import replace
+
+from dfs.drive.api import Api
+from dfs.drive.file_moves import Unexplained
+from dfs.drive.inheritance import is_private
+from dfs.drive.names import is_conflict_copy, is_scratch_name_of
+from dfs.drive.nodes import REMOTE, Place, Remote, Synced, stricter
+from dfs.drive.seams import Folder
+from dfs.drive.similarity import HEAD_BYTES, SIMILAR, Sample, head_of
+from dfs.drive.state import State
+from dfs.drive.steps import RemoveFile, Step, Upload
+from dfs.drive.transfers import file_of
+from dfs.errors import Code, ignoring
+
+COMPARED_MAX = 100  # new files for one replaced file: those that are nearest in size
+MARGIN = 0.2  # by which a new name has to resemble the old version more
+
+
+class DoubtfulSaves:
+    def __init__(self, state: State, folder: Folder, api: Api) -> None:
+        self._state = state
+        self._folder = folder
+        self._api = api
+        self._verdicts: dict[Step, Step] = {}
+
+    def corrected(self, steps: list[Step]) -> list[Step]:
+        """Return a plan's steps, with a removal for each upload that was found to be no save."""
+        if not self._verdicts:
+            return steps
+        self._verdicts = {step: self._verdicts[step] for step in steps if step in self._verdicts}
+        return [self._verdicts.get(step, step) for step in steps]
+
+    async def check(self, due: list[Step], files: Unexplained) -> bool:
+        """Returns whether any upload was judged, which outdates the plan. Raises Failure."""
+        judged = len(self._verdicts)
+        sizes = {
+            place: node.size_bytes
+            for place in files.new
+            if (node := self._state.local.get(place)) and self._is_by_a_person(place)
+        }
+
+        @cache
+        def head(place: Place) -> bytes:
+            return head_of(self._folder, self._state.name(place))
+
+        for step in due if sizes else ():
+            if not isinstance(step, Upload) or step in self._verdicts:
+                continue
+            old, synced = step.replaces, step.synced
+            if not (old and synced) or step.at.spot not in files.replaced:
+                continue
+            others = [place for place in sizes if not is_scratch_name_of(place[1], step.at.name)]
+            if not others or not self._is_by_a_person(step.at.local):
+                continue
+            sample = Sample.of(await self._old_head(step, old, synced))
+            distances = {place: abs(sizes[place] - old.size_bytes) for place in others}
+            nearest = sorted(others, key=distances.__getitem__)[:COMPARED_MAX]
+            shares = {place: sample.share_in(head(place)) for place in nearest}
+            similar = [place for place in nearest if shares[place] >= SIMILAR]
+            own_share = sample.share_in(head(step.at.local))
+            is_edit = own_share >= SIMILAR
+            if not old.has_usual_acl and is_private(self._state, old.permissions, step.at.pair):
+                self._restrict(similar if similar or is_edit else others, old)
+            has_moved = bool(similar) and max(shares.values()) > own_share + MARGIN
+            is_save = is_edit or not has_moved
+            removal = RemoveFile(step.at, REMOTE, replace(synced, remote=old))
+            self._verdicts[step] = step if is_save else removal
+        return len(self._verdicts) > judged
+
+    def _is_by_a_person(self, place: Place) -> bool:
+        path = b"/" + self._state.local.path(place)
+        return b"/.git/" not in path and not is_conflict_copy(place[1])
+
+    async def _old_head(self, step: Upload, old: Remote, synced: Synced) -> bytes:
+        head = self._state.base(synced.local.sum) or b""
+        if old.size_bytes and not head:
+            with ignoring(Code.ERRNO):  # it has changed, so the upload will be refused, too
+                wanted = [(0, min(HEAD_BYTES, old.size_bytes))]
+                (head,) = await self._api.ranges("read", file_of(step, old), wanted)
+        return head[:HEAD_BYTES]
+
+    def _restrict(self, places: list[Place], old: Remote) -> None:
+        for place in places:
+            note = self._state.note(place)
+            permissions = stricter(note.permissions or old.permissions, old.permissions)
+            self._state.set_note(place, replace(note, permissions=permissions))

@@ -1,0 +1,54 @@
+"""Finds the file from which a device's new file stems: a neighbour, or one in the trash.
+
+The device's word is not enough for links: the file must be the last one that was removed from that
+very name, and the caller must have been allowed to read and write it.
+"""
+
+from __future__ import annotations
+
+import stat
+from itertools import dropwhile
+
+from dfs.errors import Code, ignoring
+from dfs.gateway.web.sync.scope import LIST, Scope
+from dfs.messages.common import Attributes
+from dfs.messages.trash import ListLost, LostNames
+from dfs.namespace.permissions import READ, WRITE
+from dfs.namespace.storage_classes import key_of
+from dfs.sync.messages import BeginUpload, File, Save
+
+
+async def removed_file(scope: Scope, wanted: File) -> Attributes | None:
+    """Return the last version of a file that is in the trash."""
+    with ignoring(Code.ERRNO):
+        folder = await scope.folder(wanted.folder)
+        asked = ListLost(folder.inode, folder.caller_for(LIST), wanted.name)
+        page: LostNames = await scope.call.parts.client.cluster_call(asked)
+        versions = [one for one in page.lost if not one.has_moved_on]
+        since = list(dropwhile(lambda one: one.inode != wanted.version[0], versions))
+        if since and not any(one.is_deleted for one in since[:-1]):
+            found = await scope.root.attributes(since[-1].inode)
+            return found if stat.S_ISREG(found.mode) else None
+    return None
+
+
+async def encrypted_class(scope: Scope, wanted: Save | BeginUpload) -> int:
+    """Return the storage class of a new file's original if that has a key, else 0."""
+    original = await removed_file(scope, wanted.revives) if wanted.revives else None
+    if original is None and wanted.copy_of:
+        with ignoring(Code.ERRNO):
+            node = await scope.finder.child(await scope.folder(wanted.folder), wanted.copy_of)
+            original = node.attributes if node else None
+    return original.storage_class if original and key_of(original.storage_class) else 0
+
+
+async def revive(scope: Scope, save: Save, inode: int) -> None:
+    """Give a saved file the identity of the removed one of which it is an edit."""
+    wanted = save.revives
+    if wanted is None or save.replaces or (wanted.folder, wanted.name) != (save.folder, save.name):
+        return
+    removed = await removed_file(scope, wanted)
+    folder = await scope.folder(save.folder)
+    if removed is not None and folder.below(save.name, removed).right_to(READ | WRITE):
+        await scope.root.commit()
+        await scope.call.parts.share_rights.identities.revive(removed.inode, inode, save.folder)

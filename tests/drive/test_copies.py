@@ -1,0 +1,63 @@
+"""What a device adds is as private as its original, and gets no link by mistake."""
+
+from __future__ import annotations
+
+from tests.drive.devices import chmod, in_turn, on_drives, two_devices
+from tests.drive.test_identity import FILES, act, link, linked_paths, private_paths
+
+
+@on_drives
+async def test_what_is_private_on_the_device_or_a_copy_is_private_at_the_cluster(drives):
+    device, _ = await two_devices(drives, FILES)
+    for path, mode in (("a", 0o600), ("b", 0o660), ("d", 0o700)):
+        await chmod(drives, path, mode)
+    act(device, "edit mine, edit folder/x, edit usual, mv d old, edit d/f")
+    device.write("copy", FILES["a"])
+    device.write("of the group", FILES["b"])
+    for path, mode in (("mine", 0o600), ("of the group", 0o600), ("folder", 0o700)):
+        device.inode(path).mode = mode
+    await device.sync()
+    assert await private_paths(drives) == {"a", "copy", "mine", "folder", "d", "old"}
+    assert (await drives.attributes("of the group")).mode & 0o777 == 0o660
+
+
+@on_drives
+async def test_a_chmod_at_the_cluster_closes_the_local_copies(drives):
+    one, two = await two_devices(drives, FILES)
+    await chmod(drives, "a", 0o600)
+    await chmod(drives, "d", 0o750)
+    act(one, "edit a")
+    for device in (two, one):
+        await device.sync()
+        assert [device.inode(path).mode for path in "abd"] == [0o600, 0o644, 0o700]
+
+
+@on_drives
+async def test_a_new_file_does_not_get_the_link_of_one_that_was_renamed_and_saved(drives):
+    files = {"a": b"salaries of May", "saved": b"the agenda", "rewritten": b"first draft"}
+    one, two = await two_devices(drives, files)
+    await chmod(drives, "a", 0o600)
+    for path in files:
+        await link(drives, path)
+    act(one, "mv a x/b, save x/b, edit a, save saved, edit unrelated")
+    act(one, "mv rewritten rewritten.bak, edit rewritten")
+    written = one.files()
+    await in_turn(one, two)
+    assert await drives.files() == two.files() == written
+    assert await linked_paths(drives) == {"saved", "rewritten"}
+    assert await private_paths(drives) == {"a", "x/b"}
+
+
+@on_drives
+async def test_an_edit_that_wins_over_a_removal_keeps_the_link(drives):
+    one, two = await two_devices(drives, FILES)
+    for path in "ab":
+        await link(drives, path)
+    act(one, "save a")
+    await one.sync()
+    act(one, "rm a, rm b")
+    act(two, "edit a")
+    await in_turn(one, two)
+    act(two, "edit b")
+    await two.sync()
+    assert await linked_paths(drives) == {"a"}
