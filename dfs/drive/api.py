@@ -78,6 +78,19 @@ class Api:
             return _counted(found, len(files), len(files))
         return [[] for _ in files]
 
+    async def pin(self, files: list[messages.File]) -> list[int]:
+        with ignoring(Code.ERRNO):  # an older gateway
+            found = await self._call("pin", messages.Pin(self.top, files), list[int])
+            return _counted(found, len(files), len(files))
+        return [0] * len(files)
+
+    async def holders(self, identities: list[int]) -> list[messages.Entry | None]:
+        with ignoring(Code.ERRNO):  # an older gateway
+            asked = messages.GetHolders(self.top, identities)
+            found = await self._call("holders", asked, list[messages.Entry | None])
+            return _counted(found, len(identities), len(identities))
+        return [None] * len(identities)
+
     async def fetch(self, files: list[messages.File], *, with_data: bool) -> list[messages.Fetched]:
         found = await self._stamped(
             "fetch", messages.Fetch, list[messages.Fetched], files, with_data

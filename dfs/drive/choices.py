@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from dfs.drive.ignore_file import depends_on_folder, is_one_path
 from dfs.drive.names import Rules, is_ignored_by_default, is_scratch_name_of
-from dfs.drive.nodes import IGNORED, Place
+from dfs.drive.nodes import IGNORED, REMOTE, Place
 from dfs.drive.similarity import Sample
 from dfs.drive.state import State
 
@@ -38,6 +38,7 @@ class Exclusion(Struct):
     path: bytes
     place: Place | None = None
     id: int = 0
+    is_gone: bool = False  # what had that path has left it, and was not found elsewhere
 
 
 class RuledFolder(Struct):
@@ -119,7 +120,7 @@ class Choices:
         """A path that was followed may have been given anew, which frees the first one."""
         for one in stored.exclusions:
             if given == (one.path if one.path in self._rules.excluded else one.given):
-                return Exclusion(given, one.path, one.place, one.id)
+                return Exclusion(given, one.path, one.place, one.id, one.is_gone)
         return Exclusion(given, given)
 
     def _bind_to_known_tree(self) -> None:
@@ -162,6 +163,8 @@ class Choices:
         """Take the present paths from the trees. Returns whether an excluded one has changed."""
         for exclusion in self._followed.exclusions:
             self._update_exclusion(exclusion)
+            node = self._state.remote.get(exclusion.place) if exclusion.place else None
+            exclusion.is_gone = bool(exclusion.id) and node is None
         for one in self._followed.folders:
             tree = self._state.trees[one.side]
             if one.key not in tree.folders:
@@ -178,6 +181,32 @@ class Choices:
                 self._keep(self._followed)
             self._saved = encoded
         return before != self._excluded
+
+    def remote_places(self) -> dict[int, Place]:
+        """Return by their ids what is excluded, and the folders in which a rule ignores a name."""
+        state, tree = self._state, self._state.remote
+        places = {one.id: one.place for one in self._followed.exclusions}
+        for folder in self._followed.folders:
+            if pair := state.pairs.get(state.paired[folder.side].get(folder.key, 0)):
+                places[pair.keys[REMOTE]] = tree.where.get(pair.keys[REMOTE])
+        return {
+            id: place
+            for id, place in places.items()
+            if place and tree.is_attached(place[0]) and (node := tree.get(place)) and node.id == id
+        }
+
+    def follow_copy(self, old: int, new: int, place: Place) -> None:
+        """A file or folder has got another id and place at the cluster."""
+        tree = self._state.remote
+        for one in self._followed.exclusions:
+            if one.id == old:
+                if one.place and one.place != place and tree.get(one.place):
+                    tree.set_incomplete(one.place[0], True)  # its old name is free again
+                one.id, one.place = new, place
+        for folder in self._followed.folders:
+            if (folder.side, folder.key) == (REMOTE, old):
+                folder.key = new
+        self._index()
 
     # -- exclusions
 

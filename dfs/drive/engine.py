@@ -20,6 +20,7 @@ import trio
 from dfs.drive import follower, planner
 from dfs.drive.api import REPAIRS, STAMP, Api
 from dfs.drive.choices import Choices, Followed
+from dfs.drive.copy_moves import PINNED
 from dfs.drive.doubtful_saves import DoubtfulSaves
 from dfs.drive.executor import Executor, changes_cluster
 from dfs.drive.file_moves import Unexplained
@@ -220,6 +221,7 @@ class Engine:
         if not is_watched and state.local.detached:  # no event says where it went
             self._scanner.scan_all_soon()
         await self._scanner.scan(has_backlog=self._has_backlog)
+        await self._follower.copy_moves.pin()
         began_s = clock.monotonic()
         due = self._plan()
         planning_s = clock.monotonic() - began_s
@@ -361,6 +363,7 @@ class Engine:
         state.forget_history()
         state.saved_there.clear()
         self._choices.unbind()
+        state.set_setting(PINNED, {})
         state.remote.reset(Remote(top, top))
         state.set_pair(TOP, Pair((TOP, top), (0, b"")))
         state.set_setting(STAMP, Stamp(self._setup.env.random.token(16).hex(), 0, 0))

@@ -15,6 +15,7 @@ from itertools import islice
 from dfs.drive.api import Api, nonsense, remote_of
 from dfs.drive.choices import EXCLUDED_IDS as EXCLUDED_IDS
 from dfs.drive.choices import Choices
+from dfs.drive.copy_moves import CopyMoves
 from dfs.drive.names import Rules
 from dfs.drive.nodes import EXCLUDED, REMOTE, Place
 from dfs.drive.seams import Env
@@ -43,6 +44,7 @@ class Follower:
         self._arrived: dict[Place, messages.Node] = {}  # and the files that got one
         self._skipped = "", ""  # between these cursors nothing has changed
         self._choices = choices or Choices(state, rules)
+        self.copy_moves = CopyMoves(state, api, self._choices)
 
     def list_all_soon(self) -> None:
         self._state.set_setting(LISTED, 0)
@@ -76,6 +78,8 @@ class Follower:
             while self._tree.incomplete:
                 await self._list_all()
                 await self._read()
+            for entry in await self.copy_moves.follow_pinned():
+                self._take((entry.folder, entry.name), entry.node, is_renamed=True)
             await self._find_saved_files()
         except BaseException:
             self.is_due = True
@@ -185,6 +189,9 @@ class Follower:
                     self._state.saved_there[id] = node.id
                     if self._choices.pass_exclusion(id, node.id) and place[0] in self._tree.folders:
                         self._take(place, node, is_renamed=True)
+            await self.copy_moves.follow_files(
+                missing.values(), {place: self._arrived[place] for place in places}
+            )
         self._left.clear()
         self._arrived.clear()
 

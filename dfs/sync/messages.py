@@ -134,6 +134,23 @@ class GetVersions(Struct):
     files: Annotated[list[tuple[Number, bytes]], Few]
 
 
+class Pin(Struct):
+    """`pin`: the identities of files or folders, which get one if they have none; 0 if they cannot.
+
+    Only the id of each version counts. Gateways before 0.10.0 lack this call, and `holders`.
+    """
+
+    top: Number
+    files: Annotated[list[File], Few]
+
+
+class GetHolders(Struct):
+    """`holders`: for each identity, the `Entry` that has it now; None if none below the top has."""
+
+    top: Number
+    identities: Annotated[list[Number], Few]
+
+
 # -- contents
 
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 
+from dfs.drive.choices import SETTING, Followed
 from dfs.drive.names import Rules
 from dfs.drive.nodes import IGNORED
 from tests.drive.devices import in_turn, on_drives, reasons, two_devices
 from tests.drive.test_identity import act
+from tests.support.web_files import with_quota
 
 
 @pytest.mark.parametrize(
@@ -112,3 +115,23 @@ async def test_what_resembles_a_missing_ignored_file_is_held_back(drives):
     device.ignored += b"!/moved\n"
     await device.sync()
     assert await drives.files() == device.files()
+
+
+@on_drives
+async def test_choices_and_edits_follow_a_move_between_quotas(drives):
+    await with_quota(drives.site, "/ann/q")
+    files = {"big/f": b"1", "d/film": b"22", "ruled/in/f": b"333", "doc": b"4444", "old": b"5"}
+    one, two = await two_devices(drives, files)
+    two.excluded = [b"big", b"d/film", b"old"]
+    two.ignored = b"/ruled/*.pem\n"
+    two.write("ruled/key.pem", b"local")
+    await two.sync()
+    act(one, "mv big q/huge, mv d q/d, mv ruled q/r, mv doc q/paper, rm old")
+    act(two, "edit doc")
+    await in_turn(one, two, one)
+    assert two.files() == {"q/r/in/f": b"333", "q/r/key.pem": b"local", "q/paper": b"4444, edited"}
+    assert one.files().keys() == {"q/huge/f", "q/d/film", "q/r/in/f", "q/paper"}
+    (row,) = two.database.execute("SELECT value FROM settings WHERE key=?", (SETTING,))
+    exclusions = msgspec.msgpack.decode(row[0], type=Followed).exclusions
+    is_gone = {exclusion.path: exclusion.is_gone for exclusion in exclusions}
+    assert is_gone == {b"q/huge": False, b"q/d/film": False, b"old": True}

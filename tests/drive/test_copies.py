@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from dfs.client import classes
+from dfs.messages.classes import StorageClass
+from dfs.messages.common import ROOT
+from dfs.sync.messages import SMALL_BYTES
 from tests.drive.devices import chmod, in_turn, on_drives, two_devices
 from tests.drive.test_identity import FILES, act, link, linked_paths, private_paths
+from tests.simulation.cluster import KEYS_DIR
 
 
 @on_drives
@@ -61,3 +66,25 @@ async def test_an_edit_that_wins_over_a_removal_keeps_the_link(drives):
     act(two, "edit b")
     await two.sync()
     assert await linked_paths(drives) == {"a"}
+
+
+@on_drives
+async def test_copies_and_returning_files_keep_an_encrypted_class(drives):
+    scene, mount = drives.site.scene, drives.site.mount
+    for server in scene.cluster.chunkservers:
+        disk = scene.world.env(f"chunkserver-{server}").disk
+        disk.make_directory(KEYS_DIR)
+        disk.write_file(f"{KEYS_DIR}/k.key", bytes(range(32)).hex().encode())
+    wanted = StorageClass(0, "secret", 86_400, key="k")
+    secret = (await classes.define(mount, wanted, ROOT, creates=True)).storage_class.number
+    files = {"both.bin": b"1", "large": bytes(SMALL_BYTES), "removed": b"3", "model": b"4"}
+    one, two = await two_devices(drives, files)
+    for path in files:
+        await classes.set_class(mount, (await drives.attributes(path)).inode, secret, ROOT)
+    act(one, "save both.bin, rm removed, mv large large.bak, edit large")
+    act(two, "edit both.bin, edit removed, edit unrelated")
+    two.write("copy", files["model"])
+    await in_turn(one, two)
+    entries = await drives.entries()
+    assert len(entries) == 8
+    assert [path for path, _, found in entries if found.storage_class != secret] == [b"unrelated"]

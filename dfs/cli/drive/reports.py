@@ -19,6 +19,7 @@ from dfs.drive.real.settings import Own
 from dfs.drive.status import Phase, Status, Unsynced
 from dfs.errors import Failure, printable, quoted, text_of
 
+GONE = "gone from the cluster; its exclusion holds only for what gets this name"
 SHOWN_MAX = 20  # files that only wait, unless a path is asked for
 LOGGED_EVERY_S = 10.0
 CONFLICT = "a conflict copy; take what you need from it, then remove or rename it"
@@ -68,7 +69,8 @@ def _excluded(own: Own) -> list[bytes]:
 def _left_out(own: Own) -> list[str]:
     """Name what is excluded, and what is ignored although no rule has its path."""
     followed, rules = own.followed(), own.rules([], lambda _: "")
-    notes = [(path, "excluded") for path in _excluded(own)]
+    gone = {one.path for one in followed.exclusions if one.is_gone}
+    notes = [(path, GONE if path in gone else "excluded") for path in _excluded(own)]
     for folder in followed.folders:
         if folder.path != folder.former and _exists(own, folder.path):
             notes.append(

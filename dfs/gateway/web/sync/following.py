@@ -92,6 +92,38 @@ async def _earlier_ids(scope: Scope, folder: int, name: bytes) -> list[int]:
     return ids[-VERSIONS_MAX:]
 
 
+async def pin(call: Call) -> Response:
+    wanted = await body_of(call, messages.Pin)
+    scope = await Scope.of(call, wanted.top)
+    return answer([await _identity_of(scope, file) for file in wanted.files])
+
+
+async def _identity_of(scope: Scope, file: messages.File) -> int:
+    with ignoring(Code.ERRNO):
+        node = await scope.child(file.folder, file.name)
+        if node.inode == file.version[0]:
+            return await scope.call.parts.share_rights.identities.assign(node.inode, file.folder)
+    return 0
+
+
+async def holders(call: Call) -> Response:
+    wanted = await body_of(call, messages.GetHolders)
+    scope = await Scope.of(call, wanted.top)
+    return answer([await _holder_of(scope, identity) for identity in wanted.identities])
+
+
+async def _holder_of(scope: Scope, identity: int) -> Entry | None:
+    identities = scope.call.parts.share_rights.identities
+    with ignoring(Code.ERRNO):
+        holder = await identities.holder_of(identity) if identities.is_available else 0
+        node = await reached(scope.finder.by_id(holder)) if holder else None
+        if node is not None and len(node.ancestry) > 1:
+            folder = await scope.folder(node.ancestry[-2].attributes.inode)
+            if folder.right_to(LIST):
+                return Entry(folder.inode, node.name, described(node))
+    return None
+
+
 async def wait(call: Call) -> Response:
     wanted, feed = await body_of(call, messages.Wait), call.parts.feed
     scope = await Scope.of(call, wanted.top)
@@ -152,6 +184,8 @@ async def _nearest(scope: Scope, directory: int) -> Node | None:
 
 
 ROUTES = (
+    Route("POST", f"{API}/sync/pin", pin, "Sync: the identities of files", bytes, bytes),
+    Route("POST", f"{API}/sync/holders", holders, "Sync: files by identity", bytes, bytes),
     Route("POST", f"{API}/sync/versions", versions, "Sync: earlier ids of files", bytes, bytes),
     Route("POST", f"{API}/sync/list", list_folders, "Sync: list many folders", bytes, bytes),
     Route("POST", f"{API}/sync/changes", changes, "Sync: what has changed", bytes, bytes),

@@ -1,0 +1,108 @@
+"""Recognizes moves between quotas or keys at the cluster, which give everything a new id (D8).
+
+What the user has excluded, and folders in which a rule ignores something, are *pinned*: they get
+an identity at the cluster, which the masters pass to the copy (D12). A synced file is recognized
+by its time, size and sum. The records then name the copy, so the planner sees an ordinary rename.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from msgspec.structs import replace
+
+from dfs.drive.api import Api
+from dfs.drive.choices import Choices
+from dfs.drive.nodes import LOCAL, REMOTE, Place, Spot, Synced
+from dfs.drive.state import State
+from dfs.errors import Code, ignoring
+from dfs.sync import messages
+
+PINNED = "pinned"  # a setting: the identities, by id
+SUMMED_MAX_BYTES = 64 << 20  # in one catch-up, which delays all other work
+
+
+class CopyMoves:
+    """All methods raise Failure."""
+
+    def __init__(self, state: State, api: Api, choices: Choices) -> None:
+        self._state = state
+        self._api = api
+        self._choices = choices
+        self._refused: set[int] = set()  # ids that an older cluster could not pin
+
+    async def pin(self) -> None:
+        """Pin what the choices name now, and forget the rest."""
+        places = self._choices.remote_places()
+        before = self._state.setting(PINNED, dict[int, int], {})
+        pinned = {id: identity for id, identity in before.items() if id in places}
+        new = [id for id in places if id not in pinned and id not in self._refused]
+        new = new[: messages.ITEMS_MAX]
+        files = [messages.File(*places[id], (id, 0)) for id in new]
+        for id, identity in zip(new, await self._api.pin(files) if new else [], strict=True):
+            if identity:
+                pinned[id] = identity
+            else:
+                self._refused.add(id)
+        if pinned != before:
+            self._state.set_setting(PINNED, pinned)
+
+    async def follow_pinned(self) -> list[messages.Entry]:
+        """Follow what has lost its id. Returns the names that the remote tree has to take anew."""
+        state, places = self._state, self._choices.remote_places()
+        pinned = state.setting(PINNED, dict[int, int], {})
+        missing = [id for id in pinned if id not in places][: messages.ITEMS_MAX]
+        holders = await self._api.holders([pinned[id] for id in missing]) if missing else []
+        moved = []
+        for id, entry in zip(missing, holders, strict=True):
+            if entry is None or entry.node is None or entry.node.id == id:
+                continue
+            known = state.remote.get((entry.folder, entry.name))
+            if known is None or known.id != entry.node.id:
+                continue
+            self._choices.follow_copy(id, entry.node.id, (entry.folder, entry.name))
+            key = state.paired[REMOTE].get(id)
+            if key and entry.node.id not in state.paired[REMOTE]:
+                pair = state.pairs[key]
+                state.set_pair(key, replace(pair, keys=(pair.keys[LOCAL], entry.node.id)))
+            moved.append(entry)
+        return moved
+
+    async def follow_files(
+        self, left: Iterable[Place], arrived: Mapping[Place, messages.Node]
+    ) -> None:
+        """`left` are the names that have lost their files, and `arrived` the new files."""
+        state, budget_bytes = self._state, SUMMED_MAX_BYTES
+        sources = dict[tuple[int, int], list[tuple[Spot, Synced]]]()
+        for place in left:
+            spot = self._spot(place)
+            synced = state.synced(spot)
+            if synced and synced.removing is None and synced.remote.size_bytes:
+                facts = synced.remote.size_bytes, synced.remote.mtime_ns
+                sources.setdefault(facts, []).append((spot, synced))
+        targets = dict[tuple[int, int], list[Place]]()
+        for place, node in arrived.items():
+            targets.setdefault((node.size_bytes, node.mtime_ns), []).append(place)
+        for facts, places in targets.items():
+            if len(places) != 1 or len(sources.get(facts, ())) != 1:
+                continue
+            spot, synced = sources[facts][0]
+            node = arrived[places[0]]
+            if not self._may_be_move(spot, places[0]) or node.size_bytes > budget_bytes:
+                continue
+            budget_bytes -= node.size_bytes
+            with ignoring(Code.ERRNO):
+                copy = messages.File(*places[0], (node.id, node.version))
+                if (await self._api.outline(copy)).sum == synced.local.sum:
+                    remote = replace(synced.remote, id=node.id, data_version=node.version)
+                    state.set_synced(spot, replace(synced, remote=remote))
+
+    def _may_be_move(self, source: Spot, target: Place) -> bool:
+        """Whether the old name is free, and the new one is new and in another folder."""
+        state, spot = self._state, self._spot(target)
+        folder = state.pairs[source[0]].keys[REMOTE]
+        is_free = not (state.remote.is_attached(folder) and state.remote.get((folder, source[1])))
+        return is_free and spot[0] != source[0] and state.synced(spot) is None
+
+    def _spot(self, place: Place) -> Spot:
+        return self._state.paired[REMOTE].get(place[0], 0), place[1]
