@@ -9,7 +9,7 @@ from dfs.drive.choices import SETTING, Followed
 from dfs.drive.names import Rules
 from dfs.drive.nodes import IGNORED
 from tests.drive.devices import in_turn, on_drives, reasons, two_devices
-from tests.drive.test_identity import act
+from tests.drive.histories import act
 from tests.support.web_files import with_quota
 
 

@@ -7,7 +7,7 @@ from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
 from dfs.sync.messages import SMALL_BYTES
 from tests.drive.devices import chmod, in_turn, on_drives, two_devices
-from tests.drive.test_identity import FILES, act, link, linked_paths, private_paths
+from tests.drive.histories import FILES, act, link, linked_paths, private_paths
 from tests.simulation.cluster import KEYS_DIR
 
 

@@ -49,6 +49,7 @@ async def revive(scope: Scope, save: Save, inode: int) -> None:
         return
     removed = await removed_file(scope, wanted)
     folder = await scope.folder(save.folder)
-    if removed is not None and folder.below(save.name, removed).right_to(READ | WRITE):
+    node = folder.below(save.name, removed) if removed else None
+    if node is not None and node.right_to(READ | WRITE):
         await scope.root.commit()
-        await scope.call.parts.share_rights.identities.revive(removed.inode, inode, save.folder)
+        await scope.call.parts.share_rights.identities.revive(node.inode, inode, save.folder)
