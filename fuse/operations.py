@@ -61,6 +61,7 @@ from fuse.handles import Handle, Handles, passes_page_cache
 from fuse.kernel_cache import KernelCache
 from fuse.killed_callers import Waiting, killable
 from fuse.locks import MountLocks
+from fuse.own_keys import OwnKeys
 from fuse.pages import Pages
 from fuse.removals import Removals
 from fuse.root import Root
@@ -116,6 +117,7 @@ class Operations(pyfuse3.Operations):
         self.flags = MountFlags(backend, kernel_cache)
         self._directories: dict[int, Directory] = {}
         self._removals = Removals(backend.now_ns)
+        self._own_keys = OwnKeys(backend)
         self._next_directory = 1
         self._sync_all = sync_all or backend.sync_all
         self.started = trio.Event()
@@ -215,9 +217,8 @@ class Operations(pyfuse3.Operations):
         _must_fit(name)
         caller = await self._creator(ctx, parent_inode, mode)
         permissions = stat.S_IMODE(mode)
-        return await self._make(
-            MakeDirectory(parent_inode, name, permissions, caller, ctx.umask), ctx
-        )
+        operation = MakeDirectory(parent_inode, name, permissions, caller, ctx.umask)
+        return await self._make(operation, ctx)
 
     @handler
     @killable
@@ -244,6 +245,7 @@ class Operations(pyfuse3.Operations):
     @killable
     async def unlink(self, parent_inode: InodeT, name: FileNameT, ctx: Ctx) -> None:
         self._removals.removing(ctx.pid)
+        await self._own_keys.vacating((parent_inode, name))
         await self._perform(Unlink(parent_inode, name, callers.caller_of(ctx)), ctx)
 
     @handler
@@ -286,10 +288,11 @@ class Operations(pyfuse3.Operations):
         if not flags and self._kernel_cache.had_directory(parent_inode_new, name_new):
             with ignoring(errno.ENOENT):
                 replaced = await self._backend.lookup(parent_inode_new, name_new)
-        await self._perform(operation, ctx)
-        if replaced is not None and stat.S_ISDIR(replaced.mode):
-            self._kernel_cache.generations.removed(replaced.inode)
-        self._kernel_cache.renamed((parent_inode_old, name_old), (parent_inode_new, name_new))
+        async with self._own_keys.renaming(operation, ctx.pid):
+            await self._perform(operation, ctx)
+            if replaced is not None and stat.S_ISDIR(replaced.mode):
+                self._kernel_cache.generations.removed(replaced.inode)
+            self._kernel_cache.renamed((parent_inode_old, name_old), (parent_inode_new, name_new))
 
     # -- inodes
 
@@ -425,10 +428,15 @@ class Operations(pyfuse3.Operations):
         for _ in range(CREATE_ATTEMPTS):
             file = await self._create_or_none(operation, flags, ctx)
             if file is not None:
+                try:
+                    made = await self._own_keys.created(operation, file.attributes, ctx.pid)
+                except BaseException:
+                    await _abandon(file)
+                    raise
                 info = self._opened(file, flags)
                 if self._handles.is_written(file.inode):
                     self._xattrs.has_no_capability(file.inode)
-                return info, self._kernel_cache.entry(parent_inode, name, file.attributes)
+                return info, self._kernel_cache.entry(parent_inode, name, made)
             found = await self._open_found(operation, flags, ctx)
             if found is not None:
                 return found
@@ -587,6 +595,8 @@ class Operations(pyfuse3.Operations):
     ) -> pyfuse3.EntryAttributes:
         made = await self._perform(operation, ctx)
         assert isinstance(made, Attributes), made
+        if isinstance(operation, MakeDirectory):
+            made = await self._own_keys.created(operation, made, ctx.pid)
         if self._backend.is_open(made.inode):
             # This is a new link to a file that is being written, of which the masters know an old
             # size.
@@ -725,8 +735,7 @@ class Operations(pyfuse3.Operations):
                 change = SetAttributes(inode, changer or caller, size_bytes=0, through_handle=True)
                 await self._backend.set_attributes(change)
         except BaseException:
-            with trio.CancelScope(shield=True):
-                await file.close()
+            await _abandon(file)
             raise
         return file
 
@@ -742,6 +751,12 @@ class Operations(pyfuse3.Operations):
         if directory is None:
             raise refusal(errno.EBADF)
         return directory
+
+
+async def _abandon(file: BackendFile) -> None:
+    """Close a file of which the kernel will not get a handle."""
+    with trio.CancelScope(shield=True):
+        await file.close()
 
 
 def _must_fit(name: bytes) -> None:

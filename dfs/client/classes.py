@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import re
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 from dfs.client import snapshots
 from dfs.client.client import Client
@@ -27,8 +27,8 @@ from dfs.messages.classes import (
     Unapplied,
 )
 from dfs.messages.common import Credentials
-from dfs.messages.metadata import ClassSet
-from dfs.messages.operations import SetClass
+from dfs.messages.metadata import Answer, ClassSet
+from dfs.messages.operations import Operation, SetClass
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import AT_REST
 
@@ -64,7 +64,13 @@ async def define(
     return defined
 
 
-async def set_class(client: Client, inode: int, number: int, caller: Credentials) -> None:
+class Performer(Protocol):
+    """A client, or a mount's backend."""
+
+    async def perform(self, operation: Operation) -> Answer: ...
+
+
+async def set_class(client: Performer, inode: int, number: int, caller: Credentials) -> None:
     """Give an inode and its chunks a class. If this ends early, repeating it finishes the work."""
     first_index = 0
     while True:

@@ -7,6 +7,7 @@ other seeds.
 
 from __future__ import annotations
 
+import json
 import os
 from random import Random
 
@@ -15,8 +16,8 @@ import pytest
 from tests import marks
 from tests.across.actions import Actions
 from tests.across.model import Model
-from tests.across.office import TEAM, Office
-from tests.across.ways import Device
+from tests.across.office import ENCRYPTED, TEAM, Office
+from tests.across.ways import Device, Mount
 from tests.local.driver import Local
 
 FIRST, LAST = map(int, os.environ.get("DFS_SEEDS", "1-6").split("-"))
@@ -56,3 +57,25 @@ def test_files_stay_what_people_expect(office, seed):
                 assert device.local(document.path).read_bytes() == document.contents[-1]
     model.check([])
     office.dfs("fsck")
+
+
+def test_a_mount_keeps_keys_through_saves_and_moves_between_quotas(office):
+    ann = office.ann
+    mount, tree = Mount(office, ann), f"{TEAM}/tree"
+    ann.shell('mkdir -p "$1/vault" "$2"', tree, f"{TEAM}/limited")
+    office.dfs("quota", "set", f"{TEAM}/limited", "--files", 1000)
+    encrypted = [*Mount.saves, "vault", "vault/inner"]
+    for name in (*Mount.saves, "vault/inner", "vault/released", "plain"):
+        mount.write(f"{tree}/{name}", b"old")
+    office.dfs("class", "set", "-r", ENCRYPTED, *(f"{tree}/{name}" for name in encrypted))
+    data = Random(1).randbytes(100_000)
+    for save in Mount.saves:
+        getattr(mount, save)(f"{tree}/{save}", data)
+    mount.move(f"{tree}/vault/released", f"{tree}/released")
+    moved = f"{TEAM}/limited/tree"
+    mount.move(tree, moved)
+    paths = [f"{moved}/{name}" for name in (*encrypted, "plain", "released")]
+    found = [one["class"] for one in json.loads(office.dfs("class", "list", "--json", *paths))]
+    assert found == [ENCRYPTED] * len(encrypted) + ["standard"] * 2
+    assert {office.on_mount(f"{moved}/{save}").read_bytes() for save in Mount.saves} == {data}
+    assert office.dfs("class", "apply", moved).startswith(f"class {ENCRYPTED}: 391K of data")
