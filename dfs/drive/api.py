@@ -84,6 +84,10 @@ class Api:
             return _counted(found, len(files), len(files))
         return [0] * len(files)
 
+    async def open(self, file: messages.File, *, for_others: bool) -> None:
+        with ignoring(Code.ERRNO):  # an older gateway, or a refusal: it stays private
+            await self._call("open", messages.Open(self.top, file, for_others), type(None))
+
     async def holders(self, identities: list[int]) -> list[messages.Entry | None]:
         with ignoring(Code.ERRNO):  # an older gateway
             asked = messages.GetHolders(self.top, identities)

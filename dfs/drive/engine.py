@@ -243,6 +243,7 @@ class Engine:
         tried = await self._executor.run(due, max(ROUND_S, 20 * planning_s))
         self._local.make_private()
         self._removals.count(tried)
+        await self._remote.open_as_here()
         outdated = (
             one for one in tried if isinstance(one, Upload) and self._restless.needs_copy(one)
         )

@@ -65,6 +65,8 @@ class Originals:
             raise reading.changed()
         if found.mode & 0o077:
             return known
+        if known is None:
+            self._state.modes.add(found)
         gid = remote.folders[at.keys[REMOTE]].permissions[1]
         return _within(known, (found.mode & OWNER_ONLY | 0o600, gid))
 

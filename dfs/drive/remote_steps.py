@@ -51,6 +51,8 @@ class RemoteSteps:
         original = self._transfers.originals.name_of(step)
         if old is None and synced is None:
             permissions = self._transfers.originals.permissions(at, permissions, original)
+        elif synced is None or not synced.local.may_be(local):
+            self._state.modes.remove(local.identity)  # it gets the replaced file's permissions
         is_kept = old and synced and synced.local.is_executable == local.is_executable
         self._note_sent(at.local, local)
         if not upload and is_text_name(at.name):
@@ -142,6 +144,31 @@ class RemoteSteps:
                 self._follow_copies(step, dict(result.copies))
         await self._state.commit()
         return sum(not result.error for result in results)
+
+    async def open_as_here(self) -> None:
+        """See `dfs.drive.local_modes`. What is not synced yet waits. Raises Failure."""
+        state = self._state
+        for place, found in list(state.modes.opened.items()):
+            local = state.local.get(place)
+            if local is None or not local.may_be(found) or local.identity not in state.modes:
+                del state.modes.opened[place]
+            elif file := self._counterpart(place, local):
+                await self._api.open(file, for_others=bool(found.mode & 0o004))
+                del state.modes.opened[place]
+                state.modes.remove(local.identity)
+                self._follower.is_due = True
+
+    def _counterpart(self, place: Place, local: Local) -> messages.File | None:
+        state = self._state
+        if local.key:
+            pair = state.pairs.get(state.paired[LOCAL].get(local.key, 0))
+            where = state.remote.where.get(pair.keys[REMOTE]) if pair else None
+            return messages.File(*where, (pair.keys[REMOTE], 0)) if pair and where else None
+        key = state.paired[LOCAL].get(place[0], 0)
+        synced = state.synced((key, place[1]))
+        if synced is None or not synced.local.may_be(local):
+            return None
+        return messages.File(state.pairs[key].keys[REMOTE], place[1], synced.remote.version)
 
     def _done(self, step: Step, change: messages.Change, remote: Remote) -> None:
         state, at = self._state, step.at

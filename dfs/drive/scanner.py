@@ -267,6 +267,7 @@ class Scanner:
         for start in range(0, len(names), NAMES_AT_ONCE):
             some = names[start : start + NAMES_AT_ONCE]
             for name, found in zip(some, self._folder.stats(directory, some), strict=True):
+                self._state.modes.take((key, name), found)
                 if found is not None and found.kind == "file" and found.links > 1:
                     self._take_link((key, name), found)
                 if found is None:

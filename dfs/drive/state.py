@@ -19,6 +19,7 @@ import trio
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
+from dfs.drive.local_modes import LocalModes
 from dfs.drive.merging import is_text_name
 from dfs.drive.names import CONFLICT_MARK, is_conflict_copy
 from dfs.drive.nodes import (
@@ -79,6 +80,7 @@ class State:
     def __init__(self, database: sqlite3.Connection, sync: Callable[[], Awaitable[None]]) -> None:
         self.run, self._database, self._sync = database.execute, database, sync
         _prepare(database)
+        self.modes = LocalModes(database)
         self._synced = Table(database, "synced", ("pair", "synced"), Synced, more=_base_of)
         self._notes = Table(database, "notes", ("folder", "note"), Note)
         self._newly_dirty: dict[Spot, None] = {}  # not in the database yet

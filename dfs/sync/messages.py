@@ -333,6 +333,18 @@ class Result(Struct):
     copies: list[tuple[Version, Version]] = []
 
 
+class Open(Struct):
+    """`open`: give the caller's private file or folder the permissions of a new one.
+
+    Without `for_others` only its group gains. Only the id of the version counts. Gateways before
+    0.10.0 lack this call.
+    """
+
+    top: Number
+    file: File
+    for_others: bool
+
+
 def device_code(digest: str) -> str:
     """Return what a device and the browser both show of the digest of its new token."""
     return f"{digest[:4]}-{digest[4:8]}".upper()

@@ -88,3 +88,21 @@ async def test_copies_and_returning_files_keep_an_encrypted_class(drives):
     entries = await drives.entries()
     assert len(entries) == 8
     assert [path for path, _, found in entries if found.storage_class != secret] == [b"unrelated"]
+
+
+@on_drives
+async def test_only_what_was_private_by_its_local_mode_is_opened_with_that(drives):
+    device, _ = await two_devices(drives, FILES)
+    await chmod(drives, "a", 0o600)
+    act(device, "edit copied/part, edit a.tmp")
+    for path, mode in (("copied", 0o700), ("copied/part", 0o600), ("a.tmp", 0o600)):
+        device.inode(path).mode = mode
+    await device.sync()
+    assert await private_paths(drives) == {"a", "a.tmp", "copied", "copied/part"}
+    act(device, "edit copied/part, mv copied/part copied/whole, mv a.tmp a")
+    opened = {"copied": 0o755, "copied/whole": 0o640, "a": 0o644}
+    for path, mode in opened.items():
+        device.inode(path).mode = mode
+    await device.sync()
+    modes = {path: (await drives.attributes(path)).mode & 0o777 for path in opened}
+    assert modes == opened | {"a": 0o600}

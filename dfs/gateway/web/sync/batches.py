@@ -19,7 +19,7 @@ from dfs.chunk.checksums import checksum
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.inheritance import for_another_group
 from dfs.files.replacing import PRIVATE, FinalName, NewFile
-from dfs.files.user_files import CHANGE, HIDDEN, stamp_of
+from dfs.files.user_files import CHANGE, HIDDEN, attribute_of, stamp_of
 from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.rights import Node, check_name
 from dfs.gateway.web.api import uploads
@@ -210,6 +210,30 @@ async def _restrict(
     await scope.root.perform(SetAttributes(inode, ROOT, mode=mode))
 
 
+async def open_up(call: Call) -> Response:
+    """A share's receiver acts as the owner, but must not open what that one has closed."""
+    wanted = await body_of(call, messages.Open)
+    scope = await Scope.of(call, wanted.top)
+    folder = await scope.folder(wanted.file.folder)
+    node = await scope.child(folder.inode, wanted.file.name)
+    found, caller = node.attributes, folder.caller_for(CHANGE)
+    if node.inode != wanted.file.version[0] or found.mode & 0o077 or found.acl:
+        raise os_failure(errno.ESTALE)
+    if caller.actor not in (None, caller.uid) or not owns(found, caller):
+        raise os_failure(errno.EPERM)
+    most = (0o777 if found.mode & stat.S_IXUSR else 0o666) & (0o777 if wanted.for_others else 0o770)
+    default = await attribute_of(call.parts.client, folder.inode, acls.DEFAULT, ROOT)
+    files = call.files(caller)
+    acl, mode = acls.inherited(default, most) if default else (b"", most & ~files.umask)
+    if not folder.attributes.mode & stat.S_ISGID:
+        await files.perform(SetAttributes(node.inode, caller, gid=caller.gid))
+    if acl:
+        await files.perform(SetXattr(node.inode, acls.ACCESS, acl, 0, caller))
+    await files.perform(SetAttributes(node.inode, caller, mode=mode | found.mode & stat.S_ISGID))
+    await files.commit()
+    return answer(None)
+
+
 async def _touch(scope: Scope, touch: Touch) -> messages.Node:
     node = await scope.file(messages.File(touch.folder, touch.name, touch.version))
     found, mode = node.attributes, _with_bit(node.attributes.mode, touch.is_executable)
@@ -303,4 +327,7 @@ async def _clear_hidden(scope: Scope, folder: int) -> None:
                 await store.purge(id)
 
 
-ROUTES = (Route("POST", f"{API}/sync/batch", batch, "Sync: many changes", bytes, bytes),)
+ROUTES = (
+    Route("POST", f"{API}/sync/batch", batch, "Sync: many changes", bytes, bytes),
+    Route("POST", f"{API}/sync/open", open_up, "Sync: the usual permissions", bytes, bytes),
+)
