@@ -80,22 +80,22 @@ class CopyMoves:
             if synced and synced.removing is None and synced.remote.size_bytes:
                 facts = synced.remote.size_bytes, synced.remote.mtime_ns
                 sources.setdefault(facts, []).append((spot, synced))
-        targets = dict[tuple[int, int], list[Place]]()
+        copies = dict[tuple[Spot, Synced], list[messages.Node]]()
         for place, node in arrived.items():
-            targets.setdefault((node.size_bytes, node.mtime_ns), []).append(place)
-        for facts, places in targets.items():
-            if len(places) != 1 or len(sources.get(facts, ())) != 1:
-                continue
-            spot, synced = sources[facts][0]
-            node = arrived[places[0]]
-            if not self._may_be_move(spot, places[0]) or node.size_bytes > budget_bytes:
+            alike = sources.get((node.size_bytes, node.mtime_ns), [])
+            possible = [(spot, synced) for spot, synced in alike if self._may_be_move(spot, place)]
+            if not possible or node.size_bytes > budget_bytes:
                 continue
             budget_bytes -= node.size_bytes
             with ignoring(Code.ERRNO):
-                copy = messages.File(*places[0], (node.id, node.version))
-                if (await self._api.outline(copy)).sum == synced.local.sum:
-                    remote = replace(synced.remote, id=node.id, data_version=node.version)
-                    state.set_synced(spot, replace(synced, remote=remote))
+                outline = await self._api.outline(messages.File(*place, (node.id, node.version)))
+                equal = [(spot, one) for spot, one in possible if one.local.sum == outline.sum]
+                if len(equal) == 1:
+                    copies.setdefault(equal[0], []).append(node)
+        for (spot, synced), (copy, *others) in copies.items():
+            if not others:
+                remote = replace(synced.remote, id=copy.id, data_version=copy.version)
+                state.set_synced(spot, replace(synced, remote=remote))
 
     def _may_be_move(self, source: Spot, target: Place) -> bool:
         """Whether the old name is free, and the new one is new and in another folder."""

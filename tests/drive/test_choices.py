@@ -121,12 +121,12 @@ async def test_what_resembles_a_missing_ignored_file_is_held_back(drives):
 async def test_choices_and_edits_follow_a_move_between_quotas(drives):
     await with_quota(drives.site, "/ann/q")
     files = {"big/f": b"1", "d/film": b"22", "ruled/in/f": b"333", "doc": b"4444", "old": b"5"}
-    one, two = await two_devices(drives, files)
+    one, two = await two_devices(drives, files | {"twin": b"6666"})
     two.excluded = [b"big", b"d/film", b"old"]
     two.ignored = b"/ruled/*.pem\n"
     two.write("ruled/key.pem", b"local")
     await two.sync()
-    act(one, "mv big q/huge, mv d q/d, mv ruled q/r, mv doc q/paper, rm old")
+    act(one, "mv big q/huge, mv d q/d, mv ruled q/r, mv doc q/paper, rm old, rm twin")
     act(two, "edit doc")
     await in_turn(one, two, one)
     assert two.files() == {"q/r/in/f": b"333", "q/r/key.pem": b"local", "q/paper": b"4444, edited"}
