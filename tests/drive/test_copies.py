@@ -62,7 +62,9 @@ async def test_an_edit_that_wins_over_a_removal_keeps_the_link(drives):
     await one.sync()
     act(one, "rm a, rm b")
     act(two, "edit a")
-    await in_turn(one, two)
+    await one.sync()
+    await drives.clock.sleep(90)  # until only the trash has the inode
+    await two.sync()
     act(two, "edit b")
     await two.sync()
     assert await linked_paths(drives) == {"a"}

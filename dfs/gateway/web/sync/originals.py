@@ -6,13 +6,12 @@ very name, and the caller must have been allowed to read and write it.
 
 from __future__ import annotations
 
-import stat
 from itertools import dropwhile
 
 from dfs.errors import Code, ignoring
-from dfs.gateway.web.sync.scope import LIST, Scope
+from dfs.gateway.common.history import History
+from dfs.gateway.web.sync.scope import Scope
 from dfs.messages.common import Attributes
-from dfs.messages.trash import ListLost, LostNames
 from dfs.namespace.permissions import READ, WRITE
 from dfs.namespace.storage_classes import key_of
 from dfs.sync.messages import BeginUpload, File, Save
@@ -22,13 +21,15 @@ async def removed_file(scope: Scope, wanted: File) -> Attributes | None:
     """Return the last version of a file that is in the trash."""
     with ignoring(Code.ERRNO):
         folder = await scope.folder(wanted.folder)
-        asked = ListLost(folder.inode, folder.caller_for(LIST), wanted.name)
-        page: LostNames = await scope.call.parts.client.cluster_call(asked)
-        versions = [one for one in page.lost if not one.has_moved_on]
+        history = History(scope.call.parts.env, scope.call.parts.client, folder)
+        kept = await history.in_trash(wanted.name)
+        versions = [one for one in kept if one.holder == folder.inode and not one.lost.has_moved_on]
         since = list(dropwhile(lambda one: one.inode != wanted.version[0], versions))
-        if since and not any(one.is_deleted for one in since[:-1]):
-            found = await scope.root.attributes(since[-1].inode)
-            return found if stat.S_ISREG(found.mode) else None
+        if since and not any(one.lost.is_deleted for one in since[:-1]):
+            _, file = await history.open(since[-1])
+            attributes = file.attributes
+            await scope.root.discard(0, b"", file)
+            return attributes
     return None
 
 
