@@ -261,17 +261,11 @@ def _with_absolute_paths(made: C, base: str) -> C:
         if hasattr(made, name):
             changes[name] = _resolved(getattr(made, name), base)
     for name in ("keys_dir", "buckets_dir"):
-        if given := os.path.expanduser(getattr(made, name, "")):
-            beside = os.path.join(base, given)
-            # Releases before 0.10.0 began at the working directory.
-            is_as_before = os.path.isdir(given) and not os.path.isdir(beside)
-            changes[name] = os.path.abspath(given if is_as_before else beside)
-    for name in ("keys_dir", "buckets_dir"):
         if path := getattr(made, name, ""):
             resolved = _resolved(path, base)
             # Releases before 0.10.0 looked for these in the working directory.
             is_at_old_place = os.path.isdir(path) and not os.path.exists(resolved)
-            changes[name] = os.path.abspath(path) if is_at_old_place else resolved
+            changes[name] = os.path.abspath(path if is_at_old_place else resolved)
     if hasattr(made, "data_dirs"):
         changes["data_dirs"] = tuple(_resolved(d, base) for d in made.data_dirs)
     return typing.cast(C, dataclasses.replace(typing.cast(Any, made), **changes))
