@@ -226,7 +226,7 @@ def unit_of(servers: Iterable[ServerStatus]) -> str:
 
 def server_table(servers: Sequence[Chunkserver]) -> list[str]:
     """Return a table with a line for each server."""
-    rows = [["id", "address", "zone", "state", "chunks", "held", "free", "use", "disks", "version"]]
+    rows = [["id", "address", "zone", "state", "chunks", "used", "free", "use", "disks", "version"]]
     for server in servers:
         status, total = server.status, server.total_bytes
         healthy = sum(disk.healthy for disk in status.disks)
@@ -261,7 +261,7 @@ def _count(replicas: int | None) -> str:
 
 def disk_table(servers: Sequence[Chunkserver]) -> list[str]:
     """Return a table with a line for each disk of each server."""
-    rows = [["server", "disk", "state", "chunks", "held", "free", "use", "encrypted", "problem"]]
+    rows = [["server", "disk", "state", "chunks", "used", "free", "use", "encrypted", "problem"]]
     for server in servers:
         rows += [_disk_row(server, disk) for disk in server.disks]
     return formatting.table(rows, right=frozenset({3, 4, 5, 6}))

@@ -67,7 +67,7 @@ def test_servers_are_listed_with_state_and_space(lead: Lead) -> None:
         "zone",
         "state",
         "chunks",
-        "held",
+        "used",
         "free",
         "use",
         "disks",

@@ -41,7 +41,7 @@ def test_a_cluster_that_is_well_is_told_in_few_lines() -> None:
         "  3   m3       follower  3     10       9.2",
         "",
         "chunkservers",
-        "  id  address  zone  state       chunks  held  free  use  disks  version",
+        "  id  address  zone  state       chunks  used  free  use  disks  version",
         "  1   s1       z     in service       8   50B   50B  50%  1/1    9.1",
         "  2   s2       z     in service       8   50B   50B  50%  1/1    9.1",
         "  3   s3       z     in service       8   50B   50B  50%  1/1    9.1",
@@ -97,7 +97,7 @@ def test_disks_are_listed_with_what_is_wrong_with_them() -> None:
     gone = said(ServerMode.DRAINING, 3, "/gone")
     lines = disk_table(joined(view, gone)[:1])
     assert lines == [
-        "server  disk   state         chunks  held  free  use  encrypted  problem",
+        "server  disk   state         chunks  used  free  use  encrypted  problem",
         "1       /data  FAILED             8   50B   50B  50%  unknown    EIO",
         "1       /b     in service         8   50B   50B  50%  unknown    2 damaged blocks",
         "1       /gone  not reported       3     -     -    -  -",
