@@ -207,12 +207,15 @@ class Actions:
         return [way.person.name, "cy"]
 
     def end_share_with_lock(self):
-        """Cy's lock ends with his right."""
+        """Cy's lock ends with his right, and does not return with the next one."""
         document, way = self._draw()
         grant = self._share(document, way.person, users=["cy"], permission="edit")
         self._office.cy.dav("LOCK", self._model.address_of(document), LOCK)
         self._end(document, grant)
         self._save(document, way)
+        grant = self._share(document, way.person, users=["cy"], permission="edit")
+        way.write(document.path, document.contents[-1])
+        self._end(document, grant)
         return [way.person.name]
 
     def make_private(self):

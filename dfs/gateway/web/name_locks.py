@@ -12,6 +12,7 @@ import hashlib
 import logging
 from collections.abc import Awaitable, Callable, Container
 from contextlib import aclosing
+from functools import partial
 from typing import NoReturn
 
 import msgspec
@@ -60,6 +61,10 @@ def key_of(folder: int, name: bytes) -> str:
 
 def _key_in(above: Ancestry, name: bytes) -> str:
     return key_of(above[-1].attributes.inode if above else 0, name)
+
+
+def _without(void: Container[Lock], locks: Locks) -> Locks:
+    return tuple(lock for lock in locks if lock not in void)
 
 
 class NameLocks:
@@ -157,7 +162,7 @@ class NameLocks:
         void = [one for one in present if not await self.is_in_force(one)]
 
         def adding(old: Locks) -> Locks:
-            old = tuple(one for one in old if one not in void)
+            old = _without(void, old)
             return old if conflicts(old) or len(old) >= SHARED_MAX else (*old, lock)
 
         stored = await self.change(above, name, adding)
@@ -187,13 +192,18 @@ class NameLocks:
         table, now_ns = await self._documents.all(), self._env.clock.wall_ns()
         return [lock for locks in table.values() for lock in locks if lock.ends_ns > now_ns]
 
+    async def purge(self) -> None:
+        """Remove locks whose time or right has ended, so that no later right revives them."""
+        for key, locks in list((await self._documents.all()).items()):
+            void = [lock for lock in locks if not await self.is_in_force(lock)]
+            if void or all(lock.ends_ns < self._env.clock.wall_ns() for lock in locks):
+                await self._change(key, partial(_without, void))
+
     async def run(self) -> NoReturn:
         """Remove locks that have ended, until cancelled."""
         while True:
             await self._env.clock.sleep(self._env.clock.about(TIDY_S))
             try:
-                for key, locks in (await self._documents.all()).items():
-                    if all(lock.ends_ns < self._env.clock.wall_ns() for lock in locks):
-                        await self._change(key, lambda living: living)
+                await self.purge()
             except Failure as failure:
                 log.info("%s: locks are tidied later: %s", self._env.name, failure.message)

@@ -264,6 +264,7 @@ async def change(call: Call) -> Share:
     call.record("share-change", node, await _in_words(call, changed))
     if share.may_change and not changed.may_change:
         await call.parts.uploads.purge_forbidden()
+        await call.parts.locks.purge()
     return await _shown(call, changed, await described(call, node))
 
 
@@ -402,6 +403,7 @@ async def end(call: Call) -> None:
     origin.note("unshare", shared_inode, detail=await _in_words(call, share))
     if share.may_change:
         await call.parts.uploads.purge_forbidden()
+        await call.parts.locks.purge()
 
 
 async def _may_end(call: Call, share: stored.Share, node: Node | None) -> bool:
