@@ -6,11 +6,13 @@ which the handlers are tested without a cluster. Every method may raise `dfs.err
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeVar
 
 from dfs.client.access_times import Policy
 from dfs.client.file.runs import Run
+from dfs.errors import ignoring
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.locks import ENDLESS, Lock, LockKind
@@ -243,3 +245,15 @@ class Backend(Protocol):
     def give_up(self) -> None:
         """Stop trying to write data that is not written yet. It is lost when this client ends."""
         ...
+
+
+async def found_at(backend: Backend, directory: int, name: bytes) -> Attributes | None:
+    """Return what has a name. After the kernel's lookup this seldom needs a request."""
+    inode = backend.known_name(directory, name)
+    if inode == 0:
+        return None
+    if inode and (found := backend.known_row(inode)):
+        return found
+    with ignoring(errno.ENOENT):
+        return await backend.lookup(directory, name)
+    return None

@@ -39,7 +39,7 @@ from dfs.messages.operations import (
 )
 from dfs.namespace import acls
 from dfs.namespace.permissions import READ, WRITE
-from fuse.backend import Backend
+from fuse.backend import Backend, found_at
 from fuse.kernel import is_at_least
 from fuse.processes import groups_of
 
@@ -87,6 +87,20 @@ async def permitted_changer_of(
     Raises Failure.
     """
     return _known(ctx) or _member(ctx, await _subjects_of(backend, change))
+
+
+async def displacer_of(
+    ctx: pyfuse3.RequestContext, backend: Backend, *names: tuple[int, bytes]
+) -> Credentials:
+    """The caller who takes these names from their files, with groups if one is another user's.
+
+    It may be a step of a save, which keeps a file's shares only if the caller may write the file.
+    """
+    for name in names if ctx.uid else ():
+        found = await found_at(backend, *name)
+        if found and stat.S_ISREG(found.mode) and found.uid != ctx.uid:
+            return full_caller_of(ctx)
+    return caller_of(ctx)
 
 
 def _known(ctx: pyfuse3.RequestContext) -> Credentials | None:

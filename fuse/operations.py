@@ -246,7 +246,8 @@ class Operations(pyfuse3.Operations):
     async def unlink(self, parent_inode: InodeT, name: FileNameT, ctx: Ctx) -> None:
         self._removals.removing(ctx.pid)
         await self._own_keys.vacating((parent_inode, name))
-        await self._perform(Unlink(parent_inode, name, callers.caller_of(ctx)), ctx)
+        caller = await callers.displacer_of(ctx, self._backend, (parent_inode, name))
+        await self._perform(Unlink(parent_inode, name, caller), ctx)
 
     @handler
     @killable
@@ -276,14 +277,9 @@ class Operations(pyfuse3.Operations):
         if self._snapshots in (name_old, name_new):
             await self._must_be_real(parent_inode_old, name_old)
             await self._must_be_real(parent_inode_new, name_new)
-        operation = Rename(
-            parent_inode_old,
-            name_old,
-            parent_inode_new,
-            name_new,
-            flags,
-            callers.caller_of(ctx),
-        )
+        old, new = (parent_inode_old, name_old), (parent_inode_new, name_new)
+        caller = await callers.displacer_of(ctx, self._backend, old, new)
+        operation = Rename(*old, *new, flags, caller)
         replaced = None
         if not flags and self._kernel_cache.had_directory(parent_inode_new, name_new):
             with ignoring(errno.ENOENT):
@@ -292,7 +288,7 @@ class Operations(pyfuse3.Operations):
             await self._perform(operation, ctx)
             if replaced is not None and stat.S_ISDIR(replaced.mode):
                 self._kernel_cache.generations.removed(replaced.inode)
-            self._kernel_cache.renamed((parent_inode_old, name_old), (parent_inode_new, name_new))
+            self._kernel_cache.renamed(old, new)
 
     # -- inodes
 

@@ -22,7 +22,7 @@ from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import Create, MakeDirectory, Rename
 from dfs.namespace.saves import GAP_NS
 from dfs.namespace.storage_classes import key_of
-from fuse.backend import Backend
+from fuse.backend import Backend, found_at
 
 NOTES_MAX = 65536  # of each kind
 
@@ -42,7 +42,7 @@ class OwnKeys:
 
     async def vacating(self, name: Name) -> None:
         """The name is about to lose its file."""
-        found = await self._find(name)
+        found = await found_at(self._backend, *name)
         if found and stat.S_ISREG(found.mode) and await self._has_own_key(name, found):
             until_ns = self._backend.now_ns() + GAP_NS
             _note(self._vacated, name, (found.storage_class, until_ns))
@@ -60,7 +60,7 @@ class OwnKeys:
             if failure.errno == errno.EXDEV:
                 _note(self._refused, (pid, target), source)
             raise
-        if target in self._vacated and (arrived := await self._find(target)):
+        if target in self._vacated and (arrived := await found_at(self._backend, *target)):
             await self._take_over(target, arrived, rename.caller)
 
     async def created(
@@ -74,7 +74,7 @@ class OwnKeys:
         if source is None and name not in self._vacated:
             return made
         await self._take_over(name, made, operation.caller)
-        if source and (original := await self._find(source)):
+        if source and (original := await found_at(self._backend, *source)):
             if stat.S_ISDIR(original.mode):
                 _note(self._originals, (pid, made.inode), original.inode)
             if await self._has_own_key(source, original):
@@ -99,17 +99,6 @@ class OwnKeys:
             return False
         parent = self._backend.known_row(name[0]) or await self._backend.attributes(name[0])
         return key != key_of(parent.storage_class)
-
-    async def _find(self, name: Name) -> Attributes | None:
-        """The kernel has just looked the name up, so this seldom needs a request."""
-        inode = self._backend.known_name(*name)
-        if inode == 0:
-            return None
-        if inode and (found := self._backend.known_row(inode)):
-            return found
-        with ignoring(errno.ENOENT):
-            return await self._backend.lookup(*name)
-        return None
 
 
 def _note(notes: OrderedDict[K, V], key: K, value: V) -> None:

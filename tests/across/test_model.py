@@ -17,7 +17,7 @@ from tests import marks
 from tests.across.actions import Actions
 from tests.across.model import Model
 from tests.across.office import ENCRYPTED, TEAM, Office
-from tests.across.ways import Device, Mount
+from tests.across.ways import Device, Mount, Pages
 from tests.local.driver import Local
 
 FIRST, LAST = map(int, os.environ.get("DFS_SEEDS", "1-6").split("-"))
@@ -79,3 +79,15 @@ def test_a_mount_keeps_keys_through_saves_and_moves_between_quotas(office):
     assert found == [ENCRYPTED] * len(encrypted) + ["standard"] * 2
     assert {office.on_mount(f"{moved}/{save}").read_bytes() for save in Mount.saves} == {data}
     assert office.dfs("class", "apply", moved).startswith(f"class {ENCRYPTED}: 391K of data")
+
+
+def test_a_share_survives_when_a_folders_owner_saves_a_colleagues_file(office):
+    """She needs no group to replace the name, but one to be a writer of the file."""
+    office.ann.shell('mkdir "$1"', f"{TEAM}/hers")
+    pages = Pages(office, office.bob)
+    for save in Mount.saves:
+        path = f"{TEAM}/hers/{save}.txt"
+        pages.write(path, b"old")
+        office.bob.rest("POST", f"/files/{pages.id_of(path)}/share", users=["cy"])
+        getattr(Mount(office, office.ann), save)(path, b"new")
+        assert office.cy.try_rest("GET", f"/files/{pages.id_of(path)}/download").data == b"new"
