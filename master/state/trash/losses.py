@@ -170,6 +170,8 @@ def _lose_name(
         at, age, replaced, has_versions = at.removesuffix(BACKUP), saved, True, True
     how = How.REPLACED if replaced else How.REMOVED
     least_ns, own = trees.PART_NS * is_listed, None
+    if transaction.level >= IDENTITY and (is_final or not replaced):
+        least_ns = max(least_ns, versions.kept_until(earlier) - transaction.now_ns)
     if stat.S_ISDIR(inode.mode) and has_trees:
         own = _removal_of(transaction, inode)
         least_ns = max(least_ns, own.ends_ns - transaction.now_ns)

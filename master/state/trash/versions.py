@@ -3,6 +3,7 @@
 **Few of many.** A file that is saved every minute would have thousands of lost versions. Of one
 name's versions, one goes when its neighbours are closer together than half the age of the older
 one, unless a person has deleted it by hand, or has replaced it by one of less than half its size.
+The record of a deletion outlasts the versions before it, as it separates them from the next file.
 
 **Versions follow a file.** After a rename, the files that it has replaced under its old name have a
 second record under the new one. The first stays: the rename may undo a mistake, as `mv b a` does
@@ -165,11 +166,24 @@ def _too_many(transaction: Transaction, versions: list[Found]) -> list[Found]:
         is_close = 2 * (after - before) < transaction.now_ns - before and not is_deleted
         if is_close and transaction.level >= IDENTITY:
             is_close = not _was_cut_down(transaction.tables, versions[at][1], versions[at + 1][1])
-        if is_close or len(versions) - len(dropped) > VERSIONS_MAX:
+        is_surplus = is_close or len(versions) - len(dropped) > VERSIONS_MAX
+        if is_surplus and not _ends_a_file(versions[at][1], previous=kept[-1][1]):
             dropped.append(versions[at])
         else:
             kept.append(versions[at])
     return dropped
+
+
+def _ends_a_file(lost: Lost, previous: Lost) -> bool:
+    """Whether the previous version would seem to be one of the name's next file without this."""
+    return lost.is_final and lost.is_deleted and not previous.is_deleted
+
+
+def kept_until(earlier: list[Found]) -> int:
+    """Return when the versions expire that a person has replaced since the name's last removal."""
+    own = takewhile(lambda one: one[1].how == How.REPLACED, reversed(earlier))
+    ends = (lost.ends_ns for _, lost in own if lost.is_alone and not lost.has_moved_on)
+    return max(ends, default=0)
 
 
 def _was_cut_down(tables: Tables, version: Lost, successor: Lost) -> bool:

@@ -13,15 +13,19 @@ from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Credentials, Done, Refused
 from dfs.messages.operations import (
     CommitWrite,
+    Keep,
     MakeLink,
     QuotaState,
+    Rename,
     SetContents,
     SetQuota,
     SetXattr,
+    Unlink,
 )
 from dfs.messages.trash import How
 from dfs.namespace import extents
 from dfs.namespace.records import key
+from dfs.upgrade.levels import IDENTITY
 from master.state import queries, trash
 from master.state.commands import ForgetLost, KeepLost, RaiseLevel, RestoreName
 from master.state.trash import DAY_NS, LEVEL
@@ -176,6 +180,24 @@ def test_a_file_that_is_saved_again_and_again_keeps_few_versions(driver: Driver)
     driver.remove(b"letter")  # its inode is new, but the name is old
     assert trash.of_name(driver.tables, ROOT_INODE, b"letter")[-1][1].how == How.REMOVED
     invariants.check(driver.tables)
+
+
+def test_a_deletion_outlasts_the_versions_before_it(driver: Driver) -> None:
+    def save_by_hand() -> None:
+        driver.now_ns += 10**9
+        written(driver, b"new")
+        driver.perform(Rename(ROOT_INODE, b"new", ROOT_INODE, b"f", 0, ROOT, keep=int(Keep.ALONE)))
+
+    driver.command(RaiseLevel(IDENTITY))
+    for _ in range(2):
+        save_by_hand()
+    driver.perform(Unlink(ROOT_INODE, b"f", ROOT, is_final=True))
+    for _ in range(50):
+        save_by_hand()
+    version, deletion, *later = (lost for _, lost in trash.of_name(driver.tables, ROOT_INODE, b"f"))
+    assert (version.how, deletion.how) == (How.REPLACED, How.REMOVED)
+    assert deletion.ends_ns >= version.ends_ns
+    assert len(later) < 25
 
 
 def test_the_contents_of_an_emptied_file_are_a_version(driver: Driver) -> None:
