@@ -58,6 +58,7 @@ LEVELS = (
     Level("0.8.0", 4),
     Level("0.9.0", 4),
     Level("0.10.0", 4),
+    Level("0.11.0", 4),
 )
 AT_REST = 4  # the level of overlays, storage classes and packs
 SYNC = 5  # the level of sync clients, and of snapshots with cursors
@@ -68,6 +69,7 @@ OFFICE = (
     8  # the level of the audit trail, of search, purging single lost names and inheriting locks
 )
 IDENTITY = 9  # the level from which a saved file keeps its identity, and all else of 0.10.0
+SPEED = 10  # the level of batched and compressed reads, the disk cache, and all else of 0.11.0
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 
