@@ -7,7 +7,6 @@ from random import Random
 
 import pytest
 
-from dfs.client.chunks import reader
 from dfs.client.file.reader import ReadAhead
 from dfs.config import ClientLimits
 from dfs.messages.chunks import ReadChunk
@@ -111,12 +110,7 @@ def lend_for_ever(pool: BufferPool, length_bytes: int) -> memoryview:
     return memoryview(buffer)[:length_bytes]
 
 
-@pytest.mark.parametrize(
-    "mutant",
-    [(reader, "_clear", lambda rest: None), (BufferPool, "lend", lend_for_ever)],
-    ids=["rest not cleared", "used again too early"],
-)
-def test_the_mutants_of_pooled_buffers_are_found(tmp_path, mutant, expected_logs) -> None:
+def test_a_pooled_buffer_that_is_used_again_too_early_is_noticed(tmp_path, expected_logs) -> None:
     expected_logs("checksum mismatch")
 
     async def main(s: Scene) -> None:
@@ -128,5 +122,5 @@ def test_the_mutants_of_pooled_buffers_are_found(tmp_path, mutant, expected_logs
             await mount_streams(s)
 
     with Taps() as taps:
-        taps.replace(*mutant)
+        taps.replace(BufferPool, "lend", lend_for_ever)
         play(tmp_path, main)

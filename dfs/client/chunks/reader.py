@@ -1,8 +1,7 @@
 """Reading from chunks: any replica may answer, and every byte is verified (C5).
 
-If a replica fails, stays silent or answers what does not match its checksums, the next one is
-asked. Zeros stand only for holes: chunks never written, and what lies beyond a replica's end or a
-pending truncation. Without any good replica the read fails with EIO.
+Zeros stand only for holes: chunks never written, and what lies beyond a replica's end or a pending
+truncation. Without any good replica the read fails with EIO.
 
 Each block of an overlay is read from the one chunk that its map names. A packed chunk is read like
 any other, from servers that are told its recipe.
@@ -16,19 +15,16 @@ from collections import defaultdict
 from contextlib import suppress
 from functools import partial
 
-from dfs.chunk.checksums import verify
 from dfs.client.chunks import overlays
+from dfs.client.chunks.fetching import LASTING, ChunkFetcher
 from dfs.client.chunks.local_reads import LocalChunks
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
-from dfs.messages.chunks import CheckBlocks, ChunkData, ReadChunk
-from dfs.messages.metadata import ChunkLocation, Replica
+from dfs.messages.metadata import ChunkLocation
 from dfs.runtime.network import Buffer
 
 log = logging.getLogger(__name__)
-
-_LASTING = (Code.CORRUPT, Code.DISK, Code.NO_REPLICA)  # what waiting does not fix
 
 
 class ChunkReader:
@@ -37,6 +33,7 @@ class ChunkReader:
     def __init__(self, shared: Shared, locations: ChunkLocations) -> None:
         self._shared = shared
         self._locations = locations
+        self._fetcher = ChunkFetcher(shared, locations)
         # By `Part.number`: for the file's own chunks, for their first bases, and so on.
         self._local = defaultdict[int, LocalChunks](
             partial(LocalChunks, shared.local_replicas, locations)
@@ -54,7 +51,7 @@ class ChunkReader:
             if not isinstance(answer, Failure):
                 return answer
             backoff = backoff or self._shared.backoff()
-            lasting += answer.code in _LASTING
+            lasting += answer.code in LASTING
             is_new = not backoff.is_over and await self._locations.refetch(location)
             if is_new and (answer.code is Code.NO_REPLICA or self._has_other_form(location)):
                 lasting = 0
@@ -93,7 +90,10 @@ class ChunkReader:
         if self.is_cached or self._shared.local_replicas.may_have(source):
             found = await self._local[number].read(source, start, stop - start)
         self.is_cached = found is not None
-        return await self._from_any(source, start, stop - start) if found is None else found
+        if found is not None:
+            return found
+        fetched = await self._fetcher.fetch(source, start, stop - start)
+        return fetched if isinstance(fetched, Failure) else fetched.part(start, stop - start)
 
     def read_at_once(self, index: int, offset: int, length_bytes: int) -> Buffer | None:
         """Like `read`, if a file on this machine has all of the range in the page cache."""
@@ -121,80 +121,6 @@ class ChunkReader:
         for chunks in self._local.values():
             chunks.invalidate()
 
-    async def _from_any(
-        self, location: ChunkLocation, offset: int, length_bytes: int
-    ) -> Buffer | Failure:
-        """Return the bytes from the first good replica, or else the most hopeful failure."""
-        is_packed = location.recipe is not None
-        salt = location.handle if is_packed else self._locations.inode + location.index
-        replicas = self._shared.servers.order(location.replicas, salt, is_packed=is_packed)
-        message = ReadChunk(
-            location.handle, location.version, offset, length_bytes, location.recipe
-        )
-        failures: list[Failure] = []
-        for replica in replicas:
-            buffer = self._shared.buffers.lend(length_bytes)
-            try:
-                is_last = replica is replicas[-1]
-                await self._fill(buffer, replica, message, is_last=is_last)
-                return buffer.toreadonly()
-            except Failure as failure:
-                self._note(location, replica, failure)
-                failures.append(failure)
-        hopeful = [f for f in failures if f.code not in _LASTING]
-        if not hopeful and (not replicas or len(replicas) < len(location.replicas)):
-            text = f"no replica of chunk {location.handle:x} is reachable"
-            return Failure(Code.UNAVAILABLE, text)
-        return (hopeful or failures)[0]
-
-    async def _fill(
-        self, buffer: memoryview, replica: Replica, message: ReadChunk, *, is_last: bool
-    ) -> None:
-        """Read from one replica into the buffer. There is more time if no other can be asked."""
-        shared, limits = self._shared, self._shared.limits
-        received = await shared.pool.call(
-            replica.address,
-            message,
-            timeout_s=limits.slow_timeout_s,
-            silence_s=limits.data_timeout_s if is_last else limits.read_timeout_s,
-            into=buffer,
-        )
-        data: ChunkData = received.message
-        about = f"chunk {message.handle:x} from {replica.address}"
-        try:
-            verify(received.payload, message.offset, data.checksums, about)
-        except Failure:
-            if message.recipe is None:
-                await self._report_damage(replica, message)
-            raise
-        if len(received.payload) < len(buffer):
-            _clear(buffer[len(received.payload) :])
-        shared.servers.gave_data(replica.server)
-
-    async def _report_damage(self, replica: Replica, read: ReadChunk) -> None:
-        """Have a server check blocks that it took for good, so that they are repaired."""
-        try:
-            connection = await self._shared.pool.get(replica.address)
-        except Failure as error:
-            name = self._shared.env.name
-            log.info("%s: cannot report damage to %s: %s", name, replica.address, error.message)
-            return
-        message = CheckBlocks(read.handle, read.version, read.offset, read.length_bytes)
-        connection.notify(message)
-
-    def _note(self, location: ChunkLocation, replica: Replica, failure: Failure) -> None:
-        self._shared.meter.failed_reads += 1
-        self._shared.meter.checksum_mismatches += failure.code is Code.CORRUPT
-        if failure.code not in (Code.STALE_VERSION, Code.OVERLOADED):
-            self._shared.servers.failed(replica.server)
-        log.warning(
-            "%s: replica at %s not read: %s",
-            self._locations.about(location.index),
-            replica.address,
-            failure.message,
-            extra=self._locations.extra(location, server=replica.server, code=failure.code.name),
-        )
-
     def _unreadable(
         self, location: ChunkLocation, offset: int, length_bytes: int, last: Failure
     ) -> Failure:
@@ -204,11 +130,6 @@ class ChunkReader:
         )
         log.error("%s: %s", self._shared.env.name, text, extra=self._locations.extra(location))
         return Failure(last.code, text, errno=errno.EIO)
-
-
-def _clear(rest: memoryview) -> None:
-    """Beyond a replica's end are zeros, but a pooled buffer has the bytes of an earlier read."""
-    rest[:] = bytes(len(rest))
 
 
 def _form(location: ChunkLocation) -> list[tuple[int, tuple[int, int] | None]]:

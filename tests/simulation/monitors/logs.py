@@ -27,6 +27,7 @@ ERRORS = (
     "chunkserver.packs.access",
     "chunkserver.scrub.walk",
     "chunkserver.disk.store",
+    "dfs.client.chunks.fetching",
     "dfs.client.chunks.reader",
     "dfs.client.files",
     "dfs.client.masters.sessions",
