@@ -20,6 +20,7 @@ nav:
       - start/quickstart.md
       - start/concepts.md
       - start/guarantees.md
+      - start/glossary.md
   - Use:
       - use/mount.md
       - use/browser.md
@@ -68,6 +69,11 @@ nav:
       - reference/performance.md
       - reference/release-notes.md
   - Internals:
+      - internals/data-path.md
+      - internals/failures.md
+      - internals/history.md
+      - internals/gateways.md
+      - internals/invariants.md
       - internals/leases.md
       - internals/locks.md
       - internals/resuming.md
