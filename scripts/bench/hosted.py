@@ -1,9 +1,9 @@
 """File systems between hosts: three servers with a copy each, and two clients with a mount each.
 
 dfs has a master on each server and encrypts. The hosts share this machine's disk, so its mounts are
-told not to read replicas from their files. MooseFS has one master. It and GlusterFS have their
-default settings, and do not encrypt. All run at the same priority. GlusterFS leaves a few sockets
-in /run/gluster.
+told not to read replicas from their files. MooseFS and SeaweedFS have one master. The peers have
+their default settings, and do not encrypt. SeaweedFS gets a larger disk cache, and its telemetry is
+off. All run at the same priority. GlusterFS leaves a few sockets in /run/gluster.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from builds import commit_named
 from hosts import CLIENTS, SERVERS, Hosts, address, network, require
@@ -26,29 +27,43 @@ from workloads.place import Refused, run
 
 # Starts the process of a mount, given its name, host and directory, and returns its number.
 Mounter = Callable[[str, int, Path], int]
-# The servers, how to mount, and whether a new file has got three copies.
-Started = tuple[Serving, Mounter, Callable[[Path], bool]]
-Starter = Callable[[Hosts, Path], Started]
 MOOSEFS_PORT, GLUSTERD_PORT = 9421, 24007
+SEAWEED_MASTER_PORT, SEAWEED_FILER_PORT, SEAWEED_VOLUME_PORT = 9333, 8888, 8080
+CACHE_MIB = 4096  # on the disk of a client that has such a cache
 
 
-def hosted(name: str, work: Path, rtt_ms: float) -> AbstractContextManager[System]:
+class Started(NamedTuple):
+    """The running servers of a system."""
+
+    servers: Serving
+    mounter: Mounter
+    has_all_copies: Callable[[Path], bool]  # of a new file
+    pack: Callable[[Path], None] = lambda _: None
+
+
+Starter = Callable[[Hosts, Path], Started]
+
+
+def hosted(name: str, work: Path, rtt_ms: float, mbit: int = 0) -> AbstractContextManager[System]:
     """The one of that name, with its data in `work`. Raises Refused when there is none."""
     match name.partition("@"):
-        case "dfs", at, commit:
-            start, programs = partial(dfs, commit_named(commit) if at else None), ()
+        case ("dfs" | "dfs+cache" | "dfs+coded") as variant, at, commit:
+            start, programs = partial(dfs, variant, commit_named(commit) if at else None), ()
         case "moosefs", "", _:
             start, programs = moosefs, ("mfsmaster", "mfschunkserver", "mfsmount")
         case "glusterfs", "", _:
             start, programs = glusterfs, ("glusterd", "gluster", "glusterfs")
+        case "seaweedfs", "", _:
+            start, programs = seaweedfs, ("weed",)
         case _:
-            raise Refused(f"{name} is none of dfs, dfs@COMMIT, moosefs, glusterfs")
+            known = "dfs, dfs+cache, dfs+coded, dfs@COMMIT, moosefs, glusterfs, seaweedfs"
+            raise Refused(f"{name} is none of {known}")
     require(*programs)
-    return running(name, start, work, rtt_ms)
+    return running(name, start, work, rtt_ms, mbit)
 
 
 @contextmanager
-def running(name: str, start: Starter, work: Path, rtt_ms: float) -> Iterator[System]:
+def running(name: str, start: Starter, work: Path, rtt_ms: float, mbit: int) -> Iterator[System]:
     first, second = work / "first", work / "second"
     host_of, clients = dict(zip((first, second), CLIENTS, strict=True)), dict[Path, int]()
 
@@ -76,16 +91,18 @@ def running(name: str, start: Starter, work: Path, rtt_ms: float) -> Iterator[Sy
     try:
         with network(work, rtt_ms) as hosts:
             print(f"  {name}: a round trip takes {hosts.round_trip_ms():.2f} ms", file=sys.stderr)
-            servers, mounter, has_all_copies = start(hosts, work)
+            if mbit:
+                hosts.limit_clients(mbit)
+            servers, mounter, has_all_copies, pack = start(hosts, work)
             mount(first, second)
             hosts.wait_for(f"three copies in {name}", is_whole)
-            yield System(first, second, remount, serving)
+            yield System(first, second, remount, serving, pack)
     finally:
         for place in clients:
             subprocess.run(["umount", "--internal-only", "--lazy", "--quiet", place])
 
 
-def dfs(commit: str | None, hosts: Hosts, work: Path) -> Started:
+def dfs(variant: str, commit: str | None, hosts: Hosts, work: Path) -> Started:
     command, environment, code = dfs_command(commit)
     start = partial(hosts.start, env=environment, cwd=code)
     key, masters = work / "key", [f"{address(host)}:7001" for host in SERVERS]
@@ -97,29 +114,44 @@ def dfs(commit: str | None, hosts: Hosts, work: Path) -> Started:
         values = {one: json.dumps(value) for one, value in settings.items()}
         return f"--config={written(work / f'{name}.toml', values)}"
 
-    def server(role: str, host: int, port: int, settings: dict[str, object]) -> Serving:
-        name = f"{role}-{host}"
+    def server(role: str, id: int, host: int, port: int, settings: dict[str, object]) -> Serving:
+        name = f"{role}-{id}"
         (work / name).mkdir(0o700)
-        file = configuration(name, {"id": host, "listen": f"{address(host)}:{port}", **settings})
+        file = configuration(name, {"id": id, "listen": f"{address(host)}:{port}", **settings})
         return {start(name, host, *command, role, "run", file): f"{role}s"}
 
     servers, group = {}, {f"masters.{id}": one for id, one in enumerate(masters, 1)}
     for host in SERVERS:
-        servers |= server("master", host, 7001, {"data_dir": f"{work}/master-{host}", **group})
-        disks = [f"{work}/chunkserver-{host}"]
-        servers |= server("chunkserver", host, 7002, {"data_dirs": disks, "masters": masters})
-    client = configuration("client", {"masters": masters, "limits.local_replicas": 0})
-    hosts.wait_for("dfs", lambda: all(hosts.listens(host, 7002) for host in SERVERS))
+        servers |= server(
+            "master", host, host, 7001, {"data_dir": f"{work}/master-{host}", **group}
+        )
+    ports = (7002, 7003) if variant == "dfs+coded" else (7002,)
+    chunkservers = [(host, port) for port in ports for host in SERVERS]
+    for id, (host, port) in enumerate(chunkservers, 1):
+        disks = [f"{work}/chunkserver-{id}"]
+        servers |= server("chunkserver", id, host, port, {"data_dirs": disks, "masters": masters})
+    of_clients: dict[str, object] = {"masters": masters, "limits.local_replicas": 0}
+    client = configuration("client", of_clients)
+    hosts.wait_for("dfs", lambda: all(hosts.listens(*one) for one in chunkservers))
 
     def mounter(name: str, host: int, place: Path) -> int:
-        return start(name, host, *command, "mount", "--foreground", client, place)
+        cache = {"cache_dir": f"{work}/cache-{host}", "cache_dir_bytes": CACHE_MIB << 20}
+        file = configuration(name, of_clients | cache) if variant == "dfs+cache" else client
+        return start(name, host, *command, "mount", "--foreground", file, place)
 
     def has_all_copies(_: Path) -> bool:
         words = (*command, client, "node", "list")
         listed = hosts.ask(CLIENTS[0], *words, env=environment, cwd=code) or ""
-        return all(address(host) in listed for host in SERVERS)
+        return all(f"{address(host)}:{port}" in listed for host, port in chunkservers)
 
-    return servers, mounter, has_all_copies
+    def pack(directory: Path) -> None:
+        words = hosts.on(CLIENTS[0], *command, client, "class")
+        dfs_class = partial(run, *words, environment=environment, cwd=code)
+        if variant == "dfs+coded":
+            dfs_class("change", "standard", "--code=4+2")
+        dfs_class("apply", f"/{directory.relative_to(work / 'first')}")
+
+    return Started(servers, mounter, has_all_copies, pack)
 
 
 def moosefs(hosts: Hosts, work: Path) -> Started:
@@ -150,7 +182,37 @@ def moosefs(hosts: Hosts, work: Path) -> Started:
         copies = hosts.ask(CLIENTS[0], "mfsfileinfo", probe) or ""
         return all(address(host) in copies for host in SERVERS)
 
-    return servers, mounter, has_all_copies
+    return Started(servers, mounter, has_all_copies)
+
+
+def seaweedfs(hosts: Hosts, work: Path) -> Started:
+    first = SERVERS[0]
+    master = f"-master={address(first)}:{SEAWEED_MASTER_PORT}"
+
+    def weed(name: str, host: int, *words: object) -> int:
+        (home := work / name).mkdir(exist_ok=True)
+        return hosts.start(name, host, "weed", f"-logdir={home}", *words, cwd=home)
+
+    def server(role: str, host: int, port: int, *options: str) -> int:
+        process = weed(f"{role}-{host}", host, role, f"-ip={address(host)}", *options)
+        hosts.wait_for(f"the {role} of SeaweedFS", lambda: hosts.listens(host, port))
+        return process
+
+    options = ("-mdir=.", "-telemetry=false", "-peers=none", "-defaultReplication=002")
+    servers = {server("master", first, SEAWEED_MASTER_PORT, *options): "masters"}
+    for host in SERVERS:
+        servers[server("volume", host, SEAWEED_VOLUME_PORT, "-dir=.", master)] = "chunkservers"
+    servers[server("filer", first, SEAWEED_FILER_PORT, "-localSocket=socket", master)] = "masters"
+
+    def mounter(name: str, host: int, place: Path) -> int:
+        filer = f"-filer={address(first)}:{SEAWEED_FILER_PORT}"
+        cache = (f"-cacheDir={work / name}", f"-cacheCapacityMB={CACHE_MIB}")
+        return weed(name, host, "mount", filer, f"-dir={place}", "-localSocket=socket", *cache)
+
+    def has_all_copies(_: Path) -> bool:
+        return all(any((work / f"volume-{host}").glob("*.dat")) for host in SERVERS)
+
+    return Started(servers, mounter, has_all_copies)
 
 
 def glusterfs(hosts: Hosts, work: Path) -> Started:
@@ -182,7 +244,7 @@ def glusterfs(hosts: Hosts, work: Path) -> Started:
     def has_all_copies(probe: Path) -> bool:
         return all((home / "brick" / probe.name).exists() for home in homes.values())
 
-    return servers, mounter, has_all_copies
+    return Started(servers, mounter, has_all_copies)
 
 
 def glusterd_volume(home: Path) -> Path:

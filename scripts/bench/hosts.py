@@ -80,6 +80,13 @@ class Hosts:
             self._ip(host, "link set eth0 txqueuelen 10000 up")
             self._ip(host, "link set lo up")
 
+    def limit_clients(self, mbit: int) -> None:
+        """Limit the clients' links to the bridge, in both directions."""
+        bucket = f"root tbf rate {mbit}mbit burst 128k latency 100ms"
+        for client in CLIENTS:
+            for host, device in ((SWITCH, f"to{client}"), (client, "eth0")):
+                run(*self.on(host, "tc", *f"qdisc add dev {device} {bucket}".split()))
+
     def start(self, name: str, host: int, *command: object, **options: Any) -> int:
         """Start a process that runs until `stop` or the end. Returns its number."""
         with open(self._logs / f"{name}.log", "wb") as log:

@@ -14,7 +14,9 @@ takes a few hundredths of a core from the others.
 
 With `--hosts` each system has three servers and two clients in network namespaces (`hosted.py`). As
 in a real cluster, dfs then encrypts and reads through its servers. This needs root and the peers'
-packages, but no scripts. `--rtt-ms` adds a delay; the round trip that results is printed.
+packages, but no scripts. `--rtt-ms` adds a delay; the round trip that results is printed. `--mbit`
+limits the links of the clients. More systems exist between hosts: `dfs+cache` has a cache on the
+client's disk, as `seaweedfs` has, and `dfs+coded` has six chunkservers and packs with the code 4+2.
 
 A second table has the processor time of an operation, by role. It hardly depends on what else the
 machine does, so `--quick --only NAME` compares two commits by it within a minute. A third has the
@@ -52,7 +54,7 @@ from workloads.place import QUICK, Costs, Place, Refused, Results, Sizes, sync
 
 
 def measure(
-    systems: dict[str, System], wanted: Plan, sizes: Sizes, runs: int
+    systems: dict[str, System], kept: dict[str, Path], wanted: Plan, sizes: Sizes, runs: int
 ) -> tuple[Runs, Spent]:
     """The figures of each run, by system, and the processor time behind them."""
     found: Runs = {name: [{} for _ in range(runs)] for name in systems}
@@ -61,7 +63,9 @@ def measure(
     for number in range(runs):
         for workload, lines in wanted.items():
             for name in sorted(systems, reverse=bool(number % 2)):
-                results, costs = perform(workload, lines, systems[name], sizes, idle[name])
+                results, costs = perform(
+                    workload, lines, systems[name], sizes, idle[name], kept[name]
+                )
                 found[name][number] |= {what: results[what] for what in lines if what in results}
                 spent[name][number] |= {what: costs[what] for what in lines if what in costs}
                 print(f"  run {number + 1}: {workload} on {name}", file=sys.stderr, flush=True)
@@ -69,13 +73,23 @@ def measure(
 
 
 def perform(
-    workload: str, lines: tuple[str, ...], system: System, sizes: Sizes, idle: Shares
+    workload: str, lines: tuple[str, ...], system: System, sizes: Sizes, idle: Shares, kept: Path
 ) -> tuple[Results, Costs]:
     """One workload in a directory of its own, of which nothing is left afterwards."""
     second = system.second or system.first
     here = Path(tempfile.mkdtemp(prefix="bench-", dir=system.first))  # a name nobody has cached
     there, wants = second / here.name, lines.__contains__
-    place = Place(here, there, system.renew, system.remount, system.serving, idle, wants)
+    place = Place(
+        here,
+        there,
+        system.renew,
+        system.remount,
+        system.serving,
+        idle,
+        wants,
+        kept=kept,
+        pack=system.pack,
+    )
     try:
         sync(system.first)
         os.sync()  # or the disk would still be busy with what another system has not synced
@@ -102,6 +116,7 @@ def options() -> argparse.Namespace:
     parser.add_argument("--peers-dir", default=os.environ.get("PEERS_DIR", "."), type=Path)
     parser.add_argument("--hosts", action="store_true", help="servers and clients on five hosts")
     parser.add_argument("--rtt-ms", type=float, default=0, help="added to their round trips")
+    parser.add_argument("--mbit", type=int, default=0, help="the speed of the clients' links")
     parser.add_argument("--work", type=Path, help="where --with keeps its data")
     parser.add_argument("--workloads", default=",".join(WORKLOADS), help="default: %(default)s")
     parser.add_argument(
@@ -153,6 +168,8 @@ def compare(chosen: argparse.Namespace) -> tuple[Runs, Spent]:
         raise Refused("--rtt-ms must be from 0 to 100")
     if chosen.rtt_ms and not chosen.hosts:
         raise Refused("--rtt-ms delays packets between hosts: add --hosts")
+    if chosen.mbit < 0 or (chosen.mbit and (chosen.rtt_ms or not chosen.hosts)):
+        raise Refused("--mbit must be positive, and needs --hosts without --rtt-ms")
     if chosen.work:
         chosen.work.mkdir(parents=True, exist_ok=True)
     with (
@@ -165,13 +182,18 @@ def compare(chosen: argparse.Namespace) -> tuple[Runs, Spent]:
             directory = Path(work).resolve() / str(number)
             directory.mkdir()
             if chosen.hosts:
-                known[name] = hosted(name, directory, chosen.rtt_ms)
+                known[name] = hosted(name, directory, chosen.rtt_ms, chosen.mbit)
             else:
                 known[name] = system(name, directory, chosen.peers_dir.resolve())
         systems = dict(chosen.mounted)
         systems |= {name: up.enter_context(one) for name, one in known.items()}
         runs = chosen.runs or (1 if chosen.quick else 3)
-        return measure(systems, wanted, sizes_of(chosen), runs)
+        kept = {}
+        for name, one in systems.items():
+            kept[name] = Path(tempfile.mkdtemp(prefix="bench-", dir=one.first))
+            if name not in known:  # the others are removed as a whole
+                up.callback(shutil.rmtree, kept[name])
+        return measure(systems, kept, wanted, sizes_of(chosen), runs)
 
 
 def main() -> None:

@@ -31,6 +31,7 @@ class System:
     second: Path | None = None
     remount: Callable[[], None] = lambda: None
     processes: Callable[[], Serving] | None = None
+    pack: Callable[[Path], None] = lambda _: None
 
     def renew(self) -> None:
         """Make everything forget what it can."""
@@ -76,10 +77,18 @@ def dfs(work: Path, commit: str | None = None) -> Iterator[System]:
         command("umount", first)
         command("local", "up", root)
 
+    def pack(directory: Path) -> None:
+        command(
+            f"--config={work}/cluster/client.toml",
+            "class",
+            "apply",
+            f"/{directory.relative_to(first)}",
+        )
+
     try:
         command("local", "up", root, f"--mount={first}")
         command("local", "up", root, f"--mount={second}")
-        yield System(first, second, remount, partial(of_cluster, work / "cluster"))
+        yield System(first, second, remount, partial(of_cluster, work / "cluster"), pack)
     finally:
         command("local", "down", root, "--force", "--purge", "--yes")
 

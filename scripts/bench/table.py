@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from workloads.lines import BLOCKS
+from workloads.lines import AGES, BLOCKS
 from workloads.place import Results
 
 Runs = dict[str, list[Results]]  # by system; all have as many runs
@@ -52,10 +52,17 @@ TARGETS = {
     "four readers, the client's dropped, MB/s": (0.8, 2),
     "four readers, MB/s": (0.8, 2),
     "two mounts creating, a directory each, /s": (1.2, 2),
+    "untar Python's library, s": (1.2, 2),
+    "packed stream, MiB/s": (0.7, 1),
+    "packed random reads, /s": (0.4, 1),
+    **{f"{state} photos in order, /s": (1, 2) for state in AGES},
+    **{f"{state} photos shuffled, /s": (0.8, 1.5) for state in AGES},
+    **{f"{state} grep -r, files/s": (1.1, 2) for state in AGES},
 }
 # The same between hosts with a delay. They were set for a round trip of 0.7 ms.
 DELAYED_TARGETS = TARGETS | {
     "untar, s": (4.6, 6),
+    **{f"{state} photos in order, /s": (3, 6) for state in AGES},
     "sqlite transactions, /s": (1.2, 2),
     "sqlite transactions in 1 MB, /s": (1.2, 2),
     "4 KiB write + fsync, /s": (1.4, 3),

@@ -31,6 +31,10 @@ SMALLEST = place.Sizes(
     commits=1,
     turns=1,
     folders=("docs",),
+    aged_mib=1,
+    aged_reads=1,
+    pictures=2,
+    library_folder="json",
 )
 
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from workloads.aged import aged
 from workloads.at_random import at_random
 from workloads.commits import commits, database
+from workloads.copies import copies
 from workloads.idle import idle
 from workloads.large_directory import large_directory
 from workloads.lines import BLOCKS
@@ -28,6 +30,9 @@ WORKLOADS: dict[str, Workload] = {
     **{f"stream-{size}".replace(" ", ""): partial(stream, size) for size in BLOCKS},
     "several": several,
     "random": at_random,
+    "copies": copies,
+    "packed": partial(aged, "packed"),  # first, since packing freezes all chunks that exist
+    "fresh": partial(aged, "fresh"),
     "creating": creating,
     "recalls": recalls,
     "handing-over": handing_over,

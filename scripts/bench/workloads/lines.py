@@ -8,6 +8,7 @@ from workloads.place import Refused
 
 Plan = dict[str, tuple[str, ...]]  # the lines wanted, by the workload that gives them
 BLOCKS = {"1 MiB": 1 << 20, "128 KiB": 128 << 10, "4 KiB": 4 << 10}  # of the streams
+AGES = ("packed", "fresh")
 
 LINES: Plan = {
     "small-files": (
@@ -61,6 +62,22 @@ LINES: Plan = {
         "four readers, MB/s",
     ),
     "random": ("random 4 KiB reads, /s", "random 4 KiB overwrites, /s"),
+    "copies": (
+        "untar Python's library, s",
+        "cp -a of Python's library, s",
+        "rsync of Python's library, s",
+        "cp -a of photos, s",
+    ),
+    **{
+        state: (
+            f"{state} stream, MiB/s",
+            f"{state} random reads, /s",
+            f"{state} photos in order, /s",
+            f"{state} photos shuffled, /s",
+            f"{state} grep -r, files/s",
+        )
+        for state in AGES
+    },
     "creating": (
         "two mounts creating, a directory each, /s",
         "two mounts creating in one directory, /s",

@@ -30,7 +30,8 @@ class Place:
 
     After `remount` the client of the first mount knows as little as can be brought about, and after
     `renew` the machine has nothing in its caches either. A workload may leave out the lines that
-    nobody `wants`.
+    nobody `wants`. What it puts into `kept` stays for later runs. `pack` brings a directory into
+    the form that it would have after a day.
     """
 
     here: Path
@@ -41,6 +42,8 @@ class Place:
     idle: Shares = field(default_factory=dict)
     wants: Callable[[str], bool] = lambda _: True
     costs: Costs = field(default_factory=dict)
+    kept: Path | None = None
+    pack: Callable[[Path], None] = lambda _: None
 
     def timed(self, what: str, work: Callable[[], object], operations: int = 1) -> float:
         """The seconds that it takes; what its operations cost the servers is noted besides."""
@@ -79,6 +82,10 @@ class Sizes:
     turns: int = 200  # between two mounts
     folders: tuple[str, ...] = (".",)  # of this repository: the source tree
     idle_s: float = 10.0
+    aged_mib: int = 192  # of the large file that is read fresh and packed
+    aged_reads: int = 600  # at random places of it
+    pictures: int = 800
+    library_folder: str = "."  # of Python's standard library
 
 
 QUICK = Sizes(
@@ -91,6 +98,9 @@ QUICK = Sizes(
     turns=40,
     folders=("dfs", "fuse"),
     idle_s=2.0,
+    aged_mib=64,
+    aged_reads=200,
+    pictures=200,
 )
 
 
