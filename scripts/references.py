@@ -15,7 +15,10 @@ import inspect
 import json
 import pkgutil
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any, get_type_hints
 
 import click
@@ -36,7 +39,12 @@ UNITS = (("GiB", 30), ("MiB", 20), ("KiB", 10))
 
 def on_page_markdown(markdown: str, **_: object) -> str:
     """Called by MkDocs with the text of each page."""
-    kinds = {"configuration": configuration, "commands": commands, "library": library}
+    kinds = {
+        "configuration": configuration,
+        "commands": commands,
+        "library": library,
+        "mutants": mutants,
+    }
     text = MARKER.sub(lambda found: "\n\n".join(kinds[found[1]](*found[2].split())), markdown)
     return for_mkdocs(text)
 
@@ -146,6 +154,15 @@ def command_help(group: click.Group, name: str, above: click.Context, level: str
     if isinstance(command, click.Group):
         for inner in command.list_commands(context):
             yield from command_help(command, inner, context, "####")
+
+
+# -- The simulator's mutants
+
+
+def mutants() -> Iterator[str]:
+    """Yield their table. It needs its own process, since MkDocs cannot import `tests`."""
+    command = [sys.executable, "-m", "tests.simulation.mutants.table"]
+    yield subprocess.check_output(command, cwd=Path(__file__).parents[1], text=True)
 
 
 # -- The library

@@ -11,6 +11,7 @@ import pytest
 from dfs.cli.main import SECTIONS
 from dfs.daemon.reloading import CHANGEABLE
 from tests.house import PACKAGES, ROOT
+from tests.simulation.mutants import CATALOGUE
 
 pytestmark = pytest.mark.xdist_group("manual")
 
@@ -48,6 +49,11 @@ def test_the_library_reference_has_signatures(site):
     page = (site / "reference/library.html").read_text()
     for call in ("connect", "FileSystem.scandir", "async FileSystem.scandir", "open_client"):
         assert f"<code>{call}(" in page
+
+
+def test_the_table_of_mutants_has_the_whole_catalogue(site):
+    page = (site / "internals/mutants.html").read_text()
+    assert set(re.findall(r"<td><code>(\w+)</code></td>", page)) >= set(CATALOGUE)
 
 
 def test_the_index_links_every_page():

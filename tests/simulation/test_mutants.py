@@ -5,17 +5,13 @@ A quarter of the quick ones run with each day's test runs, the others with `scri
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from tests.conftest import ExpectedLogs
 from tests.marks import always
 from tests.simulation.mutants import CATALOGUE, Mutant
-from tests.simulation.mutants.table import table
 from tests.simulation.runner import Job, Result, run_here
 
-DOCUMENT = Path(__file__).parents[2] / "docs/internals/mutants.md"
 AT_LEAST = 25
 # Found by seed 0 within a few virtual seconds, each by another rule or another workload.
 QUICK = (
@@ -42,11 +38,6 @@ QUICK = (
 
 def test_the_catalogue_is_as_large_as_was_promised() -> None:
     assert len(CATALOGUE) >= AT_LEAST
-
-
-def test_the_table_in_the_documentation_is_that_of_the_catalogue() -> None:
-    """`python -m tests.simulation.mutants.table` prints it."""
-    assert table() in DOCUMENT.read_text()
 
 
 @pytest.mark.rotating

@@ -1,6 +1,6 @@
 """The catalogue as a table for people: `python -m tests.simulation.mutants.table` prints it.
 
-`docs/internals/mutants.md` has it; `test_mutants` compares the two.
+The manual's build puts it into `docs/internals/mutants.md`.
 """
 
 from __future__ import annotations
