@@ -40,7 +40,7 @@ from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
 from chunkserver.meter import StoreMeter
 from dfs.chunk.checksums import piece_checksums
-from dfs.chunk.handles import UNPACKED_GENERATION, number_of
+from dfs.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION, number_of
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, runs_in
@@ -217,7 +217,8 @@ class Store:
                 damaged=bool(self.damage.blocks(e.handle)),
                 old=_is_lost(e) and e.handle in e.directory.old,
                 disk=e.directory.state,
-                is_unpacked=e.generation == UNPACKED_GENERATION,
+                is_unpacked=e.generation in (UNPACKED_GENERATION, CUT_GENERATION),
+                is_cut=e.generation == CUT_GENERATION,
             )
             for e in found
         ]

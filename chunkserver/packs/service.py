@@ -25,7 +25,7 @@ from chunkserver.packs.storage import LABEL, PackStorage
 from chunkserver.packs.stored import StoredBodies
 from chunkserver.resync.copy import Copier
 from dfs.chunk.checksums import checksum, piece_checksums
-from dfs.chunk.handles import UNPACKED_GENERATION
+from dfs.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import (
@@ -193,8 +193,9 @@ class PackService:
         shape = (await self.reader.recipe(order.handle, order.recipe)).shape
         fetch = FetchReplica(order.handle, order.version, (self._address,), 0, order.recipe)
         await copier.handle(Request(fetch, request.payload, request.connection))
-        about = UNPACKED_GENERATION, shape.length_bytes, checksum(shape.checksums)
-        end = EndSettling(order.handle, order.version, *about)
+        generation = CUT_GENERATION if order.is_cut else UNPACKED_GENERATION
+        digest = checksum(shape.checksums)
+        end = EndSettling(order.handle, order.version, generation, shape.length_bytes, digest)
         await self._pool.call(self._address, end, timeout_s=self._limits.pack_timeout_s)
         # A power cut must not make it a JOINING replica again: there is no other to complete it.
         async with self._store.turns.enter(order.handle):

@@ -145,6 +145,7 @@ class ReplicaReport(Message, tag=143):
     old: bool = False  # LOST, and on an old copy of its disk: any data may be missing
     disk: int = 0  # a `DiskState`; a replica counts as a copy only if its disk works
     is_unpacked: bool = False  # made from a recipe, so it has all blocks even of an overlay
+    is_cut: bool = False  # unpacked, and what lay beyond its length was erased before
 
 
 class ReportReplicas(Message, tag=144):

@@ -247,6 +247,7 @@ class UnpackChunk(Message, tag=557):
     handle: int
     version: int
     recipe: tuple[int, int]
+    is_cut: bool = False  # the chunk's end is erased. From level 10 on
 
 
 class InspectStorage(Message, tag=558):

@@ -77,9 +77,13 @@ class Inventory:
                     self.present.add(one.handle)
                 if is_member and one.version >= chunk.version and _is_sound(one):
                     self.sound.add(one.handle)
+        lengths = {
+            one.handle: one.length_bytes for one in replicas if one.is_cut and _is_sound(one)
+        }
         for at in range(0, len(unpacked), AT_ONCE):
             some = tuple(unpacked[at : at + AT_ONCE])
-            await self.propose(AdoptUnpacked(some, self._limits.chunk_replicas))
+            cuts = tuple((one.handle, lengths[one.handle]) for one in some if one.handle in lengths)
+            await self.propose(AdoptUnpacked(some, self._limits.chunk_replicas, cuts))
         return len(self._unread.get(server, ())) > before
 
     def _note_part(self, server: int, one: ReplicaReport, member_of: Chunk | None) -> None:
@@ -96,6 +100,8 @@ class Inventory:
             return False
         if chunk.packing is not None:
             return _is_sound(one)
+        if one.is_cut and chunk.reaches(one.length_bytes + 1):
+            return True
         return bool(chunk.bases) or not is_member or one.version > chunk.version
 
     def unread(self) -> list[int]:

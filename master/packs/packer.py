@@ -32,6 +32,7 @@ from dfs.messages.packs import (
 )
 from dfs.rpc import Handlers, Request
 from dfs.rpc.codec import encode
+from dfs.upgrade.levels import SPEED
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
@@ -42,6 +43,7 @@ from master.packs.similar import Similar
 from master.packs.walks import Repeated, interval_s, walk
 from master.shared import Shared
 from master.state import chunkmap, queries, storage_classes
+from master.state.level import level_at_least
 from master.state.pack_commands import BeginUnpacking, CommitPacked, CommitUnpacked, NoteBusy
 from master.state.records import Chunk
 
@@ -353,8 +355,10 @@ class Packer:
                 raise Failure(Code.UNAVAILABLE, text)
             jobs.hold(job, [(server, handle) for server in servers])
             version = (await jobs.propose(BeginUnpacking(handle, chunk.version, servers))).version
+            is_erased = chunk.cut_bytes > 0 and not chunk.has_tail
+            is_cut = is_erased and level_at_least(self._tables, SPEED)
             for server in servers:
-                await jobs.order(server, UnpackChunk(handle, version, packing[:2]))
+                await jobs.order(server, UnpackChunk(handle, version, packing[:2], is_cut))
             await jobs.commit(job, CommitUnpacked(handle, version, servers, wanted))
         self._meter.unpacked_bytes += packing.plain_bytes
         self.done = self.done[0] + 1, self.done[1] + packing.plain_bytes

@@ -6,8 +6,8 @@ packed without its tail, whose items die.
 
 Invariant: nothing that reads beyond `cut_bytes` comes to refer to the chunk. Clones and snapshots
 take over the truncation of their extent, which never ends now, and a mirror has to copy anew. Only
-an old dump can break this. Then `master.state.chunkmap` answers EIO. If the chunk was also unpacked
-since the dump, it reads like any replica that was truncated since: with zeros for its tail.
+an old dump can break this. Then `master.state.chunkmap` answers EIO. A recovery learns of the cut
+from the chunk's recipe, or from its unpacked replicas (`master.state.pack_recovery`).
 """
 
 from __future__ import annotations

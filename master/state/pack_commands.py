@@ -54,6 +54,8 @@ class AdoptUnpacked(Message, tag=584):
 
     adoptions: tuple[Adoption, ...]
     copies: int
+    # Handle and length of those whose end is erased. Only a cluster of level 10 has made any.
+    cuts: tuple[tuple[int, int], ...] = ()
 
 
 class EndSearch(Message, tag=585):

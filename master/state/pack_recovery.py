@@ -138,6 +138,7 @@ def _take_recipe(transaction: Transaction, chunk: Chunk, number: int, packed: Pa
 def adopt_unpacked(transaction: Transaction, command: AdoptUnpacked) -> Done:
     """See `AdoptUnpacked`."""
     tables = transaction.tables
+    cuts = dict(command.cuts)
     for adoption in command.adoptions if leftovers.search(tables) else ():
         chunk = find_chunk(tables, adoption.handle)
         if chunk is None or adoption.version < chunk.version:
@@ -147,6 +148,9 @@ def adopt_unpacked(transaction: Transaction, command: AdoptUnpacked) -> Done:
         references.release_packs(transaction, chunk)
         references.drop_map(transaction, chunk)
         chunk.fresh = False
+        if length_bytes := cuts.get(chunk.handle):
+            chunk.cut_bytes = min(length_bytes, chunk.cut_bytes or length_bytes)
+            chunk.length_bytes = length_bytes
         tables.put(CHUNKS, key(chunk.handle), chunk.encode())
         recovery.adopt(transaction, adoption)
     return Done()

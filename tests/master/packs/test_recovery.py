@@ -555,8 +555,10 @@ def test_a_broken_rule_is_noticed(tmp_path, monkeypatch, expected_logs, rule) ->
         test(tmp_path)
 
 
-@pytest.mark.parametrize("is_truncated", [False, True])
-def test_status_shows_what_was_erased_after_the_dump(tmp_path, is_truncated: bool) -> None:
+@pytest.mark.parametrize("how", ["removed", "truncated", "truncated and unpacked"])
+def test_status_shows_what_was_erased_after_the_dump(tmp_path, how: str) -> None:
+    is_truncated = how != "removed"
+
     async def scenario(p: Packs) -> None:
         await p.write(b"kept", content(1, 70_000))
         await p.write(b"erased", content(2, 300_000))
@@ -564,6 +566,10 @@ def test_status_shows_what_was_erased_after_the_dump(tmp_path, is_truncated: boo
         dump = await dumped(p)
         await (p.truncate(b"erased", 70_000) if is_truncated else p.remove(b"erased"))
         await p.compact()
+        if how == "truncated and unpacked":
+            await p.change(after_s=NEVER)
+            await p.apply()
+            await p.check()
         async with recovering(p, dump):
             await end(p)
             await p.world.clock.sleep(5)
