@@ -40,11 +40,11 @@ from dfs.messages.audit import (
 )
 from dfs.messages.common import Credentials, Done
 from dfs.namespace.paths import HIDDEN
-from dfs.namespace.records import FORMAT, NUMBER_END, key
+from dfs.namespace.records import FORMAT, NUMBER_END, key, key_number
 from dfs.namespace.tables import DENTRIES
 from dfs.rpc import codec
-from dfs.upgrade.levels import IDENTITY, OFFICE
-from master.state import name_index
+from dfs.upgrade.levels import IDENTITY, OFFICE, SPEED
+from master.state import copy_moves, name_index, storage_classes
 from master.state.commands import RestoreName
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
@@ -96,6 +96,7 @@ class Recorder:
         self._tables, self._now_ns, self._via = transaction.tables, transaction.now_ns, via
         self._folders, self._full_at = state.settings.folders, state.moved + QUEUE_MAX
         self._counts = self._last, self._lost = _counts(self._tables, state.moved)
+        self._transaction = transaction
         self._has_links = transaction.level >= IDENTITY
         self._known: dict[int, Place] = {}  # the places of folders, until one is renamed
 
@@ -185,9 +186,17 @@ class Recorder:
                 place = self._leaving(operation.parent, operation.name)
             if kind is ops.Create and self._has(operation.parent, operation.name):
                 return None
+            if (
+                place
+                and kind in (ops.Unlink, ops.RemoveDirectory)
+                and (copy := self._copy(operation))
+            ):
+                return action, place, copy, "moved by a copy"
             return place and (action, place, None, detail)
         if kind in _OF_INODE:
             action, detail = _OF_INODE[kind](operation)
+            if kind is ops.SetClass:
+                detail = self._class_name(operation.storage_class) or detail
             place = self.place(operation.target if kind is ops.CloneChunks else operation.inode)
             return (action, place, None, detail) if place and action else None
         if kind is ops.MakeLink:
@@ -198,6 +207,21 @@ class Recorder:
             swaps = operation.flags & ops.RenameFlags.EXCHANGE
             return self._arrival("exchange" if swaps else "rename", old, operation.new_parent, new)
         return None
+
+    def _copy(self, removal: ops.Unlink | ops.RemoveDirectory) -> Place | None:
+        """Return the new place, if a removal ends a move between quotas or keys."""
+        if self._transaction.level < SPEED or not self._has(removal.parent, removal.name):
+            return None
+        uid = removal.caller.uid if removal.caller.actor is None else removal.caller.actor
+        at = copy_moves.destination_of(self._transaction, key(removal.parent) + removal.name, uid)
+        return None if at is None else self.place(key_number(at), at[8:])
+
+    def _class_name(self, number: int) -> str:
+        with ignoring(Code.DISK):
+            found = storage_classes.find(self._tables, number)
+            if found is not None and self._transaction.level >= SPEED:
+                return found.name
+        return ""
 
     def _leaving(self, parent: int, name: bytes) -> Place | None:
         """Like `place`. The name of an audited folder, and those above it, are audited, too."""

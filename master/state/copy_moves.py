@@ -87,6 +87,17 @@ def is_expected(transaction: Transaction, source: int) -> bool:
     return _MOVES.find(transaction, key(source)) is not None
 
 
+def destination_of(transaction: Transaction, at: bytes, uid: int) -> bytes | None:
+    """If this user has moved the very name `at` by a copy, return the copy's key in `dentries`."""
+    with ignoring(Code.DISK):
+        source = _at(transaction, at)
+        move = _MOVES.find(transaction, key(source.inode.number)) if source else None
+        copy = _top_of(transaction, move) if move and move.uid == uid else None
+        if source and copy and _is_alike(copy.inode, source.inode):
+            return copy.at
+    return None
+
+
 def copy_of(transaction: Transaction, at: bytes, source: Inode) -> Copy | None:
     """Return the copy of a file or directory whose name `at` is being removed; None for none."""
     # Removals are not always tried before they enter the log. A damaged row elsewhere must not

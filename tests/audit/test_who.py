@@ -8,10 +8,13 @@ from uuid import UUID
 from msgspec.structs import replace
 from PIL import Image
 
+from dfs.client import classes
 from dfs.gateway.accounts.accounts import Names
+from dfs.messages.common import ROOT
 from tests.files.access_methods import S3
 from tests.gateway.web.site import ANN, BOB, EVE, on_site
 from tests.support.audit_trail import records, turn_on
+from tests.support.web_files import with_quota
 from tests.support.web_shares import share
 
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
@@ -95,5 +98,25 @@ def test_records_keep_their_person_when_names_and_uids_are_used_again(tmp_path):
         assert await done_by("newcomer") == {"/open/of-newcomer": "newcomer"}
         assert await done_by("robert") == await done_by("bob") | {"/open/of-eve": "robert"}
         assert await parts.accounts.ever_called("nobody") is None
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_the_trail_names_classes_and_the_source_of_a_move_between_quotas(tmp_path):
+    async def work(site):
+        ann, limited = await site.user(ANN), await with_quota(site, "/ann/q")
+        moved = [await site.put(ANN, "/ann/a", b"a"), await site.folder(ANN, "/ann/d")]
+        await site.put(ANN, "/ann/d/inner", b"inner")
+        await turn_on(site.mount)
+        await ann.good("PUT", f"jobs/{UUID(int=1)}", {"do": "move", "files": moved, "to": limited})
+        await site.scene.clock.sleep(1)
+        found = await records(site.mount, path="/ann/q", uid=ANN.uid)
+        assert [(one.path, one.to) for one in found if one.detail == "moved by a copy"] == [
+            ("/ann/a", "/ann/q/a"),
+            ("/ann/d", "/ann/q/d"),
+        ]
+        numbers = {name: number for number, name in (await classes.names(site.mount)).items()}
+        await classes.set_class(site.mount, int(limited), numbers["hot"], ROOT)
+        assert [one.detail for one in await records(site.mount, actions=["class"])] == ["hot"]
 
     on_site(tmp_path, work, masters=1)
