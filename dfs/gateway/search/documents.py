@@ -94,6 +94,7 @@ class Reader:
             if (await self._client.attributes(file.inode)).data_version != file.data_version:
                 raise ChangedError
         shown = [name.decode(errors="replace") for _, name in names]
+        forms = [form for name in shown for form in words.forms(name)]
         # Whoever reads a file with several names may not know all of them.
         parts = *shown[: int(file.nlink == 1 or not is_regular)], await self._tags(file), text
         stored = Stored(names[0], file.data_version, file.ctime_ns, text[:STORED_LETTERS])
@@ -103,7 +104,7 @@ class Reader:
             file.inode,
             msgspec.json.encode(stored).decode(),
             _labels(file, names),
-            " ".join(gram for name in shown for gram in words.trigrams(name)),
+            " ".join(gram for form in forms for gram in words.trigrams(form)),
             await self._tokens("\n".join(parts)),
             file.mtime_ns,
             long_text=text if len(text) > STORED_LETTERS else "",

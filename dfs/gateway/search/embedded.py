@@ -192,6 +192,9 @@ class Embedded:
         return tantivy.Query.term_set_query(self._schema, "labels", labels)
 
     def _term(self, field: str, term: Term) -> tantivy.Query:
+        if term.respelled:
+            either = [(Occur.Should, self._term(field, one)) for one in term.alternatives()]
+            return tantivy.Query.boolean_query(either)
         if term.is_prefix:
             pattern = re.sub(r"[^a-z0-9]", lambda one: rf"\x{{{ord(one[0]):x}}}", term.tokens[0])
             return tantivy.Query.regex_query(self._schema, field, f"{pattern}.*")

@@ -74,7 +74,7 @@ class Searcher:
         self._wanted = wanted._replace(words=wanted.words[:QUESTION_MAX])
         self._tops = {top.inode: top for top in (*tops, *shared)}
         self._shared = {top.inode: top for top in shared}
-        self._parts, self._found = words.name_parts(self._wanted.words), Found()
+        self._parts, self._found = words.name_forms(self._wanted.words), Found()
 
     async def find(self) -> Found:
         found = self._found
@@ -116,8 +116,9 @@ class Searcher:
         return is_new and is_of_kind and wanted.uid in (None, found.uid)
 
     def _has_name(self, node: Node) -> bool:
-        name = words.folded(node.name.decode(errors="replace"))
-        return all(part in name for part in self._parts) and self._fits(node)
+        names = words.forms(node.name.decode(errors="replace"))
+        matches = (any(form in name for form in part for name in names) for part in self._parts)
+        return all(matches) and self._fits(node)
 
     # -- by the index
 

@@ -196,4 +196,7 @@ def _all(parts: list[Json]) -> Json:
 
 
 def _term(field: str, term: Term) -> Json:
+    if term.respelled:
+        either = [_term(field, one) for one in term.alternatives()]
+        return {"bool": {"should": either, "minimum_should_match": 1}}
     return {"prefix" if term.is_prefix else "match_phrase": {field: " ".join(term.tokens)}}

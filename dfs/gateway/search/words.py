@@ -44,7 +44,7 @@ _NUMBER = re.compile(
     r"|(?P<whole>[0-9]{1,3}(?:[,.'’ \xa0\u202f][0-9]{3}){1,5}|[0-9]{4,15}(?=[.,][0-9]))"
     r"(?P<cents>[.,][0-9]{1,2})?)(?![0-9])"
 )
-_WITH_UMLAUT = re.compile(r"\b\w{0,40}?[äöü]\w{0,40}", re.IGNORECASE)
+_WITH_UMLAUT = re.compile(r"\b\w{0,40}?(?:[äöü]|[aou]\u0308)[\w\u0308]{0,40}", re.IGNORECASE)
 _AFTER_COLOUR = re.compile(r"\x1b\[[0-9;]{0,20}m(\w{1,40})")  # in the log of a terminal
 _UMLAUTS = str.maketrans({"ä": "ae", "ö": "oe", "ü": "ue"})
 SPELLINGS_MAX = 50_000  # of one text
@@ -78,6 +78,10 @@ class Term(NamedTuple):
 
     tokens: tuple[str, ...]
     is_prefix: bool = False
+    respelled: tuple[str, ...] = ()  # these tokens match, too
+
+    def alternatives(self) -> list[Term]:
+        return [Term(one, self.is_prefix) for one in (self.tokens, self.respelled) if one]
 
 
 def folded(text: str) -> str:
@@ -114,7 +118,16 @@ def _respelled(text: str) -> Iterator[tuple[int, str]]:
     for found in _AFTER_COLOUR.finditer(text):
         yield found.start(), found[1]
     for found in () if text.isascii() else _WITH_UMLAUT.finditer(text):
-        yield found.start(), found[0].lower().translate(_UMLAUTS)
+        yield found.start(), _without_umlauts(found[0])
+
+
+def _without_umlauts(text: str) -> str:
+    return unicodedata.normalize("NFC", text).lower().translate(_UMLAUTS)
+
+
+def forms(text: str) -> list[str]:
+    """Return a name or a word folded, and also with ae, oe and ue if it has umlauts."""
+    return list(dict.fromkeys((folded(text), folded(_without_umlauts(text)))))
 
 
 def _number_spellings(found: re.Match[str]) -> list[str]:
@@ -138,16 +151,26 @@ def trigrams(name: str) -> list[str]:
     return [name[at : at + 3] for at in range(len(name))]
 
 
-def name_parts(question: str) -> list[str]:
-    """Return what a folded name has to contain."""
+def name_forms(question: str) -> list[list[str]]:
+    """Return the parts that a name has to contain, each in one of its `forms`."""
     found = (phrase or word.strip("*") for phrase, word in _TERM.findall(question))
-    return [part for part in map(folded, found) if part][:TERMS_MAX]
+    return [part for part in map(forms, found) if part[0]][:TERMS_MAX]
+
+
+def name_parts(question: str) -> list[str]:
+    """Return the parts of `name_forms` as they were typed, folded."""
+    return [part[0] for part in name_forms(question)]
 
 
 def name_terms(question: str) -> list[Term]:
     """Return the terms that find these parts among trigrams."""
-    each = (trigrams(part[:PHRASE_MAX]) for part in name_parts(question))
-    return [Term(tuple(one[:-2] or one[:1]), len(one) < 3) for one in each]
+    terms = []
+    for part in name_forms(question):
+        each = [trigrams(form[:PHRASE_MAX]) for form in part]
+        typed, *respelled = (tuple(one[:-2] or one[:1]) for one in each)
+        is_prefix = len(each[0]) < 3
+        terms.append(Term(typed, is_prefix, respelled[0] if respelled and not is_prefix else ()))
+    return terms
 
 
 def text_terms(question: str) -> list[Term]:
@@ -156,14 +179,16 @@ def text_terms(question: str) -> list[Term]:
     for phrase, word in _TERM.findall(question):
         if found := tuple(tokens(phrase or word)[:PHRASE_MAX]):
             least = PREFIX_LEAST if word.endswith("*") else BARE_PREFIX_LEAST
-            terms.append(Term(found, bool(word) and len(found) == 1 and len(found[0]) >= least))
+            is_prefix = bool(word) and len(found) == 1 and len(found[0]) >= least
+            respelled = tuple(tokens(_without_umlauts(phrase or word))[: len(found)])
+            terms.append(Term(found, is_prefix, () if respelled == found else respelled))
     return terms[:TERMS_MAX]
 
 
 def position_of(text: str, terms: list[Term], *, in_any_spelling: bool = False) -> int | None:
     """Return where the text has the first term that is there."""
     plain = folded(text)
-    patterns = [_pattern(term) for term in terms]
+    patterns = [_pattern(one) for term in terms for one in term.alternatives()]
     for pattern in patterns:
         if found := pattern.search(plain):
             return _unfolded_position(text, found.start())

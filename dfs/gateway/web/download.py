@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import stat
 from email.utils import formatdate
+from functools import partial
 from urllib.parse import quote
 
 from dfs.client import OpenFile
@@ -14,6 +15,7 @@ from dfs.gateway.web.api.schemas import etag_of, text_of, type_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.conditions import Conditions, range_of
 from dfs.gateway.web.errors import WebError
+from dfs.gateway.workers.plain_text import charset_of
 from dfs.http.connection import Response
 from dfs.messages.common import Attributes, Credentials
 
@@ -22,6 +24,7 @@ FILE_POLICY = "default-src 'none'; style-src 'unsafe-inline'; sandbox"
 MEDIA_POLICY = f"media-src 'self'; {FILE_POLICY} allow-same-origin"
 PDF_POLICY = "frame-ancestors 'self'"  # with `sandbox` Chromium shows no PDF
 PDF, TEXT, BYTES = "application/pdf", "text/plain; charset=utf-8", "application/octet-stream"
+SNIFFED_BYTES = 64 << 10  # of a text that the browser shows, to find its encoding
 
 _SHOWN = re.compile(r"image/(png|jpeg|gif|webp|avif|bmp|svg\+xml)|(audio|video)/[\w.-]+|" + PDF)
 _TEXTS = re.compile(r"text/.*|message/.*|application/(.*\+)?(json|xml|javascript|x-sh|x-tex)")
@@ -51,11 +54,19 @@ async def send_open(call: Call, files: Files, file: OpenFile, name: bytes) -> Re
     version = await Version.of(files, file, span)
     try:
         response, start, stop = _head(call, version.attributes, name)
+        if "inline" in call.request.query and response.headers["Content-Type"] == TEXT:
+            response.headers["Content-Type"] = await _text_type(call, version)
     except BaseException:
         await version.close()
         raise
     response.pieces, response.length_bytes = version.content(start, stop), stop - start
     return response
+
+
+async def _text_type(call: Call, version: Version) -> str:
+    beginning = bytes(await version.file.read(0, SNIFFED_BYTES))
+    guess = partial(charset_of, beginning, is_cut=len(beginning) == SNIFFED_BYTES)
+    return f"text/plain; charset={await call.parts.env.run_blocking(guess, 'charset')}"
 
 
 def _head(call: Call, file: Attributes, name: bytes) -> tuple[Response, int, int]:

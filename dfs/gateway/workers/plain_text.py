@@ -28,6 +28,17 @@ _GUESSED = (
 )
 # Programs write the larger set under the name of the smaller one.
 _SUPERSETS = {"gbk": "gb18030", "shift_jis": "cp932", "euc_kr": "cp949", "big5": "big5hkscs"}
+# The codecs whose Python names browsers do not know.
+_LABELS = {
+    **{superset: label.replace("euc_", "euc-") for label, superset in _SUPERSETS.items()},
+    "utf-16-le": "utf-16le",
+    "utf-16-be": "utf-16be",
+    "euc_jis_2004": "euc-jp",
+    "euc_jp": "euc-jp",
+    "iso2022_jp_ext": "iso-2022-jp",
+    "cp874": "windows-874",
+    "mac-roman": "macintosh",
+}
 _WESTERN_LETTERS = "àáâãäåæçèéêëìíîïñòóôöøùúûüß"
 _WESTERN_SIGNS = "€§©®™°²½×·«»‘’“”„–—…•\xa0"
 _USUAL_IN_THE_WEST = _WESTERN_LETTERS + _WESTERN_LETTERS.upper() + _WESTERN_SIGNS
@@ -79,6 +90,13 @@ def decoded(data: bytes, *, is_cut: bool = False, label: str = "") -> str | None
         return None
     text = data.decode(encoding, "replace").removeprefix("\ufeff")
     return text.removesuffix("\ufffd") if is_cut else text
+
+
+def charset_of(beginning: bytes, *, is_cut: bool) -> str:
+    """Return the name by which browsers know a text's encoding; UTF-8 if they do not know it."""
+    codec = encoding_of(beginning, is_cut=is_cut) or "utf-8"
+    known = webencodings.lookup(_LABELS.get(codec, codec))
+    return str(known.name) if known else "utf-8"
 
 
 def _fits(data: bytes, encoding: str, is_cut: bool) -> bool:

@@ -74,6 +74,8 @@ def test_words_are_found_however_they_are_saved(tmp_path: Path, engine: Engine) 
         "split.docx": documents.docx(
             b"<d><p><r><t>Pine</t></r><r><t>apple</t></r><delText>hidden</delText></p></d>"
         ),
+        "Steueru\u0308bersicht": b"Herr Mueller",
+        "Jahresgebuehr": "Frau Ko\u0308hler".encode(),
         "program": b"\x7fELF\0\0\0 hidden",
         "Report 2026 (final).jpg": b"hidden",
     }
@@ -92,6 +94,8 @@ def test_words_are_found_however_they_are_saved(tmp_path: Path, engine: Engine) 
             assert await found(ann, words) == [], words
         for name, questions in {
             "east.md": ("北京", "大学 東京タワー"),
+            "Steueru\u0308bersicht": ("uebersicht", "übersicht", "Müller", '"herr müller"'),
+            "Jahresgebuehr": ("gebühr", "koehler"),
             "page.html": ("fish chips",),
             "letter.eml": ("zurich 会議",),
             "split.docx": ("pineapple", "split pineapple"),
@@ -260,6 +264,9 @@ def test_late_words_get_snippets_and_old_encodings_are_shown(
         answer = await ann.good("GET", f"search?q={quote('подпись')}")
         assert answer["snippets"][file].endswith("помещения. Подпись")
         assert (await ann.good("GET", f"files/{file}/document?as=text"))["nodes"][0]["text"] == text
+        for headers in ({}, {"range": "bytes=7-7"}):
+            shown = await ann.ask("GET", f"files/{file}/download?inline", **headers)
+            assert shown.headers["Content-Type"] == "text/plain; charset=windows-1251"
 
     searching(tmp_path, engine, work)
 
