@@ -1,30 +1,49 @@
 """Keeps a file encrypted when a program saves it as a new file, or mv(1) copies it to move it.
 
 A new inode has its directory's storage class. So this matters only where a file or directory has a
-key of its own, which its parent lacks.
+key of its own, which its parent lacks. Swap files and backups that are named after such a file get
+its class, too.
 
 Invariants: only an inode without a key changes its class, and only to one with a key. A wrong guess
 therefore encrypts too much, never too little. Memory is bounded: the oldest notes go first.
+If the class cannot be set, the call fails and the names stay as they were.
 """
 
 from __future__ import annotations
 
 import errno
+import re
 import stat
 from collections import OrderedDict
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import TypeVar
 
 from dfs.client.classes import set_class
-from dfs.errors import Failure, ignoring
+from dfs.errors import Code, Failure, ignoring
 from dfs.messages.common import Attributes, Credentials
-from dfs.messages.operations import Create, MakeDirectory, Rename
+from dfs.messages.operations import (
+    Create,
+    MakeDirectory,
+    RemoveDirectory,
+    Rename,
+    RenameFlags,
+    Unlink,
+)
 from dfs.namespace.saves import GAP_NS
 from dfs.namespace.storage_classes import key_of
 from fuse.backend import Backend, found_at
 
 NOTES_MAX = 65536  # of each kind
+# The one group that matches is the name of the document.
+_DERIVED = re.compile(
+    rb"""
+      \.(.+)\.(?:sw[a-px]|un~|kate-swp)                 # vim, nano, Kate
+    | \#(.+)\#                                         # Emacs
+    | (.+?)(?:~|\.~\d+~|\.(?:bak|orig|save|tmp)|___jb_tmp___)
+    """,
+    re.VERBOSE | re.DOTALL,
+)
 
 Name = tuple[int, bytes]  # with its directory
 K = TypeVar("K")
@@ -53,44 +72,80 @@ class OwnKeys:
         source = rename.parent, rename.name
         target = rename.new_parent, rename.new_name
         await self.vacating(source)
-        await self.vacating(target)
+        if rename.flags & RenameFlags.EXCHANGE:
+            await self._prepare(target, source, rename.caller)
+        if not rename.flags & RenameFlags.NOREPLACE:
+            await self.vacating(target)
+        await self._prepare(source, target, rename.caller)
         try:
             yield
         except Failure as failure:
             if failure.errno == errno.EXDEV:
                 _note(self._refused, (pid, target), source)
             raise
-        if target in self._vacated and (arrived := await found_at(self._backend, *target)):
-            await self._take_over(target, arrived, rename.caller)
+        self._vacated.pop(target, None)
+
+    async def _prepare(self, source: Name, target: Name, caller: Credentials) -> None:
+        """Give a file the class that it needs under its next name."""
+        if storage_class := self._class_of_vacated(target):
+            arriving = await found_at(self._backend, *source)
+            if arriving and stat.S_ISREG(arriving.mode):
+                await self._encrypt(arriving, storage_class, caller)
 
     async def created(
         self, operation: Create | MakeDirectory, made: Attributes, pid: int
     ) -> Attributes:
         """To be called before anything is written. Returns the new inode's present attributes."""
         name = operation.parent, operation.name
-        source = self._refused.pop((pid, name), None)
-        if directory := self._originals.get((pid, operation.parent)):
-            source = directory, operation.name
-        if source is None and name not in self._vacated:
-            return made
-        await self._take_over(name, made, operation.caller)
-        if source and (original := await found_at(self._backend, *source)):
-            if stat.S_ISDIR(original.mode):
-                _note(self._originals, (pid, made.inode), original.inode)
-            if await self._has_own_key(source, original):
-                await self._encrypt(made, original.storage_class, operation.caller)
-        return await self._backend.attributes(made.inode)
+        try:
+            storage_class = await self._class_of_source(name, made, pid)
+            if not storage_class and stat.S_ISREG(made.mode):
+                storage_class = self._class_of_vacated(name) or await self._class_of_document(name)
+            if storage_class:
+                await self._encrypt(made, storage_class, operation.caller)
+                made = await self._backend.attributes(made.inode)
+        except Failure:
+            # A second attempt would otherwise open this inode, and write without the key.
+            removal = Unlink if isinstance(operation, Create) else RemoveDirectory
+            with suppress(Failure):
+                present = await found_at(self._backend, *name)
+                if present and present.inode == made.inode:
+                    await self._backend.perform(removal(*name, operation.caller))
+            raise
+        self._vacated.pop(name, None)
+        return made
 
-    async def _take_over(self, name: Name, new: Attributes, caller: Credentials) -> None:
-        storage_class, until_ns = self._vacated.pop(name, (0, 0))
-        if stat.S_ISREG(new.mode) and self._backend.now_ns() < until_ns:
-            await self._encrypt(new, storage_class, caller)
+    # -- these return a class with a key, or 0
+
+    async def _class_of_source(self, name: Name, copy: Attributes, pid: int) -> int:
+        source = self._refused.pop((pid, name), None)
+        if directory := self._originals.get((pid, name[0])):
+            source = directory, name[1]
+        if source is None or (original := await found_at(self._backend, *source)) is None:
+            return 0
+        if stat.S_ISDIR(original.mode):
+            _note(self._originals, (pid, copy.inode), original.inode)
+        return original.storage_class if await self._has_own_key(source, original) else 0
+
+    def _class_of_vacated(self, name: Name) -> int:
+        storage_class, until_ns = self._vacated.get(name, (0, 0))
+        return storage_class if storage_class and self._backend.now_ns() < until_ns else 0
+
+    async def _class_of_document(self, name: Name) -> int:
+        derived = _DERIVED.fullmatch(name[1])
+        document = b"".join(derived.groups(b"")) if derived else b""
+        if not document.strip(b"."):
+            return 0
+        found = await found_at(self._backend, name[0], document)
+        return found.storage_class if found and await self._has_own_key(name, found) else 0
+
+    # -- keys
 
     async def _encrypt(self, new: Attributes, storage_class: int, caller: Credentials) -> None:
-        """Another user's file keeps its class."""
+        """Another user's file keeps its class. So does any, if that class has been removed."""
         if key_of(new.storage_class):
             return
-        with ignoring(errno.ENOENT, errno.EPERM):
+        with ignoring(errno.ENOENT, errno.EPERM, Code.CONFIG):
             await set_class(self._backend, new.inode, storage_class, caller)
 
     async def _has_own_key(self, name: Name, found: Attributes) -> bool:
