@@ -333,6 +333,10 @@ class Choices:
             if not is_ignored_by_default(one.path, is_folder=False)
         ]
 
+    def paths_of(self, identity: tuple[int, int]) -> list[bytes]:
+        """Return where an ignored file was last seen."""
+        return [one.path for one in self._followed.files if one.identity == identity]
+
     def suspect(self, missing: IgnoredFile, path: bytes, identity: tuple[int, int]) -> None:
         self._followed.files.append(IgnoredFile(missing.rule, path, identity, is_suspected=True))
 

@@ -7,19 +7,21 @@ by its time, size and sum. The records then name the copy, so the planner sees a
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
 from dfs.drive.api import Api
 from dfs.drive.choices import Choices
-from dfs.drive.nodes import LOCAL, REMOTE, Place, Spot, Synced
+from dfs.drive.file_moves import Arrival, Seen
+from dfs.drive.nodes import LOCAL, REMOTE, Place, Remote, Spot, Synced
 from dfs.drive.state import State
 from dfs.errors import Code, ignoring
 from dfs.sync import messages
 
 PINNED = "pinned"  # a setting: the identities, by id
-SUMMED_MAX_BYTES = 64 << 20  # in one catch-up, which delays all other work
+SUMMED_MAX_BYTES = 64 << 20  # in one catch-up, which delays all work; edited files have no limit
 
 
 class CopyMoves:
@@ -30,6 +32,7 @@ class CopyMoves:
         self._api = api
         self._choices = choices
         self._refused: set[int] = set()  # ids that an older cluster could not pin
+        self._sums: dict[tuple[int, int], bytes] = {}  # of possible copies, by their versions
 
     async def pin(self) -> None:
         """Pin what the choices name now, and forget the rest."""
@@ -96,6 +99,31 @@ class CopyMoves:
             if not others:
                 remote = replace(synced.remote, id=copy.id, data_version=copy.version)
                 state.set_synced(spot, replace(synced, remote=remote))
+
+    async def follow_edited(self, possible: list[tuple[Seen, Arrival]]) -> bool:
+        """Let pending edits follow the copies of their files. Returns whether any does."""
+        if not possible:
+            self._sums.clear()
+        equal: dict[tuple[Spot, Remote], Synced] = {}
+        for seen, (at, copy) in possible:
+            assert seen.synced is not None
+            assert isinstance(copy, Remote)
+            if await self._sum_of(at.remote, copy) == seen.synced.local.sum:
+                equal[seen.at.spot, copy] = seen.synced
+        matches = Counter(end for pair in equal for end in pair)
+        certain = [(spot, copy) for spot, copy in equal if matches[spot] == matches[copy] == 1]
+        for spot, copy in certain:
+            synced = equal[spot, copy]
+            remote = replace(synced.remote, id=copy.id, data_version=copy.data_version)
+            self._state.set_synced(spot, replace(synced, remote=remote))
+        return bool(certain)
+
+    async def _sum_of(self, place: Place, file: Remote) -> bytes:
+        if file.version not in self._sums:
+            with ignoring(Code.ERRNO):
+                outline = await self._api.outline(messages.File(*place, file.version))
+                self._sums[file.version] = outline.sum
+        return self._sums.setdefault(file.version, b"")
 
     def _may_be_move(self, source: Spot, target: Place) -> bool:
         """Whether the old name is free, and the new one is new and in another folder."""

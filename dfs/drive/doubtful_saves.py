@@ -5,7 +5,8 @@ names. So the contents are compared with the cluster's version.
 
     the file with the old name resembles it    a save
     only a file with a new name does           a removal, which ends the links, and two new files
-    none does                                  a save
+    none does                                  the same, if a new name has its extension and the
+                                               client has not seen the save happen; else a save
 
 New files that may be the old one become as private as that (D11).
 """
@@ -13,6 +14,7 @@ New files that may be the old one become as private as that (D11).
 from __future__ import annotations
 
 from functools import cache
+from posixpath import splitext
 
 from msgspec.structs import replace
 
@@ -78,7 +80,12 @@ class DoubtfulSaves:
             if not old.has_usual_acl and is_private(self._state, old.permissions, step.at.pair):
                 self._restrict(similar if similar or is_edit else others, old)
             has_moved = bool(similar) and max(shares.values()) > own_share + MARGIN
-            is_save = is_edit or not has_moved
+            was_seen = synced.local.identity in self._state.saved_with_events
+            extension = splitext(step.at.name)[1]
+            may_have_moved = not was_seen and any(
+                splitext(name)[1] == extension for _, name in others
+            )
+            is_save = is_edit or not (has_moved or may_have_moved)
             removal = RemoveFile(step.at, REMOTE, replace(synced, remote=old))
             self._verdicts[step] = step if is_save else removal
         return len(self._verdicts) > judged

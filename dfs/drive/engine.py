@@ -23,7 +23,7 @@ from dfs.drive.choices import Choices, Followed
 from dfs.drive.copy_moves import PINNED
 from dfs.drive.doubtful_saves import DoubtfulSaves
 from dfs.drive.executor import Executor, changes_cluster
-from dfs.drive.file_moves import Unexplained
+from dfs.drive.file_moves import Arrival, Seen, Unexplained
 from dfs.drive.jobs import Jobs
 from dfs.drive.local_steps import LocalSteps
 from dfs.drive.mass_removals import MassRemovals
@@ -114,6 +114,7 @@ class Engine:
         self._removals = MassRemovals(env.clock, state)
         self._saves = DoubtfulSaves(state, folder, api)
         self._unexplained_files = Unexplained()
+        self._possible_copies: list[tuple[Seen, Arrival]] = []
         self._planned: list[Step] = []
         self._has_backlog = False
         self._held: set[Step] = set()
@@ -225,6 +226,8 @@ class Engine:
         began_s = clock.monotonic()
         due = self._plan()
         planning_s = clock.monotonic() - began_s
+        if await self._follower.copy_moves.follow_edited(self._possible_copies):
+            due = self._plan()
         if await self._saves.check(due, self._unexplained_files):
             due = self._plan()
         self._progress.follow(due, began_s)
@@ -278,6 +281,7 @@ class Engine:
         planning = planner.Planner(self._state, self._sums, self._remote.unmovable)
         plan = planning.plan()
         self._unexplained_files = planning.unexplained_files
+        self._possible_copies = planning.possible_copies
         self._state.set_clean(plan.clean_spots, plan.clean_pairs)
         steps = self._restless.with_running_uploads(self._saves.corrected(plan.steps))
         outcomes = self._outcomes
@@ -297,6 +301,7 @@ class Engine:
         self._state.tidy_begun()
         self._state.saved_there.clear()
         self._state.saved_here.clear()
+        self._state.saved_with_events.clear()
         if not self._planned:
             self._sums.clear()
             self._remote.unmovable.clear()

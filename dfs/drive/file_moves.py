@@ -217,6 +217,27 @@ class FileMoves:
         ]
         return Unexplained(replaced, new)
 
+    def possible_copies(self) -> list[tuple[Seen, Arrival]]:
+        """Pair edited files that the cluster has lost with its new files of that size and time."""
+        lost: dict[tuple[int, int], list[Seen]] = {}
+        for seen in self.departures:
+            synced = seen.synced
+            if synced is None or synced.removing is not None or not synced.remote.size_bytes:
+                continue
+            is_edited = file_or_none(seen.local) and not is_unchanged(seen.local, synced)
+            if is_edited and seen.remote is None and self.new_name(REMOTE, synced) is None:
+                lost.setdefault((synced.remote.size_bytes, synced.remote.mtime_ns), []).append(seen)
+        if not lost:
+            return []
+        return [
+            (seen, new)
+            for new in self._arrived_files[REMOTE].values()
+            for seen in lost.get((new.node.size_bytes, new.node.mtime_ns), ())
+            if new.at.pair != seen.at.pair
+            and new.at.remote not in self._known_places[REMOTE]
+            and self._state.synced(new.at.spot) is None
+        ]
+
     def _saved_version(self, side: int, synced: Synced) -> Arrival | None:
         arrived = self._arrived_files[side]
         if side == REMOTE:

@@ -21,7 +21,7 @@ from typing import NamedTuple, TypeVar
 
 from dfs.drive import steps
 from dfs.drive.executable_bit import as_synced, lacks_chmod, own_chmod
-from dfs.drive.file_moves import FileMoves, Seen, Unexplained, file_or_none
+from dfs.drive.file_moves import Arrival, FileMoves, Seen, Unexplained, file_or_none
 from dfs.drive.folder_plans import HERE, FolderPlans, Presence, is_unchanged
 from dfs.drive.inheritance import inherited
 from dfs.drive.merging import is_text_name
@@ -59,7 +59,7 @@ def plan(state: State, sums: Mapping[tuple[int, int], bytes], unmovable: Contain
 
 
 class Planner:
-    """Makes one plan. Afterwards `unexplained_files` is as in `FileMoves`."""
+    """Makes one plan. Then `unexplained_files` and `possible_copies` are as in `FileMoves`."""
 
     def __init__(
         self, state: State, sums: Mapping[tuple[int, int], bytes], unmovable: Container[int]
@@ -68,6 +68,7 @@ class Planner:
         self._folders = FolderPlans(state, unmovable)
         self._seen = [Seen.of(state, self._folders.at(spot)) for spot in state.dirty()]
         self.unexplained_files = Unexplained()
+        self.possible_copies: list[tuple[Seen, Arrival]] = []
 
     def plan(self) -> Plan:
         moves = FileMoves(
@@ -80,6 +81,7 @@ class Planner:
         )
         decided = moves.decide()
         self.unexplained_files = moves.unexplained_files()
+        self.possible_copies = moves.possible_copies()
         found: dict[Step, None] = dict.fromkeys(inherited(self._state, self._seen, moves))
         spots, pairs = [], []
         for seen in self._seen:

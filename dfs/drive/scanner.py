@@ -29,6 +29,7 @@ from dfs.drive.rename_trail import RenameTrail
 from dfs.drive.seams import Directory, Env, Folder, Name, Stat
 from dfs.drive.similarity import SIMILAR, head_of
 from dfs.drive.state import State
+from dfs.drive.suspects import Suspects
 from dfs.drive.tree import NOT_LOOKED
 from dfs.sync.messages import SMALL_BYTES
 
@@ -84,6 +85,7 @@ class Scanner:
         self._by_inode = {node.inode: key for key, node in self._tree.folders.items()}
         self._trail = RenameTrail(state, self._nearest)
         self._renames: list[tuple[bytes, bytes]] = []  # that the trail has not got yet
+        self._suspects = Suspects(folder, self._choices, watched=[])
 
     def renamed(self, renames: Iterable[tuple[bytes, bytes]]) -> None:
         """Take the old and new paths of renames, in their order. Each path needs a hint, too."""
@@ -158,12 +160,14 @@ class Scanner:
         for key, name in tree.unsure:
             self._unsure.setdefault(key, []).append(name)
         self._follow_renames()
+        self._watch_ignored_files()
         self._suspects_rename = bool(wanted and self._trail)
         await self._scan_all(wanted, failed)
         if self._suspects_rename:
             for key, name in map(self._nearest, filter(None, self._events)):
                 wanted.setdefault(key, {})[name] = None
             await self._scan_all(wanted, failed)
+        self._hold_back_suspects()
         if not self._events:
             self._hinted_inodes.clear()
         for key, since in list(tree.detached.items()):
@@ -451,6 +455,8 @@ class Scanner:
         spot = state.paired[LOCAL].get(place[0], 0), place[1]
         if not samples or state.synced(spot) is not None:
             return ""
+        if self._tree.get(place) is None and not state.note(place).fetched:
+            self._suspects.note_new(path, (found.inode, found.birth))
         for ignored, sample in samples:
             above, _, name = ignored.path.rpartition(b"/")
             if self._stats(Directory(above), [name]) != [None]:
@@ -459,6 +465,27 @@ class Scanner:
                 self._choices.suspect(ignored, path, (found.inode, found.birth))
                 return self._ignored(place, path, found)
         return ""
+
+    def _watch_ignored_files(self) -> None:
+        watched = [
+            (file, sample)
+            for file, sample in self._choices.samples()
+            if file.identity[1]
+            and not file.is_suspected
+            and self._tree.get(self._nearest(file.path))
+        ]
+        self._suspects = Suspects(self._folder, self._choices, watched)
+
+    def _hold_back_suspects(self) -> None:
+        for ignored, path, identity in self._suspects.found(is_full_scan=self._is_scanning_all):
+            place = self._nearest(path)
+            node = self._tree.get(place)
+            if node is None or node.identity != identity:
+                continue
+            self._choices.suspect(ignored, path, identity)
+            problem = self._choices.problem(LOCAL, place, path, is_folder=False, identity=identity)
+            if problem:
+                self._put(place, Local(0, 0, problem=problem))
 
     def _collect_sums(self) -> None:
         for place, (node, is_racy) in list(self._summing.items()):
@@ -505,11 +532,15 @@ class Scanner:
     def _note_save(self, old: Local, new: Local) -> None:
         if len(self._state.saved_here) < SAVES_MAX:
             self._state.saved_here[old.identity] = new.identity
+            if old.inode in self._hinted_inodes:
+                self._state.saved_with_events.add(old.identity)
 
     def _put(self, place: Place, node: Local | None) -> None:
         old = self._tree.get(place)
         if place not in self._tree.unsure and not (old and node and old.may_be(node)):
             has_arrived = node is not None and node.inode in self._hinted_inodes
+            if old is not None:
+                self._suspects.note_known(old.identity)
             self._suspects_rename |= old is not None or has_arrived
             if old and node and old.birth and node.birth and not (old.key or node.key):
                 self._note_save(old, node)

@@ -97,6 +97,7 @@ class State:
         # What saved files have become since the last rest: ids at the cluster, and identities here.
         self.saved_there: dict[int, int] = {}
         self.saved_here: dict[tuple[int, int], tuple[int, int]] = {}
+        self.saved_with_events: set[tuple[int, int]] = set()  # those that it has seen happen
         query = "SELECT folder, name FROM nodes WHERE side=? AND instr(name, ?)"
         self._copies: dict[Place, None] = dict.fromkeys(self.run(query, (LOCAL, CONFLICT_MARK)))
 

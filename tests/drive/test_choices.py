@@ -5,10 +5,11 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from dfs.drive import copy_moves
 from dfs.drive.choices import SETTING, Followed
 from dfs.drive.names import Rules
 from dfs.drive.nodes import IGNORED
-from tests.drive.devices import in_turn, on_drives, reasons, two_devices
+from tests.drive.devices import in_turn, on_drives, reasons, two_devices, with_drives
 from tests.drive.histories import act
 from tests.support.web_files import with_quota
 
@@ -135,3 +136,37 @@ async def test_choices_and_edits_follow_a_move_between_quotas(drives):
     exclusions = msgspec.msgpack.decode(row[0], type=Followed).exclusions
     is_gone = {exclusion.path: exclusion.is_gone for exclusion in exclusions}
     assert is_gone == {b"q/huge": False, b"q/d/film": False, b"old": True}
+
+
+@on_drives
+async def test_a_renamed_ignored_file_is_held_back_when_rewritten_or_its_name_is_reused(drives):
+    device = await drives.device()
+    device.ignored = b"/key\n/pay.xlsx\n/notes.txt\n"
+    device.write("key", b"correct horse battery staple")
+    device.write("pay.xlsx", b"compressed salaries")
+    device.write("notes.txt", b"what to buy tomorrow")
+    act(device, "edit synced.xlsx")
+    await device.sync()
+    act(device, "mv key moved, save moved, edit key, edit other")
+    act(device, "rm pay.xlsx, edit may.xlsx, mv synced.xlsx renamed.xlsx, edit far/new.xlsx")
+    act(device, "save notes.txt, edit new.txt")
+    for _ in range(2):
+        assert reasons(await device.sync("incomplete")).keys() == {"moved", "may.xlsx"}
+        act(device, "edit later.xlsx")
+    uploaded = {"other", "renamed.xlsx", "far/new.xlsx", "new.txt", "later.xlsx"}
+    assert (await drives.files()).keys() == uploaded
+
+
+def test_edits_follow_large_files_and_folders_between_quotas(tmp_path, monkeypatch):
+    monkeypatch.setattr(copy_moves, "SUMMED_MAX_BYTES", 1)
+
+    async def work(drives):
+        await with_quota(drives.site, "/ann/q")
+        one, two = await two_devices(drives, {"d/in/f": b"ff", "d/g": b"gg", "large": b"large"})
+        act(one, "mv d q/e, mv large q/large")
+        act(two, "edit d/in/f, save large")
+        await in_turn(one, two, one)
+        wanted = {"q/e/in/f": b"ff, edited", "q/e/g": b"gg", "q/large": b"large, saved"}
+        assert one.files() == two.files() == wanted
+
+    with_drives(tmp_path, work)

@@ -108,3 +108,20 @@ async def test_only_what_was_private_by_its_local_mode_is_opened_with_that(drive
     await device.sync()
     modes = {path: (await drives.attributes(path)).mode & 0o777 for path in opened}
     assert modes == opened | {"a": 0o600}
+
+
+@on_drives
+async def test_links_end_where_a_stopped_client_cannot_tell_a_save_from_a_rename(drives):
+    files = {"a.odt": b"salaries of May", "b.png": b"a picture", "c.odt": b"the agenda"}
+    device, _ = await two_devices(drives, files)
+    for path in files:
+        await link(drives, path)
+    act(device, "rm a.odt, edit renamed.odt, edit a.odt, rm b.png, edit b.png")
+    await device.sync()
+    assert await linked_paths(drives) == {"b.png", "c.odt"}
+    drives.nursery.start_soon(lambda: device.run(once=False))
+    await drives.clock.sleep(3)
+    act(device, "edit c.tmp, mv c.tmp c.odt, edit other.odt")
+    await drives.clock.sleep(5)
+    assert await drives.files() == device.files()
+    assert await linked_paths(drives) == {"b.png", "c.odt"}
