@@ -44,6 +44,13 @@ def names_of(tables: Readable, inode: int, limit: int) -> tuple[tuple[int, bytes
     return tuple((key_number(at, len(start)), at[len(start) + 8 :]) for at, _ in found)
 
 
+def names_in(tables: Readable, inode: int, directory: int, limit: int) -> list[bytes]:
+    """Return up to `limit` names that the inode has in one directory."""
+    start = NAMES + key(inode) + key(directory)
+    found = tables.scan(SETTINGS, start, NAMES + key(inode) + key(directory + 1))
+    return [at[len(start) :] for at, _ in islice(found, limit)]
+
+
 def follow(transaction: Transaction, changes: Changes) -> None:
     """Note the names that an operation changes. Its changes are not written yet."""
     tables = transaction.tables

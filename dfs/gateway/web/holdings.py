@@ -1,8 +1,9 @@
-"""Ends what a person holds by a right, when that right ends: locks, uploads and notices.
+"""Ends what a person holds by a right, when that right ends: locks, uploads, backups and notices.
 
-A right can end in many ways: with a share, a token, an account, a group, a mode or a move. So
-nothing here reacts to such an event. Each holding is judged by its holder's present rights
-whenever it would have an effect.
+A right can end in many ways: with a share, a token, an account, a group, a mode or a move. So each
+holding is judged by its holder's present rights whenever it would have an effect. Locks, uploads
+and staged backups without a right are also purged, regularly and when a share ends. Otherwise they
+would take space, and a later share would revive them.
 """
 
 from __future__ import annotations

@@ -32,6 +32,7 @@ from dfs.gateway.web.login_checks import LoginChecks
 from dfs.gateway.web.name_locks import NameLocks
 from dfs.gateway.web.share_rights import ShareRights, reached
 from dfs.gateway.web.shared_names import Received, SharedNames
+from dfs.gateway.web.staged_backups import StagedBackups
 from dfs.gateway.web.sync.outlines import Outlines
 from dfs.gateway.web.thumbnails import Thumbnails
 from dfs.gateway.web.uploads import Uploads
@@ -66,6 +67,7 @@ class Parts:
         self.notices = PermittedNotices(env, client, self.accounts, self.holdings)
         self.comments = Comments(env, client, self.accounts)
         self.locks = NameLocks(env, client, self.accounts, self.ancestries, self.holdings.may_hold)
+        self.backups = StagedBackups(env, client, self.ancestries, self.holdings)
         self.people = People(env, client, machine or Machine(env, rules=False))
         self.identities = Identities(env, client, self.people)
         self.events = EventSender(client, "web gateway")

@@ -114,6 +114,18 @@ class ShareRights:
                     right.share_id, new.inode, new.ancestry[-2].attributes.inode, new.name
                 )
 
+    async def follow_hard_link(self, old: Node) -> None:
+        """Pass on the identity of a file that was named by its id or share, and has been saved.
+
+        Any of its names may have been replaced, and the masters take only one of them for a save.
+        """
+        if old.attributes.nlink > 1:
+            identity = await self.identities.held_by(old.inode)
+            if identity.directory == old.directory:
+                with ignoring(errno.ENOENT):
+                    new = await self._client.lookup(old.directory, old.name)
+                    await self.identities.pass_to(identity, new.inode, old.directory)
+
     async def top_of(self, share: Share) -> int:
         """Return the inode that is shared now. It may be in the trash; 0 if it is gone."""
         if share.identity:

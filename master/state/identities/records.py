@@ -6,7 +6,8 @@ The index follows from the rows, at a mirror too. A damaged record counts as mis
 
 Values begin with the byte of their format, 1. `#` is a number of 64 bits:
 
-    symlinks    # inode, "i"                   the fields of `Version`, fixed layout
+    symlinks    # inode, "i"                   the fields of `Version`, fixed layout; its `cookie`
+                                               only unless it is 0, from level 10 on
     settings    "identity h", # identity       # holder
                 "identity on"                  nothing more; some inode has had an identity
 """
@@ -32,6 +33,7 @@ from master.tables import SETTINGS, Tables
 
 HOLDERS, IN_USE = b"identity h", b"identity on"
 _VERSION, _HOLDER = struct.Struct(">BQqQ?"), struct.Struct(">BQ")
+_VERSION_SIZES = _VERSION.size, _VERSION.size + len(key(0))
 
 
 class Version(NamedTuple):
@@ -41,15 +43,18 @@ class Version(NamedTuple):
     since_ns: int  # when the identity was assigned
     directory: int  # of several hard links, only one in this directory can be saved over
     is_current: bool = True
+    cookie: int = 0  # the entry of that link, if it was renamed; otherwise it is the oldest there
 
     def encode(self) -> bytes:
-        return _VERSION.pack(FORMAT, *self)
+        fixed = _VERSION.pack(FORMAT, self.identity, self.since_ns, self.directory, self.is_current)
+        return fixed + key(self.cookie) if self.cookie else fixed
 
     @staticmethod
     def decode(value: bytes | None) -> Version | None:
-        if value is None or len(value) != _VERSION.size or value[0] != FORMAT:
+        if value is None or len(value) not in _VERSION_SIZES or value[0] != FORMAT:
             return None
-        return Version(*_VERSION.unpack(value)[1:])
+        version = Version(*_VERSION.unpack_from(value)[1:])
+        return version._replace(cookie=int.from_bytes(value[_VERSION.size :]))
 
 
 def are_in_use(tables: Readable) -> bool:

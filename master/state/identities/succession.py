@@ -10,6 +10,7 @@ A rename keeps the inode, and so the identity. A new inode gets it in these case
 The user must be allowed to write the old file and to read the new one. Otherwise he could change
 what a link shows, or rename a secret into a share. What a person deletes or moves by hand in a
 gateway (`Keep`) is never a step of a save. An inode that holds an identity is no new version.
+Of several hard links, only one can be saved over (`Version`).
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from dfs.namespace.permissions import READ, WRITE, may, owns
 from dfs.namespace.records import Inode, decode_entry, key, key_number
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import DENTRIES, INODES
+from dfs.upgrade.levels import SPEED
 from master.state import copy_moves, name_index
 from master.state.commands import RestoreName
 from master.state.expiring_notes import ExpiringNotes
@@ -34,6 +36,7 @@ from master.state.transaction import Transaction
 from master.state.trash import records as trash
 
 Program = tuple[int, int]  # session and user
+LINKS_MAX = 256  # of one file in one directory, that are compared
 
 
 class _Vacancy(NamedTuple):
@@ -92,9 +95,12 @@ class _Step:
 
     def _leave(self, holder: Inode, at: bytes, version: Version) -> None:
         if new_place := self._arrived.get(holder.number):
-            if holder.nlink > 1 and key_number(at) != version.directory:
+            if holder.nlink > 1 and self._is_other_link(holder.number, at, version):
                 return
-            self._give(holder.number, new_place, version)
+            cookie = 0
+            if holder.nlink > 1 and self._transaction.level >= SPEED:
+                _, cookie = decode_entry(self._changes[DENTRIES][new_place] or b"")
+            self._give(holder.number, new_place, version, cookie)
         elif self._changes[DENTRIES][at] is not None:
             return  # it is replaced: `_arrive` decides
         elif holder.nlink or self._pass_on_removal(holder, at, version):
@@ -138,7 +144,7 @@ class _Step:
         if version is None:
             return
         old, new = self._changed(replaced), self._changed(number)
-        is_other_link = old.nlink > 0 and key_number(at) != version.directory
+        is_other_link = old.nlink > 0 and self._is_other_link(replaced, at, version)
         if is_other_link or not self._may_save(old) or not self._may_publish(new):
             return
         if isinstance(restore := self._transaction.operation, RestoreName):
@@ -176,6 +182,23 @@ class _Step:
                 self._give(number, at, version)
 
     # -- questions
+
+    def _is_other_link(self, holder: int, at: bytes, version: Version) -> bool:
+        """Whether the identity belongs to another name of its holder than the one that it loses."""
+        if key_number(at) != version.directory:
+            return True
+        if self._transaction.level < SPEED:
+            return False
+        ranks = {}
+        for name in (
+            at[8:],
+            *name_index.names_in(self._tables, holder, version.directory, LINKS_MAX),
+        ):
+            entry = self._tables.get(DENTRIES, at[:8] + name)
+            inode, cookie = (0, 0) if entry is None else decode_entry(entry)
+            if inode == holder:  # and not only after this operation
+                ranks[name] = saves.is_temporary(name), cookie != version.cookie, cookie
+        return ranks[at[8:]] != min(ranks.values())
 
     def _may_save(self, old: Inode) -> bool:
         return stat.S_ISREG(old.mode) and (owns(old, self._caller) or may(old, self._caller, WRITE))
@@ -221,6 +244,6 @@ class _Step:
         """Return an inode that gains or loses a name, as it is afterwards."""
         return Inode.decode(number, self._changes[INODES][key(number)] or b"")
 
-    def _give(self, number: int, at: bytes, version: Version) -> None:
-        placed = version._replace(directory=key_number(at))
+    def _give(self, number: int, at: bytes, version: Version, cookie: int = 0) -> None:
+        placed = version._replace(directory=key_number(at), cookie=cookie)
         records.give(self._tables, self._changes, number, placed)

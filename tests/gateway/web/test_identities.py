@@ -16,12 +16,14 @@ from dfs.messages.operations import (
     Create,
     MakeDirectory,
     MakeLink,
+    QuotaState,
     RemoveDirectory,
     Rename,
     RenameFlags,
+    SetQuota,
     Unlink,
 )
-from dfs.messages.trash import SetKeep
+from dfs.messages.trash import ListLost, SetKeep
 from dfs.upgrade import levels
 from master import upgrade
 from tests.files.access_methods import S3, stat
@@ -58,6 +60,12 @@ ONLY_ON_MOUNTS = {
     "exchange before.txt a.txt": "old",
     "ln a.txt a.bak; write new; mv new a.txt": "new",
     "mkdir d; ln a.txt d/a.txt; write d/new; mv d/new d/a.txt": "old",
+    "ln a.txt b.txt; write new; mv new b.txt": "old",
+    "ln a.txt b.txt; write new; mv new a.txt": "new",
+    "ln a.txt b.txt; mv b.txt b.txt~; write b.txt; rm b.txt~": "old",
+    "ln a.txt b.txt; mv a.txt a.txt~; write a.txt; rm a.txt~": "a.txt",
+    "ln a.txt b.txt; mv a.txt c.txt; write new; mv new b.txt": "old",
+    "ln a.txt b.txt; mv a.txt c.txt; write new; mv new c.txt": "new",
     "ln a.txt b.txt; rm a.txt; write a.txt": "old",
 }
 
@@ -283,6 +291,37 @@ def test_a_file_that_is_shared_alone_is_saved_but_never_removed(tmp_path):
     on_site(tmp_path, work, masters=1)
 
 
+def test_staged_backups_end_with_their_share_and_the_receivers_own_work_stays(tmp_path):
+    async def work(site):
+        ann, bob = await site.user(ANN), await site.user(BOB, 1)
+        given = await share(ann, await site.put(ANN, "/ann/a"), users=["bob"], permission="edit")
+        await share(ann, await site.put(ANN, "/ann/b"), users=["bob"], permission="edit")
+        dav = Dav(site, "/dav/Shared%20with%20me", bob)
+        await dav.run("mv a a~; write a; mv a a~; write a; mv a~ a.orig; mv b b~; write b")
+        await dav.write("own.tmp")
+        await bob.good("COPY", f"{dav.top}/a", destination=f"{dav.top}/a.bak")
+        await ann.good("DELETE", f"shares/{given['share_id']}")
+        staging = (await stat(site, "/bob/.webdav-saves")).inode
+        entries, _ = await site.mount.entries_after(staging, b"", 10, b"")
+        assert [entry.name for entry in entries] == [b"b~", b"own.tmp"]
+        assert not (await site.mount.cluster_call(ListLost(staging, ROOT, None))).lost
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_a_save_by_id_keeps_the_link_whichever_name_the_gateway_finds(tmp_path):
+    async def work(site):
+        ann = await site.user(ANN)
+        file = await site.put(ANN, "/ann/b", b"old")
+        link = await link_to(ann, file)
+        await Mount(site, "/ann").ln("b", "a")
+        elsewhere = await site.user(ANN, 1)
+        await elsewhere.good("PUT", f"files/{file}/content", b"new")
+        assert await sent_by(site, link) == "new"
+
+    on_site(tmp_path, work, masters=1)
+
+
 def test_what_is_moved_into_a_team_folder_becomes_the_teams(tmp_path):
     async def work(site):
         ann, bob = await site.user(ANN), await site.user(BOB, 1)
@@ -339,17 +378,40 @@ def test_a_receiver_takes_only_a_copy_out_of_a_share(tmp_path):
     on_site(tmp_path, work, masters=1)
 
 
-def test_an_object_keeps_its_link_when_its_delete_marker_is_removed(tmp_path):
+@pytest.mark.parametrize("has_quota", [False, True])
+def test_a_version_of_s3_comes_back_with_its_own_link_and_no_other(tmp_path, has_quota):
     async def work(site):
         ann, s3 = await site.user(ANN), await S3.at(site)
+        if has_quota:
+            bucket = (await stat(site, "/s3/box")).inode
+            await site.mount.perform(SetQuota(bucket, 1000, 0, int(QuotaState.IN_FORCE), ROOT))
         enabled = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
         await s3.good("PUT", "/box?versioning", enabled)
-        await s3.good("PUT", "/box/a", b"first")
-        link = await link_to(ann, (await stat(site, "/s3/box/a")).inode)
-        await s3.good("PUT", "/box/a", b"second")
-        marker = (await s3.begin("DELETE", "/box/a")).headers["x-amz-version-id"]
-        assert await sent_by(site, link) is None
-        await s3.good("DELETE", f"/box/a?versionId={marker}")
-        assert await sent_by(site, link) == "second"
+        links = []
+
+        async def add(method, data=b"", *, is_shared=False):
+            version = (await s3.begin(method, "/box/a", data)).headers["x-amz-version-id"]
+            if is_shared:
+                links.append(await link_to(ann, (await stat(site, "/s3/box/a")).inode))
+            return version
+
+        async def sent_without(*versions):
+            for version in versions:
+                await s3.good("DELETE", f"/box/a?versionId={version}")
+            return [await sent_by(site, link) for link in links]
+
+        await add("PUT", b"secret")
+        after_secret = await add("DELETE")
+        first = await add("PUT", b"first", is_shared=True)
+        second = await add("PUT", b"second")
+        marker = await add("DELETE")
+        assert await sent_without() == [None]
+        assert await sent_without(marker) == ["second"]
+        marker = await add("DELETE")
+        other = await add("PUT", b"other", is_shared=True)
+        assert await sent_without(marker, other) == ["second", None]
+        assert await sent_without(second) == ["first", None]
+        assert await sent_without(after_secret, first) == [None, None]
+        assert (await ann.ask("GET", "content/s3/box/a")).data == b"secret"
 
     on_site(tmp_path, work, masters=1)

@@ -78,6 +78,7 @@ class Rules:
     like: Attributes | None = None  # the file whose attributes the new one gets
     still: Callable[[], Awaitable[None]] = nothing  # has the client wait during long work
     storage_class: int | None = None  # None: that of the directory
+    prepare: Callable[[Found], Awaitable[None]] | None = None  # gets the file while it is hidden
 
     async def are_idle(self) -> bool:
         """Whether the object may get its name without any check."""
@@ -314,6 +315,8 @@ class Objects:
         named = Found(new.key, new.directory, name, new.attributes, new.record, new.promotions)
         if rules.like is not None:
             await take_after(files, new.attributes, rules.like, is_peoples=bucket.as_mounted)
+        if rules.prepare is not None:
+            await rules.prepare(new)
         if rules.taker is not None and _is_given(new, rules.taker):
             await files.change(SetAttributes(new.attributes.inode, ROOT, uid=rules.taker))
         if rules.notice is not None:

@@ -18,6 +18,7 @@ import os
 import stat
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from functools import partial
 
 from dfs.client import Client, origin
 from dfs.client.classes import set_class
@@ -30,6 +31,7 @@ from dfs.files.user_files import listed
 from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import record as records
+from dfs.gateway.s3.store import version_identities
 from dfs.gateway.s3.store.buckets import Bucket, Buckets
 from dfs.gateway.s3.store.files import RECORD, Files, is_errno
 from dfs.gateway.s3.store.objects import ATTEMPTS, MODE, Objects, Rules
@@ -121,6 +123,7 @@ class Versions:
             attributes = await new.finish()
             await self._objects.describe(files, attributes, found.handed_on(), is_sure=is_sure)
             await take_after(files, attributes, found.attributes, is_peoples=bucket.as_mounted)
+            await version_identities.note_copy(files, found.attributes.inode, attributes.inode)
             await files.give_name(directory, new.temporary, directory, name)
 
     def _name(self, id_: str, letter: bytes) -> bytes:
@@ -264,10 +267,14 @@ class Versions:
         record.id = "" if newest.id == NULL else newest.id
         like, files = newest.found.attributes, self._files.anew()
         is_given = like.storage_class == await self._objects.classes.given(bucket, key)
-        rules = Rules(check, like=like, storage_class=None if is_given else like.storage_class)
+        storage_class = None if is_given else like.storage_class
+        prepare = None
+        if instead_of is not None:
+            prepare = partial(version_identities.keep_apart, files, newest.found, instead_of)
+        rules = Rules(check, like=like, storage_class=storage_class, prepare=prepare)
         origin.note_read_of_version(like.inode, bucket.directory, os.fsencode(key))
         identities = IdentityFinder(self._client)
-        (identity,) = await identities.of_versions([like.inode])
+        identity = await version_identities.identity_of(files, like.inode)
         try:
             back = await self._objects.copy(files, newest.found, bucket, key, record, rules)
         except S3Error as error:

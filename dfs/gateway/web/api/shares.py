@@ -404,6 +404,7 @@ async def end(call: Call) -> None:
     if share.may_change:
         await call.parts.uploads.purge_forbidden()
         await call.parts.locks.purge()
+    await call.parts.backups.purge()
 
 
 async def _may_end(call: Call, share: stored.Share, node: Node | None) -> bool:
@@ -461,6 +462,7 @@ async def replace_file(call: Call, node: Node, options: SaveOptions, body: Body)
     new, _ = await Destination.of(call, Node(node.ancestry[:-1], node.rights), options).save(body)
     call.note(str(new.inode), new.name)
     await call.parts.share_rights.follow(node, new)
+    await call.parts.share_rights.follow_hard_link(node)
     moved = (one._replace(top=new.inode) if one.top == node.inode else one for one in node.rights)
     return Node(new.ancestry, tuple(moved))
 

@@ -185,6 +185,8 @@ async def copy(call: Call, resource: Resource) -> Response:
         else:
             await _clear_unlike(work, source, to)
             await work.copy(source, to.parent(), to.names[-1])
+    if to.is_in_shared and single_shares.is_single_share(resource):
+        await single_shares.note_backup(call, source, to)
     return Response(204 if to.node else 201)
 
 

@@ -2,7 +2,8 @@
 
 They put that name beside the file, into "Shared with me", which is no real folder. So temporary
 names there lie in the folder `STAGING` of the person's home, and count against that quota. Moving
-one onto a shared file replaces the contents of that file.
+one onto a shared file replaces the contents of that file. That folder has no trash, where a backup
+would outlast the share.
 
 The receiver may neither delete nor rename the shared file. When a program does so as a step of its
 save, the answer is "done", and the file stays until the new version replaces it.
@@ -14,7 +15,7 @@ import errno
 from dataclasses import replace
 
 from dfs.client.classes import set_class
-from dfs.errors import os_failure
+from dfs.errors import Code, ignoring, os_failure
 from dfs.files.user_files import CHANGE
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.call import Call
@@ -22,6 +23,7 @@ from dfs.gateway.web.dav import safe_saves
 from dfs.gateway.web.dav.resources import STAGING, Resource, home_of, shared, staging_of
 from dfs.gateway.web.job_steps import Work
 from dfs.messages.common import ROOT
+from dfs.messages.trash import SetKeep
 from dfs.namespace import saves
 from dfs.namespace.permissions import WRITE
 from dfs.namespace.storage_classes import key_of, when_restored
@@ -52,6 +54,8 @@ async def staged(call: Call, resource: Resource) -> Resource:
         return resource
     files = call.files(home.caller_for(CHANGE))
     folder = await files.have_directory(home.inode, STAGING, 0o700)
+    with ignoring(Code.ERRNO):  # a cluster of an older release has no trash
+        await files.client.cluster_call(SetKeep(folder.inode, 0, ROOT))
     strictest = max((node.attributes.storage_class for node in documents), key=key_of)
     if (fitting := when_restored(folder.storage_class, strictest)) != folder.storage_class:
         await set_class(files.client, folder.inode, fitting, ROOT)
@@ -74,7 +78,14 @@ async def back_up(call: Call, document: Node, to: Resource) -> None:
     await call.require_removable(document)
     with Work(call, "replace") as work:
         await work.copy(document, to.parent(), to.names[-1])
+    await note_backup(call, document, to)
     await safe_saves.note_vacated(call, to.parent(), document)
+
+
+async def note_backup(call: Call, document: Node, to: Resource) -> None:
+    """Have the copy that was just staged removed when the right to its original ends."""
+    if copy := await call.finder.child(to.parent(), to.names[-1]):
+        await call.parts.backups.note(call.principal.account.uid, document, copy)
 
 
 async def seems_free(call: Call, to: Resource) -> bool:
@@ -91,6 +102,7 @@ async def save(call: Call, temporary: Resource, document: Node) -> None:
     staging = temporary.parent()
     with Work(call, "replace") as work:
         await work.copy(source, Node(document.ancestry[:-1], document.rights), document.name)
+    await call.parts.share_rights.follow_hard_link(document)
     await discard(call, staging, source)
 
 

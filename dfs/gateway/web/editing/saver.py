@@ -252,6 +252,7 @@ class Saver:
         last, *others = task.log.state.typists or [ROOT.uid]
         async with self._parts.events.recording(ORIGIN, last):
             await self._save(task, node)
+        await self._parts.share_rights.follow_hard_link(node)
         for uid in others:
             async with self._parts.events.recording(ORIGIN, uid):
                 origin.note("save", node.directory, node.name, "together with others")

@@ -1,0 +1,72 @@
+"""Removes the backups that WebDAV programs make of a file which is shared without its folder.
+
+They lie in the receiver's home (`dfs.gateway.web.dav.single_shares`), and go when he may no longer
+read the file. What he has uploaded there himself stays. The document `web-backups/INODE` is the
+`Backup` with that inode, as JSON.
+"""
+
+from __future__ import annotations
+
+import errno
+
+import msgspec
+
+from dfs.client import Client
+from dfs.errors import ignoring
+from dfs.files.documents import Documents
+from dfs.files.identities import IdentityFinder
+from dfs.files.user_files import Files, stamp_of
+from dfs.gateway.common.ancestors import AncestryFinder
+from dfs.gateway.common.rights import Node
+from dfs.gateway.web.holdings import Holdings
+from dfs.messages.common import ROOT
+from dfs.namespace.permissions import READ
+from dfs.runtime import Env
+
+FOLDER = "web-backups"
+
+
+class Backup(msgspec.Struct, frozen=True):
+    """`original` is the inode of the shared file. It counts only if that has no `identity`."""
+
+    uid: int
+    staging: int
+    original: int
+    identity: int
+
+
+class StagedBackups:
+    def __init__(
+        self, env: Env, client: Client, ancestries: AncestryFinder, holdings: Holdings
+    ) -> None:
+        self._documents = Documents(env, client, Backup, FOLDER)
+        self._files = Files(env, client, ROOT, lasts=True)
+        self._identities = IdentityFinder(client)
+        self._ancestries = ancestries
+        self._holdings = holdings
+
+    async def note(self, uid: int, original: Node, copy: Node) -> None:
+        identity = await self._identities.held_by(original.inode)
+        backup = Backup(
+            uid=uid, staging=copy.directory, original=original.inode, identity=identity.number
+        )
+        await self._documents.add(str(copy.inode), backup)
+
+    async def purge(self) -> None:
+        """Remove the backups whose right has ended, and forget those that are gone."""
+        async for inode, backup in self._documents.each():
+            paths = [path async for path in self._ancestries.to(int(inode))]
+            staged = [path[-1] for path in paths if path[-2].attributes.inode == backup.staging]
+            if staged and await self._may_read(backup):
+                continue
+            with ignoring(errno.EPERM, errno.ESTALE):  # the next purge tries again
+                for step in staged:
+                    await self._files.unlink(backup.staging, step.name, stamp_of(step.attributes))
+                await self._documents.remove(inode)
+
+    async def _may_read(self, backup: Backup) -> bool:
+        inode = backup.original
+        if backup.identity:
+            inode = await self._identities.holder_of(backup.identity)
+        node = await self._holdings.node_for(backup.uid, inode)
+        return node is not None and node.right_to(READ) is not None
