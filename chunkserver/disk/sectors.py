@@ -28,17 +28,19 @@ def datasync(file: File) -> None:
         raise OSError(errno.EIO, text) from error
 
 
-def read_around(file: File, view: memoryview, offset: int) -> tuple[int, list[int]]:
-    """Fill the view.
+def read_around(
+    file: File, view: memoryview, offset: int, *, uncached: bool = False
+) -> tuple[int, list[int]]:
+    """Fill the view; with `uncached` as `File.pread_uncached` does.
 
     Returns the number of bytes, and the blocks (from 0) that the disk cannot read.
     """
-    got = _read(file, view, offset)
+    got = _read(file, view, offset, uncached)
     if got is not None:
         return got, []
     total, bad = 0, []
     for at in range(0, len(view), BLOCK_BYTES):
-        got = _read(file, view[at : at + BLOCK_BYTES], offset + at)
+        got = _read(file, view[at : at + BLOCK_BYTES], offset + at, uncached)
         if got is None:
             bad.append(at // BLOCK_BYTES)
         total += got or 0
@@ -64,19 +66,19 @@ def read_start(file: File, offset: int, length_bytes: int) -> bytes:
     return bytes(data[: file.pread_into(memoryview(data), offset)])
 
 
-def salvage(file: File, offset: int, length_bytes: int) -> bytes:
+def salvage(file: File, offset: int, length_bytes: int, *, uncached: bool = False) -> bytes:
     """The bytes of a range. Parts that the disk cannot read, or behind the end, are zeros."""
     view = memoryview(bytearray(length_bytes))
-    if _read(file, view, offset) is None:
+    if _read(file, view, offset, uncached) is None:
         for at in range(0, length_bytes, SECTOR_BYTES):
-            _read(file, view[at : at + SECTOR_BYTES], offset + at)
+            _read(file, view[at : at + SECTOR_BYTES], offset + at, uncached)
     return bytes(view)
 
 
-def _read(file: File, view: memoryview, offset: int) -> int | None:
+def _read(file: File, view: memoryview, offset: int, uncached: bool) -> int | None:
     """Returns the number of bytes; None after EIO."""
     try:
-        return file.pread_into(view, offset)
+        return file.pread_uncached(view, offset) if uncached else file.pread_into(view, offset)
     except OSError as error:
         if error.errno != errno.EIO:
             raise

@@ -3,9 +3,8 @@
 This reads the file through its own descriptor, without the chunk's turn. So a block that does not
 match is only suspect. `Replica.verify_blocks` decides under the turn whether it is damaged.
 
-Pages are dropped from the page cache before they are read, so that the bytes come from the disk.
-They are dropped again afterwards, so that a scrub does not displace what clients use. Pages that
-are not synced stay, since they are not on the disk yet.
+Reads bypass the page cache. So the bytes come from the disk. A scrub neither evicts what clients
+use nor fills the memory with what they do not. Pieces and copies of packs are replica files, too.
 """
 
 from __future__ import annotations
@@ -26,13 +25,12 @@ class Precheck:
 
     def __init__(self, file: File, handle: int) -> None:
         self._file = file
-        file.forget(0, DATA_OFFSET)
-        slots = sectors.salvage(file, 0, layout.HEADER_BYTES)
+        slots = sectors.salvage(file, 0, layout.HEADER_BYTES, uncached=True)
         found = layout.valid_headers(slots)
         self.bad_header = not found or bool(layout.bad_slots(slots, handle))
         self.length_bytes = layout.true_length(found[0][0], file.size()) if found else 0
         self.suspects = 0
-        self._table = sectors.salvage(file, TABLE_OFFSET, TABLE_BYTES)
+        self._table = sectors.salvage(file, TABLE_OFFSET, TABLE_BYTES, uncached=True)
 
     def look(self, offset: int, length_bytes: int) -> None:
         """Check a range of the data. It has to begin at a block."""
@@ -40,16 +38,12 @@ class Precheck:
         if stop <= offset:
             return
         position, view = DATA_OFFSET + offset, memoryview(bytearray(stop - offset))
-        # Up to the end of the last block, since a partial page would stay in the cache.
-        whole_bytes = layout.block_count(len(view)) * BLOCK_BYTES
-        self._file.forget(position, whole_bytes)
-        got, bad = sectors.read_around(self._file, view, position)
+        got, bad = sectors.read_around(self._file, view, position, uncached=True)
         for at in range(0, len(view), BLOCK_BYTES):
             piece, block = view[at : at + BLOCK_BYTES], (offset + at) // BLOCK_BYTES
             unread = at // BLOCK_BYTES in bad or (not bad and at + len(piece) > got)
             if unread or checksum(piece) != self._entry(block, len(piece)):
                 self.suspects |= 1 << block
-        self._file.forget(position, whole_bytes)
 
     def _entry(self, block: int, length_bytes: int) -> int:
         packed = self._table[block * ENTRY_BYTES : (block + 1) * ENTRY_BYTES]

@@ -46,6 +46,14 @@ class File(Protocol):
         """Like `pread_into`, but returns None if it would have to wait for the disk."""
         ...
 
+    def pread_uncached(self, buffer: memoryview, offset: int) -> int:
+        """Like `pread_into`, but from the disk itself. The page cache stays as it is.
+
+        Data that is not synced yet is read as it was written. No other thread may use this `File`
+        meanwhile.
+        """
+        ...
+
     def load(self, offset: int, length_bytes: int) -> None:
         """Wait until that range is in the page cache. Nothing is copied."""
         ...
@@ -79,6 +87,20 @@ class File(Protocol):
     def size(self) -> int: ...
 
     def close(self) -> None: ...
+
+
+class SharedFile(File, Protocol):
+    """A file that several processes have open, and change in turns."""
+
+    def lock(self) -> None:
+        """Lock the file until `unlock` or `close`. BlockingIOError if another opener has it."""
+        ...
+
+    def unlock(self) -> None: ...
+
+    def is_deleted(self) -> bool:
+        """Whether its path no longer leads to this file."""
+        ...
 
 
 @dataclass(slots=True)
@@ -148,6 +170,13 @@ class Disk(Protocol):
 
     def open(self, path: str, *, write: bool = False, create: bool = False) -> File:
         """Open a file. `create` (with `write`) creates a missing one. Raises OSError."""
+        ...
+
+    def open_shared(self, directory: str, name: str) -> SharedFile:
+        """Open a file for writing in a directory of mode 0700. Both are created if missing.
+
+        Raises OSError, with EPERM if the directory is not private and cannot be made so.
+        """
         ...
 
     def read_file(self, path: str) -> bytes: ...

@@ -77,6 +77,13 @@ class Env(Protocol):
         """
         ...
 
+    async def run_abandonable(self, work: Callable[[], T], lane: str = "") -> T:
+        """Like `run_blocking`, but a cancelled caller goes on at once, while the work may not end.
+
+        The work keeps its place in the lane until it does.
+        """
+        ...
+
     async def run_beside(self, task: Callable[[], Awaitable[None]]) -> None:
         """Run an async function that blocking calls in this event loop do not delay.
 

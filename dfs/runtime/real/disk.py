@@ -13,6 +13,7 @@ from __future__ import annotations
 import ctypes
 import errno
 import fcntl
+import mmap
 import os
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -26,6 +27,7 @@ from dfs.runtime.linux import pread_nowait
 from dfs.runtime.network import Buffer, remaining
 from dfs.runtime.real.encryption import encryption
 from dfs.runtime.real.key_value import RealKeyValue, sync_directory, verify_file
+from dfs.runtime.real.private_files import open_private
 
 IOV_MAX = os.sysconf("SC_IOV_MAX")
 TEMPORARY_SUFFIX = ".tmp"
@@ -73,6 +75,36 @@ class RealFile:
                 return filled if offset + filled >= self.size() else None
             filled += got
         return filled if self._may_read_cached else None
+
+    def pread_uncached(self, buffer: memoryview, offset: int) -> int:
+        """Uses O_DIRECT. A file system without it has the range dropped from the page cache."""
+        try:
+            return self._pread_direct(buffer, offset) if len(buffer) else 0
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+        self.forget(offset, len(buffer))
+        got = self.pread_into(buffer, offset)
+        self.forget(offset, len(buffer))
+        return got
+
+    def _pread_direct(self, buffer: memoryview, offset: int) -> int:
+        """O_DIRECT needs aligned offsets and memory. No other thread may use the file now."""
+        skipped = offset % mmap.PAGESIZE
+        wanted = skipped + len(buffer)
+        pages = memoryview(mmap.mmap(-1, wanted + -wanted % mmap.PAGESIZE, mmap.MAP_PRIVATE))
+        flags = fcntl.fcntl(self._fd, fcntl.F_GETFL)
+        fcntl.fcntl(self._fd, fcntl.F_SETFL, flags | os.O_DIRECT)
+        try:
+            got = filled = os.preadv(self._fd, [pages], offset - skipped)
+            while got and filled < wanted and filled % mmap.PAGESIZE == 0:
+                got = os.preadv(self._fd, [pages[filled:]], offset - skipped + filled)
+                filled += got
+        finally:
+            fcntl.fcntl(self._fd, fcntl.F_SETFL, flags)
+        found = pages[skipped : min(filled, wanted)]
+        buffer[: len(found)] = found
+        return len(found)
 
     def load(self, offset: int, length_bytes: int) -> None:
         """Unlike fadvise(2) this waits, and lets the kernel read ahead in large pieces."""
@@ -144,6 +176,22 @@ class RealFile:
             os.close(fd)
 
 
+class RealSharedFile(RealFile):
+    """Its lock is flock(2), which also keeps the openers within one process apart."""
+
+    def lock(self) -> None:
+        fcntl.flock(self._fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+    def unlock(self) -> None:
+        fcntl.flock(self._fd, fcntl.LOCK_UN)
+
+    def is_deleted(self) -> bool:
+        try:
+            return not os.path.samestat(os.fstat(self._fd), os.stat(self._path))
+        except FileNotFoundError:
+            return True
+
+
 class RealDisk:
     """The machine's file systems."""
 
@@ -158,6 +206,10 @@ class RealDisk:
     def open(self, path: str, *, write: bool = False, create: bool = False) -> RealFile:
         flags = os.O_CLOEXEC | (os.O_RDWR if write else os.O_RDONLY) | (os.O_CREAT if create else 0)
         return RealFile(path, os.open(path, flags, 0o600), self._slow_sync)
+
+    def open_shared(self, directory: str, name: str) -> RealSharedFile:
+        descriptor = open_private(directory, name)
+        return RealSharedFile(os.path.join(directory, name), descriptor, self._slow_sync)
 
     def read_file(self, path: str) -> bytes:
         file = self.open(path)

@@ -94,6 +94,10 @@ class RealEnv:
         """Run in a worker thread, at most `lane_limit` at a time per lane and event loop."""
         return await trio.to_thread.run_sync(work, limiter=self._limiter(lane))
 
+    async def run_abandonable(self, work: Callable[[], T], lane: str = "") -> T:
+        limiter = self._limiter(lane)
+        return await trio.to_thread.run_sync(work, limiter=limiter, abandon_on_cancel=True)
+
     def _limiter(self, lane: str) -> trio.CapacityLimiter:
         lanes = self._lanes.get({})
         self._lanes.set(lanes)

@@ -48,6 +48,7 @@ class Media:
         self.chance = chance
         self.trace = trace
         self.locks: dict[str, SimEnv] = {}
+        self.file_locks: dict[Inode, SimSharedFile] = {}
         self.boot = 1
         self._names: dict[str, Inode] = {}
         self._directories: dict[str, None] = {"/": None}
@@ -290,6 +291,12 @@ class SimFile:
             return None
         return self._inode.read_into(buffer, offset)
 
+    def pread_uncached(self, buffer: memoryview, offset: int) -> int:
+        self._check_read(offset, len(buffer))
+        if self._media.read_delay_s:
+            self._env.charge(self._media.read_delay_s, _READS_MAX_S)
+        return self._inode.read_uncached_into(buffer, offset)
+
     def load(self, offset: int, length_bytes: int) -> None:
         self.pread_into(memoryview(bytearray(length_bytes)), offset)
 
@@ -356,6 +363,23 @@ class SimFile:
         self._media.check(self._path, operation)
 
 
+class SimSharedFile(SimFile):
+    """A file with a lock, which ends with its holder."""
+
+    def lock(self) -> None:
+        holder = self._media.file_locks.get(self._inode, self)
+        if holder is not self and holder._open and not holder._env.dead:
+            raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
+        self._media.file_locks[self._inode] = self
+
+    def unlock(self) -> None:
+        if self._media.file_locks.get(self._inode) is self:
+            del self._media.file_locks[self._inode]
+
+    def is_deleted(self) -> bool:
+        return not self._media.exists(self._path) or self._media.inode(self._path) != self._inode
+
+
 class SimDisk:
     """One incarnation's view of its media. Paths are normalized, and absolute from `/`."""
 
@@ -384,6 +408,12 @@ class SimDisk:
         else:
             inode = self._media.inode(path)
         return SimFile(self._media, self._env, path, inode, write)
+
+    def open_shared(self, directory: str, name: str) -> SimSharedFile:
+        self.make_directory(directory)
+        path = self._at(f"{directory}/{name}", "write")
+        inode = self._media.inode(path) if self._media.exists(path) else self._media.create(path)
+        return SimSharedFile(self._media, self._env, path, inode, write=True)
 
     def read_file(self, path: str) -> bytes:
         return self._media.inode(self._at(path, "read")).read_all()

@@ -143,6 +143,17 @@ class SimEnv:
             self.check_alive()
             return result.unwrap()
 
+    async def run_abandonable(self, work: Callable[[], T], lane: str = "") -> T:
+        """As `run_blocking`, but its waits can be cancelled."""
+        await self._timeline.sleep(self._chance.uniform(_BLOCKING_MIN_S, _BLOCKING_MAX_S))
+        await self._disk.until_it_works(lane)
+        self.check_alive()
+        result, cost_s = self._inline(work)
+        if cost_s > 0:
+            await self._timeline.sleep(cost_s)
+        self.check_alive()
+        return result.unwrap()
+
     def _inline(self, work: Callable[[], T]) -> tuple[outcome.Maybe[T], float]:
         if self._blocking_cost_s is not None:
             raise RuntimeError("blocking work does not nest")

@@ -68,6 +68,15 @@ class Inode:
             done += step
         return total
 
+    def read_uncached_into(self, buffer: memoryview, offset: int) -> int:
+        """Read from the platter, except for pages that are still to be written there."""
+        found = Inode()
+        found.size = self.size
+        for page in range(offset // PAGE_BYTES, -(-(offset + len(buffer)) // PAGE_BYTES)):
+            source = self._pages if page in self._dirty else self._stable_pages
+            found._pages[page] = source.get(page, _ZERO_PAGE)
+        return found.read_into(buffer, offset)
+
     def read_all(self) -> bytes:
         data = bytearray(self.size)
         self.read_into(memoryview(data), 0)
