@@ -13,6 +13,7 @@ from typing import Any
 import trio
 
 from chunkserver.advertised_address import own_address
+from chunkserver.checksum_tables import read_tables
 from chunkserver.data_path import DataPath
 from chunkserver.disk.moving import ReplicaMover
 from chunkserver.disk.store import Store
@@ -29,6 +30,7 @@ from chunkserver.snapshot_sync import fence_while_away, sync_frozen
 from dfs.config import Chunkserver
 from dfs.config.key_file import Keyring
 from dfs.errors import Code, Failure
+from dfs.messages.chunks import ReadTables
 from dfs.messages.cluster import FenceFresh, FetchReplica, SettleChunk
 from dfs.messages.snapshots import SyncFrozen
 from dfs.metrics.monitor import Monitor
@@ -80,18 +82,18 @@ class ChunkServer:
             data_path = DataPath(self._env, self._config, self.store, pool, self._address)
             scrub = Scrub(self._env, self._config, self.store)
             await scrub.load()
-            listing = Listing(self._env, self._config.limits, self.store)
             handlers = {
                 **data_path.handlers(),
                 **member.handlers(),
                 **scrub.handlers(),
-                **listing.handlers(),
+                **Listing(self._env, self._config.limits, self.store).handlers(),
                 **LocalReads(self._env, self.store).handlers(),
                 **key_handlers(self._endpoint),
             }
             about = self.store, Pool(self._endpoint, nursery), self._address, self._ask_leader
             packs = self.metrics.packs = PackService(self._env, self._config, *about)
             await packs.storage.load()
+            handlers[ReadTables] = partial(read_tables, member, packs)
             address = await self._listen(nursery, packs.around(handlers))
             source = ResyncSource(self._env, self._config, self.store, member, pool, self._address)
             copier = Copier(self._env, self._config, self.store, member, pool)

@@ -21,12 +21,12 @@ from dfs.messages.cluster import RegisterServer
 from dfs.messages.metadata import OpenSession
 from dfs.rpc import Handlers, Request
 from dfs.rpc.codec import encode
-from dfs.upgrade.levels import AT_REST, HIGHEST, LEVELS, Release, refusal
+from dfs.upgrade.levels import AT_REST, HIGHEST, LEVELS, SPEED, Release, refusal
 from master.chunks.servers import Chunkservers
 from master.clients.sessions import LiveSessions
 from master.raft import formats
 from master.shared import Shared
-from master.state import queries
+from master.state import founding, queries
 from master.state.commands import CommandBatch, RaiseLevel
 from master.state.level import level_of
 from master.state.snapshots import NEW_NS
@@ -59,7 +59,8 @@ class Upgrade:
         level = self._needed = level_of(self._tables) + 1
         now_ns = self._raft.clock.now_ns()
         is_new = self._began_at == 0 and now_ns - queries.born_ns(self._tables) < NEW_NS
-        batch = CommandBatch(now_ns, (encode(RaiseLevel(level, is_new)),))
+        founding_id = founding.new_id(self._env.random) if level == SPEED else 0
+        batch = CommandBatch(now_ns, (encode(RaiseLevel(level, is_new, founding_id)),))
         try:
             await self._raft.commit(formats.pack_raise(encode(batch)))
         except Failure as failure:

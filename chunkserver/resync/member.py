@@ -165,7 +165,10 @@ class ResyncMember:
         return Reply(ChunkData(answer[1]), (answer[0],) if len(answer[0]) else ())
 
     async def _table(self, request: Request) -> Reply:
-        message: ReadTable = request.message
+        return await self.table(request.message)
+
+    async def table(self, message: ReadTable) -> Reply:
+        """Return the answer to that message. Raises Failure."""
         async with self._store.turns.enter(message.handle):
             entry = self._store.find(message.handle)
             if entry.state is ReplicaState.JOINING:  # perhaps only the fence of a fresh chunk

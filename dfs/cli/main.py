@@ -54,6 +54,7 @@ SECTIONS: dict[str, dict[str, str]] = {
         "mount": "Mount the cluster at a directory.",
         "umount": "Unmount it.",
         "sync": "Make everything written through a mount durable.",
+        "cache": "The cache on this machine's disk: warm, status, clear.",
         "csi": "Give volumes to the pods of Kubernetes.",
         "bench": "Measure how fast a mount or another directory is.",
     },

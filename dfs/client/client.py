@@ -531,10 +531,14 @@ async def open_client(
                 for work in (shared.sessions.keep, shared.access_times.run, shared.quotas.run):
                     nursery.start_soon(work)
                 nursery.start_soon(client.use.run)
+                if hard and shared.disk_cache:  # a mount reports a wrong directory at its start
+                    shared.disk_cache.updater.start()
                 yield client
             finally:
                 with trio.CancelScope(shield=True):
                     await client.end()
+                    if shared.disk_cache:
+                        await shared.disk_cache.updater.end()
                 nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:
         if len(group.exceptions) > 1:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from prometheus_client.core import Metric
 
 from dfs.client.client import Client
+from dfs.client.disk_cache.updater import CacheMeter
 from dfs.client.shared import Shared
 from dfs.metrics.families import counter, gauge, histogram
 
@@ -29,6 +30,19 @@ COUNTERS = {
     "dropped_replicas": "Replicas taken out of their chunk's set because they failed a write.",
     "write_errors": "Writes that failed for good; write, fsync or close reports them.",
     "lost_sessions": "Sessions that expired; files that were open are lost.",
+}
+# The same for `CacheMeter`. Without a `cache_dir` they are 0.
+DISK_CACHE_COUNTERS = {
+    "hit_bytes": "Data read from the disk cache.",
+    "miss_bytes": "Data that could have been in the disk cache, and came from chunkservers.",
+    "stored_bytes": "Data added to the disk cache.",
+    "skipped_bytes": "Data not added: the cache was full, its disk busy, or the data changing.",
+    "validations": "Checksum tables requested to validate cached blocks.",
+    "errors": "Damaged blocks, and accesses of the cache's disk that failed or took too long.",
+}
+DISK_CACHE_GAUGES = {
+    "used_bytes": "Space that blocks take in the disk cache, for all its processes.",
+    "limit_bytes": "The most space that the disk cache takes.",
 }
 
 
@@ -54,6 +68,11 @@ class ClientMetrics:
         about = "Changes of names and attributes, all attempts and failovers included."
         name = PREFIX + "operation_duration_seconds"
         yield histogram(name, about, meter.operations, "operation")
+        of_cache = self._shared.disk_cache.meter if self._shared.disk_cache else CacheMeter()
+        for name, about in DISK_CACHE_COUNTERS.items():
+            yield counter(f"{PREFIX}disk_cache_{name}", about, getattr(of_cache, name))
+        for name, about in DISK_CACHE_GAUGES.items():
+            yield gauge(f"{PREFIX}disk_cache_{name}", about, getattr(of_cache, name))
 
     def _gauges(self) -> Iterator[tuple[str, float, str]]:
         shared, meter = self._shared, self._shared.meter

@@ -15,6 +15,8 @@ from dfs.client.chunks.packet import Grid
 from dfs.client.chunks.preallocation import ChunkPreallocator
 from dfs.client.chunks.servers import Servers
 from dfs.client.chunks.stalls import Stalls
+from dfs.client.disk_cache.cache import DiskCache
+from dfs.client.disk_cache.validation import TableFetcher
 from dfs.client.file.budget import ByteBudget
 from dfs.client.file.read_cache import ReadCache
 from dfs.client.file.sizes import SizeAnnouncer
@@ -114,6 +116,10 @@ class Shared:
         self.cache = ReadCache(limits.cache_bytes)
         self.buffers = BufferPool(min(rpc.buffer_pool_bytes, IDLE_BUFFERS * limits.packet_bytes))
         self.grid = Grid(limits.packet_bytes)
+        self.disk_cache: DiskCache | None = None
+        if config.cache_dir:
+            tables = TableFetcher(self.pool, self.servers, limits.read_timeout_s)
+            self.disk_cache = DiskCache(env, config, nursery, tables, self.buffers)
 
     def backoff(self) -> Backoff:
         """Return the waits of a new series of attempts, which ends after `limits.retry_for_s`."""

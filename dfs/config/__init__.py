@@ -421,6 +421,9 @@ class ClientLimits:
     close_timeout_s: float = 60.0  # time for flushing everything when the client ends
     parallel_files: int = 8  # files that one command copies or reads at a time
     watch_interval_s: float = 1.0  # interval at which a waiting command checks the cluster
+    # Data that waits to be written to `cache_dir`; what exceeds this is not cached.
+    cache_dir_queue_bytes: int = 32 << 20
+    cache_dir_timeout_s: float = 0.5  # time for a read from `cache_dir`; then servers are asked
 
 
 @dataclass(frozen=True)
@@ -490,6 +493,10 @@ class Client:
     # Source of accounts' names and groups: "dfs", or "system" for this machine's.
     people: str = "dfs"
     gateway: Gateway = field(default_factory=Gateway)
+    cache_dir: str = ""  # directory of a cache of file data on this machine's disk; "": none
+    cache_dir_bytes: int = 10 << 30  # most disk space that this cache takes; 16 MiB at least
+    # Whether this cache also keeps files whose storage class has a key. It does not encrypt them.
+    cache_dir_encrypted: bool = False
 
 
 def load_key(path: str) -> bytes:

@@ -33,11 +33,14 @@ _CALLED = {
     dict: "a [table]",
 }
 _PORT_MAX, _PORT_DIGITS = 65_535, 5
+_CACHE_DIR_MIN_BYTES = 16 * 10**6
+_CACHE_DIR_MAX_BYTES = 15 << 40  # the cache is one file, and those of ext4 end before 16 TiB
 _MAY_BE_EMPTY = frozenset(
     {
         "advertise",
         "buckets_dir",
         "ca_file",
+        "cache_dir",
         "cluster",
         "keys_dir",
         "machine",
@@ -102,6 +105,7 @@ def load(cls: type[C], path: str, **instead: str | None) -> C:
     made = typing.cast(C, dataclasses.replace(typing.cast(Any, made), **said))
     _check_addresses(made, path)
     _check_choices(made, path)
+    _check_cache_size(made, path)
     made = _with_absolute_paths(made, os.path.dirname(os.path.abspath(os.path.expanduser(path))))
     _check_directories(getattr(made, "data_dirs", ()), path)
     return made
@@ -231,6 +235,13 @@ def _check_choices(made: object, about: str) -> None:
             raise Failure(Code.CONFIG, text)
 
 
+def _check_cache_size(made: object, about: str) -> None:
+    size_bytes = getattr(made, "cache_dir_bytes", _CACHE_DIR_MIN_BYTES)
+    if not _CACHE_DIR_MIN_BYTES <= size_bytes <= _CACHE_DIR_MAX_BYTES:
+        text = f'{about}: cache_dir_bytes: expected a size from "16M" to "15T", not {size_bytes}'
+        raise Failure(Code.CONFIG, text)
+
+
 def _check_directories(paths: tuple[str, ...], about: str) -> None:
     """Raise Failure if two paths are the same directory, also through links or mounts."""
     seen: dict[object, str] = {}
@@ -266,6 +277,8 @@ def _with_absolute_paths(made: C, base: str) -> C:
             # Releases before 0.10.0 looked for these in the working directory.
             is_at_old_place = os.path.isdir(path) and not os.path.exists(resolved)
             changes[name] = os.path.abspath(path if is_at_old_place else resolved)
+    if cache_dir := getattr(made, "cache_dir", ""):
+        changes["cache_dir"] = text_file.absolute_path(cache_dir, base)
     if hasattr(made, "data_dirs"):
         changes["data_dirs"] = tuple(_resolved(d, base) for d in made.data_dirs)
     return typing.cast(C, dataclasses.replace(typing.cast(Any, made), **changes))

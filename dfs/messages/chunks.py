@@ -26,6 +26,7 @@ import enum
 from dfs.rpc.codec import Message
 
 RUNS_MAX = 256  # of one WriteChunk
+TABLES_MAX = 64  # of one ReadTables
 
 
 class WriteChunk(Message, tag=110):
@@ -273,6 +274,18 @@ class ReadTable(Message, tag=125):
     handle: int
     version: int
     recipe: tuple[int, int] | None = None  # of a packed chunk (`metadata.ChunkLocation`)
+
+
+class ReadTables(Message, tag=1100):
+    """From a client: get the checksums of several chunks. Answers ChecksumTables. From level 10."""
+
+    chunks: tuple[ReadTable, ...]
+
+
+class ChecksumTables(Message, tag=1101):
+    """The packed checksums of each chunk, or b"" if this server cannot serve it."""
+
+    tables: tuple[bytes, ...]
 
 
 # -- requests of fsck to a chunkserver

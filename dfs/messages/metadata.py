@@ -236,6 +236,9 @@ class ChunkLocation(Message, tag=85):
     From level 4 on: an overlay has `bases`, and does not have their blocks itself. A packed chunk
     has a `recipe`: a pack, and the number of an item in it. It is `shared`, durable, and has no
     replicas; `replicas` are servers that read it from its packs if a request names the recipe.
+
+    From level 10 on, for disk caches: `founding` is the id that makes the handle unique among all
+    clusters, or 0. `has_key`: the storage class of the chunk or of its file encrypts.
     """
 
     index: int
@@ -250,6 +253,8 @@ class ChunkLocation(Message, tag=85):
     shared: bool = False
     bases: tuple[Borrowed, ...] = ()
     recipe: tuple[int, int] | None = None
+    founding: int = 0
+    has_key: bool = False
 
 
 class Borrowed(Message, tag=490):

@@ -15,6 +15,7 @@ Other members of the old group may return. These values keep the new group apart
     lineage   a higher one (`master.raft.formats`). Masters exchange theirs in the hello: one
               of a lower lineage ends with a message. Chunkservers remember the highest they have
               registered with, and refuse the others
+    founding  a new id (`master.state.founding`), so that clients' disk caches begin anew
     nonce     a new one: a copy of the old disk is another disk
     members   this one alone. Ids may be given out again, since nobody of this lineage had them
     term      one higher than any that the old log knows here
@@ -35,6 +36,7 @@ from dfs.config import Master
 from dfs.errors import Code, Failure
 from dfs.runtime import Env, WriteBatch
 from dfs.runtime.disk import Disk
+from dfs.upgrade.levels import SPEED
 from master.backup.dumps import header_of, reading
 from master.backup.format import End, Header, Reader, verify
 from master.backup.opening import STATE, check_cluster, check_state, lock_directory
@@ -44,6 +46,7 @@ from master.raft.journal import StoreJournal
 from master.raft.membership import applied_index, founding
 from master.raft.snapshots import remove_store
 from master.state import StateMachine, queries, recovery
+from master.state.founding import renew_id
 from master.state.level import level_of
 from master.state.recovery import Recovering
 from master.state.transaction import Transaction
@@ -200,7 +203,10 @@ async def _refound(
     await store.flush(env)
     for batch in recovery.begin(store, Recovering(now_ns, 0, source)):
         store.write_now(batch)
-    store.write_now(_raft_tables(env, config, store, header, now_ns))
+    batch = _raft_tables(env, config, store, header, now_ns)
+    if level_of(store) >= SPEED:
+        renew_id(batch, env.random)
+    store.write_now(batch)
     return queries.counts(store)
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 from itertools import chain
+from typing import NamedTuple
 
 from dfs.chunk import bitmaps
 from dfs.layout import BLOCK_BYTES
@@ -15,13 +16,22 @@ from dfs.messages.metadata import Borrowed, ChunkLocation, ChunkMap, Replica
 from dfs.namespace import extents, queries
 from dfs.namespace.records import NUMBER_END, Extent, Inode, key, key_number
 from dfs.namespace.refusals import refusal
+from dfs.namespace.storage_classes import key_of
 from dfs.namespace.tables import Readable
 from master import tables as names
-from master.state import packs, records, snapshots
+from master.state import founding, packs, records, snapshots
 from master.state.records import Chunk
 
 READERS_MAX = 8  # for a pack in a bucket, which any server can read
 ERASED_TAIL = "was truncated after the loaded dump was made, and its end is erased"
+
+
+class _Common(NamedTuple):
+    """What the locations of one answer share."""
+
+    addresses: dict[int, str]  # of the servers that were looked up so far
+    founding: int = 0
+    has_key: bool = False
 
 
 def find_chunk(tables: Readable, handle: int) -> Chunk | None:
@@ -54,12 +64,12 @@ def chunk_behind(tables: Readable, inode: Inode, index: int, extent: Extent) -> 
 
 def describe(tables: Readable, inode: Inode, first: int, count: int) -> ChunkMap:
     """Return the chunk map of that range. Raises as `chunk_behind`."""
-    addresses: dict[int, str] = {}
+    common = _Common({}, founding.id_of(tables), has_key=key_of(inode.storage_class) > 0)
     locations, frontier = [], snapshots.catalog(tables).frontier
     for index, extent in extents.between(tables, inode.number, first, count):
         chunk = chunk_behind(tables, inode, index, extent)
         chunk.shared = chunk.shared or chunk.handle < frontier  # a snapshot may have it
-        locations.append(_location(tables, index, extent, chunk, addresses))
+        locations.append(_location(tables, index, extent, chunk, common))
     return ChunkMap(inode.size_bytes, inode.data_version, tuple(locations))
 
 
@@ -68,7 +78,7 @@ def describe_in(tables: Readable, rows: Readable, number: int, index: int) -> Ch
     inode = queries.inode_record(rows, number)
     found = extents.between(rows, number, index, 1)
     chunks = (
-        _location(tables, index, one, chunk_behind(tables, inode, index, one), {})
+        _location(tables, index, one, chunk_behind(tables, inode, index, one), _Common({}))
         for _, one in found
     )
     return ChunkMap(inode.size_bytes, inode.data_version, tuple(chunks))
@@ -77,12 +87,10 @@ def describe_in(tables: Readable, rows: Readable, number: int, index: int) -> Ch
 def locate(tables: Readable, chunk: Chunk) -> ChunkLocation:
     """Return the location of a chunk as it is stored, without what any file's extent says."""
     extent = Extent(chunk.handle, cut_bytes=chunk.cut_bytes or None)
-    return _location(tables, chunk.index, extent, chunk, {})
+    return _location(tables, chunk.index, extent, chunk, _Common({}))
 
 
-def _bases(
-    tables: Readable, index: int, overlay: Chunk, addresses: dict[int, str]
-) -> tuple[Borrowed, ...]:
+def _bases(tables: Readable, index: int, overlay: Chunk, common: _Common) -> tuple[Borrowed, ...]:
     found = []
     for handle, blocks in overlay.bases:
         extent = Extent(handle, blocks=blocks.bit_count())
@@ -93,14 +101,15 @@ def _bases(
         if not base.reaches(blocks.bit_length() * BLOCK_BYTES):
             raise refusal(errno.EIO, f"{base.about} {ERASED_TAIL}")
         base.shared = True
-        location = _location(tables, index, extent, base, addresses)
+        location = _location(tables, index, extent, base, common)
         found.append(Borrowed(bitmaps.encode(blocks), location))
     return tuple(found)
 
 
 def _location(
-    tables: Readable, index: int, extent: Extent, chunk: Chunk, addresses: dict[int, str]
+    tables: Readable, index: int, extent: Extent, chunk: Chunk, common: _Common
 ) -> ChunkLocation:
+    addresses = common.addresses
     servers = chunk.servers if chunk.packing is None else _readers(tables, chunk.packing.pack)
     for server in servers:
         if server not in addresses:
@@ -117,8 +126,10 @@ def _location(
         chunk.losses,
         extent.blocks,
         chunk.shared,
-        _bases(tables, index, chunk, addresses) if chunk.bases else (),
+        _bases(tables, index, chunk, common) if chunk.bases else (),
         None if chunk.packing is None else chunk.packing[:2],
+        common.founding,
+        common.has_key or key_of(chunk.storage_class) > 0,
     )
 
 

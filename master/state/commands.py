@@ -278,10 +278,12 @@ class RaiseLevel(Message, tag=211):
 
     The command has a log entry of its own. Masters that know no levels cannot read that entry
     (`formats.RAISE`). `is_new`: the cluster was not upgraded, but began with this release.
+    `founding`: with level 10, the id that `master.state.founding` describes.
     """
 
     level: int
     is_new: bool = False
+    founding: int = 0
 
 
 class CloseEnd(Message, tag=212):

@@ -27,7 +27,7 @@ from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
 from dfs.rpc.codec import decode, decode_as
-from dfs.upgrade.levels import AT_REST
+from dfs.upgrade.levels import AT_REST, SPEED
 from master.history.snapshots import view  # as a module: it imports this package, too
 from master.state import (
     access_times,
@@ -39,6 +39,7 @@ from master.state import (
     deferred_sizes,
     effects,
     feed,
+    founding,
     idleness,
     inode_classes,
     level,
@@ -189,6 +190,8 @@ def _raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
     if before < AT_REST <= command.level:
         storage_classes.begin(transaction.tables, is_new=command.is_new)
         recovery.freeze_late(transaction)
+    if before < SPEED <= command.level:
+        founding.begin(transaction.tables, command.founding)
     return answer
 
 

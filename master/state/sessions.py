@@ -10,6 +10,7 @@ few at a time.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 import msgspec
 
@@ -19,7 +20,7 @@ from dfs.messages.metadata import Answer, ChunkMap, Numbered, Submitted
 from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key2, range_of
 from dfs.namespace.refusals import as_answer
 from dfs.rpc.codec import decode, encode
-from dfs.upgrade.levels import AT_REST
+from dfs.upgrade.levels import AT_REST, SPEED
 from master import tables as names
 from master.state import quota_use
 from master.state.commands import ApplyOperations, BeginSession, EndSession, NoteSilence
@@ -33,6 +34,7 @@ CLIENT_MAX_CHARACTERS = 512
 
 Perform = Callable[[Numbered], Answer]
 OLD_LOCATION_ITEMS = 11  # of a `ChunkLocation` below level 4: its wire id and ten fields
+LOCATION_ITEMS_AT_REST = 13  # the same from level 4 to level 9
 
 
 def begin_session(transaction: Transaction, command: BeginSession) -> Done:
@@ -149,12 +151,22 @@ def _purge(transaction: Transaction, session: SessionRecord, below: int, limit: 
 
 def _encoded(transaction: Transaction, answer: Answer) -> bytes:
     """Return the answer as all masters of this level store it."""
+    if type(answer) is ChunkMap and AT_REST <= transaction.level < SPEED:
+        *head, locations = msgspec.msgpack.decode(encode(answer))
+        return msgspec.msgpack.encode([*head, list(map(_location_at_rest, locations))])
     if type(answer) not in (ChunkMap, Attributes) or transaction.level >= AT_REST:
         return encode(answer)
     *head, last = msgspec.msgpack.decode(encode(answer))
     if type(answer) is Attributes:
         return msgspec.msgpack.encode(head)  # without its storage class
     return msgspec.msgpack.encode([*head, [fields[:OLD_LOCATION_ITEMS] for fields in last]])
+
+
+def _location_at_rest(items: list[Any]) -> list[Any]:
+    """Return a decoded `ChunkLocation` and its bases without the fields of level 10."""
+    *head, bases, recipe = items[:LOCATION_ITEMS_AT_REST]
+    bases = [[wire_id, blocks, _location_at_rest(base)] for wire_id, blocks, base in bases]
+    return [*head, bases, recipe]
 
 
 def _delete_answers(transaction: Transaction, session: int, first: int, end: int) -> None:

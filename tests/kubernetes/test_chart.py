@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import yaml
 
+from dfs import config
 from fuse.csi.volumes import Settings
 from tests.kubernetes.images import ROOT
 
@@ -58,3 +59,16 @@ def test_chunkservers_get_keys_buckets_and_an_authority() -> None:
     assert (settings["cluster"], settings["listen"]) == ("2026", "[::]:7002")
     assert (container["image"], pod["imagePullSecrets"]) == ("dfs:20261229", [{"name": "registry"}])
     assert container["env"][0] == {"name": "SSL_CERT_FILE", "value": "/etc/dfs/ca.crt"}
+
+
+@pytest.mark.parametrize("size", ["50G", "50Gi", str(50 << 30)])
+def test_the_mounts_of_a_node_share_a_disk_cache(size: str) -> None:
+    objects = rendered(f"diskCache: {{size: {size}}}")
+    table = tomllib.loads(objects["ConfigMap", "dfs-config"]["data"]["client.toml"])
+    settings = config.from_table(config.Client, table, "client.toml")
+    pod = objects["DaemonSet", "dfs-csi-mounts"]["spec"]["template"]["spec"]
+    assert settings.cache_dir_bytes == 50 << 30
+    assert {"name": "cache", "mountPath": settings.cache_dir} in pod["containers"][0][
+        "volumeMounts"
+    ]
+    assert pod["volumes"][-1]["hostPath"]["path"] == "/var/cache/dfs-csi"

@@ -171,7 +171,8 @@ class Archivist:
             cluster.configure(n)
             world.restart(f"chunkserver-{n}")
         await sim_recovery.load(cluster, first, self.dump)
-        async with cluster.client("heir", sync=True) as heir:
+        node = "observer" if cluster.knobs.disk_cache_bytes else "heir"  # it has cached the files
+        async with cluster.client(node, sync=True) as heir:
             reported = partial(
                 sim_recovery.until_reported, cluster, heir, len(cluster.chunkservers)
             )

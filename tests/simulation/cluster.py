@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
@@ -32,6 +32,7 @@ from tests.simulation.world import World
 KEY = b"the key of a simulated cluster"
 PORT = 7000
 KEYS_DIR, BUCKETS_DIR = "/keys", "/buckets"  # on each chunkserver
+CACHE_DIR = "/cache"  # on each client
 
 
 @dataclass(frozen=True)
@@ -67,6 +68,7 @@ class Knobs:
     quiet_s: float = 7 * 86_400.0
     mark_gap_s: float = MasterLimits().mark_gap_s
     machines: int = 0  # among which the chunkservers are dealt out; 0: they name none
+    disk_cache_bytes: int = 0  # of each client; 0: none
 
     def machine_of(self, server: int) -> str:
         return f"machine-{server % self.machines}" if self.machines else ""
@@ -227,7 +229,12 @@ class SimCluster:
             submits_in_flight=knobs.submits_in_flight,
             submit_bytes=min(256 << 10, knobs.batch_bytes // 16),
         )
-        return ClientConfig("sim", str(self._key_file), tuple(self.masters.values()), limits=limits)
+        config = ClientConfig(
+            "sim", str(self._key_file), tuple(self.masters.values()), limits=limits
+        )
+        if knobs.disk_cache_bytes:
+            return replace(config, cache_dir=CACHE_DIR, cache_dir_bytes=knobs.disk_cache_bytes)
+        return config
 
     def _master_config(self, n: int) -> Master:
         return Master(

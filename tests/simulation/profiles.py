@@ -24,6 +24,7 @@ LOSS_STALL_MAX_S = 4.0  # C6 allows 3 for the loss; what was lost may return in 
 GAP_MIN_S, GAP_MAX_S = 0.5, 8.0
 CODES = ((0, 0), (2, 1), (2, 2), (3, 1), (3, 2), (2, 3), (4, 2), (3, 3))
 TIER_SERVERS = 3
+DISK_CACHE_SIZES = (1600 << 10, 16 << 20)  # the smaller one has room for eight blocks
 
 
 @dataclass(frozen=True)
@@ -41,6 +42,7 @@ class Profile:
     reap_batches: tuple[int, int] = (2, 256)  # range of the number of orphans freed per second
     stall_max_s: float = math.inf  # if finite, Raft has its usual times
     shares_machines: bool = False  # whether there are two chunkservers on each
+    caches_in: tuple[str, ...] = ()  # seeds run these profiles in turn, with disk caches
 
 
 PROFILES = {
@@ -109,6 +111,23 @@ PROFILES = {
             (*ALWAYS, *DISKS, "everything", "operations", "client deaths", "blackout", "packs"),
             focus=("packs",),
             seconds=40.0,
+        ),
+        Profile(
+            "disk-cache",
+            "other profiles in turn, with clients whose disk caches are damaged and lose power",
+            (),
+            ("disk caches",),
+            seconds=30.0,
+            caches_in=(
+                "packs",
+                "turns",
+                "overlays",
+                "blocks",
+                "clones",
+                "snapshots",
+                "logs",
+                "trees",
+            ),
         ),
         Profile(
             "feed",
@@ -210,6 +229,13 @@ def draw(
     profile = PROFILES[profile_name]
     chance = random.Random(f"{profile.name}/{seed}")
     seconds = profile.seconds if seconds is None else seconds
+    if profile.caches_in:
+        other = profile.caches_in[seed % len(profile.caches_in)]
+        plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)
+        strikes = (*plan.strikes, *_strikes(profile, seed, chance, seconds, faults))
+        ordered = tuple(sorted(strikes, key=lambda strike: strike.at_s))
+        knobs = replace(plan.knobs, disk_cache_bytes=chance.choice(DISK_CACHE_SIZES))
+        return replace(plan, profile=profile.name, knobs=knobs, strikes=ordered)
     plan = Plan(
         seed=seed,
         profile=profile.name,

@@ -185,6 +185,9 @@ class _Run:
         ):
             for workload in self._workloads:
                 nursery.start_soon(workload.work, name, life, client)
+        if cache := client.shared.disk_cache:
+            for counter in ("hit_bytes", "miss_bytes", "validations", "errors"):
+                self._stage.reach[f"disk_cache.{counter}"] += getattr(cache.meter, counter)
         self._done[name].set()
 
     async def _clients_done(self) -> None:

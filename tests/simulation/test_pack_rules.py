@@ -675,7 +675,9 @@ def test_an_unknown_piece_waits_for_a_late_server(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", [name for name, one in DIRECTED.items() if one.area != "fan_out"])
+@pytest.mark.parametrize(
+    "name", [name for name, one in DIRECTED.items() if one.area not in ("fan_out", "disk_cache")]
+)
 def test_a_directed_mutant_is_found(name: str, tmp_path: Path) -> None:
     with Taps() as taps:
         DIRECTED[name].plant(taps)

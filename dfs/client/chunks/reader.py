@@ -4,7 +4,8 @@ Zeros stand only for holes: chunks never written, and what lies beyond a replica
 truncation. Without any good replica the read fails with EIO.
 
 Each block of an overlay is read from the one chunk that its map names. A packed chunk is read like
-any other, from servers that are told its recipe.
+any other, from servers that are told its recipe. Beneath all that, a range comes from a replica on
+this machine, or else from the disk cache, or else from a server.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from dfs.client.chunks import overlays
 from dfs.client.chunks.fetching import LASTING, ChunkFetcher
 from dfs.client.chunks.local_reads import LocalChunks
 from dfs.client.chunks.locations import ChunkLocations
+from dfs.client.disk_cache.chunks import CachedChunks
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import ChunkLocation
@@ -28,9 +30,15 @@ log = logging.getLogger(__name__)
 
 
 class ChunkReader:
-    """Reads one file's chunks."""
+    """Reads one file's chunks.
 
-    def __init__(self, shared: Shared, locations: ChunkLocations) -> None:
+    With `uses_disk_cache` the caller must keep `locations` current under a lease, and call `leave`
+    whenever it drops the file's data from memory.
+    """
+
+    def __init__(
+        self, shared: Shared, locations: ChunkLocations, *, uses_disk_cache: bool = False
+    ) -> None:
         self._shared = shared
         self._locations = locations
         self._fetcher = ChunkFetcher(shared, locations)
@@ -39,6 +47,15 @@ class ChunkReader:
             partial(LocalChunks, shared.local_replicas, locations)
         )
         self.is_cached = False  # the last read needed no server: reading ahead would not help
+        self._on_disk: CachedChunks | None = None
+        if uses_disk_cache and shared.disk_cache:
+            self._on_disk = CachedChunks(shared.disk_cache, locations)
+        self._has_fetched = False
+
+    @property
+    def may_read_at_once(self) -> bool:
+        """Whether `read_at_once` is worth trying. With a disk cache it is for the first read."""
+        return self.is_cached or (self._on_disk is not None and not self._has_fetched)
 
     async def read(self, index: int, offset: int, length_bytes: int) -> Buffer:
         """Return exactly that range of a chunk, which must lie within the file. Raises EIO."""
@@ -89,37 +106,61 @@ class ChunkReader:
         found = None
         if self.is_cached or self._shared.local_replicas.may_have(source):
             found = await self._local[number].read(source, start, stop - start)
+        if found is None and self._on_disk:
+            found = await self._on_disk.read(source, start, stop - start)
         self.is_cached = found is not None
-        if found is not None:
-            return found
-        fetched = await self._fetcher.fetch(source, start, stop - start)
-        return fetched if isinstance(fetched, Failure) else fetched.part(start, stop - start)
+        return await self._fetch(source, start, stop) if found is None else found
+
+    async def _fetch(self, source: ChunkLocation, start: int, stop: int) -> Buffer | Failure:
+        self._has_fetched = True
+        first, end = start, stop
+        if self._on_disk:
+            first, end = self._on_disk.range_to_fetch(source, start, stop)
+        fetched = await self._fetcher.fetch(source, first, end - first)
+        if isinstance(fetched, Failure):
+            return fetched
+        if self._on_disk:
+            self._on_disk.store(source, fetched.offset, fetched.data, fetched.checksums)
+        return fetched.part(start, stop - start)
 
     def read_at_once(self, index: int, offset: int, length_bytes: int) -> Buffer | None:
         """Like `read`, if a file on this machine has all of the range in the page cache."""
         location, number = self._locations.known(index), 0
-        if location is None or location.cut_bytes is not None:
+        if location is None:
+            return None
+        if location.cut_bytes is not None and location.cut_bytes < offset + length_bytes:
             return None
         if location.bases:
             parts = overlays.parts(location, offset, offset + length_bytes)
             if len(parts) != 1:
                 return None
             _, _, number, location = parts[0]
-        return self._local[number].read_at_once(location, offset, length_bytes)
+        found = None
+        if number in self._local:
+            found = self._local[number].read_at_once(location, offset, length_bytes)
+        if found is None and self._on_disk:
+            found = self._on_disk.read_at_once(location, offset, length_bytes)
+            self.is_cached = self.is_cached or found is not None
+        return found
 
     async def load(self, index: int, offset: int, length_bytes: int) -> None:
-        """Prepare replicas on this machine for reads of that range. This is a hint."""
+        """Prepare files on this machine for reads of that range. This is a hint."""
         with suppress(Failure):  # a read of the range will meet it, too
             location = await self._locations.for_read(index)
             parts = overlays.parts(location, offset, offset + length_bytes) if location else []
             for start, stop, number, source in parts:
-                if not self._locations.is_fresh(source):
-                    await self._local[number].load(source, start, stop - start)
+                if self._locations.is_fresh(source):
+                    continue
+                is_local = await self._local[number].load(source, start, stop - start)
+                if self._on_disk and not is_local:
+                    await self._on_disk.load(source, start, stop - start)
 
     def leave(self) -> None:
         """Close the files of replicas on this machine. They are opened again when needed."""
         for chunks in self._local.values():
             chunks.invalidate()
+        if self._on_disk:
+            self._on_disk.invalidate()
 
     def _unreadable(
         self, location: ChunkLocation, offset: int, length_bytes: int, last: Failure

@@ -42,6 +42,7 @@ class KnownFile:
         self.quota = attributes.quota  # against which the file counts, as far as is known
         self._invalidations = 0  # raised when data that was read may not be the file's any more
         self._clones = attributes.clones
+        self._storage_class = attributes.storage_class
         self.history = history
         self.lost: Failure | None = None
         self._appending = Lock()  # held from an append's look at the file's end to its write
@@ -110,7 +111,7 @@ class KnownFile:
         row = self._shared.leases.attributes(self.inode)
         if row is None or (row.data_version, row.clones) != (self.history.version, self._clones):
             return None
-        return row
+        return row if row.storage_class == self._storage_class else None
 
     async def _ask(self, wanted: Wanted) -> Attributes:
         """Ask the masters for the row. They keep an open inode as long as this session lives."""
@@ -150,6 +151,10 @@ class KnownFile:
         if self._clones != row.clones:
             self._clones = row.clones
             self._locations.invalidate()  # the chunks are shared now
+        if self._storage_class != row.storage_class:
+            self._storage_class = row.storage_class
+            if self._shared.disk_cache:
+                self._locations.invalidate()  # they say whether the class has a key
         if self.history.version == row.data_version:
             return True
         self.history.others_synced = not row.size_bytes

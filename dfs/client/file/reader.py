@@ -82,7 +82,7 @@ class FileReader:
         self._shared = shared
         self._inode = inode
         self._overlay = overlay
-        self._chunks = ChunkReader(shared, locations)
+        self._chunks = ChunkReader(shared, locations, uses_disk_cache=True)
         self._fetches: dict[int, _Fetch] = {}  # by slot; later readers may wait for them, too
         self._is_left = False
 
@@ -97,9 +97,9 @@ class FileReader:
     def read_at_once(
         self, ahead: ReadAhead, start: int, stop: int, size_bytes: int
     ) -> Buffer | None:
-        """Like `read`, if a replica on this machine has the bytes. Nothing may be unsent."""
+        """Like `read`, if a file on this machine has the bytes. Nothing may be unsent."""
         index, within = divmod(start, CHUNK_BYTES)
-        if not self._chunks.is_cached or within + stop - start > CHUNK_BYTES:
+        if not self._chunks.may_read_at_once or within + stop - start > CHUNK_BYTES:
             return None
         data = self._chunks.read_at_once(index, within, stop - start)
         if data is not None:

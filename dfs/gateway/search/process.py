@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 import trio
@@ -43,7 +43,8 @@ async def run(
     """Run until `stop` is set. `task_status` gets the address. Raises Failure."""
     description = f"search, pid {os.getpid()}"
     async with (
-        open_client(env, settings, description, sync=False) as client,
+        # It reads each file once, which would only fill the disk cache.
+        open_client(env, replace(settings, cache_dir=""), description, sync=False) as client,
         trio.open_nursery() as nursery,
     ):
         service = Service(client, wanted.engine)

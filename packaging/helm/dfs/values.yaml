@@ -16,6 +16,10 @@ listenHost: "[::]" # IPv6 and IPv4, or IPv4 alone on nodes without IPv6
 caConfigMap: "" # a ConfigMap with further certificate authorities under `ca.crt`
 env: [] # for servers, gateways and the admin pod, such as [{name: HTTPS_PROXY, value: "http://proxy:3128"}]
 
+diskCache:
+  size: "" # such as 50G: a cache of file data on each node for its volumes, and in each gateway's pod
+  hostPath: /var/cache/dfs-csi # of the nodes' caches
+
 masters:
   ids: [1, 2, 3] # by pod. A master that has lost its disk needs a new id.
   size: 20Gi # counts at the installation only, as for chunkservers

@@ -56,6 +56,7 @@ WARNINGS = (
     "dfs.client.chunks.copy_on_write",
     "dfs.client.chunks.stalls",  # how long anybody may wait is a rule of its own
     "dfs.client.chunks.writer",
+    "dfs.client.disk_cache.updater",
     "dfs.mirror.process",
     "dfs.rpc.server",
     "master.chunks.reachability",

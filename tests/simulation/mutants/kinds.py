@@ -88,7 +88,7 @@ class Directed:
     name: str
     breaks: str
     plant: Plant
-    test: str  # in `tests/simulation/test_pack_rules.py` or `test_fan_out.py`
+    test: str  # in `tests/simulation`; `table.py` names the files
 
     @property
     def area(self) -> str:

@@ -13,7 +13,7 @@ from tests.simulation.mutants.kinds import DIRECTED
 
 HEAD = "| mutant | what is broken | found by | profile (faults) | seeds |"
 DIRECTED_HEAD = """Only a directed test finds these,
-in `tests/simulation/test_fan_out.py` and `test_pack_rules.py`:
+in `tests/simulation/test_fan_out.py`, `test_disk_cache.py` and `test_pack_rules.py`:
 
 | mutant | what is broken | found by |"""
 

@@ -85,6 +85,9 @@ annotations:
   {{- $values := (first .).Values }}
   {{- $own := get (dict "master" $values.masters.config "chunkserver" $values.chunkservers.config) (index . 1) }}
   checksum/config: {{ list $own $values.clientConfig $values.cluster $values.listenHost (include "dfs.masters" (first .)) | toJson | sha256sum }}
+  {{- if and ($values.diskCache).size (not (has (index . 1) (list "master" "chunkserver"))) }}
+  checksum/disk-cache: {{ toJson $values.diskCache.size | sha256sum }}
+  {{- end }}
   kubectl.kubernetes.io/default-container: dfs
 {{- end }}
 

@@ -6,6 +6,10 @@ data:
   client.toml: |
     {{- $common | nindent 4 }}
     masters = {{ include "dfs.masters" . }}
+    {{- with (.Values.diskCache).size }}
+    cache_dir = "/tmp/cache"
+    cache_dir_bytes = {{ include "dfs.text" . | trimSuffix "i" | quote }}
+    {{- end }}
     {{- .Values.clientConfig | nindent 4 }}
   {{- if not .Values.externalMasters }}
   master.toml: |

@@ -2,6 +2,7 @@
 {{- $csi := .Values.csi }}
 {{- range $role := list "node" "mounts" }}
 {{- $this := list $ (print "csi-" $role) }}
+{{- $caches := and ($.Values.diskCache).size (eq $role "mounts") }}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -45,7 +46,14 @@ spec:
             - name: kubelet
               mountPath: {{ $csi.kubeletDir }}
               mountPropagation: {{ ternary "Bidirectional" "HostToContainer" (eq $role "node") }}
+            {{- if $caches }}
+            - {name: cache, mountPath: /tmp/cache}
+            {{- end }}
       {{- include "dfs.pod" $ | nindent 6 }}
         - {name: kubelet, hostPath: {path: {{ $csi.kubeletDir }}, type: Directory}}
+        {{- if $caches }}
+        - name: cache
+          hostPath: {path: {{ $.Values.diskCache.hostPath | default "/var/cache/dfs-csi" | quote }}, type: DirectoryOrCreate}
+        {{- end }}
 {{- end }}
 {{- end }}

@@ -1,0 +1,249 @@
+"""`dfs cache`: fills, shows and empties the disk cache of this machine.
+
+These commands are further users of the cache file (`dfs.client.disk_cache`), so they work whether
+mounts and gateways run or not. Only `warm` needs the cluster.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import errno
+import os
+import stat
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+
+import click
+import trio
+
+from dfs import config
+from dfs.admin.formatting import counted, human_bytes
+from dfs.cli import output
+from dfs.cli.exits import Exit
+from dfs.cli.files.walk import Visited, walk
+from dfs.cli.outcome import Outcome
+from dfs.cli.paths import all_in_cluster
+from dfs.cli.progress import Progress, shown_progress
+from dfs.cli.target import CommandSession, Target, cluster_options, default_config
+from dfs.client.disk_cache import writing
+from dfs.client.disk_cache.file import CacheFile
+from dfs.client.disk_cache.format import FILE_NAME, Header
+from dfs.client.tree import naming, require
+from dfs.errors import Code, Failure, first_failure
+from dfs.messages.cluster import GetClusterStatus
+from dfs.namespace.storage_classes import key_of
+from dfs.runtime import Env
+from dfs.runtime.real import RealEnv
+from dfs.upgrade.levels import LEVELS, SPEED
+
+LOCK_AGAIN_S = 0.01
+READ_BYTES = 1 << 20
+
+
+@click.group("cache")
+def command() -> None:
+    """The cache of file data on this machine's disk.
+
+    `cache_dir` in client.toml turns it on. Mounts, gateways, commands and the library then share
+    it. It never shows outdated data.
+    """
+
+
+@command.command("status")
+@cluster_options
+@click.option("--json", "as_json", is_flag=True, help="As JSON: one object.")
+def status_command(target: Target, as_json: bool) -> int:
+    """Show how full the cache is, and how much was read from it since it was last emptied."""
+    settings = _settings(target)
+    with _cache_file(RealEnv("cli"), settings) as file:
+        header = (file.header() if file else None) or Header(settings.cache_dir_bytes)
+    used_bytes, read_bytes = writing.used_bytes(header), header.hit_bytes + header.miss_bytes
+    share = f" ({100 * header.hit_bytes // read_bytes}% of what was read)" if read_bytes else ""
+    rows = [
+        ["directory", output.shown(os.fsencode(settings.cache_dir))],
+        ["used", f"{human_bytes(used_bytes)} of {human_bytes(header.limit_bytes)}"],
+        ["hits", human_bytes(header.hit_bytes) + share],
+        ["misses", human_bytes(header.miss_bytes)],
+        ["evicted", human_bytes(header.evicted_bytes)],
+    ]
+    fields = {
+        "directory": settings.cache_dir,
+        "used_bytes": used_bytes,
+        "limit_bytes": header.limit_bytes,
+        "hit_bytes": header.hit_bytes,
+        "miss_bytes": header.miss_bytes,
+        "evicted_bytes": header.evicted_bytes,
+    }
+    output.result(fields, output.table(rows), as_json)
+    return Exit.OK
+
+
+@command.command("clear")
+@cluster_options
+def clear_command(target: Target) -> int:
+    """Empty the cache, and free its disk space. Running mounts go on, and fill it again."""
+    env, settings = RealEnv("cli"), _settings(target)
+    with _cache_file(env, settings) as file:
+        if file is not None:
+            trio.run(_clear, env, file, settings.cache_dir_bytes, target.timeout_s)
+    return Exit.OK
+
+
+async def _clear(env: Env, file: CacheFile, limit_bytes: int, timeout_s: float) -> None:
+    with env.clock.move_on_after(timeout_s):
+        while True:
+            with suppress(BlockingIOError), writing.locked(file):
+                writing.empty(file, limit_bytes)
+                file.file.datasync()  # or a power cut could bring the contents back
+                return
+            await env.clock.sleep(LOCK_AGAIN_S)
+    raise OSError(errno.EBUSY, "another process keeps it locked; `lslocks` shows which")
+
+
+@command.command("warm")
+@cluster_options
+@click.argument("paths", nargs=-1, required=True)
+@click.option("-q", "--quiet", is_flag=True, help="Show neither progress nor a summary.")
+def warm_command(target: Target, paths: tuple[str, ...], quiet: bool) -> int:
+    """Read files and whole directories into the cache, in place of what was used least recently.
+
+    What is there already is not fetched again. The command stops, and fails, if they do not fit.
+    """
+
+    async def work(session: CommandSession) -> int:
+        starts = await all_in_cluster(session, paths)
+        with shown_progress(quiet=quiet) as progress:
+            warming = _Warming(session, progress)
+            await warming.run(starts)
+        if not quiet:
+            output.lines(warming.summary())
+        return warming.outcome.exit_code()
+
+    _settings(target)
+    return _ThroughServers(target.config_path, target.timeout_s).run(work)
+
+
+class _ThroughServers(Target):
+    """Reads no replica from its file on this machine, since that would bypass the cache."""
+
+    def settings(self, **instead: str | None) -> config.Client:
+        found = super().settings(**instead)
+        return dataclasses.replace(
+            found, limits=dataclasses.replace(found.limits, local_replicas=0)
+        )
+
+
+class _Warming:
+    """One run of `dfs cache warm`."""
+
+    def __init__(self, session: CommandSession, progress: Progress) -> None:
+        cache = session.client.shared.disk_cache
+        assert cache is not None, "the command has checked the settings"
+        self._session, self._progress, self._updater = session, progress, cache.updater
+        self._slots = trio.Semaphore(session.settings.limits.parallel_files)
+        self._with_key = self._read_bytes = 0
+        self.outcome = Outcome()
+
+    async def run(self, starts: list[bytes]) -> None:
+        """Raises Failure if the cache cannot take the files."""
+        if (await self._session.client.cluster_call(GetClusterStatus())).level < SPEED:
+            text = f"nothing is cached until all servers run dfs {LEVELS[SPEED].release} or newer"
+            raise Failure(Code.CONFIG, f"{text}: see `dfs status`")
+        self._updater.warming_since_ms = self._session.env.clock.wall_ns() // 10**6
+        self._updater.start()
+        await self._wait_for(self._updater.flush)
+        try:
+            async with trio.open_nursery() as nursery:
+                for start in starts:
+                    async for visited in walk(self._session, start, self.outcome):
+                        if stat.S_ISREG(visited.attributes.mode):
+                            await self._slots.acquire()
+                            nursery.start_soon(self._warm, visited)
+        except* Failure as group:
+            failure = first_failure(group)
+        else:
+            return await self._wait_for(self._updater.flush)
+        raise failure
+
+    def summary(self) -> list[str]:
+        files, added = counted(self.outcome.done, "file"), self._updater.meter.stored_bytes
+        lines = [f"{files}, {human_bytes(self._read_bytes)}: {human_bytes(added)} added"]
+        if self._with_key:
+            left_out = counted(self._with_key, "file")
+            lines.append(f"{left_out} of classes with a key left out: see cache_dir_encrypted")
+        return lines
+
+    async def _warm(self, visited: Visited) -> None:
+        try:
+            await self._read(visited)
+        except _CacheFailure:
+            raise
+        except Failure as failure:
+            self.outcome.fail(failure)
+        finally:
+            self._slots.release()
+
+    async def _read(self, visited: Visited) -> None:
+        client, caller = self._session.client, self._session.caller
+        with naming(visited.path):
+            attributes = await client.attributes(visited.attributes.inode)
+        require(attributes, caller, os.R_OK, visited.path)
+        if key_of(attributes.storage_class) and not self._session.settings.cache_dir_encrypted:
+            self._with_key += 1
+            return
+        self._progress.begin(visited.path, attributes.size_bytes)
+        with naming(visited.path):
+            file = await client.open_file(attributes.inode, caller, write=False)
+        try:
+            for offset in range(0, attributes.size_bytes, READ_BYTES):
+                with naming(visited.path):
+                    length_bytes = len(await file.read(offset, READ_BYTES))
+                self._read_bytes += length_bytes
+                self._progress.advance(length_bytes)
+                await self._wait_for(self._updater.until_room)
+        finally:
+            await file.close()
+        self.outcome.succeed()
+
+    async def _wait_for(self, wait: Callable[[], Awaitable[None]]) -> None:
+        """Wait for the cache's disk. Raises if anything was not stored."""
+        settings = self._session.settings
+        with self._session.env.clock.move_on_after(settings.limits.retry_for_s) as scope:
+            await wait()
+        if scope.cancelled_caught:
+            text = f"cache_dir {settings.cache_dir}: its disk hangs, or a process keeps it locked"
+        elif self._updater.problem:
+            text = self._updater.problem
+        elif self._updater.meter.skipped_bytes:
+            text = (
+                f"the cache is full after {human_bytes(self._updater.meter.used_bytes)}: raise"
+                " cache_dir_bytes, free space on its disk, or name fewer files"
+            )
+        else:
+            return
+        raise _CacheFailure(Code.ERRNO, text, errno=errno.EIO)
+
+
+class _CacheFailure(Failure):
+    """It ends the command, unlike the failure of one file."""
+
+
+def _settings(target: Target) -> config.Client:
+    settings = target.settings()
+    if not settings.cache_dir:
+        path = target.config_path or default_config()
+        text = f'{path} names no cache: add a line such as cache_dir = "/var/cache/dfs" at its top'
+        raise Failure(Code.CONFIG, text)
+    return settings
+
+
+@contextmanager
+def _cache_file(env: Env, settings: config.Client) -> Iterator[CacheFile | None]:
+    """Yield None if nobody has used the cache yet. Errors of the disk become Failure."""
+    directory = settings.cache_dir
+    try:
+        exists = env.disk.exists(directory) and FILE_NAME in env.disk.list_directory(directory)
+        yield CacheFile(env.disk, directory) if exists else None
+    except OSError as error:
+        text = f"cache_dir {directory}: {error.strerror or error}"
+        raise Failure(Code.ERRNO, text, errno=error.errno or errno.EIO) from None

@@ -1,0 +1,1 @@
+"""The cache on the disk of a client."""
