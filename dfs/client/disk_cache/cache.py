@@ -77,10 +77,10 @@ class DiskCache:
 
     def has(self, location: ChunkLocation, offset: int, length_bytes: int) -> bool:
         """Whether a read of that range will probably need no server. This is a hint."""
-        entries = self.find_at_once(location, offset, length_bytes)
+        entries = self._find_at_once(location, offset, length_bytes) if location.shared else None
         return entries is not None and is_current(entries, location)
 
-    def find_at_once(
+    def _find_at_once(
         self, location: ChunkLocation, offset: int, length_bytes: int
     ) -> list[Entry] | None:
         """Like `find`, but None as well if that would have to wait."""
@@ -93,9 +93,14 @@ class DiskCache:
             return None
 
     def read_at_once(
-        self, entries: list[Entry], location: ChunkLocation, offset: int, length_bytes: int
+        self, location: ChunkLocation, offset: int, length_bytes: int, table: bytes = b""
     ) -> memoryview | None:
-        """Like `read`, but None as well if that would have to wait."""
+        """Return that range if it is cached and current, and if that needs no waiting."""
+        if not (location.shared or table):
+            return None
+        entries = self._find_at_once(location, offset, length_bytes)
+        if entries is None or not is_current(entries, location, table):
+            return None
         file, buffer = self.updater.file, self._buffer_for(entries)
         try:
             if file is None or not file.read(entries, buffer, wait=False):
@@ -198,7 +203,7 @@ class DiskCache:
         file, stop = self.updater.file, offset + length_bytes
         if file is None or not self.accepts(location):
             return
-        last = self.find_at_once(location, stop - 1, 1)
+        last = self._find_at_once(location, stop - 1, 1)
         with suppress(OSError):  # the read will meet it, too
             if last is None or not file.is_loaded(last):
                 await self._in_thread(partial(file.load, formats.key_of(location), offset, stop))

@@ -40,13 +40,9 @@ class CachedChunks:
         self, location: ChunkLocation, offset: int, length_bytes: int
     ) -> memoryview | None:
         """Like `read`, but None as well if that would have to wait."""
-        table = self._known_table(location)
-        if not (length_bytes and (location.shared or table)) or self._bypasses(location):
+        if not length_bytes or self._bypasses(location):
             return None
-        entries = self._cache.find_at_once(location, offset, length_bytes)
-        if entries is None or not is_current(entries, location, table):
-            return None
-        return self._cache.read_at_once(entries, location, offset, length_bytes)
+        return self._cache.read_at_once(location, offset, length_bytes, self._known_table(location))
 
     async def read(
         self, location: ChunkLocation, offset: int, length_bytes: int
