@@ -23,6 +23,7 @@ nav:
       - start/glossary.md
   - Use:
       - use/mount.md
+      - use/disk-cache.md
       - use/browser.md
       - use/sharing.md
       - use/together.md
@@ -79,6 +80,7 @@ nav:
       - internals/resuming.md
       - internals/clones.md
       - internals/packs.md
+      - internals/disk-cache.md
       - internals/mirror.md
       - internals/drive.md
       - internals/raft.md

@@ -29,9 +29,12 @@ class Office:
     """Ann and Bob are a team, and Cy is not in it."""
 
     def __init__(self, local, scratch):
-        printed = local.ok(
-            "up", "--masters", 1, "--chunkservers", 1, "--web", "--s3", "--mount", local.mount
-        )
+        local.ok("up", "--masters", 1, "--chunkservers", 1)
+        # The mount, the gateways and the commands share a disk cache, and keep no data in memory.
+        with (local.root / "client.toml").open("a") as config:
+            config.write(f'cache_dir = "{scratch}/disk-cache"\n')
+            config.write("limits = {local_replicas = 0, cache_bytes = 0}\n")
+        printed = local.ok("up", "--web", "--s3", "--mount", local.mount)
         exported = dict(re.findall(r"(\w+)='?([^'\s]+)", printed))
         self.url, self.s3_url = exported["DFS_WEB_URL"], exported["AWS_ENDPOINT_URL"]
         self.mount, self.scratch = local.mount, scratch

@@ -345,3 +345,26 @@ def test_a_file_is_like_a_bytearray(
         assert read(file, 0, 50_000) == model
         assert file.size() == len(model)
     file.close()
+
+
+@pytest.mark.parametrize("offset", [0, 100, 8192, 9999, 20_000])
+def test_an_uncached_read_has_synced_and_unsynced_bytes(file: File, offset: int) -> None:
+    file.pwrite([b"old" * 3000], 0)
+    file.datasync()
+    file.pwrite([b"new" * 1000], 7000)
+    data = bytearray(9000)
+    got = file.pread_uncached(memoryview(data), offset)
+    assert data[:got] == read(file, offset, 9000)
+
+
+def test_a_shared_file_has_one_lock_and_notices_its_deletion(place: Place) -> None:
+    one, other = (place.disk.open_shared(place.path("private"), "file") for _ in range(2))
+    one.lock()
+    with pytest.raises(BlockingIOError):
+        other.lock()
+    one.close()
+    other.lock()
+    assert not other.is_deleted()
+    place.disk.unlink(place.path("private/file"))
+    assert other.is_deleted()
+    other.close()

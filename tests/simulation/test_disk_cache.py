@@ -257,6 +257,22 @@ async def test_damage_is_a_miss_and_is_repaired(s: Packs) -> None:
     assert await hits_and_validations(s) == (SIZE, 0)
 
 
+@scenario()
+async def test_a_power_cut_leaves_entries_without_their_data(s: Packs) -> None:
+    limit_bytes, media = 1 << 30, s.world.disk(NODE)
+    await read_all(s, cache_dir_bytes=limit_bytes)
+    media.inode(CACHE_FILE).truncate(limit_bytes)  # so that the cut does not shorten it
+    media.inode(CACHE_FILE).datasync()
+    media.sync_names(CACHE_DIR)
+    for number in range(16):
+        await s.write(b"%d" % number, noise(number, 20_000))
+    await read_all(s, cache_dir_bytes=limit_bytes)
+    media.lose_power()
+    meter = await read_all(s, cache_dir_bytes=limit_bytes)
+    assert meter.hit_bytes >= SIZE
+    assert meter.errors > 0
+
+
 @scenario(NOT_ADDED)
 async def test_a_disk_that_fails_or_hangs_is_a_miss(s: Packs) -> None:
     await read_all(s)
@@ -284,6 +300,7 @@ async def test_a_deleted_cache_is_made_again_by_a_running_client(s: Packs) -> No
         assert (await read_all(s)).hit_bytes == SIZE
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", [n for n, one in DIRECTED.items() if one.area == "disk_cache"])
 def test_a_mutant_is_found(name: str, tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs("")

@@ -5,9 +5,9 @@ Invariants:
 - Space is reused a segment at a time. Raising its generation ends all entries that lead there.
 - Nothing is remembered between two updates, so any number of processes can take turns.
 
-A full cache admits a block only if it was missed before, and the least recently used segment has
-been idle for twice as long as that is ago. So a scan displaces nothing, and a loop over more data
-than fits keeps the part that it has. A segment that is idle for a day gives way to any block.
+A full cache admits a block only at its second miss, and only if the least recently used segment
+has been idle for much longer than lay between the two. So a scan displaces nothing, and a loop over
+more data than fits keeps the part that it has. A segment that is idle for a day always gives way.
 A segment counts as used when half of its size has been read: one hot block does not keep it.
 """
 
@@ -43,6 +43,7 @@ log = logging.getLogger(__name__)
 
 RESERVE_FRACTION, RESERVE_MAX_BYTES = 0.1, 10 << 30  # of the disk, to be kept free
 IDLE_MS = 86_400_000
+IDLE_FACTOR = 4  # with less, a loop in random order evicts much of what it is about to read
 SAME_USE_MS = 1000  # misses of a block within this time count as one
 _EMPTY_ENTRY = bytes(ENTRY_BYTES)
 _PADDING = memoryview(bytes(formats.PAGE_BYTES))
@@ -290,7 +291,9 @@ class Update:
             return used_ms < self._warming_since_ms
         if abs(idle_ms) > IDLE_MS:
             return True
-        return missed_ms is not None and SAME_USE_MS <= self._now_ms - missed_ms < idle_ms / 2
+        if missed_ms is None:
+            return False
+        return SAME_USE_MS <= self._now_ms - missed_ms < idle_ms / IDLE_FACTOR
 
     def _is_live(self, entry: Entry) -> bool:
         segment = self._layout.segment_at(entry.position)

@@ -10,7 +10,7 @@ from master.backup import refounding
 from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps
 
-WRONG_BYTES = ("packed files hold",)
+WRONG_BYTES = ("packed files hold", "overlays hold")
 NO_MEMORY = {"read_cache_bytes": 0}
 
 
@@ -20,9 +20,9 @@ def use_damaged_cache(taps: Taps) -> None:
     taps.replace(file, "are_intact", lambda entries, data: True)
 
 
-@mutant("disk-cache", *WRONG_BYTES, seeds=8, faults=("cut_power_of_cache",), knobs=NO_MEMORY)
+@directed("a_power_cut_leaves_entries_without_their_data")
 def use_torn_cache(taps: Taps) -> None:
-    """The same, after a power cut."""
+    """Cached blocks are not verified after a power cut."""
     use_damaged_cache(taps)
 
 

@@ -1,0 +1,114 @@
+"""Two real mounts with disk caches work on one file, while it is frozen and packed again and again.
+
+`DFS_FSX` names an fsx that takes several paths to one file, as Lustre's does. The test that follows
+its method here reads far more than it writes, so that more of its reads are hits.
+"""
+
+from __future__ import annotations
+
+import json
+import mmap
+import os
+import random
+import subprocess
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.local.driver import Local
+
+pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
+
+FILE_BYTES, STEP_BYTES = 3 << 20, 150_000
+ROUNDS = 5  # of snapshots and packing
+
+
+@dataclass
+class Rig:
+    paths: list[Path]  # of the file, on each mount
+    done: threading.Event  # the last round is over
+
+
+@pytest.fixture(params=["apart", "shared"])
+def rig(local: Local, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Rig]:
+    def ok(name: str, *words: object) -> str:
+        done = local.dfs("--config", tmp_path / f"{name}.toml", *words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def archive() -> None:
+        try:
+            for number in range(ROUNDS):
+                ok("a", "snapshot", "create", f"round-{number}")
+                ok("a", "class", "apply", "/")
+                if number == 1:
+                    ok("a", "cache", "clear")
+        finally:
+            made.done.set()
+
+    local.ok("up", "--masters", 1)
+    made = Rig([tmp_path / name / "file" for name in "ab"], threading.Event())
+    with ExitStack() as stack:
+        for name in "ab":
+            directory = "cache" if request.param == "shared" else f"cache-{name}"
+            lines = f'cache_dir = "{directory}"\nlimits = {{local_replicas = 0}}\n'
+            (tmp_path / f"{name}.toml").write_text(lines + (local.root / "client.toml").read_text())
+            (tmp_path / name).mkdir()
+            ok(name, "mount", tmp_path / name)
+            stack.callback(local.dfs, "umount", tmp_path / name)
+        archiving = stack.enter_context(ThreadPoolExecutor(1)).submit(archive)
+        yield made
+        archiving.result()
+    for name in "ab":
+        status = json.loads(ok(name, "cache", "status", "--json"))
+        print(status)
+        assert status["hit_bytes"] > 0
+    ok("a", "fsck")
+
+
+def step(descriptor: int, model: bytearray, chance: random.Random) -> None:
+    what = chance.random()
+    start = chance.randrange(FILE_BYTES)
+    stop = start + chance.randint(1, STEP_BYTES)
+    assert os.fstat(descriptor).st_size == len(model)
+    if what < 0.15:
+        data = chance.randbytes(stop - start)
+        os.pwrite(descriptor, data, start)
+        model.extend(bytes(max(0, start - len(model))))
+        model[start:stop] = data
+    elif what < 0.16:
+        os.ftruncate(descriptor, stop)
+        model[:] = model[:stop].ljust(stop, b"\0")
+    elif what < 0.3:
+        with mmap.mmap(descriptor, 0, prot=mmap.PROT_READ) as mapped:
+            assert mapped[start:stop] == model[start:stop]
+    else:
+        assert os.pread(descriptor, stop - start, start) == model[start:stop]
+
+
+def test_random_changes_are_seen_on_both_mounts(rig: Rig) -> None:
+    chance = random.Random(1)
+    model = bytearray(chance.randbytes(FILE_BYTES))
+    rig.paths[0].write_bytes(model)
+    while not rig.done.is_set():
+        with rig.paths[0].open("r+b") as one, rig.paths[1].open("r+b") as other:
+            for _ in range(chance.randint(1, 40)):
+                step(chance.choice((one, other)).fileno(), model, chance)
+    assert all(path.read_bytes() == model for path in rig.paths)
+
+
+@pytest.mark.skipif("DFS_FSX" not in os.environ, reason="needs fsx: its path in DFS_FSX")
+def test_fsx_is_clean(rig: Rig, tmp_path: Path) -> None:
+    seed = 0
+    while not rig.done.is_set():
+        seed += 1
+        options = "-q", "-N", 1500, "-S", seed, "-c", 10, "-l", FILE_BYTES, "-P", tmp_path
+        command = [os.environ["DFS_FSX"], *map(str, options), *rig.paths]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert done.returncode == 0, f"seed {seed}: {done.stdout[:2000]} {done.stderr}"
+    print(f"{seed} seeds")
