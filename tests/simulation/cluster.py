@@ -233,7 +233,12 @@ class SimCluster:
             "sim", str(self._key_file), tuple(self.masters.values()), limits=limits
         )
         if knobs.disk_cache_bytes:
-            return replace(config, cache_dir=CACHE_DIR, cache_dir_bytes=knobs.disk_cache_bytes)
+            return replace(
+                config,
+                cache_dir=CACHE_DIR,
+                cache_dir_bytes=knobs.disk_cache_bytes,
+                cache_dir_encrypted=True,
+            )
         return config
 
     def _master_config(self, n: int) -> Master:

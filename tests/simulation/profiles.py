@@ -24,7 +24,7 @@ LOSS_STALL_MAX_S = 4.0  # C6 allows 3 for the loss; what was lost may return in 
 GAP_MIN_S, GAP_MAX_S = 0.5, 8.0
 CODES = ((0, 0), (2, 1), (2, 2), (3, 1), (3, 2), (2, 3), (4, 2), (3, 3))
 TIER_SERVERS = 3
-DISK_CACHE_SIZES = (1600 << 10, 16 << 20)  # the smaller one has room for eight blocks
+DISK_CACHE_SIZES = (2 << 20, 16 << 20, 16 << 20)  # the smallest has room for 15 blocks
 
 
 @dataclass(frozen=True)
@@ -115,7 +115,7 @@ PROFILES = {
         Profile(
             "disk-cache",
             "other profiles in turn, with clients whose disk caches are damaged and lose power",
-            (),
+            ("rereads",),
             ("disk caches",),
             seconds=30.0,
             caches_in=(
@@ -234,7 +234,12 @@ def draw(
         plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)
         strikes = (*plan.strikes, *_strikes(profile, seed, chance, seconds, faults))
         ordered = tuple(sorted(strikes, key=lambda strike: strike.at_s))
-        knobs = replace(plan.knobs, disk_cache_bytes=chance.choice(DISK_CACHE_SIZES))
+        knobs = replace(
+            plan.knobs,
+            disk_cache_bytes=chance.choice(DISK_CACHE_SIZES),
+            read_cache_bytes=chance.choice((0, 512 << 10)),
+        )
+        plan = replace(plan, workloads=(*plan.workloads, *profile.workloads))
         return replace(plan, profile=profile.name, knobs=knobs, strikes=ordered)
     plan = Plan(
         seed=seed,

@@ -18,7 +18,7 @@ from tests.simulation.workloads.namespace import Namespace
 from tests.simulation.workloads.objects import Objects
 from tests.simulation.workloads.orphans import Orphans
 from tests.simulation.workloads.overlays import Overlays
-from tests.simulation.workloads.packs import Packs
+from tests.simulation.workloads.packs import Packs, Rereads
 from tests.simulation.workloads.sessions import Sessions
 from tests.simulation.workloads.snapshots import Snapshots
 from tests.simulation.workloads.teardown import Teardown
@@ -58,6 +58,7 @@ WORKLOADS: dict[str, type[Workload]] = {
     "orphans": Orphans,
     "overlays": Overlays,
     "packs": Packs,
+    "rereads": Rereads,
     "sessions": Sessions,
     "snapshots": Snapshots,
     "streams": Streams,

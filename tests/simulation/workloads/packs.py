@@ -13,6 +13,8 @@ import random
 from dataclasses import dataclass
 from functools import cache
 
+import trio
+
 from dfs.client import Client, OpenFile
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
@@ -169,6 +171,21 @@ class Packs:
             pairs = enumerate(zip(data, known.data, strict=False))
             at = next((at for at, (a, b) in pairs if a != b), "its end")
             stage.broken(RULE, f"inode {known.inode} differs at {at}", [op])
+
+
+class Rereads(Packs):
+    """The same with few changes and many reads, so that disk caches get hits."""
+
+    def __init__(self, stage: Stage) -> None:
+        super().__init__(stage, b"rereads")
+
+    async def work(self, name: str, life: int, client: Client, per_second: float = 1.0) -> None:
+        stage, chance = self._stage, self._stage.chance(f"rereads/{name}/{life}")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(super().work, name, life, client, per_second)
+            while stage.now_s() < stage.until_s:
+                await self._read(client, name, chance.choice(self._files))
+                await pace(stage, chance, 5 * per_second)
 
 
 async def _write(known: _File, file: OpenFile, at: int, data: bytes) -> None:
