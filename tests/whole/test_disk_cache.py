@@ -20,6 +20,7 @@ from pathlib import Path
 
 import pytest
 
+from dfs.runtime.real.private_files import open_private
 from tests.local.driver import Local
 
 pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
@@ -112,3 +113,9 @@ def test_fsx_is_clean(rig: Rig, tmp_path: Path) -> None:
         done = subprocess.run(command, capture_output=True, text=True, check=False)
         assert done.returncode == 0, f"seed {seed}: {done.stdout[:2000]} {done.stderr}"
     print(f"{seed} seeds")
+
+
+def test_a_cache_on_a_mount_is_refused(local: Local) -> None:
+    local.ok("up", "--masters", 1, "--chunkservers", 1, "--mount", local.mount)
+    with pytest.raises(PermissionError, match="on a dfs mount"):
+        open_private(str(local.mount / "cache"), "file")

@@ -13,6 +13,8 @@ import os
 import stat
 from contextlib import ExitStack
 
+from dfs.daemon.mountinfo import mount_table
+
 _PRIVATE = 0o700
 
 
@@ -23,6 +25,7 @@ def open_private(directory: str, name: str) -> int:
     folder = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         status = os.fstat(folder)
+        _check_file_system(status)
         _check_owner(folder, status)
         if stat.S_IMODE(status.st_mode) & 0o077:
             if any(other not in (name, "lost+found") for other in os.listdir(folder)):
@@ -31,6 +34,13 @@ def open_private(directory: str, name: str) -> int:
         return _open_file(folder, name, status)
     finally:
         os.close(folder)
+
+
+def _check_file_system(status: os.stat_result) -> None:
+    """A mount that had a file of its own open could not end, and might wait for itself."""
+    device = f"{os.major(status.st_dev)}:{os.minor(status.st_dev)}"
+    if any(mount.device == device and mount.kind == "fuse.dfs" for mount in mount_table()):
+        raise _refusal("it is on a dfs mount; name a directory on a local disk")
 
 
 def _check_owner(folder: int, status: os.stat_result) -> None:
