@@ -234,12 +234,15 @@ dfs.errors refusal=unknown_format
 dfs.files.copying S3_RECORD=dfs.files.encrypted:RECORD
 dfs.files.trees item_of=dfs.gateway.web.job_steps: PAGE=dfs.files.user_files:
 dfs.gateway.accounts.failed_logins FORGOTTEN_S=EXPIRY_S
+    Counts.run=.job.run
 dfs.gateway.accounts.login_throttle FORGOTTEN_S=EXPIRY_S FIRST_FORGOTTEN_S=FIRST_EXPIRY_S
+dfs.gateway.accounts.mail MailSender.run=.job.run
 dfs.gateway.accounts.principal Visitor=Principal
 dfs.gateway.accounts.sessions Session=LoginSession
 dfs.gateway.common.ancestors Way=Ancestry Ways=AncestryFinder
 dfs.gateway.common.rights Node.way=ancestry Right.loan=share_id Right.lent=shared_inode
     Right[loan]=share_id Node[way]=ancestry Finder(ways)=ancestries
+dfs.gateway.people.identities Identities.run=.job.run
 dfs.gateway.s3.api.call Parts.remarks=warnings Parts(remarks)=warnings
 dfs.gateway.s3.api.forms HEAD_MAX_BYTES=dfs.http.forms:
 dfs.gateway.s3.api.object_calls document(told)=fields
@@ -253,26 +256,35 @@ dfs.gateway.s3.http DRAINED_BYTES,FIRST_BYTES,HEAD_BYTES,HEAD_MAX_BYTES=dfs.http
     LINGER_S,RECEIVE_BYTES,about_of,QUICK_S=dfs.http.connection: LENGTH_DIGITS=dfs.http.connection:
 dfs.gateway.s3.server HANDSHAKE_S=dfs.http.server:
 dfs.gateway.s3.store.buckets MEND_S=REPAIR_S Buckets.mend=repair
+    Buckets.keep_closed=.job.run
 dfs.gateway.s3.store.directories entries=dfs.gateway.s3.store.files:Files.entries
     entries(files)=self
 dfs.gateway.s3.store.documents ATTEMPTS=dfs.files.documents: KEPT=dfs.retired:
 dfs.gateway.s3.store.encryption to_read=dfs.gateway.s3.store.restored:
+dfs.gateway.s3.store.expiry Expiry.run=.job.run
 dfs.gateway.s3.store.files CHANGE,DISCARD_S,TOKEN_BYTES,Stamp=dfs.files.user_files:
     stamp_of=dfs.files.user_files:
+dfs.gateway.s3.store.notifications Delivery.run=.job.run
 dfs.gateway.s3.store.objects KEY_MAX_BYTES,can_be=dfs.gateway.s3.store.paths:
     transfer=dfs.files.content: Keeper=VersionArchive Objects.at_hand=cached New=NewFile
     Rules.keeper=archive Rules[keeper]=archive
 dfs.gateway.s3.store.uploads Uploads.forget=purge
 dfs.cli.operators.user P,registry_of=dfs.cli.operators.accounts:
+dfs.gateway.search.indexer Indexer.run=.job.run
+dfs.gateway.search.service Service.report=dfs.retired:report_search
+dfs.gateway.web.admin.charts Samples.run=.job.run
 dfs.gateway.web.api.content wish_of=save_options_of Options.wish=for_saving receive(wish)=options
 dfs.gateway.web.api.search FOLDERS_MAX,TIME_S=dfs.gateway.search.finding:
 dfs.gateway.web.authentication visitor_of=principal_of
 dfs.gateway.web.call Call.visitor=principal
+dfs.gateway.web.comments Comments.run=dfs.retired:run_jobs
 dfs.gateway.web.conditions Wish=SaveOptions
+dfs.gateway.web.editing.saver Saver.run=.job.run
 dfs.gateway.web.job_steps Place=JobTarget
 dfs.gateway.web.jobs Jobs.make_room=free_up_space
 dfs.gateway.web.login_checks Proofs=LoginChecks
 dfs.gateway.web.markdown COMMAND=dfs.retired:MARKDOWN_COMMAND
+dfs.gateway.web.name_locks NameLocks.run=.job.run
 dfs.gateway.web.parts Parts.parsing=.dfs.retired:
     Parts.guesses=.dfs.retired: Parts.ways=.ancestries Parts.proofs=.login_checks
     Parts.loans=.share_rights Parts.finder(visitor)=principal
@@ -284,12 +296,14 @@ dfs.gateway.web.share_rights Loans=ShareRights ShareRights.heirs=.replacements
     ShareRights.rights_on(way)=ancestry
 dfs.gateway.web.shared_file_replacement Heirs=Replacements Replacements.lent_at_name=shared_at_name
     SETTLE_S=RECORD_S Replacements.settle=record
+    Replacements.run=.job.run
 dfs.gateway.web.thumbnail_worker NOBODY=dfs.gateway.workers.confinement:
     COMMAND=dfs.retired:THUMBNAIL_COMMAND
 dfs.gateway.web.thumbnails TIMEOUT_S=dfs.gateway.workers.pool: output_of=dfs.retired:
     log=dfs.gateway.web.gateway:
 dfs.runtime.subprocesses filtered=dfs.retired:
 dfs.gateway.web.uploads Uploads.forget=purge
+    Uploads.run=.job.run
 dfs.gateway.web.zip_format Entry=ZipEntry
 dfs.http.connection Connection.answer_at_once=dfs.retired:
 dfs.http.proxies Proxies.shown=dfs.retired:client_in_head
@@ -379,7 +393,9 @@ master.clients.disk_space Room=DiskSpace
 master.clients.names NAMES_TOLD=NAMES_LISTED
 master.clients.operations Operations.makes_room=.frees_space Operations(settling)=resync
 master.clients.reaper MENDED_S=UNREADABLE_RETRY_S RIPENING=WATCHED_BATCHES
+master.history.audit AuditService.run=.job.run
 master.history.feed KEPT_WITHOUT_ROOM_NS=KEPT_WHEN_FULL_NS
+    FeedReader.run=.job.run
 master.history.snapshots.retention Surplus=Retention
 master.history.snapshots.service SnapshotService.has_scheduled=dfs.retired:
 master.history.snapshots.taking Taking(settling)=resync

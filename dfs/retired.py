@@ -392,3 +392,14 @@ def filtered(command: Sequence[str], data: bytes, timeout_s: float, most_bytes: 
 
 async def output_of(env: Any, command: Sequence[str], data: bytes, most_bytes: int) -> Any:
     return await env.run_blocking(partial(filtered, (*command, *sys.path), data, 30, most_bytes))
+
+
+async def run_jobs(self: Any) -> None:
+    async with trio.open_nursery() as nursery:
+        for job in self.jobs:
+            nursery.start_soon(job.run)
+
+
+async def report_search(self: Any, address: str) -> None:
+    self.address = address
+    await self.job.run()

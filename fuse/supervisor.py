@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import NoReturn
 
+from dfs import backoff
 from dfs.daemon import hangups, logs
 from dfs.errors import Failure
 from fuse import mountpoints
@@ -39,7 +40,8 @@ def keep(mountpoint: str, serve: Serve, ready: Callable[[], None]) -> int:
     never answers, no other is started.
     """
     supervisor = _Supervisor()
-    pause_s, was_ready = FIRST_PAUSE_S, False
+    failures = 0
+    was_ready = False
     while True:
         began = time.monotonic()
         is_ready, code = supervisor.run(serve, _nothing if was_ready else ready)
@@ -50,7 +52,8 @@ def keep(mountpoint: str, serve: Serve, ready: Callable[[], None]) -> int:
             _clear(mountpoint)
             return 0
         is_left = mountpoints.mounted_at(mountpoint) is not None  # by a killed process
-        pause_s = FIRST_PAUSE_S if time.monotonic() - began > LASTED_S else pause_s
+        failures = 1 if time.monotonic() - began > LASTED_S else failures + 1
+        pause_s = backoff.delay_s(failures, first_s=FIRST_PAUSE_S, most_s=LONGEST_PAUSE_S)
         text = "%s: its process has ended (%s): another one starts in %.1f s"
         log.error(text, mountpoint, f"signal {-code}" if code < 0 else f"exit code {code}", pause_s)
         supervisor.rest(pause_s)
@@ -60,7 +63,6 @@ def keep(mountpoint: str, serve: Serve, ready: Callable[[], None]) -> int:
         if is_left and mountpoints.mounted_at(mountpoint) is None:
             log.warning("%s: it has been unmounted meanwhile", mountpoint)
             return 0
-        pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
 
 
 def _clear(mountpoint: str) -> None:

@@ -164,6 +164,7 @@ class Leadership:
         self._handlers = self.upgrade.guarding(self._made_handlers(shared))
         self.chunkservers.on_heartbeat = self._heard
         self.chunkservers.on_returned = self._returned
+        self.jobs = self.feed.job, self.audit.job, self.idleness.walks, *self.packs.walks
 
     def _connect_packs(self) -> None:
         packs, limits = self.packs, self.trash.limits
@@ -248,8 +249,8 @@ class Leadership:
                 nursery.start_soon(self.idleness.walks.run)
                 nursery.start_soon(self._names.run)
                 nursery.start_soon(self.trash.run)
-                nursery.start_soon(self.feed.run)
-                nursery.start_soon(self.audit.run)
+                nursery.start_soon(self.feed.job.run)
+                nursery.start_soon(self.audit.job.run)
                 nursery.start_soon(self.snapshots.run)
                 nursery.start_soon(self.mirror.run)
                 nursery.start_soon(self.upgrade.run)

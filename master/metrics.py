@@ -17,6 +17,7 @@ from prometheus_client.core import Metric
 from dfs.messages.cluster import RepairStatus
 from dfs.messages.mirror import Role
 from dfs.metrics.families import Values, counter, gauge, histogram
+from dfs.metrics.jobs import JobMetrics
 from dfs.runtime import DiskSpace
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import WorkKind
@@ -79,6 +80,7 @@ class MasterMetrics:
             yield from self._history()
             yield from self._packs(leadership.packs)
             yield from self._classes(leadership.packs)
+            yield from JobMetrics(leadership.jobs).collect()
 
     # -- Raft
 

@@ -17,6 +17,7 @@ from typing import NoReturn
 
 import trio
 
+from dfs import backoff
 from dfs.drive import follower, planner
 from dfs.drive.api import REPAIRS, STAMP, Api
 from dfs.drive.choices import Choices, Followed
@@ -184,16 +185,18 @@ class Engine:
     async def run(self, *, once: bool = False) -> None:
         """Sync until cancelled; with `once`, until nothing more can be done."""
         self._nursery.start_soon(self._listen)
-        pause_s = OFFLINE_S
+        failures = 0
         while True:
             self._woken = trio.Event()
             try:
                 phase, sleep_s = await self._round(is_watched=not once)
-                self.failure, pause_s = None, OFFLINE_S
+                self.failure = None
+                failures = 0
             except Failure as failure:
                 self.failure, self._follower.is_due = failure, True
                 phase = "offline" if failure.retryable else "stopped"
-                sleep_s, pause_s = pause_s, min(2 * pause_s, OFFLINE_MAX_S)
+                failures += 1
+                sleep_s = backoff.delay_s(failures, first_s=OFFLINE_S, most_s=OFFLINE_MAX_S)
                 self._progress.restart()
                 await self._scanner.scan()  # so that the status names what is not synced
                 self._plan()

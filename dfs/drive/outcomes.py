@@ -11,6 +11,7 @@ import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from dfs import backoff
 from dfs.drive.nodes import Spot
 from dfs.drive.seams import Clock
 from dfs.drive.steps import MoveFile, Step, Wait
@@ -65,7 +66,7 @@ class Outcomes:
     def _fail(self, step: Step, reason: str, may_be_stale: bool) -> None:
         attempts = self._failed[step].attempts + 1 if step in self._failed else 1
         delays = attempts - 1 - may_be_stale
-        delay_s = 0.0 if delays < 0 else min(DELAY_MAX_S, FIRST_DELAY_S * 2 ** min(delays, 20))
+        delay_s = backoff.delay_s(delays + 1, first_s=FIRST_DELAY_S, most_s=DELAY_MAX_S)
         is_lasting = not may_be_stale or attempts >= ATTEMPTS_IF_STALE
         self._failed[step] = _Failed(
             reason, attempts, is_lasting, self._clock.monotonic() + delay_s

@@ -15,6 +15,7 @@ from contextlib import closing, nullcontext, suppress
 from functools import partial
 from typing import NamedTuple, TypeVar
 
+from dfs import backoff
 from dfs.drive import reading
 from dfs.drive.api import Api
 from dfs.drive.executable_bit import to_download
@@ -296,15 +297,16 @@ class Transfers:
 
     async def _patiently(self, call: Callable[..., Awaitable[T]], *arguments: object) -> T:
         clock = self._env.clock
-        until_s, pause_s = clock.monotonic() + PATIENCE_S, PAUSE_S
+        until_s = clock.monotonic() + PATIENCE_S
+        failures = 0
         while True:
             try:
                 return await call(*arguments)
             except Failure as failure:
                 if not failure.retryable or clock.monotonic() > until_s:
                     raise
-            await clock.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_MAX_S)
+            failures += 1
+            await clock.sleep(backoff.delay_s(failures, first_s=PAUSE_S, most_s=PAUSE_MAX_S))
 
 
 def upload_key(step: Upload) -> UploadKey:

@@ -22,7 +22,7 @@ from urllib3 import HTTPResponse
 from urllib3.connection import HTTPConnection
 from urllib3.exceptions import HTTPError
 
-from dfs import __version__
+from dfs import __version__, backoff
 from dfs.errors import Code, Failure
 from dfs.rest import errors
 from dfs.rest.connections import BLOCK_BYTES as BLOCK_BYTES
@@ -151,7 +151,8 @@ class RestClient:
             self._idle.pop().close()
 
     async def _repeat(self, attempt: Callable[[HTTPConnection], T], *, is_safe: bool) -> T:
-        deadline, pause_s = trio.current_time() + self._retry_for_s, PAUSE_S
+        deadline = trio.current_time() + self._retry_for_s
+        failures = 0
         while True:
             connection, is_unsent = None, False
             try:
@@ -166,11 +167,12 @@ class RestClient:
             if connection is not None:
                 connection.close()
             is_harmless = is_safe or is_unsent or connection is None or failure.detail == "too_many"
+            failures += 1
+            pause_s = backoff.delay_s(failures, first_s=PAUSE_S, most_s=PAUSE_MAX_S)
             is_in_time = trio.current_time() + pause_s < deadline
             if not (failure.retryable and is_harmless and is_in_time and self._has_answered):
                 raise failure
             await trio.sleep(pause_s)
-            pause_s = min(2 * pause_s, PAUSE_MAX_S)
 
     def _kept(self) -> HTTPConnection | None:
         while self._idle:

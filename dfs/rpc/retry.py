@@ -1,4 +1,4 @@
-"""Decides how long to retry, and how long to wait between attempts. No other module does.
+"""Decides how long to retry a call to another node, and how long to wait between attempts.
 
 Each wait is drawn evenly from [half, whole] of a ceiling that doubles. So clients that failed
 together do not retry together.
@@ -10,6 +10,7 @@ import math
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from dfs import backoff
 from dfs.config import Rpc
 from dfs.errors import Failure
 from dfs.runtime.env import Env
@@ -39,7 +40,7 @@ class Backoff:
 
     def __init__(self, env: Env, limits: Rpc, for_s: float = math.inf) -> None:
         self._env, self._limits, self._for_s = env, limits, for_s
-        self._ceiling_s = limits.retry_first_s
+        self._failures = 0
         self._over_at = math.inf
         if for_s < math.inf:
             self.extend()
@@ -55,8 +56,10 @@ class Backoff:
 
     def next_s(self) -> float:
         """Return the next wait in seconds, and double the ceiling."""
-        ceiling = self._ceiling_s
-        self._ceiling_s = min(2 * ceiling, self._limits.retry_max_s)
+        self._failures += 1
+        ceiling = backoff.delay_s(
+            self._failures, first_s=self._limits.retry_first_s, most_s=self._limits.retry_max_s
+        )
         return self._env.random.uniform(ceiling / 2, ceiling)
 
     async def wait(self) -> None:
@@ -65,4 +68,4 @@ class Backoff:
 
     def reset(self) -> None:
         """Return to the first ceiling, after a success."""
-        self._ceiling_s = self._limits.retry_first_s
+        self._failures = 0

@@ -18,6 +18,7 @@ from bisect import bisect_left
 
 import trio
 
+from dfs import backoff
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import InspectReplica
 from dfs.rpc import Pool
@@ -46,14 +47,14 @@ class ReplicaAudit:
         self._resync, self._repair = resync, repair
         self._reports: dict[int, array[int]] = {}  # server -> sorted handles of its replicas
         self._wake = trio.Event()
-        self._again_s = AGAIN_S
+        self._retries = 0
 
     def reported(self, server: int, handles: array[int]) -> None:
         """Take the full report of a server: the chunks of which it has a replica, as it should."""
         self._reports.pop(server, None)
         if len(handles) < self._chunkservers.registered(server).expected:
             self._reports[server] = array("Q", sorted(handles))
-            self._again_s = AGAIN_S
+            self._retries = 0
             self._wake.set()
 
     async def run(self, pool: Pool) -> None:
@@ -66,8 +67,9 @@ class ReplicaAudit:
                 continue  # the walk has not covered these new reports from its beginning
             self._reports = {s: of for s, of in self._reports.items() if s in unsure}
             if self._reports:
-                await self._env.clock.wait(self._wake, self._again_s)
-                self._again_s = min(AGAIN_MAX_S, 2 * self._again_s)
+                self._retries += 1
+                again_s = backoff.delay_s(self._retries, first_s=AGAIN_S, most_s=AGAIN_MAX_S)
+                await self._env.clock.wait(self._wake, again_s)
                 self._wake.set()
 
     async def _walk(self, pool: Pool) -> dict[int, None]:

@@ -28,6 +28,7 @@ from typing import Any, Final, Generic, TypeVar
 
 import trio
 
+from dfs import backoff
 from dfs.config import MasterLimits
 from dfs.errors import Failure
 from dfs.messages.cluster import QueuedWork
@@ -303,7 +304,7 @@ class WorkQueue:
             first_s, most_s = limits.settle_retry_s, limits.settle_retry_max_s
         elif kind is WorkKind.ENDANGERED:
             first_s = limits.repair_interval_s
-        return min(most_s, first_s * (1 << min(failures - 1, 30)))
+        return backoff.delay_s(failures, first_s=first_s, most_s=most_s)
 
     # -- the states of a key
 

@@ -10,9 +10,7 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable
-from typing import NoReturn
 
-import trio
 from msgspec.structs import replace
 
 from dfs import config
@@ -31,12 +29,11 @@ from dfs.messages.common import Done
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import OFFICE
 from master.leases.leases import Leases
+from master.periodic import LeaderJob
 from master.shared import Shared
 from master.state import audit, name_index
 from master.state.level import level_at_least
 from master.state.mirror.records import is_mirror
-
-log = logging.getLogger(__name__)
 
 FILE_RECORDS, FILE_BYTES = 10_000, 8 << 20
 PAGE_RECORDS, PAGE_BYTES = 5000, 512 << 10
@@ -51,14 +48,17 @@ class AuditService:
     def __init__(self, shared: Shared, leases: Leases, want_index: Callable[[], None]) -> None:
         self._shared, self._leases, self._want_index = shared, leases, want_index
         self._env, self._tables = shared.env, shared.tables
-        self._wake, self._is_asked, self._problem = trio.Event(), False, ""
+        self._is_asked = False
         self._moved_at, self._expired_at = self._env.clock.monotonic(), -math.inf
+        self.job = LeaderJob(
+            shared.env, "audit-files", self._move_if_due, self._interval_s, retry_s=AGAIN_S
+        )
 
     def handlers(self) -> Handlers:
         return {AuditSettings: self._set, RecordEvents: self._record, GetAudit: self._get}
 
     def status(self) -> AuditStatus:
-        return replace(audit.status_of(self._tables), problem=self._problem)
+        return replace(audit.status_of(self._tables), problem=self.job.problem)
 
     async def _set(self, request: Request) -> AuditStatus:
         if not level_at_least(self._tables, OFFICE):
@@ -71,7 +71,7 @@ class AuditService:
                 request.is_at_work()
         await self._leases.propose(request.message)
         self._expired_at = -math.inf
-        self._wake.set()
+        self.job.wake()
         return self.status()
 
     async def _record(self, request: Request) -> Done:
@@ -83,32 +83,23 @@ class AuditService:
         asked: GetAudit = request.message
         if asked.moves:
             self._is_asked = True
-            self._wake.set()
+            self.job.wake()
         if asked.after is None:
             return self.status()
         lines = audit.lines_after(self._tables, asked.after, PAGE_RECORDS, PAGE_BYTES)
         return replace(self.status(), lines=tuple(lines))
 
-    async def run(self) -> NoReturn:
-        """Write files until the leadership ends."""
-        clock = self._env.clock
-        while True:
-            await clock.wait(self._wake, LOOK_S if self.status().trail else IDLE_S)
-            self._wake = trio.Event()
-            try:
-                if self._is_due():
-                    await self._move()
-                    self._problem = ""
-            except Failure as failure:
-                if failure.message != self._problem:
-                    log.info("%s: the audit trail waits: %s", self._env.name, failure.message)
-                self._problem = failure.message
-                await clock.sleep(AGAIN_S)
+    def _interval_s(self) -> float:
+        return LOOK_S if self.status().trail else IDLE_S
+
+    async def _move_if_due(self) -> None:
+        if self._is_due():
+            await self._move()
 
     def _is_due(self) -> bool:
         status, now = self.status(), self._env.clock.monotonic()
         waiting = status.last - status.moved
-        is_late = self._is_asked or now >= self._moved_at + MOVE_EVERY_S
+        is_late = self._is_asked or bool(self.job.problem) or now >= self._moved_at + MOVE_EVERY_S
         expires = status.moved > status.expired and now >= self._expired_at + EXPIRE_EVERY_S
         is_due = waiting >= FILE_RECORDS or (waiting > 0 and is_late) or expires
         return is_due and self._shared.raft.may_read() and not is_mirror(self._tables)

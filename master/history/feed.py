@@ -6,7 +6,6 @@ Entries of deleted names and inodes stay for a week. The oldest go earlier if th
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 
 from dfs.errors import Code, Failure
@@ -17,6 +16,7 @@ from dfs.namespace.tables import DENTRIES, INODES
 from dfs.rpc import Handlers, Request
 from master.clients.disk_space import DiskSpace
 from master.leases.leases import Leases
+from master.periodic import LeaderJob
 from master.shared import Shared
 from master.state import feed, name_index
 from master.state.commands import PruneFeed, SetFeed
@@ -25,8 +25,6 @@ from master.state.level import level_at_least
 from master.state.mirror.records import must_be_whole
 from master.state.recovery import recovering
 from master.tables import SETTINGS
-
-log = logging.getLogger(__name__)
 
 LEVEL = 2
 PAGE = 1000  # changes in an answer, and about as many names
@@ -51,6 +49,7 @@ class FeedReader:
             DiskSpace(shared),
             shared.retention_ns,
         )
+        self.job = LeaderJob(shared.env, "feed-pruning", self._prune, self._interval_s)
 
     def handlers(self) -> Handlers:
         return {GetChanges: self._list, TurnFeedOff: self._turn_off}
@@ -135,17 +134,14 @@ class FeedReader:
         await self._leases.propose(SetFeed(False))
         return Done()
 
-    async def run(self) -> None:
-        """Prune the feed until cancelled."""
-        while True:
-            is_on = self._tables.get(SETTINGS, feed.ON) is not None  # it may be unreadable
-            await self._env.clock.sleep(PRUNE_EVERY_S if is_on else PRUNE_OFF_EVERY_S)
-            try:
-                while self._raft.may_read() and recovering(self._tables) is None:
-                    if not await self._prune_some():
-                        break
-            except Failure as failure:
-                log.info("%s: the feed is not pruned yet: %s", self._env.name, failure.message)
+    def _interval_s(self) -> float:
+        is_on = self._tables.get(SETTINGS, feed.ON) is not None  # it may be unreadable
+        return PRUNE_EVERY_S if is_on else PRUNE_OFF_EVERY_S
+
+    async def _prune(self) -> None:
+        while self._raft.may_read() and recovering(self._tables) is None:
+            if not await self._prune_some():
+                break
 
     async def _prune_some(self) -> bool:
         """Returns whether there may be more."""

@@ -49,7 +49,9 @@ class Idleness:
         self._access_times = AccessTimes(shared, leases)
         self._classes: dict[int, StorageClass] = {}  # those with `then`
         self._grain_s = math.inf  # the least of theirs
-        self.walks = Repeated(shared.env, self._walk, lambda: max(WALK_S, self._grain_s))
+        self.walks = Repeated(
+            shared.env, self._walk, lambda: max(WALK_S, self._grain_s), "idle-files"
+        )
         self.read_classes()
 
     def handlers(self) -> Handlers:

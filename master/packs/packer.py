@@ -81,7 +81,7 @@ class Packer:
         self._packing = jobs.queue.owner(self._turn_to_pack)  # keys: class, and which of its jobs
         self._unpacking = jobs.queue.owner(self._turn_to_unpack)
         self._similar = Similar(shared.tables, jobs, self._is_alone)
-        self.finding = Repeated(shared.env, self._find, partial(interval_s, shared))
+        self.finding = Repeated(shared.env, self._find, partial(interval_s, shared), "due-chunks")
         self._asked = 0, 0.0  # all chunks below a handle, until a time
         self.done = 0, 0  # chunks that were packed or unpacked, and their bytes
         self.on_committed: Callable[[], None] = lambda: None

@@ -54,7 +54,9 @@ class ReadChecks:
         self._rechecked = 0  # the last recorded pack that has had its turn
         self._listed_objects = 0
         # The result says why buckets could not be listed, by their names.
-        self.listings = Repeated(shared.env, self._list_buckets, self._listing_interval_s)
+        self.listings = Repeated(
+            shared.env, self._list_buckets, self._listing_interval_s, "bucket-listings"
+        )
 
     async def run(self) -> None:
         """Work until cancelled."""

@@ -24,6 +24,7 @@ from typing import TypeVar
 
 import trio
 
+from dfs import backoff
 from dfs.chunk.handles import HandleSet
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import ReportReplicas
@@ -72,7 +73,8 @@ class PackSearch:
         self._inventory = Inventory(shared, chunkservers, jobs)
         self.adoptions = Adoptions(shared, self._inventory, jobs)
         self._reported: dict[int, object] = {}  # by server: its registration, once it has reported
-        self._due_at, self._again_s = 0.0, AGAIN_S  # of the next round; monotonic
+        self._due_at = 0.0  # of the next round; monotonic
+        self._failures = 0  # rounds in a row that had problems
         self._is_running = self._is_urgent = self.has_packs = False
         self._quiet_since = self._count_at = 0.0
         self._done = Broadcast()
@@ -217,8 +219,9 @@ class PackSearch:
             log.warning("%s: the search for packs is not complete: %s", self._env.name, problems[0])
         self._is_running, self.problem = False, "".join(problems[:1])
         if problems:
-            self._due_at = min(self._due_at, now + self._again_s)
-        self._again_s = min(AGAIN_MAX_S, 2 * self._again_s) if problems else AGAIN_S
+            again_s = backoff.delay_s(self._failures + 1, first_s=AGAIN_S, most_s=AGAIN_MAX_S)
+            self._due_at = min(self._due_at, now + again_s)
+        self._failures = self._failures + 1 if problems else 0
         if self.adoptions.changes > before and recovering(self._tables) is None:
             self._chunkservers.register_anew()  # so that the new parts are judged
         self._done.notify_all()

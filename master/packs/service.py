@@ -74,9 +74,12 @@ class PackService:
         self.upkeep = Upkeep(shared, chunkservers, repair, self.jobs)
         self.search = PackSearch(shared, chunkservers, self.jobs)
         self._definitions = ClassDefinitions(shared, chunkservers, self.jobs)
-        self._census = Repeated(shared.env, self._take_census, self._census_interval_s)
+        self._census = Repeated(
+            shared.env, self._take_census, self._census_interval_s, "class-census"
+        )
         self._deletions = ObjectDeletions(shared, self.jobs)
         self._checks = ReadChecks(shared, self.jobs, self._buckets, self.upkeep.surveys.wake)
+        self.walks = self.packer.finding, self.upkeep.surveys, self._census, self._checks.listings
         self.erasure = Erasure(shared, self.jobs, self.packer)
         self.until_reaped: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         self._followed_s = 0.0  # a census from before may lack chunks that `apply` has made due

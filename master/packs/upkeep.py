@@ -103,7 +103,9 @@ class Upkeep:
         self._limits, self._meter = shared.limits, shared.meter
         self._chunkservers, self._repair, self._jobs = chunkservers, repair, jobs
         self.rebuilding = Rebuilding(shared, chunkservers, repair, jobs)
-        self.surveys = Repeated(shared.env, self._survey, partial(interval_s, shared))
+        self.surveys = Repeated(
+            shared.env, self._survey, partial(interval_s, shared), "pack-survey"
+        )
         self._work = jobs.queue.owner(self._turn)  # keys: a pack, and the body to replace
         self._asked: dict[int, tuple[int, float]] = {}  # by class: bodies below, until when
         self._counted_at = -math.inf  # when the last walk began that found space short

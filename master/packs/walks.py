@@ -17,6 +17,7 @@ import trio
 
 from dfs.errors import Failure
 from dfs.runtime import Env
+from master.periodic import LeaderJob
 from master.shared import Shared
 from master.state import packs
 from master.tables import Tables
@@ -68,18 +69,23 @@ async def used_items(tables: Tables, pack: int) -> int:
     return used
 
 
-class Repeated(Generic[T]):
+class Repeated(LeaderJob, Generic[T]):
     """Repeats a walk at an interval, and when it is woken. `last` is the newest result."""
 
     def __init__(
-        self, env: Env, once: Callable[[], Awaitable[T]], interval_s: Callable[[], float]
+        self,
+        env: Env,
+        once: Callable[[], Awaitable[T]],
+        interval_s: Callable[[], float],
+        name: str = "walk",
     ) -> None:
-        self._env, self._once, self._interval_s = env, once, interval_s
-        self._wake, self._next = trio.Event(), trio.Event()
         self.last: T | None = None
 
-    def wake(self) -> None:
-        self._wake.set()
+        async def keep_result() -> None:
+            self.last = await once()
+
+        super().__init__(env, name, keep_result, interval_s, expected=(Failure, struct.error))
+        self._next = trio.Event()  # the end of the next walk that begins
 
     async def fresh(self) -> T | None:
         """Return the result of a new walk, or of the last one if the new one takes long."""
@@ -87,16 +93,10 @@ class Repeated(Generic[T]):
         await self._env.clock.wait(self._next, FRESH_S)
         return self.last
 
-    async def run(self) -> None:
-        """Walk until cancelled."""
+    async def _pass(self) -> None:
         clock = self._env.clock
-        while True:
-            await clock.wait(self._wake, self._interval_s())
-            done, self._wake, self._next = self._next, trio.Event(), trio.Event()
-            began = clock.monotonic()
-            try:
-                self.last = await self._once()
-            except (Failure, struct.error) as error:
-                log.info("%s: a walk for packs has stopped: %s", self._env.name, error)
-            done.set()
-            await clock.sleep(min(PAUSE_MAX_S, PAUSE_S + PAUSE_TIMES * (clock.monotonic() - began)))
+        done, self._next = self._next, trio.Event()
+        began = clock.monotonic()
+        await super()._pass()
+        done.set()
+        await clock.sleep(min(PAUSE_MAX_S, PAUSE_S + PAUSE_TIMES * (clock.monotonic() - began)))

@@ -15,6 +15,7 @@ from typing import NoReturn
 
 import trio
 
+from dfs import backoff
 from dfs.drive.real import inotify
 from dfs.drive.seams import OWN
 
@@ -37,7 +38,7 @@ async def watch(
 ) -> NoReturn:
     """Watch a real path until cancelled. It has started once no later event can be missed."""
     stop, has_begun, ready = threading.Event(), threading.Event(), trio.Event()
-    pause_s = PAUSE_S
+    failed_starts = 0
     token = trio.lowlevel.current_trio_token()
     skips = False  # unreadable directories; that also hides the lack of watches
 
@@ -72,14 +73,15 @@ async def watch(
                 )
             except (OSError, RuntimeError, ImportError) as error:
                 skips |= isinstance(error, PermissionError)
-                if pause_s == PAUSE_S and UNDECODABLE not in str(error):
+                if not failed_starts and UNDECODABLE not in str(error):
                     log.warning("%s: changes may be noticed late: %s", path, error)
             except BaseException:
                 stop.set()
                 raise
             ready.set()
             hint([b""])
-            pause_s = PAUSE_S if has_begun.is_set() else min(2 * pause_s, PAUSE_MAX_S)
+            failed_starts = 0 if has_begun.is_set() else failed_starts + 1
+            pause_s = backoff.delay_s(1 + failed_starts, first_s=PAUSE_S, most_s=PAUSE_MAX_S)
             await trio.sleep(pause_s)
     raise AssertionError("only cancelling ends it")
 

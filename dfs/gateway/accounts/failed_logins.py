@@ -14,9 +14,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple
 
 from dfs.client import Client
 from dfs.errors import Code, Failure
@@ -32,6 +31,7 @@ from dfs.gateway.accounts.login_throttle import (
     Wrong,
 )
 from dfs.gateway.accounts.tokens import digest_of
+from dfs.periodic import Periodic
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -121,6 +121,7 @@ class Counts:
         self._stored: Documents[Tables] | None = None
         if client is not None:
             self._stored = Documents(env, client, Tables, "guesses", kept_bytes=4 << 20, decoded=8)
+        self.job = Periodic(env, "failed-logins", self.tidy, lambda: env.clock.about(TIDY_S))
 
     @property
     def _documents(self) -> Documents[Tables] | None:
@@ -157,13 +158,6 @@ class Counts:
             count.local.forgive()
             if shared is not None:
                 await self._change(count, shared.forgive)
-
-    async def run(self) -> NoReturn:
-        """Remove the documents whose counts have expired, until cancelled."""
-        while True:
-            await self._env.clock.sleep(self._env.clock.about(TIDY_S))
-            with suppress(Failure):  # it is tried again
-                await self.tidy()
 
     async def tidy(self) -> None:
         """Remove the documents whose counts have expired."""

@@ -15,20 +15,20 @@ from email.headerregistry import Address
 from email.message import EmailMessage
 from email.utils import formatdate, parseaddr
 from functools import partial
-from typing import NoReturn
 from urllib.parse import urlsplit
 
 import idna
 from msgspec.structs import replace
 
 from dfs.client import Client
-from dfs.errors import Failure, printable
+from dfs.errors import printable
 from dfs.gateway.accounts.accounts import Account, Accounts
 from dfs.gateway.accounts.invitations import Invitations
 from dfs.gateway.accounts.notices import Notice, Notices
 from dfs.gateway.accounts.outbox import Letter, MailServer
 from dfs.gateway.common.election import Turn
 from dfs.http import authorities
+from dfs.periodic import Periodic
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -97,15 +97,7 @@ class MailSender:
     def __init__(self, env: Env, client: Client, accounts: Accounts, notices: Notices) -> None:
         self._env, self._accounts, self._notices = env, accounts, notices
         self._letters, self._turn = notices.outbox.letters, Turn.of(env, client, "mail", TERM_S)
-
-    async def run(self) -> NoReturn:
-        """Send letters until cancelled."""
-        while True:
-            try:
-                await self.send_due()
-            except Failure as failure:
-                log.info("%s: mail is sent later: %s", self._env.name, failure.message)
-            await self._env.clock.sleep(LOOK_S)
+        self.job = Periodic(env, "mail", self.send_due, lambda: LOOK_S, starts_at_once=True)
 
     async def send_due(self) -> None:
         async for name, letter in self._letters.each():

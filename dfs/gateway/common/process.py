@@ -16,7 +16,9 @@ from dfs.gateway.common.mirror import unless_mirror
 from dfs.http.proxies import Proxies
 from dfs.http.server import Server
 from dfs.http.tls import Certificate
+from dfs.metrics.jobs import JobMetrics
 from dfs.metrics.monitor import Monitor
+from dfs.periodic import Periodic
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -34,11 +36,12 @@ class Listening:
 
 @dataclass(frozen=True)
 class Service:
-    """What a kind of gateway runs. `chores` run beside the server, except at a mirror."""
+    """What a kind of gateway runs. `jobs` and other `chores` run beside it, except at a mirror."""
 
     server: Server
     meter: Meter
-    chores: Sequence[Callable[[], Awaitable[object]]]
+    chores: Sequence[Callable[[], Awaitable[object]]] = ()
+    jobs: Sequence[Periodic] = ()
 
 
 async def serve(
@@ -57,11 +60,12 @@ async def serve(
         service = make(client, certificate)
         service.server.budget.limit_bytes = settings.gateway.memory_bytes
         client.shared.leases.held.most_bytes = settings.gateway.names_bytes
-        meters = (service.meter,)
+        meters = service.meter, JobMetrics(service.jobs)
+        chores = [*service.chores, *(job.run for job in service.jobs)]
         monitor = Monitor(env, listening.metrics_listen, settings.metrics, meters, lambda: ())
         async with trio.open_nursery() as nursery:
             await nursery.start(monitor.run)  # first: whoever can connect finds it, too
-            nursery.start_soon(unless_mirror, client, service.chores)
+            nursery.start_soon(unless_mirror, client, chores)
             address = await nursery.start(service.server.run, listening.listen)
             log.info("%s: serving %s://%s", env.name, "https" if certificate else "http", address)
             task_status.started(address)

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import logging
 from functools import partial
-from typing import NoReturn
 
 from msgspec.structs import replace
 
@@ -35,6 +34,7 @@ from dfs.gateway.people.management import ENABLED, People
 from dfs.gateway.people.open_id import OpenId, RefusedError, UnconfirmedError, Vouched
 from dfs.gateway.people.providers import Identity, Provider, name_of
 from dfs.gateway.s3.auth.accounts import follow
+from dfs.periodic import Periodic
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -59,6 +59,9 @@ class Identities:
         self._documents = people.providers.identities
         self._events = EventSender(client, "the check of accounts")
         self._turn = Turn.of(env, client, "identities", 2 * LOOK_S)
+        self.job = Periodic(
+            env, "identity-providers", self._check_in_turn, lambda: env.clock.about(LOOK_S)
+        )
 
     async def can_be_checked(self, provider: Provider, vouched: Vouched) -> bool:
         """Whether there is a refresh token. Some providers give one only with a new consent."""
@@ -152,17 +155,11 @@ class Identities:
 
     # -- the hourly check
 
-    async def run(self) -> NoReturn:
-        """Check identities until cancelled."""
-        while True:
-            await self._env.clock.sleep(self._env.clock.about(LOOK_S))
-            try:
-                if await self._documents.has_folder() and await self._turn.take():
-                    problems = await self.check_all(CHECKED_FOR_NS, is_elected=True)
-                    for provider, problem in problems.items():
-                        log.warning("%s: %s cannot be asked: %s", self._env.name, provider, problem)
-            except Failure as failure:
-                log.info("%s: identities are checked later: %s", self._env.name, failure.message)
+    async def _check_in_turn(self) -> None:
+        if await self._documents.has_folder() and await self._turn.take():
+            problems = await self.check_all(CHECKED_FOR_NS, is_elected=True)
+            for provider, problem in problems.items():
+                log.warning("%s: %s cannot be asked: %s", self._env.name, provider, problem)
 
     async def check_all(self, older_ns: int = 0, *, is_elected: bool = False) -> dict[str, str]:
         """Check those that are due. Returns the problems by provider."""

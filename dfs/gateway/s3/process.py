@@ -49,9 +49,9 @@ async def run(
         gateway = Gateway(env, client, wanted.domains)
         parts, holders = gateway.parts, Documents(env, client, Holder, "state")
         expiry = Expiry(parts, holders, wanted.day_s)
-        chores = parts.buckets.keep_closed, expiry.run, Delivery(env, parts.notices, holders).run
+        jobs = parts.buckets.job, expiry.job, Delivery(env, parts.notices, holders).job
         server = Server(env, gateway, certificate, proxies=wanted.proxies)
-        return Service(server, gateway.meter, chores)
+        return Service(server, gateway.meter, jobs=jobs)
 
     listening = Listening(wanted.listen, wanted.certificate, wanted.metrics_listen, wanted.proxies)
     await serve(env, settings, "S3", listening, make, stop, task_status)

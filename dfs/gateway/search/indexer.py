@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import NoReturn, TypeVar
+from typing import TypeVar
 
 import msgspec
 import trio
@@ -36,6 +36,7 @@ from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, GetChanges
 from dfs.messages.names import GetNames, Names
 from dfs.namespace.queries import Listed
+from dfs.periodic import Periodic
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -89,7 +90,7 @@ class Indexer:
         self._waiting: dict[int, _Waiting] = {}
         self._round = _Round()
         self.folders, self.is_open, self.documents, self.indexed = Folders(), False, 0, 0
-        self._problem = ""
+        self.job = Periodic(self._env, "indexing", self._continue, lambda: 0.0, retry_s=AGAIN_S)
 
     @property
     def waiting(self) -> int:
@@ -101,23 +102,14 @@ class Indexer:
 
     @property
     def problem(self) -> str:
-        return self._problem or self._reader.problem or self._purger.problem
+        return self.job.problem or self._reader.problem or self._purger.problem
 
-    async def run(self) -> NoReturn:
-        """Index until cancelled. After a failure it goes on from what the engine has."""
-        while True:
-            try:
-                if not self.is_open or self._problem:
-                    await self.open()
-                while True:
-                    await self._purger.step()
-                    await self._step()
-                    self._problem = ""
-            except Failure as failure:
-                if failure.message != self._problem:
-                    log.warning("%s: indexing waits: %s", self._env.name, failure.message)
-                self._problem = failure.message
-                await self._env.clock.sleep(AGAIN_S)
+    async def _continue(self) -> None:
+        """Index the next changes, or wait for some. After a failure, go by what the engine has."""
+        if not self.is_open or self.job.problem:
+            await self.open()
+        await self._purger.step()
+        await self._step()
 
     async def _blocking(self, work: Callable[[], T]) -> T:
         return await self._env.run_blocking(work, "index")

@@ -15,6 +15,7 @@ from dfs.client.masters.direct_queries import endpoint_of
 from dfs.errors import Code, Failure
 from dfs.gateway.search.engine import Engine
 from dfs.gateway.search.service import Service
+from dfs.metrics.jobs import JobMetrics
 from dfs.metrics.monitor import Monitor
 from dfs.rpc import serve
 from dfs.runtime import Env
@@ -53,7 +54,9 @@ async def run(
         except Failure as failure:
             if failure.code in (Code.CONFIG, Code.DISK):  # others may pass, and are reported
                 raise
-        monitor = Monitor(env, wanted.metrics_listen, settings.metrics, (service,), lambda: ())
+        jobs = service.indexer.job, service.job
+        meters = service, JobMetrics(jobs)
+        monitor = Monitor(env, wanted.metrics_listen, settings.metrics, meters, lambda: ())
         await nursery.start(monitor.run)
         try:
             listening = partial(
@@ -62,8 +65,9 @@ async def run(
             address: str = await nursery.start(listening)
         except OSError as error:
             raise Failure(Code.CONFIG, f"{error.strerror}: give another --listen") from None
-        nursery.start_soon(service.indexer.run)
-        nursery.start_soon(service.report, wanted.advertise or address)
+        service.address = wanted.advertise or address
+        for job in jobs:
+            nursery.start_soon(job.run)
         log.info("%s: serving on %s, with %s", env.name, address, wanted.engine.name)
         task_status.started(address)
         await stop.wait()

@@ -6,10 +6,8 @@ files in a large cluster gets all hits at once. The asker checks them again.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Iterator
 from functools import partial
-from typing import NoReturn
 
 import msgspec
 from prometheus_client.core import Metric
@@ -23,9 +21,8 @@ from dfs.gateway.search.indexer import Indexer
 from dfs.messages.common import Credentials, Done
 from dfs.messages.search import REPORT_S, Hit, Hits, Search, SearchReport
 from dfs.metrics.families import counter, gauge
+from dfs.periodic import Periodic
 from dfs.rpc import Handlers, Request
-
-log = logging.getLogger(__name__)
 
 LIMIT_MAX, WINDOW = 1001, 10_000  # hits of one answer, and of all pages
 LONG_SNIPPETS_LETTERS = 4 << 20  # searched for the snippets of one answer, beyond the files' starts
@@ -39,6 +36,10 @@ class Service:
         self.indexer = Indexer(client, engine)
         self._searches, self._seconds = 0, 0.0
         client.use.counts = False
+        self.address = ""  # at which others reach this process. `job` tells the leader
+        self.job = Periodic(
+            self._env, "search-reports", self._report, lambda: REPORT_S, starts_at_once=True
+        )
 
     def handlers(self) -> Handlers:
         return {Search: self._search}
@@ -86,21 +87,18 @@ class Service:
             hits.append(Hit(inode, *stored.name, stored.data_version, stored.ctime_ns, snippet))
         return tuple(hits)
 
-    async def report(self, address: str) -> NoReturn:
-        """Tell the leader of this process until cancelled."""
-        indexer, leader = self.indexer, self._client.shared.leader
-        while True:
-            state = (
-                indexer.is_whole,
-                max(0, indexer.documents - 1),
-                indexer.waiting,
-                indexer.problem,
-            )
-            try:
-                await leader.call(SearchReport(address, self._engine.name, *state), Done)
-            except Failure as failure:
-                log.debug("%s: the leader has no report: %s", self._env.name, failure.message)
-            await self._env.clock.sleep(REPORT_S)
+    async def _report(self) -> None:
+        indexer = self.indexer
+        documents = max(0, indexer.documents - 1)
+        report = SearchReport(
+            self.address,
+            self._engine.name,
+            indexer.is_whole,
+            documents,
+            indexer.waiting,
+            indexer.problem,
+        )
+        await self._client.shared.leader.call(report, Done)
 
     def collect(self) -> Iterator[Metric]:
         indexer = self.indexer

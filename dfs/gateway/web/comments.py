@@ -9,15 +9,12 @@ from __future__ import annotations
 
 import errno
 import hashlib
-import logging
 from collections.abc import Mapping, Sequence
-from typing import NoReturn
 
 import msgspec
-import trio
 
 from dfs.client import Client, snapshots
-from dfs.errors import Failure, ignoring
+from dfs.errors import ignoring
 from dfs.files.documents import Documents
 from dfs.files.identities import IdentityFinder
 from dfs.files.trees import Item
@@ -29,9 +26,8 @@ from dfs.gateway.common.rights import Node
 from dfs.gateway.web.shared_file_replacement import RECORD_S, Replacements
 from dfs.messages.names import GetNames, Names
 from dfs.namespace.saves import GAP_NS
+from dfs.periodic import Periodic
 from dfs.runtime import Env
-
-log = logging.getLogger(__name__)
 
 
 class Comment(msgspec.Struct, frozen=True):
@@ -80,9 +76,18 @@ class Comments:
     def __init__(self, env: Env, client: Client, accounts: Accounts) -> None:
         self._env, self._client = env, client
         self._anchors = _Anchors(env, client, "anchor")
-        self._replacements = Replacements(env, client, accounts, self._anchors)
+        self._replacements = Replacements(env, client, accounts, self._anchors, "commented-files")
         self._identities = IdentityFinder(client)
         self.threads = Documents(env, client, tuple[Comment, ...], "comments")
+        self._turn = Turn.of(env, client, "comments", 3 * RECORD_S)
+        tidying = Periodic(
+            env,
+            "comments",
+            self._tidy_in_turn,
+            lambda: env.clock.about(RECORD_S),
+            starts_at_once=True,
+        )
+        self.jobs = self._replacements.job, tidying
 
     async def thread_of(self, node: Node, *, make: bool = False) -> str:
         """Return the name of a file's document in `threads`; "" if it has none."""
@@ -121,21 +126,9 @@ class Comments:
                     moved = msgspec.structs.replace(anchor, name=name.hex(), **place)
                     await self._anchors.put(anchor, moved)
 
-    async def run(self) -> NoReturn:
-        """Note replacements, and remove the comments of purged files, until cancelled."""
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._replacements.run)
-            await self._tidy_regularly()
-
-    async def _tidy_regularly(self) -> NoReturn:
-        turn = Turn.of(self._env, self._client, "comments", 3 * RECORD_S)
-        while True:
-            try:
-                if await self.threads.has_folder() and await turn.take():
-                    await self.tidy()
-            except Failure as failure:
-                log.info("%s: comments are tidied later: %s", self._env.name, failure.message)
-            await self._env.clock.sleep(self._env.clock.about(RECORD_S))
+    async def _tidy_in_turn(self) -> None:
+        if await self.threads.has_folder() and await self._turn.take():
+            await self.tidy()
 
     async def tidy(self) -> None:
         await self._replacements.record()

@@ -9,16 +9,13 @@ counts only while its holder could take it again (`dfs.gateway.web.holdings`).
 from __future__ import annotations
 
 import hashlib
-import logging
 from collections.abc import Awaitable, Callable, Container
 from contextlib import aclosing
 from functools import partial
-from typing import NoReturn
 
 import msgspec
 
 from dfs.client import Client
-from dfs.errors import Failure
 from dfs.files.documents import Documents
 from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts.accounts import Accounts
@@ -27,9 +24,8 @@ from dfs.gateway.common.rights import spellings
 from dfs.gateway.web.errors import WebError
 from dfs.messages.common import Credentials
 from dfs.namespace.permissions import may
+from dfs.periodic import Periodic
 from dfs.runtime import Env
-
-log = logging.getLogger(__name__)
 
 LASTS_S = 3600
 EACH_MAX, SHARED_MAX = 500, 20  # locks of one person, and on one name
@@ -81,6 +77,7 @@ class NameLocks:
         self._may_hold = may_hold
         self._env, self._accounts, self._ancestries = env, accounts, ancestries
         self._documents = Documents(env, client, Locks, "locks")
+        self.job = Periodic(env, "locks", self.purge, lambda: env.clock.about(TIDY_S))
 
     async def view(self) -> Callable[[Ancestry, bytes], list[tuple[int, Lock]]]:
         """Return what finds the locks that cover a name, each with how many levels up it lies.
@@ -198,12 +195,3 @@ class NameLocks:
             void = [lock for lock in locks if not await self.is_in_force(lock)]
             if void or all(lock.ends_ns < self._env.clock.wall_ns() for lock in locks):
                 await self._change(key, partial(_without, void))
-
-    async def run(self) -> NoReturn:
-        """Remove locks that have ended, until cancelled."""
-        while True:
-            await self._env.clock.sleep(self._env.clock.about(TIDY_S))
-            try:
-                await self.purge()
-            except Failure as failure:
-                log.info("%s: locks are tidied later: %s", self._env.name, failure.message)

@@ -12,7 +12,9 @@ from dfs.gateway.common.process import Listening, Service, serve
 from dfs.gateway.web.admin.charts import Samples
 from dfs.gateway.web.editing.saver import Saver
 from dfs.gateway.web.gateway import Gateway, Server
+from dfs.gateway.web.parts import Parts
 from dfs.http.tls import Certificate
+from dfs.periodic import Periodic
 from dfs.runtime import Env
 
 
@@ -30,18 +32,21 @@ async def run(
     def make(client: Client, certificate: Certificate | None) -> Service:
         gateway = Gateway(env, client, Machine(env, rules=settings.people == "system"), url)
         server = Server(env, gateway, certificate, wanted.proxies)
-        parts = gateway.parts
-        chores = (
-            parts.uploads.run,
-            parts.share_rights.replacements.run,
-            parts.login_checks.counts.run,
-            parts.comments.run,
-            parts.locks.run,
-            parts.identities.run,
-            Saver(parts).run,
-            Samples(parts).run,
-            MailSender(env, client, parts.accounts, parts.notices).run,
-        )
-        return Service(server, gateway.meter, chores)
+        return Service(server, gateway.meter, jobs=jobs_of(gateway.parts))
 
     await serve(env, settings, "web", wanted, make, stop, task_status)
+
+
+def jobs_of(parts: Parts) -> list[Periodic]:
+    return [
+        parts.uploads.job,
+        parts.share_rights.replacements.job,
+        parts.login_checks.counts.job,
+        *parts.comments.jobs,
+        parts.locks.job,
+        parts.backups.job,
+        parts.identities.job,
+        Saver(parts).job,
+        Samples(parts).job,
+        MailSender(parts.env, parts.client, parts.accounts, parts.notices).job,
+    ]

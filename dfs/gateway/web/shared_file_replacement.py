@@ -13,12 +13,10 @@ the replacement in each share, or that the name is lost.
 from __future__ import annotations
 
 import errno
-import logging
 import stat
-from typing import NoReturn
 
 from dfs.client import Client
-from dfs.errors import Failure, ignoring
+from dfs.errors import ignoring
 from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts.accounts import Accounts
@@ -27,9 +25,8 @@ from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.trash import How, ListLost, LostName, LostNames
 from dfs.namespace import acls
 from dfs.namespace.permissions import READ, may
+from dfs.periodic import Periodic
 from dfs.runtime import Env
-
-log = logging.getLogger(__name__)
 
 GAP_S = 60  # as for the trash, a name that is free for longer begins anew
 GAP_NS = GAP_S * 10**9
@@ -41,9 +38,21 @@ STRANGER = 2**32 - 1  # nobody has this uid or gid
 class Replacements:
     """Finds the present file of each share of a single file."""
 
-    def __init__(self, env: Env, client: Client, accounts: Accounts, shares: Shares) -> None:
+    def __init__(
+        self,
+        env: Env,
+        client: Client,
+        accounts: Accounts,
+        shares: Shares,
+        job_name: str = "shared-files",
+    ) -> None:
         self._env, self._client, self._accounts, self._shares = env, client, accounts, shares
         self._identities = IdentityFinder(client)
+        self._had_identities = False  # at the last `record`
+        self._due_s = 0.0
+        self.job = Periodic(
+            env, job_name, self._record_if_due, self._interval_s, starts_at_once=True
+        )
 
     async def inode_of(self, share: Share) -> int:
         """Return the inode that a share without an identity means now."""
@@ -57,18 +66,16 @@ class Replacements:
             return found.inode if is_shared else None
         return None
 
-    async def run(self) -> NoReturn:
-        """Call `record` regularly, until cancelled."""
-        clock = self._env.clock
-        while True:
-            had_identities = self._identities.is_available
-            try:
-                await self.record()
-            except Failure as failure:
-                log.warning("%s: shared files are looked for later: %s", self._env.name, failure)
-            with clock.move_on_after(clock.about(RECORD_S)):
-                while self._identities.is_available == had_identities:
-                    await clock.sleep(RECORD_S if had_identities else LEVEL_POLL_S)
+    def _interval_s(self) -> float:
+        """Shares get their identities as soon as the cluster's level allows it."""
+        return self._env.clock.about(RECORD_S) if self._had_identities else LEVEL_POLL_S
+
+    async def _record_if_due(self) -> None:
+        has_identities = self._identities.is_available
+        if has_identities or self._env.clock.monotonic() >= self._due_s:
+            await self.record()
+            self._had_identities = has_identities
+            self._due_s = self._env.clock.monotonic() + RECORD_S
 
     async def record(self) -> None:
         """Give shares identities. In the others, store the replacement or that there is none."""

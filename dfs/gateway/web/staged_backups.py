@@ -21,9 +21,11 @@ from dfs.gateway.common.rights import Node
 from dfs.gateway.web.holdings import Holdings
 from dfs.messages.common import ROOT
 from dfs.namespace.permissions import READ
+from dfs.periodic import Periodic
 from dfs.runtime import Env
 
 FOLDER = "web-backups"
+PURGE_S = 300.0
 
 
 class Backup(msgspec.Struct, frozen=True):
@@ -44,6 +46,7 @@ class StagedBackups:
         self._identities = IdentityFinder(client)
         self._ancestries = ancestries
         self._holdings = holdings
+        self.job = Periodic(env, "webdav-backups", self.purge, lambda: env.clock.about(PURGE_S))
 
     async def note(self, uid: int, original: Node, copy: Node) -> None:
         identity = await self._identities.held_by(original.inode)

@@ -13,15 +13,14 @@ same time. Its hash is checked again at the end.
 from __future__ import annotations
 
 import errno
-import logging
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
-from typing import Literal, NoReturn
+from typing import Literal
 
 import msgspec
 
 from dfs.client import Client
 from dfs.daemon import memory_budget
-from dfs.errors import Failure, ignoring
+from dfs.errors import ignoring
 from dfs.files.documents import Documents
 from dfs.files.leftovers import Leftovers
 from dfs.files.user_files import HIDDEN, Files
@@ -30,9 +29,8 @@ from dfs.gateway.web.conditions import SaveOptions
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Rename
 from dfs.namespace.queries import Listed
+from dfs.periodic import Periodic
 from dfs.runtime import Buffer, Env
-
-log = logging.getLogger(__name__)
 
 CHUNK_BYTES = 8 << 20  # doubled until a file has `CHUNKS_MAX` pieces at most
 CHUNKS_MAX = 10_000
@@ -98,6 +96,9 @@ class Uploads:
         self.open = Documents(env, client, Upload, OPEN, "meta")
         self.completed = Documents(env, client, Completed, COMPLETED)
         self.leftovers = Leftovers(env, client)
+        self.job = Periodic(
+            env, "uploads", self.expire, lambda: env.clock.about(SWEEP_S), starts_at_once=True
+        )
 
     def new_id(self, uid: int) -> str:
         return f"{uid}-{self._env.random.token(ID_BYTES).hex()}"
@@ -202,15 +203,6 @@ class Uploads:
             if self._may_upload and not await self._may_upload(uid, upload.folder):
                 with ignoring(errno.ENOENT, errno.EPERM):
                     await self.purge(id)
-
-    async def run(self) -> NoReturn:
-        """Let uploads expire, until cancelled."""
-        while True:
-            try:
-                await self.expire()
-            except Failure as failure:
-                log.warning("%s: abandoned uploads stay for now: %s", self._env.name, failure)
-            await self._env.clock.sleep(self._env.clock.about(SWEEP_S))
 
     async def expire(self) -> None:
         """Remove abandoned uploads, old answers and leftovers."""

@@ -133,7 +133,7 @@ def test_a_rule_that_cannot_be_carried_out_ends_no_gateway(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, expected_logs: ExpectedLogs
 ) -> None:
     """The next one would take its turn, and end as well."""
-    expected_logs("carrying out lifecycle rules")
+    expected_logs("the job lifecycle-rules has failed")
     passes = list[int]()
 
     async def fail(_: Expiry) -> None:
@@ -145,7 +145,7 @@ def test_a_rule_that_cannot_be_carried_out_ends_no_gateway(
     async def scenario(one: Program, _: Program) -> None:
         holders = Documents(one.env, one.client, Holder, "state")
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(Expiry(one.gateway.parts, holders, DAY_S).run)
+            nursery.start_soon(Expiry(one.gateway.parts, holders, DAY_S).job.run)
             await one.env.clock.sleep(DAY_S)
             nursery.cancel_scope.cancel()
         assert len(passes) > 1

@@ -166,7 +166,7 @@ def test_nothing_is_lost_or_doubled_while_savers_die(tmp_path: Path, seed: int) 
 
                     saver._save = dying
                     await saver.run()
-            await Saver(site.gateways[gateway].parts).run()
+            await Saver(site.gateways[gateway].parts).job.run()
 
         async with trio.open_nursery() as savers:
             for gateway in (0, 1):
@@ -188,7 +188,7 @@ def test_nothing_is_lost_or_doubled_while_savers_die(tmp_path: Path, seed: int) 
 def with_saver(tmp_path: Path, work) -> None:
     async def both(site: Site) -> None:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(Saver(site.gateways[1].parts).run)
+            nursery.start_soon(Saver(site.gateways[1].parts).job.run)
             await work(site)
             nursery.cancel_scope.cancel()
 

@@ -13,11 +13,10 @@ name is restored below `/s3` from a backup, it belongs to the bucket again.
 from __future__ import annotations
 
 import errno
-import logging
 import re
 import stat
 from collections.abc import Callable
-from typing import Any, NoReturn
+from typing import Any
 
 import msgspec
 
@@ -36,9 +35,8 @@ from dfs.gateway.s3.store.record import Grant
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import SetXattr
 from dfs.namespace import acls
+from dfs.periodic import Periodic
 from dfs.runtime import Env
-
-log = logging.getLogger(__name__)
 
 REPAIR_S = 3600.0
 DAY_NS = 24 * 3600 * 10**9
@@ -79,6 +77,15 @@ class Buckets:
         self._files = Files(env, client, ROOT, umask=0, lasts=True)
         self._keys = Keys(env, client)
         self.documents = Documents(env, client, Bucket, "buckets", "settings", decoded=DECODED)
+        # Gateways of earlier versions may still run beside this one, and leave buckets open.
+        self.job = Periodic(
+            env,
+            "bucket-permissions",
+            self.repair,
+            lambda: REPAIR_S,
+            starts_at_once=True,
+            expected=(Failure, S3Error),
+        )
 
     async def find(self, name: str) -> Bucket:
         """The bucket. Raises S3Error NoSuchBucket."""
@@ -216,16 +223,6 @@ class Buckets:
             raise S3Error("NoSuchBucket", f"there is no bucket {name!r}")
         await self._open(bucket)
         return bucket
-
-    async def keep_closed(self) -> NoReturn:
-        """Call `repair` regularly. Gateways of earlier versions may still run beside this one."""
-        while True:
-            try:
-                await self.repair()
-            except (Failure, S3Error) as error:
-                text = "%s: buckets may be open to more users of mounts than they should: %s"
-                log.warning(text, self._env.name, error)
-            await self._env.clock.sleep(REPAIR_S)
 
     async def repair(self) -> None:
         """Correct the permissions of all buckets' directories, and store missing birth times.

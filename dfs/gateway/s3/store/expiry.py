@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import stat
-from typing import NoReturn
 
 from dfs.errors import Failure
 from dfs.files import leftovers
@@ -26,6 +25,7 @@ from dfs.gateway.s3.store.versions import NULL
 from dfs.gateway.s3.store.walk import Walk
 from dfs.messages.common import ROOT
 from dfs.namespace.queries import Listed
+from dfs.periodic import Periodic
 
 log = logging.getLogger(__name__)
 
@@ -47,19 +47,22 @@ class Expiry:
         self._day_s = day_s
         self._pause_s = min(TERM_S / 3, day_s / PASSES_A_DAY)
         self._turn = Turn(parts.env, documents, NAME, 3 * self._pause_s)
+        self.job = Periodic(
+            parts.env,
+            "lifecycle-rules",
+            self._pass_if_due,
+            self._interval_s,
+            retry_s=self._pause_s,
+            expected=(Failure, S3Error),
+        )
 
-    async def run(self) -> NoReturn:
-        """Carry out the rules regularly, until cancelled."""
-        while True:
-            await self._env.clock.sleep(self._pause_s * self._env.random.uniform(0.5, 1.0))
-            try:
-                if await self._is_due():
-                    await self.pass_once()
-                    await self._turn.done()
-            except (Failure, S3Error) as error:
-                log.warning("%s: lifecycle rules wait: %s", self._env.name, error)
-            except Exception:  # a bug here must not end this gateway, and then the next one
-                log.exception("%s: carrying out lifecycle rules", self._env.name)
+    def _interval_s(self) -> float:
+        return self._pause_s * self._env.random.uniform(0.5, 1.0)
+
+    async def _pass_if_due(self) -> None:
+        if await self._is_due():
+            await self.pass_once()
+            await self._turn.done()
 
     async def _is_due(self) -> bool:
         """Whether it is time for a pass, and this gateway has to make it."""

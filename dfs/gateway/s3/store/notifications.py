@@ -19,10 +19,10 @@ import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import NoReturn
 
 import msgspec
 
+from dfs import backoff
 from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.gateway.common.election import Holder, Turn
@@ -34,6 +34,7 @@ from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.events import Event
 from dfs.gateway.s3.store.record import Found
 from dfs.http.webhook import WebhookSender
+from dfs.periodic import Periodic
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -135,22 +136,17 @@ class Delivery:
     def __init__(self, env: Env, notices: Notices, holders: Documents[Holder]) -> None:
         self._env, self._notices = env, notices
         self._turn = Turn(env, holders, "delivery", TERM_S)
-        # webhook -> when the pause ends, and its length
-        self._pauses: dict[str, tuple[float, float]] = {}
+        # webhook -> when the pause ends, and the failures in a row
+        self._pauses: dict[str, tuple[float, int]] = {}
+        self.job = Periodic(
+            env, "webhooks", self._deliver_all, lambda: POLL_S, expected=(Failure, S3Error)
+        )
 
-    async def run(self) -> NoReturn:
-        """Send events regularly, until cancelled."""
-        while True:
-            await self._env.clock.sleep(POLL_S)
-            try:
-                async for id_, _ in self._notices.events.each():
-                    if not await self._turn.take():
-                        break
-                    await self._deliver(id_)
-            except (Failure, S3Error) as error:
-                log.warning("%s: notifications wait: %s", self._env.name, error)
-            except Exception:  # a bug here must not end the gateway
-                log.exception("%s: notifying webhooks", self._env.name)
+    async def _deliver_all(self) -> None:
+        async for id_, _ in self._notices.events.each():
+            if not await self._turn.take():
+                break
+            await self._deliver(id_)
 
     async def _deliver(self, id_: str) -> None:
         event = await self._notices.events.read(id_)
@@ -179,15 +175,15 @@ class Delivery:
         if webhook is None:
             return True  # the webhook was removed
         now = self._env.clock.monotonic()
-        until, pause_s = self._pauses.get(name, (0.0, RETRY_S / 2))
+        until, failures = self._pauses.get(name, (0.0, 0))
         if now < until:
             return False
         refusal = await self._env.run_blocking(partial(post, webhook, body), "s3-webhooks")
         if not refusal:
             self._pauses.pop(name, None)
             return True
-        pause_s = min(2 * pause_s, RETRY_MAX_S)
-        self._pauses[name] = self._env.clock.monotonic() + pause_s, pause_s
+        pause_s = backoff.delay_s(failures + 1, first_s=RETRY_S, most_s=RETRY_MAX_S)
+        self._pauses[name] = self._env.clock.monotonic() + pause_s, failures + 1
         text = "%s: webhook %s: %s; trying again in %.0f s"
         log.warning(text, self._env.name, name, refusal, pause_s)
         return False

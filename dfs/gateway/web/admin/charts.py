@@ -6,21 +6,18 @@ those of a day, counted from 1970.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable, Sequence
 from itertools import pairwise
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple
 
 from dfs.admin.formatting import duration
 from dfs.admin.overview import Overview, look
 from dfs.client import classes
-from dfs.errors import Failure
 from dfs.files.documents import Documents
 from dfs.gateway.common.election import Turn
 from dfs.gateway.web.admin.frame import Root, size_text
 from dfs.gateway.web.parts import Parts
-
-log = logging.getLogger(__name__)
+from dfs.periodic import Periodic
 
 EVERY_S, DAY_S, DAYS = 300, 86_400, 7
 COUNTED_EVERY_S = 3600  # the leader walks through all chunks for the savings
@@ -59,21 +56,16 @@ class Samples:
     def __init__(self, parts: Parts) -> None:
         self._parts, self._env = parts, parts.env
         self._days = Documents(parts.env, parts.client, tuple[Sample, ...], "samples")
+        self._turn = Turn.of(parts.env, parts.client, "samples", 4 * EVERY_S)
+        self.job = Periodic(parts.env, "chart-samples", self._take_if_needed, lambda: EVERY_S)
 
     async def all(self) -> list[Sample]:
         return sorted([one async for _, day in self._days.each() for one in day])
 
-    async def run(self) -> NoReturn:
-        """Take samples until cancelled."""
-        turn = Turn.of(self._env, self._parts.client, "samples", 4 * EVERY_S)
-        while True:
-            await self._env.clock.sleep(EVERY_S)
-            try:
-                accounts = await self._parts.accounts.all()
-                if any(one.role == "admin" for one in accounts) and await turn.take():
-                    await self.take()
-            except Failure as failure:
-                log.info("%s: no sample for the charts: %s", self._env.name, failure.message)
+    async def _take_if_needed(self) -> None:
+        accounts = await self._parts.accounts.all()
+        if any(one.role == "admin" for one in accounts) and await self._turn.take():
+            await self.take()
 
     async def take(self) -> None:
         client, now_s = self._parts.client, self._env.clock.wall_ns() // 10**9

@@ -16,7 +16,6 @@ import logging
 import os
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import NoReturn
 
 import trio
 from msgspec.structs import replace
@@ -47,6 +46,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Keep
 from dfs.namespace.permissions import READ
 from dfs.namespace.storage_classes import key_of
+from dfs.periodic import Periodic
 
 log = logging.getLogger(__name__)
 
@@ -76,22 +76,22 @@ class Saver:
         self._parts, self._env, self._client = parts, parts.env, parts.client
         self._root = Files(parts.env, parts.client, ROOT, lasts=True)
         self._tasks: dict[str, _Task] = {}
+        self._swept_s = parts.env.clock.monotonic()
+        self.job = Periodic(
+            parts.env, "edited-texts", self._look_at_all, self._interval_s, starts_at_once=True
+        )
 
-    async def run(self) -> NoReturn:
-        """Save until cancelled."""
-        clock, swept_s = self._env.clock, self._env.clock.monotonic()
-        while True:
-            try:
-                keys = await self._parts.edits.heads.names()
-                async with trio.open_nursery() as nursery:
-                    for key in dict.fromkeys((*keys, *self._tasks)):
-                        nursery.start_soon(self._look, key)
-                if clock.monotonic() > swept_s + SWEEP_S:
-                    swept_s = clock.monotonic()
-                    await self._parts.edits.sweep()
-            except Failure as failure:
-                log.debug("%s: edited texts wait: %s", self._env.name, failure.message)
-            await clock.sleep(LOOK_S if self._tasks else 1.0)
+    def _interval_s(self) -> float:
+        return LOOK_S if self._tasks else 1.0
+
+    async def _look_at_all(self) -> None:
+        keys = await self._parts.edits.heads.names()
+        async with trio.open_nursery() as nursery:
+            for key in dict.fromkeys((*keys, *self._tasks)):
+                nursery.start_soon(self._look, key)
+        if self._env.clock.monotonic() > self._swept_s + SWEEP_S:
+            self._swept_s = self._env.clock.monotonic()
+            await self._parts.edits.sweep()
 
     async def _look(self, key: str) -> None:
         try:
