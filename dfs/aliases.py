@@ -350,6 +350,7 @@ fuse.metrics FuseMeter(names_told)=cached_names
 fuse.mounting LOOK_S=dfs.retired: TOLD_AFTER_S=LOG_AFTER_S Place=MountOptions
     make_way=prepare_mountpoint
 fuse.mountpoints USERS_TOLD=USERS_MAX
+fuse.own_keys K,V=dfs.lru:
 fuse.pages Pages.are_out_of_the_way=may_be_ignored
 fuse.processes Identity.as_told=as_dict watch(told)=about
 fuse.root SETTLED_AFTER_S=CHECKS_END_AFTER_S Root.settle=end_checks

@@ -14,13 +14,12 @@ from __future__ import annotations
 import errno
 import re
 import stat
-from collections import OrderedDict
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from typing import TypeVar
 
 from dfs.client.classes import set_class
 from dfs.errors import Code, Failure, ignoring
+from dfs.lru import LruCache
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import (
     Create,
@@ -46,8 +45,6 @@ _DERIVED = re.compile(
 )
 
 Name = tuple[int, bytes]  # with its directory
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 class OwnKeys:
@@ -55,16 +52,19 @@ class OwnKeys:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._vacated = OrderedDict[Name, tuple[int, int]]()  # the class, and until when
-        self._refused = OrderedDict[tuple[int, Name], Name]()  # by pid and target: the source
-        self._originals = OrderedDict[tuple[int, int], int]()  # of directories, by pid and copy
+        # The class that a name had, and until when that counts.
+        self._vacated = LruCache[Name, tuple[int, int]](most_entries=NOTES_MAX)
+        # The sources of refused renames, by pid and target.
+        self._refused = LruCache[tuple[int, Name], Name](most_entries=NOTES_MAX)
+        # The originals of directories, by pid and copy.
+        self._originals = LruCache[tuple[int, int], int](most_entries=NOTES_MAX)
 
     async def vacating(self, name: Name) -> None:
         """The name is about to lose its file."""
         found = await found_at(self._backend, *name)
         if found and stat.S_ISREG(found.mode) and await self._has_own_key(name, found):
             until_ns = self._backend.now_ns() + GAP_NS
-            _note(self._vacated, name, (found.storage_class, until_ns))
+            self._vacated.put(name, (found.storage_class, until_ns))
 
     @asynccontextmanager
     async def renaming(self, rename: Rename, pid: int) -> AsyncIterator[None]:
@@ -81,9 +81,9 @@ class OwnKeys:
             yield
         except Failure as failure:
             if failure.errno == errno.EXDEV:
-                _note(self._refused, (pid, target), source)
+                self._refused.put((pid, target), source)
             raise
-        self._vacated.pop(target, None)
+        self._vacated.pop(target)
 
     async def _prepare(self, source: Name, target: Name, caller: Credentials) -> None:
         """Give a file the class that it needs under its next name."""
@@ -112,23 +112,23 @@ class OwnKeys:
                 if present and present.inode == made.inode:
                     await self._backend.perform(removal(*name, operation.caller))
             raise
-        self._vacated.pop(name, None)
+        self._vacated.pop(name)
         return made
 
     # -- these return a class with a key, or 0
 
     async def _class_of_source(self, name: Name, copy: Attributes, pid: int) -> int:
-        source = self._refused.pop((pid, name), None)
+        source = self._refused.pop((pid, name))
         if directory := self._originals.get((pid, name[0])):
             source = directory, name[1]
         if source is None or (original := await found_at(self._backend, *source)) is None:
             return 0
         if stat.S_ISDIR(original.mode):
-            _note(self._originals, (pid, copy.inode), original.inode)
+            self._originals.put((pid, copy.inode), original.inode)
         return original.storage_class if await self._has_own_key(source, original) else 0
 
     def _class_of_vacated(self, name: Name) -> int:
-        storage_class, until_ns = self._vacated.get(name, (0, 0))
+        storage_class, until_ns = self._vacated.get(name) or (0, 0)
         return storage_class if storage_class and self._backend.now_ns() < until_ns else 0
 
     async def _class_of_document(self, name: Name) -> int:
@@ -154,10 +154,3 @@ class OwnKeys:
             return False
         parent = self._backend.known_row(name[0]) or await self._backend.attributes(name[0])
         return key != key_of(parent.storage_class)
-
-
-def _note(notes: OrderedDict[K, V], key: K, value: V) -> None:
-    notes[key] = value
-    notes.move_to_end(key)
-    if len(notes) > NOTES_MAX:
-        notes.popitem(last=False)

@@ -89,6 +89,7 @@ from master.clients.quotas import QuotaOverview
 from master.clients.reaper import Reaper
 from master.clients.requests import Clients
 from master.clients.sessions import LiveSessions
+from master.connections import check_connected
 from master.history.audit import AuditService
 from master.history.feed import FeedReader
 from master.history.snapshots.service import SnapshotService
@@ -165,6 +166,7 @@ class Leadership:
         self.chunkservers.on_heartbeat = self._heard
         self.chunkservers.on_returned = self._returned
         self.jobs = self.feed.job, self.audit.job, self.idleness.walks, *self.packs.walks
+        check_connected(self)
 
     def _connect_packs(self) -> None:
         packs, limits = self.packs, self.trash.limits
@@ -179,11 +181,13 @@ class Leadership:
 
     def _made_handlers(self, shared: Shared) -> Handlers:
         recovery = self._recovery = Recovery(shared, self.chunkservers, self.packs.search)
-        reports = Reports(shared, self.chunkservers, self.resync, recovery)
+        reports = self._reports = Reports(shared, self.chunkservers, self.resync, recovery)
         reports.on_reported = self._reported
-        clients = Clients(shared, self.sessions, self.leases, self.reaper, self.chunkservers)
+        clients = self._clients = Clients(
+            shared, self.sessions, self.leases, self.reaper, self.chunkservers
+        )
         clients.use_report_s = self.idleness.report_s
-        operations = Operations(
+        operations = self._operations = Operations(
             shared, self.sessions, self.leases, self.chunkservers, self.resync, self.repair
         )
         operations.on_class_set = self.packs.wake

@@ -53,6 +53,7 @@ from master.chunks.repair_queue import Assessment
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, statuses
 from master.chunks.work_queue import WorkKind
+from master.connections import required
 from master.history.snapshots import scheduling
 from master.history.snapshots.summary import summary
 from master.mirror.site import status_of
@@ -254,7 +255,8 @@ class Maintenance:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._chunkservers = shared.limits, chunkservers
         self._resync, self._repair, self._deletions = resync, repair, deletions
-        self.check_drain: Callable[[int], None] = lambda _: None  # raises if packs need the server
+        # Raises if packs need the server.
+        self.check_drain: Callable[[int], None] = required(lambda _: None)
 
     def handlers(self) -> Handlers:
         return {

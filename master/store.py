@@ -29,6 +29,7 @@ from dfs.errors import Failure
 from dfs.metrics.instruments import Timings
 from dfs.runtime import Env, KeyValue, WriteBatch
 from dfs.runtime.write_ahead_log import LoggedKeyValue, Overlay, in_order, merged
+from dfs.upgrade import levels
 from master.tables import STATE_TABLES
 
 JOURNAL = "journal"  # the Raft log
@@ -37,7 +38,7 @@ MEMBERS = "members"  # the masters, replicated
 
 RAFT_TABLES = (JOURNAL, META, MEMBERS)
 
-LOG_LEVEL = 2  # of the state, from which on commits are logged ahead of the file
+LOG_LEVEL = levels.HISTORY  # of the state, from which on commits are logged ahead of the file
 _ENTRY_OVERHEAD_BYTES = 200  # estimated, per key and value in an overlay
 _FIRST_PAGE, _MAX_PAGE = 8, 1024  # pairs that a scan reads at a time; most scans are short
 _SMOOTHING = 0.2  # weight of the newest flush in the moving average

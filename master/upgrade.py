@@ -24,6 +24,7 @@ from dfs.rpc.codec import encode
 from dfs.upgrade.levels import AT_REST, HIGHEST, LEVELS, SPEED, Release, refusal
 from master.chunks.servers import Chunkservers
 from master.clients.sessions import LiveSessions
+from master.connections import required
 from master.raft import formats
 from master.shared import Shared
 from master.state import founding, queries
@@ -45,7 +46,7 @@ class Upgrade:
         self._needed = level_of(shared.tables)  # the level of the state, or the one it rises to
         self._began_at = self._needed
         # Whether a recovery has found packs. Then servers that are away have known their level.
-        self.has_packs: Callable[[], bool] = lambda: False
+        self.has_packs: Callable[[], bool] = required(lambda: False)
 
     async def run(self) -> None:
         """Raise the level as soon as all nodes know the next one. Returns at the highest."""

@@ -11,7 +11,6 @@ has not changed.
 from __future__ import annotations
 
 import errno
-from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
 from typing import Generic, TypeVar
@@ -23,6 +22,7 @@ from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.replacing import PRIVATE, NewFile
 from dfs.files.user_files import HIDDEN, Files, Stamp, is_errno, stamp_of
+from dfs.lru import LruCache
 from dfs.messages.common import ROOT, Attributes
 from dfs.namespace.storage_classes import when_restored
 from dfs.runtime import Env
@@ -68,8 +68,7 @@ class Documents(Generic[T]):
         self._files = Files(env, client, ROOT, lasts=True)
         self._decoder = msgspec.json.Decoder(kind)
         self._folder, self._leaf = tuple(folder.split("/")), leaf
-        self._known: OrderedDict[str, _Read[T]] = OrderedDict()
-        self._known_bytes = 0
+        self._known: LruCache[str, _Read[T]] = LruCache(most_entries=KEPT, most_bytes=kept_bytes)
         # Document name -> its directory. A removed directory is empty, so it cannot mislead.
         self._places: dict[str, int] = {}
         self._all: tuple[Attributes, dict[str, T]] | None = None  # with their directory's row
@@ -79,19 +78,17 @@ class Documents(Generic[T]):
 
         As long as the document is unchanged this is the same object.
         """
-        return None if self.row(name) is None else self._known[name].value
+        known = self._current(name)
+        return None if known is None else known.value
 
     def row(self, name: str) -> Attributes | None:
         """The row of the document's file if it is known to be current without asking, else None."""
-        known = self._known.get(name)
-        if known is not None and known.row and self._files.client.is_unchanged(known.row):
-            return known.row  # a new document under that name would be another file
-        return None
+        known = self._current(name)
+        return None if known is None else known.row
 
     async def read(self, name: str) -> T | None:
         """The document, or None. Do not modify it: use `change`."""
-        if self.row(name) is not None:
-            known = self._known[name]
+        if (known := self._current(name)) is not None:
             memory_budget.keep(self._folder[0], known.size_bytes)  # it may outlast the cache
             return known.value
         found = await self._find(name)
@@ -275,19 +272,17 @@ class Documents(Generic[T]):
         if row is not None and (stamp_of(row) != stamp or not row.nlink):
             row = None  # the row was just changed or replaced
         if known is not None and known.stamp == stamp:
-            self._known.move_to_end(name)
             known.row = row
             return known.value
         value = self._decoder.decode(await self._files.read_all(found.inode))
-        self._keep(name, _Read(stamp, value, row, size_bytes))
+        self._known.put(name, _Read(stamp, value, row, size_bytes), size_bytes)
         return value
 
-    def _keep(self, name: str, read: _Read[T]) -> None:
-        old = self._known.pop(name, None)
-        self._known[name] = read
-        self._known_bytes += read.size_bytes - (old.size_bytes if old else 0)
-        while len(self._known) > KEPT or self._known_bytes > self._kept_bytes:
-            self._known_bytes -= self._known.popitem(last=False)[1].size_bytes
+    def _current(self, name: str) -> _Read[T] | None:
+        known = self._known.get(name)
+        if known is not None and known.row and self._files.client.is_unchanged(known.row):
+            return known  # a new document under that name would be another file
+        return None
 
     async def _write(self, name: str, value: T, expects: Stamp | None, protect_as: int) -> None:
         folder, files = await self._directory(name, make=True), self._files.anew()

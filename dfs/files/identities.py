@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from dfs.client import Client
 from dfs.errors import ignoring
+from dfs.lru import LruCache
 from dfs.messages.common import Attributes
 from dfs.messages.identities import (
     AssignIdentity,
@@ -36,7 +37,8 @@ class IdentityFinder:
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._holders: dict[int, Attributes] = {}  # each is valid while its leased row is
+        # Each is valid while its leased row is.
+        self._holders: LruCache[int, Attributes] = LruCache(most_entries=CACHED_MAX)
 
     @property
     def is_available(self) -> bool:
@@ -109,6 +111,4 @@ class IdentityFinder:
     def _cache(self, identity: int, row: Attributes | None) -> None:
         # A file that was just moved or deleted can lose its identity without a change of its row.
         if row is not None and row.nlink and row.ctime_ns < self._client.now_ns() - 2 * GAP_NS:
-            if len(self._holders) >= CACHED_MAX:
-                self._holders.clear()
-            self._holders[identity] = row
+            self._holders.put(identity, row)

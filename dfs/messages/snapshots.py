@@ -7,8 +7,9 @@ records.
 from __future__ import annotations
 
 from dfs.rpc.codec import Message
+from dfs.upgrade import levels
 
-LEVEL = 2
+LEVEL = levels.HISTORY
 TOO_EARLY = "snapshots begin when all masters and chunkservers run dfs 0.3.0; see `dfs status`"
 
 # -- operators and the leader

@@ -10,8 +10,9 @@ import enum
 
 from dfs.messages.common import Credentials
 from dfs.rpc.codec import Message
+from dfs.upgrade import levels
 
-LEVEL = 3  # of the state (`dfs.upgrade.levels`), from which on the leader knows the ids from 400 on
+LEVEL = levels.RETENTION  # from here on the leader knows the ids from 400 on
 
 
 class How(enum.IntEnum):

@@ -121,7 +121,8 @@ class Puller:
         question = NextMark(site.id, base, status.must_compare, status.received < RECEIVED_MAX)
         offer = await self._link.ask(question, Offer)
         if offer.mark is not None:
-            base *= offer.has_base and not status.must_compare
+            if status.must_compare or not offer.has_base:
+                base = 0
             round = Round(site.rounds + 1, offer.mark, base, status.now_ns)
             await self._begin(BeginRound(round, offer.source, offer.promotions))
         if status.received and self._clock.monotonic() >= self._listed_at + LIST_EVERY_S:

@@ -60,6 +60,8 @@ LEVELS = (
     Level("0.10.0", 4),
     Level("0.11.0", 4),
 )
+HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
+RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
 AT_REST = 4  # the level of overlays, storage classes and packs
 SYNC = 5  # the level of sync clients, and of snapshots with cursors
 FAN_OUT = 6  # the level of small synced writes that go to all replicas at once

@@ -31,8 +31,17 @@ T = TypeVar("T")
 # Opens a session. It may get the inode of a volume that it is to claim (`fuse.resuming.writers`).
 Connect = Callable[..., AbstractAsyncContextManager[Volumes]]
 
-# Create and delete volumes, list them, capacity, snapshots, list them, clone, expand, one writer.
-OFFERS = (1, 3, 4, 5, 6, 7, 9, 13)
+_CAPABILITIES = {  # as the CSI specification names and numbers them
+    "CREATE_DELETE_VOLUME": 1,
+    "LIST_VOLUMES": 3,
+    "GET_CAPACITY": 4,
+    "CREATE_DELETE_SNAPSHOT": 5,
+    "LIST_SNAPSHOTS": 6,
+    "CLONE_VOLUME": 7,
+    "EXPAND_VOLUME": 9,
+    "SINGLE_NODE_MULTI_WRITER": 13,
+}
+OFFERS = tuple(_CAPABILITIES.values())
 PAGE_MAX, READY_S, TOKEN = 1000, 3.0, "after:"
 FROM_KUBERNETES = "csi.storage.k8s.io/"
 
@@ -224,7 +233,7 @@ class Controller:
 
 
 async def _make(volumes: Volumes, id: str, *how: Any) -> None:
-    """After a lasting error nobody asks again, so nothing may stay."""
+    """Create the volume. A permanent error is not retried, so it must leave nothing behind."""
     try:
         await volumes.make(id, *how)
     except (Failure, ExceptionGroup, RefusedError) as error:

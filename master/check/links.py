@@ -82,7 +82,7 @@ class Links:
 def check_links(
     tables: Tables, top: int, window: int, misplaced: Mapping[int, Misplaced]
 ) -> Iterator[Event]:
-    """Check the windows of all inodes below `top`, for a caller that does not read them itself."""
+    """Check the windows of all inodes below `top`. Retired: only older programs call it."""
     links = Links(tables, window)
     for inode_key, _ in tables.scan(names.INODES, b"", key(top) if top < END else None):
         if inode := find_inode(tables, key_number(inode_key)):

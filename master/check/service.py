@@ -29,6 +29,7 @@ from dfs.rpc import Handlers, Pool, Request
 from master.check.audit import Audit
 from master.check.repair import FindingRepair
 from master.chunks.servers import Chunkservers
+from master.connections import required
 from master.leases.leases import Leases
 from master.shared import Shared
 
@@ -66,7 +67,7 @@ class CheckService:
         self._env, self._shared, self._chunkservers = shared.env, shared, chunkservers
         self._leases = leases
         self._ask = ask
-        self.rewrite: Callable[[Body], None] = lambda _: None
+        self.rewrite: Callable[[Body], None] = required(lambda _: None)
         self._check: _Check | None = None
         self._nursery: trio.Nursery | None = None
         self._pool: Pool | None = None

@@ -57,6 +57,7 @@ from master.chunks.repair_throttle import RepairThrottle
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import BUSY, Answer, Group, Start, WorkKind
+from master.connections import required
 from master.shared import Shared
 from master.state import packs, queries, storage_classes
 from master.state.records import Chunk
@@ -107,8 +108,8 @@ class Repair:
         self._found, self._fruitless = False, 0
         self._wake = trio.Event()
         # Pieces of coded packs are left to `master.packs.rebuilding`, which sets these.
-        self.move_piece: Callable[[int, int], bool] = lambda _handle, _target: False
-        self.cancel_piece_moves: Callable[[int], None] = lambda _server: None
+        self.move_piece: Callable[[int, int], bool] = required(lambda _handle, _target: False)
+        self.cancel_piece_moves: Callable[[int], None] = required(lambda _server: None)
         self.pieces = Counter[WorkKind]()
         self.stranded_pieces = 0
         resync.on_changed = self.look_at

@@ -35,6 +35,7 @@ from master.chunks.disaster_recovery import Recovery
 from master.chunks.replica_notes import MISSING, Note
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, LiveServer
+from master.connections import required
 from master.shared import Shared
 from master.state import leftovers, queries
 from master.state.mirror.records import is_mirror
@@ -56,7 +57,9 @@ class Reports:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
         self._resync, self._recovery = resync, recovery
-        self.on_reported: Callable[[int, array[int]], None] = lambda _server, _handles: None
+        self.on_reported: Callable[[int, array[int]], None] = required(
+            lambda _server, _handles: None
+        )
         self._held: dict[int, int] = {}  # server -> number of chunks, counted a moment ago
         self._held_at, self._held_until = -1, 0.0  # applied index; monotonic
 

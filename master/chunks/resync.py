@@ -35,6 +35,7 @@ from master.chunks.replica_notes import MISSING, Note
 from master.chunks.resync_plan import FAILURES_MAX, Member, Order, Patience, Wait, decide
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind, WorkQueue
+from master.connections import required
 from master.shared import Shared
 from master.state import queries
 from master.state.commands import ChangeReplicas, ReplicaChange
@@ -93,9 +94,9 @@ class Resync:
         self._pool: Pool | None = None
         self.copied_bytes = 0
         # Called with a chunk whose replicas have changed.
-        self.on_changed: Callable[[int], None] = lambda _: None
+        self.on_changed: Callable[[int], None] = required(lambda _: None)
         # Called with a chunk, the version under which it was resynced, and the source's answer.
-        self.on_resynced: Callable[[int, int, Settled], None] = lambda _, __, ___: None
+        self.on_resynced: Callable[[int, int, Settled], None] = required(lambda _, __, ___: None)
 
     # -- events and questions from the rest of the leader
 

@@ -50,6 +50,7 @@ from master.chunks import disk_epochs, placement
 from master.chunks.machines import Machines
 from master.chunks.missing_replicas import MissingReplicas
 from master.chunks.replica_notes import ReplicaNotes
+from master.connections import required
 from master.refusals import Refusals
 from master.shared import Shared
 from master.state import queries, registry
@@ -156,10 +157,12 @@ class Chunkservers:
         self.notes = ReplicaNotes()
         self.missing_replicas = MissingReplicas(self.machines.count)  # the notes, by replica set
         self.longest_silence_s = 0.0  # longest time between two heartbeats of a server
-        self.frees_space: Callable[[], bool] = lambda: False  # whether the trash can free any
-        self.on_heartbeat: Callable[[int, int], None] = lambda *_: None  # server, client bytes
+        # Whether the trash can free any.
+        self.frees_space: Callable[[], bool] = required(lambda: False)
+        # Server, client bytes.
+        self.on_heartbeat: Callable[[int, int], None] = required(lambda *_: None)
         # Called when a server that was silent sends heartbeats again without registering.
-        self.on_returned: Callable[[int], None] = lambda _: None
+        self.on_returned: Callable[[int], None] = required(lambda _: None)
 
     def handlers(self) -> Handlers:
         return {

@@ -47,6 +47,7 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.clients.sessions import LiveSessions
+from master.connections import required
 from master.history.trash_limits import FREE_LEAST
 from master.leases.gate import Gate, Sender
 from master.leases.leases import Leases
@@ -76,8 +77,9 @@ class Operations:
         self._limits, self._meter, self._sessions = shared.limits, shared.meter, sessions
         self._chunkservers, self._resync, self._repair = chunkservers, resync, repair
         self._disk_space = DiskSpace(shared)
-        self.frees_space: Callable[[], bool] = lambda: False  # whether full masters get space soon
-        self.on_class_set: Callable[[], None] = lambda: None
+        # Whether full masters get space soon.
+        self.frees_space: Callable[[], bool] = required(lambda: False)
+        self.on_class_set: Callable[[], None] = required(lambda: None)
 
     def handlers(self) -> Handlers:
         return {

@@ -36,6 +36,7 @@ from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.clients.reaper import Reaper
 from master.clients.sessions import LiveSession, LiveSessions
+from master.connections import required
 from master.history.snapshots.taking import admit_old_client, commit
 from master.history.snapshots.view import showing
 from master.leases.leases import Leases
@@ -68,7 +69,7 @@ class Clients:
         self._reaper, self._chunkservers = reaper, chunkservers
         self._disk_space = DiskSpace(shared)
         self._sizes = SizeRelay(shared, sessions, leases)
-        self.use_report_s: Callable[[], float] = lambda: 0.0
+        self.use_report_s: Callable[[], float] = required(lambda: 0.0)
 
     def handlers(self) -> Handlers:
         return {

@@ -14,6 +14,7 @@ from dfs.messages.feed import WAIT_S, Changed, ChangedName, GetChanges, TurnFeed
 from dfs.namespace.records import Inode, decode_entry, key_number
 from dfs.namespace.tables import DENTRIES, INODES
 from dfs.rpc import Handlers, Request
+from dfs.upgrade import levels
 from master.clients.disk_space import DiskSpace
 from master.leases.leases import Leases
 from master.periodic import LeaderJob
@@ -26,7 +27,7 @@ from master.state.mirror.records import must_be_whole
 from master.state.recovery import recovering
 from master.tables import SETTINGS
 
-LEVEL = 2
+LEVEL = levels.HISTORY
 PAGE = 1000  # changes in an answer, and about as many names
 NAMES_MAX = 3000
 PRUNED_AT_ONCE = 1000

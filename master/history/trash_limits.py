@@ -37,6 +37,7 @@ from dfs.namespace.tables import EXTENTS
 from master.chunks.deletions import grace_s_of
 from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
+from master.connections import required
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import name_ages, queries, snapshots, trash, trash_usage
@@ -95,10 +96,11 @@ class TrashLimits:
         self.spent_at = -math.inf  # when the trash last could not free enough
         self._is_spent = False  # whether that still holds
         self._useless_bytes = -1  # the bytes in the trash when it last could free no chunks at all
-        self.snapshots_can_free_space: Callable[[Eviction], bool] = lambda _: False
-        self.staying_snapshots: Callable[[], list[snapshots.Record]] = list
-        self.freeable_bytes: Callable[[], int] = int  # by the compaction of packs
-        self.are_packs_uncounted: Callable[[float], bool] = lambda _: False  # since that time
+        self.snapshots_can_free_space: Callable[[Eviction], bool] = required(lambda _: False)
+        self.staying_snapshots: Callable[[], list[snapshots.Record]] = required(list)
+        self.freeable_bytes: Callable[[], int] = required(int)  # by the compaction of packs
+        # Since that time.
+        self.are_packs_uncounted: Callable[[float], bool] = required(lambda _: False)
         self._evicted_at = 0.0
 
     # -- questions

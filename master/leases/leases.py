@@ -35,6 +35,7 @@ from dfs.namespace.tables import DENTRIES, INODES
 from dfs.rpc import Connection, Handlers, Request
 from master.chunks.servers import Chunkservers
 from master.clients.sessions import LiveSessions
+from master.connections import required
 from master.history.snapshots.scans import Scans, Unfinished
 from master.history.snapshots.view import showing
 from master.leases import row_replies
@@ -100,13 +101,16 @@ class Leases:
         self._endings: dict[int, bool] = {}  # silent session -> whether to end it, too
         self._begun = trio.Event()  # set when `_endings` has new sessions
         # Callbacks for file locks: whether a session has any, which ones it reports, and its end.
-        self.has_locks: Callable[[int], bool] = lambda _: False
-        self.on_introduced: Callable[[int, tuple[FileLocks, ...]], None] = lambda _, __: None
-        self.on_ended: Callable[[int], None] = lambda _: None
+        self.has_locks: Callable[[int], bool] = required(lambda _: False)
+        self.on_introduced: Callable[[int, tuple[FileLocks, ...]], None] = required(
+            lambda _, __: None
+        )
+        self.on_ended: Callable[[int], None] = required(lambda _: None)
         # Called with a session that takes long to invalidate these inodes. It may wait at the gate
         # itself.
-        self.on_held_up: Callable[[int, Collection[int]], None] = lambda _, __: None
-        self.forget_numbers: Callable[[], None] = lambda: None  # that the gate has reserved
+        self.on_held_up: Callable[[int, Collection[int]], None] = required(lambda _, __: None)
+        # That the gate has reserved.
+        self.forget_numbers: Callable[[], None] = required(lambda: None)
 
     def handlers(self) -> Handlers:
         return {GetRows: self._get_rows, ReturnLeases: self._return_leases}

@@ -35,6 +35,7 @@ from dfs.messages.mirror import (
 from dfs.messages.snapshots import Schedule, SetSchedule
 from dfs.namespace.records import TIME_MAX_NS
 from dfs.rpc import Handlers, Request
+from master.connections import required
 from master.history.snapshots.service import SnapshotService
 from master.leases.leases import Leases
 from master.mirror.follower import Follower
@@ -68,7 +69,7 @@ class Roles:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._shared, self._keeper, self._leases = shared, keeper, leases
         self._snapshots, self._source, self._follower = service, source, follower
-        self.on_classes_changed: Callable[[], None] = lambda: None
+        self.on_classes_changed: Callable[[], None] = required(lambda: None)
 
     def handlers(self) -> Handlers:
         works: dict[type, Callable[[Any], Awaitable[None]]] = {

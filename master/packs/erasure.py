@@ -14,6 +14,7 @@ import trio
 from dfs.errors import Failure
 from dfs.messages.classes import Remaining
 from dfs.namespace.records import key
+from master.connections import required
 from master.packs.census import Rules, plain_bytes
 from master.packs.following import Followed, follow
 from master.packs.jobs import Jobs
@@ -38,7 +39,7 @@ class Erasure:
         self._packer = packer
         # By the classes of a running `compact`: the chunks to pack, and until when that holds.
         self._asked: dict[tuple[int, ...], tuple[list[int], float]] = {}
-        self.freeze: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+        self.freeze: Callable[[], Awaitable[None]] = required(trio.lowlevel.checkpoint)
 
     async def repack_due(self, found: Followed) -> None:
         """Begin with the chunks that a class's `erase_within_s` concerns."""

@@ -36,6 +36,7 @@ from dfs.upgrade.levels import SPEED
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
+from master.connections import required
 from master.packs.census import Goal, Rules, chunks_after, plain_bytes
 from master.packs.following import Followed, follow
 from master.packs.jobs import Job, Jobs
@@ -84,7 +85,7 @@ class Packer:
         self.finding = Repeated(shared.env, self._find, partial(interval_s, shared), "due-chunks")
         self._asked = 0, 0.0  # all chunks below a handle, until a time
         self.done = 0, 0  # chunks that were packed or unpacked, and their bytes
-        self.on_committed: Callable[[], None] = lambda: None
+        self.on_committed: Callable[[], None] = required(lambda: None)
         self.followed = Followed()  # by the last walk
         self.on_followed: Callable[[Followed], Awaitable[None]] | None = None
 
@@ -173,7 +174,7 @@ class Packer:
     def _queue_jobs(self) -> None:
         unqueued = 0
         for number, due in self._due.items():
-            size = sum(one.size_bytes for one in due.values())
+            size = sum(waiting.size_bytes for waiting in due.values())
             is_long = len(due) > DUE_MAX - 2 * JOB_CHUNKS or size >= MORE_JOBS_BYTES
             for which in range(self._limits.pack_jobs_at_once if is_long else bool(due)):
                 self._packing.add(WorkKind.PACKING, (number, which))
@@ -185,9 +186,9 @@ class Packer:
         rules, busy = Rules(self._shared), []
         for handle in request.message.handles:
             chunk = queries.readable_chunk(self._tables, handle)
-            one = None if chunk is None else rules.classes.get(chunk.storage_class)
+            storage_class = None if chunk is None else rules.classes.get(chunk.storage_class)
             is_noted = chunk is None or rules.now_s < chunk.busy_s + self._limits.quiet_s / 8
-            if one is not None and one.after_s != NEVER and not is_noted:
+            if storage_class is not None and storage_class.after_s != NEVER and not is_noted:
                 busy.append(handle)
         if busy and self._jobs.queue.may_work():
             await self._jobs.propose(NoteBusy(tuple(busy)))
@@ -202,42 +203,44 @@ class Packer:
     def _ready(self, number: int) -> Iterator[Chunk]:
         """Yield the chunks of a class that a job can take now, and drop those that need none."""
         rules, due, now = Rules(self._shared), self._due.get(number, {}), self._now()
-        for handle, one in list(due.items()):
-            if one.is_running or now < one.at:
+        for handle, waiting in list(due.items()):
+            if waiting.is_running or now < waiting.at:
                 continue
             chunk = queries.readable_chunk(self._tables, handle)
             is_ours = chunk is not None and chunk.storage_class == number
-            if chunk and is_ours and rules.goal(chunk, is_asked=one.is_asked) is Goal.PACK:
+            if chunk and is_ours and rules.goal(chunk, is_asked=waiting.is_asked) is Goal.PACK:
                 yield chunk
             else:
                 del due[handle]
 
     def _turn_to_pack(self, _: WorkKind, key: tuple[int, int]) -> Start | None:
         number = key[0]
-        one, first = storage_classes.find(self._tables, number), next(self._ready(number), None)
-        if one is None or first is None:
+        storage_class = storage_classes.find(self._tables, number)
+        first = next(self._ready(number), None)
+        if storage_class is None or first is None:
             self._go_on(key)
             return None
         with self._jobs.noting(number, Goal.PACK.name):
-            if lacking := self._jobs.placing.lacking_key(one):
-                text = f"chunkserver {lacking[0]} lacks the key {one.key} of class {one.name}"
+            if lacking := self._jobs.placing.lacking_key(storage_class):
+                needed = f"the key {storage_class.key} of class {storage_class.name}"
+                text = f"chunkserver {lacking[0]} lacks {needed}"
                 raise Failure(Code.UNAVAILABLE, text)
-            self._jobs.placing.must_carry(one)
-            worker = self._jobs.worker((one.bucket,), first.servers)
-        return Start((worker,), partial(self._pack, key, one, worker))
+            self._jobs.placing.must_carry(storage_class)
+            worker = self._jobs.worker((storage_class.bucket,), first.servers)
+        return Start((worker,), partial(self._pack, key, storage_class, worker))
 
     def _go_on(self, key: tuple[int, int]) -> None:
         """Plan the next turn of a class's first job. `_queue_jobs` adds the others."""
         due = self._due.get(key[0], {})
-        times = [one.at for one in due.values() if not one.is_running]
+        times = [waiting.at for waiting in due.values() if not waiting.is_running]
         if not due and key[0] not in self._given_up:
             self._jobs.succeeded(key[0], Goal.PACK.name)
         if times and not key[1]:
             self._packing.schedule(WorkKind.PACKING, key, min(times) - self._now())
 
-    async def _pack(self, key: tuple[int, int], one: StorageClass, worker: int) -> None:
-        due, batch, size = self._due[one.number], list[Chunk](), 0
-        for chunk in islice(self._ready(one.number), JOB_CHUNKS):
+    async def _pack(self, key: tuple[int, int], storage_class: StorageClass, worker: int) -> None:
+        due, batch, size = self._due[storage_class.number], list[Chunk](), 0
+        for chunk in islice(self._ready(storage_class.number), JOB_CHUNKS):
             size += due[chunk.handle].size_bytes
             if batch and size > JOB_BYTES:
                 break
@@ -246,8 +249,8 @@ class Packer:
         batch.sort(key=lambda chunk: (chunk.inode, chunk.index, chunk.handle))
         try:
             with (
-                self._jobs.noting(one.number, Goal.PACK.name),
-                self._jobs.begin(one) as job,
+                self._jobs.noting(storage_class.number, Goal.PACK.name),
+                self._jobs.begin(storage_class) as job,
                 self._similar.claiming(job),
             ):
                 await self._pack_batch(job, worker, batch)
@@ -261,23 +264,30 @@ class Packer:
         self._queue_jobs()
 
     async def _pack_batch(self, job: Job, worker: int, batch: Sequence[Chunk]) -> None:
-        jobs, one = self._jobs, job.storage_class
+        jobs, storage_class = self._jobs, job.storage_class
         locations = {}
         for chunk in batch:
             try:
                 locations[chunk.handle] = chunkmap.locate(self._tables, chunk)
             except Failure as error:  # one lost chunk must not hold up its class
                 why = LeftOut(chunk.handle, error.code, error.message)
-                self._left_out(one.number, chunk.version, why)
-                jobs.failed(one.number, Goal.PACK.name, error.message)
-        about = job.number, one.number, one.key_digest, await jobs.numbers(PACKS_PER_JOB)
-        order = PackChunks(*about, tuple(locations.values()), self._limits.pack_bytes, one)
+                self._left_out(storage_class.number, chunk.version, why)
+                jobs.failed(storage_class.number, Goal.PACK.name, error.message)
+        about = (
+            job.number,
+            storage_class.number,
+            storage_class.key_digest,
+            await jobs.numbers(PACKS_PER_JOB),
+        )
+        order = PackChunks(
+            *about, tuple(locations.values()), self._limits.pack_bytes, storage_class
+        )
         packed: Packed = await jobs.order(worker, order)
         left_out, chunks = packed.left_out, packed.chunks
         if chunks:
             recipes = tuple((locations[c.handle], c.pack, c.item) for c in chunks)
             check = VerifyBodies(tuple(new.place for new in packed.bodies), recipes)
-            verified = await jobs.verify(check, worker, (one.bucket,))
+            verified = await jobs.verify(check, worker, (storage_class.bucket,))
             left_out += verified.left_out
             failed = {failure.handle for failure in left_out}
             chunks = tuple(c for c in chunks if verified.is_sealed and c.handle not in failed)
@@ -286,12 +296,12 @@ class Packer:
             older = {pack for chunk in some for pack, _ in chunk.uses} - new
             degraded = {pack for pack in sorted(older) if not jobs.placing.is_whole(pack)}
             some = [c for c in some if degraded.isdisjoint(pack for pack, _ in c.uses)]
-            await jobs.commit(job, CommitPacked(one.number, packed.bodies, tuple(some)))
-        self._count(one.number, chunks)
+            await jobs.commit(job, CommitPacked(storage_class.number, packed.bodies, tuple(some)))
+        self._count(storage_class.number, chunks)
         for failure in left_out:
-            self._left_out(one.number, locations[failure.handle].version, failure)
+            self._left_out(storage_class.number, locations[failure.handle].version, failure)
         if left_out:
-            jobs.failed(one.number, Goal.PACK.name, left_out[0].message)
+            jobs.failed(storage_class.number, Goal.PACK.name, left_out[0].message)
 
     def _commands(self, chunks: Sequence[PackedChunk]) -> Iterator[list[PackedChunk]]:
         """Divide the chunks, so that each part is quick to apply and fits into a log entry."""
@@ -344,10 +354,10 @@ class Packer:
             return None
         return Start((), partial(self._unpack, chunk, rules.classes[chunk.storage_class]))
 
-    async def _unpack(self, chunk: Chunk, one: StorageClass) -> None:
+    async def _unpack(self, chunk: Chunk, storage_class: StorageClass) -> None:
         jobs, handle, packing = self._jobs, chunk.handle, chunk.packing
         assert packing is not None
-        with jobs.noting(one.number, Goal.UNPACK.name), jobs.begin(one) as job:
+        with jobs.noting(storage_class.number, Goal.UNPACK.name), jobs.begin(storage_class) as job:
             [servers] = self._chunkservers.place(1, ())
             wanted = self._limits.chunk_replicas
             if len(servers) < jobs.placing.copies():
@@ -362,7 +372,7 @@ class Packer:
             await jobs.commit(job, CommitUnpacked(handle, version, servers, wanted))
         self._meter.unpacked_bytes += packing.plain_bytes
         self.done = self.done[0] + 1, self.done[1] + packing.plain_bytes
-        jobs.succeeded(one.number, Goal.UNPACK.name)
+        jobs.succeeded(storage_class.number, Goal.UNPACK.name)
         self.on_committed()
 
     def _now(self) -> float:

@@ -37,6 +37,7 @@ from dfs.upgrade.levels import AT_REST
 from master.chunks.repair import Repair
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
+from master.connections import required
 from master.packs import census, readability
 from master.packs.chunk_uses import Use, walk_uses
 from master.packs.classes import ClassDefinitions
@@ -81,13 +82,13 @@ class PackService:
         self._checks = ReadChecks(shared, self.jobs, self._buckets, self.upkeep.surveys.wake)
         self.walks = self.packer.finding, self.upkeep.surveys, self._census, self._checks.listings
         self.erasure = Erasure(shared, self.jobs, self.packer)
-        self.until_reaped: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+        self.until_reaped: Callable[[], Awaitable[None]] = required(trio.lowlevel.checkpoint)
         self._followed_s = 0.0  # a census from before may lack chunks that `apply` has made due
         self.packer.on_followed = self.erasure.repack_due
         self.packer.on_committed = self.upkeep.surveys.wake
         repair.move_piece = self.upkeep.rebuilding.move
         repair.cancel_piece_moves = self.upkeep.rebuilding.cancel_moves
-        self.on_defined: Callable[[], None] = lambda: None
+        self.on_defined: Callable[[], None] = required(lambda: None)
 
     def handlers(self) -> Handlers:
         return {

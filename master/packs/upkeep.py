@@ -36,6 +36,7 @@ from master.chunks.missing_replicas import Lacks
 from master.chunks.repair import Repair
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
+from master.connections import required
 from master.packs.jobs import Jobs
 from master.packs.layouts import Form
 from master.packs.readability import Readability, Storages
@@ -109,8 +110,8 @@ class Upkeep:
         self._work = jobs.queue.owner(self._turn)  # keys: a pack, and the body to replace
         self._asked: dict[int, tuple[int, float]] = {}  # by class: bodies below, until when
         self._counted_at = -math.inf  # when the last walk began that found space short
-        self.lacks_space: Callable[[], bool] = lambda: False
-        self.on_freed: Callable[[], None] = lambda: None
+        self.lacks_space: Callable[[], bool] = required(lambda: False)
+        self.on_freed: Callable[[], None] = required(lambda: None)
 
     def ask_to_compact(self, storage_class: int, below: int) -> None:
         below = max(below, self._asked_below(storage_class))

@@ -26,12 +26,13 @@ from dfs.errors import Failure
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Done
 from dfs.namespace.records import FORMAT
+from dfs.upgrade import levels
 from master.state import records, snapshots
 from master.state.level import level_at_least
 from master.state.transaction import Transaction
 from master.tables import COUNTERS, SETTINGS, Tables
 
-LEVEL = 3
+LEVEL = levels.RETENTION
 NS = 10**9
 JUMP_NS = 600 * NS  # a shorter step is no jump
 BEHIND_NS = 60 * NS  # clocks that are less behind the state's time simply catch up

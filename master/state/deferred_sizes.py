@@ -26,13 +26,14 @@ from dfs.namespace import attributes, extents
 from dfs.namespace.records import FORMAT, ID_END, Inode, check_format, key, key_number
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import INODES
+from dfs.upgrade import levels
 from master.state import chunkmap, effects
 from master.state.commands import CloseEnd
 from master.state.level import level_at_least
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
 
-LEVEL = 2  # from here on there are deferred sizes
+LEVEL = levels.HISTORY  # from here on there are deferred sizes
 PREFIX = b"open end"
 _VALUE = struct.Struct(">BQQ")
 _SOMEBODY = Credentials(ID_END - 1, ID_END - 1)  # has no right to keep set-id bits

@@ -18,10 +18,11 @@ from dfs.errors import quoted
 from dfs.messages.trash import Evicted
 from dfs.namespace.records import FORMAT, fields_of, key
 from dfs.namespace.tables import Readable
+from dfs.upgrade import levels
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 
-LEVEL = 3
+LEVEL = levels.RETENTION
 KEPT_DAYS = 7
 PREFIX = b"evicted"
 _ENTRY = struct.Struct(">Bq2Q")

@@ -19,11 +19,12 @@ from dfs.messages.common import Done
 from dfs.namespace.records import FORMAT, NUMBER_END, decode_entry, key, key_number
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import DENTRIES, Readable
+from dfs.upgrade import levels
 from master.state.commands import IndexNames
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 
-LEVEL = 2  # from here on there may be an index
+LEVEL = levels.HISTORY  # from here on there may be an index
 ON, NAMES = b"names on", b"names i"
 NAMES_MAX = 65536  # per command, whatever the command asks for
 _EMPTY = bytes([FORMAT])

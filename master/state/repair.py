@@ -26,6 +26,7 @@ from dfs.namespace.records import (
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Changes, Rows
 from dfs.namespace.tables import ROW_TABLES
+from dfs.upgrade import levels
 from dfs.upgrade.levels import AT_REST
 from master import tables as names
 from master.state import effects, evictions, feed, name_index, packs, past, snapshots
@@ -69,7 +70,7 @@ _OF_SNAPSHOTS = (
     snapshots.DELETING,
     past.INDEX,
 )
-LEVEL = 3  # from here on the trash is repaired, and the feed has repairs
+LEVEL = levels.RETENTION  # from here on the trash is repaired, and the feed has repairs
 _OF_TRASH = (b"lost ", evictions.PREFIX)
 _OF_PACKS = (packs.PACKS, packs.USES, packs.HOOKS, packs.OBJECTS)
 _OF_FILES = (names.DENTRIES, names.EXTENTS, names.CONTENTS)

@@ -43,6 +43,7 @@ from dfs.namespace.records import (
 )
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import Readable
+from dfs.upgrade import levels
 from dfs.upgrade.levels import MIRROR, SYNC
 from master.state import evictions, feed
 from master.state.commands import DropSnapshot, ShowSnapshot, TakeSnapshot
@@ -52,7 +53,7 @@ from master.state.records import decode_number, encode_number
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
 
-LEVEL = 2  # from here on there are snapshots
+LEVEL = levels.HISTORY  # from here on there are snapshots
 SNAPSHOTS_MAX = 10_000
 SCHEDULES_MAX = 16
 DAILY, NEW_NS = Schedule(86_400, 7), 600 * 10**9

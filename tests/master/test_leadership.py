@@ -193,3 +193,21 @@ def test_nothing_of_a_leadership_is_left_when_the_same_master_leads_again(
         await writer.make()
 
     simulate(tmp_path, scenario)
+
+
+def test_a_leadership_names_the_connections_that_were_forgotten(tmp_path, monkeypatch) -> None:
+    shared, create = [], Leadership.__init__
+
+    def noting(leadership, given) -> None:
+        shared.append(given)
+        create(leadership, given)
+
+    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
+        monkeypatch.setattr(Leadership, "_connect_packs", lambda _: None)
+        with pytest.raises(RuntimeError) as refusal:
+            Leadership(shared[-1])
+        refusal.match(r"Maintenance\.check_drain")
+        refusal.match(r"Erasure\.freeze")
+
+    monkeypatch.setattr(Leadership, "__init__", noting)
+    simulate(tmp_path, scenario)

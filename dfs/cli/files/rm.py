@@ -49,5 +49,5 @@ async def remove_all(
 async def remove_tree(
     session: CommandSession, place: Place, found: Attributes, outcome: Outcome
 ) -> None:
-    """Remove a directory that has been found, and everything below it."""
+    """Remove a directory and everything below it. Retired: only older programs call it."""
     await session.fs.remove_tree(place, found, outcome)

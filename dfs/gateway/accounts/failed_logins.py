@@ -33,10 +33,11 @@ from dfs.gateway.accounts.login_throttle import (
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.periodic import Periodic
 from dfs.runtime import Env
+from dfs.upgrade import levels
 
 log = logging.getLogger(__name__)
 
-LEVEL = 3
+LEVEL = levels.RETENTION
 KEYS_MAX = 128  # in one table of a document; the oldest ones go
 DIGEST_LENGTH = 12
 EXPIRY_S = (FREE + DOUBLINGS) * FIRST_EXPIRY_S  # every count has expired by then

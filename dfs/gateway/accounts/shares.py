@@ -26,9 +26,10 @@ from dfs.files.documents import Documents
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.tokens import Tokens, digest_of
 from dfs.runtime import Env
+from dfs.upgrade import levels
 
 UPLOADS = "uploads-"
-LEVEL = 3  # from which links can be forbidden
+LEVEL = levels.RETENTION  # from which links can be forbidden
 ID_BYTES = 8
 TOKEN_BYTES = 16
 GIVEN_MAX = 1000  # shares of one person

@@ -7,7 +7,6 @@ name up. So a result is as fresh as any look-up, and mostly needs no request.
 from __future__ import annotations
 
 import errno
-from collections import OrderedDict
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from typing import NamedTuple
@@ -17,6 +16,7 @@ from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring
 from dfs.files.user_files import is_errno
 from dfs.layout import PATH_MAX_BYTES
+from dfs.lru import LruCache
 from dfs.messages.common import Attributes
 from dfs.messages.names import GetNames, Names
 
@@ -40,14 +40,11 @@ class AncestryFinder:
 
     def __init__(self, client: Client) -> None:
         self._client = client
-        self._known: OrderedDict[int, tuple[int, bytes]] = OrderedDict()
+        self._known = LruCache[int, tuple[int, bytes]](most_entries=REMEMBERED)
 
     def remember(self, inode: int, directory: int, name: bytes) -> None:
         """Cache a name that was just seen, because its inode may be asked for soon."""
-        self._known[inode] = directory, name
-        self._known.move_to_end(inode)
-        if len(self._known) > REMEMBERED:
-            self._known.popitem(last=False)
+        self._known.put(inode, (directory, name))
 
     async def to(self, inode: int) -> AsyncGenerator[Ancestry, None]:
         """Yield the paths to an inode: none if it has no name, several for hard links."""

@@ -9,7 +9,6 @@ outside of the folder that a principal watches do not disturb the mount that mak
 from __future__ import annotations
 
 import math
-from collections import OrderedDict
 from dataclasses import dataclass, field
 
 import trio
@@ -18,6 +17,7 @@ from dfs.client import Client
 from dfs.client.feed import Cursor
 from dfs.files.user_files import HIDDEN
 from dfs.gateway.common.ancestors import DEPTH_MAX
+from dfs.lru import LruCache
 from dfs.messages.feed import Changed, GetChanges
 from dfs.messages.names import GetNames, Names
 from dfs.runtime import Env
@@ -45,7 +45,7 @@ class Feed:
 
     def __init__(self, env: Env, client: Client) -> None:
         self._clock, self._client = env.clock, client
-        self._pages: OrderedDict[Cursor, Page] = OrderedDict()
+        self._pages = LruCache[Cursor, Page](most_entries=PAGES_KEPT)
         self._reading, self._polled, self._is_polling = trio.Lock(), Broadcast(), False
         self._end, self._polled_s = Cursor(0, 0), -math.inf
 
@@ -87,7 +87,7 @@ class Feed:
             self._polled.notify_all()
 
     def _start_around(self, cursor: Cursor) -> Cursor | None:
-        pages = reversed(self._pages.items())
+        pages = self._pages.newest_first()
         return next((start for start, page in pages if start <= cursor < page.end), None)
 
     async def after(self, cursor: Cursor) -> Page:
@@ -95,9 +95,7 @@ class Feed:
         async with self._reading:
             page = self._pages.get(cursor) or await self._read(cursor)
             if page.end != cursor:
-                self._pages[cursor] = page
-            if len(self._pages) > PAGES_KEPT:
-                self._pages.popitem(last=False)
+                self._pages.put(cursor, page)
             return page
 
     async def is_below(self, page: Page, directory: int, top: int) -> bool:

@@ -40,6 +40,7 @@ from dfs.rpc import Handlers, Request
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from master.clients.disk_space import DiskSpace
+from master.connections import required
 from master.history.snapshots import diff
 from master.history.snapshots.retention import Retention
 from master.history.snapshots.scheduling import Timetable
@@ -92,7 +93,7 @@ class SnapshotService:
         self._timetable, self._meter = Timetable(shared), shared.meter
         self._meter.schedule_problem = ""
         self.on_change: Callable[[], None] = lambda: None  # a snapshot is shown, or removed
-        self.on_frozen: Callable[[], None] = lambda: None  # a snapshot is shown
+        self.on_frozen: Callable[[], None] = required(lambda: None)  # a snapshot is shown
 
     def handlers(self) -> Handlers:
         return {

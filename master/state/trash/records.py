@@ -43,12 +43,13 @@ from dfs.namespace.records import (
     range_of,
 )
 from dfs.namespace.tables import DENTRIES, INODES, Readable
+from dfs.upgrade import levels
 from master.state import trash_usage
 from master.state.transaction import Transaction
 from master.tables import ORPHANS, SETTINGS, Tables
 
-LEVEL = 2  # from here on there is a trash
-TREES_LEVEL = 3  # from here on it keeps removed trees whole, and has notes
+LEVEL = levels.HISTORY  # from here on there is a trash
+TREES_LEVEL = levels.RETENTION  # from here on it keeps removed trees whole, and has notes
 DAYS, DAYS_MAX = 30, 36_500  # retention of the trash: the default, and the most that can be set
 DAY_NS = 86_400 * 10**9
 LOOKS_AT = 16  # names that a directory has lost, to see when they end

@@ -7,7 +7,6 @@ within one session of the gateway: after a restore of the masters, versions are 
 from __future__ import annotations
 
 import errno
-from collections import OrderedDict
 from dataclasses import dataclass, field
 
 import trio
@@ -16,6 +15,7 @@ from dfs.client import Client, OpenFile
 from dfs.errors import os_failure
 from dfs.files.content import claim_reading
 from dfs.files.user_files import READ_BYTES
+from dfs.lru import LruCache
 from dfs.messages.common import Attributes
 from dfs.runtime import Env
 from dfs.sync.deltas import Outliner
@@ -29,7 +29,6 @@ BYTES_PER_TABLE_BYTE = 50_000  # about
 
 @dataclass(slots=True)
 class _Entry:
-    weight: int
     outliner: Outliner = field(default_factory=Outliner)
     lock: trio.Lock = field(default_factory=trio.Lock)
     result: Outlined | None = None
@@ -40,13 +39,13 @@ class Outlines:
 
     def __init__(self, env: Env, client: Client) -> None:
         self._clock, self._client = env.clock, client
-        self._known: OrderedDict[tuple[int, ...], _Entry] = OrderedDict()
-        self._known_bytes = 0
+        self._known = LruCache[tuple[int, ...], _Entry](most_bytes=KEPT_BYTES)
 
     async def of(self, file: OpenFile, version: Attributes) -> Outlined:
         """Return the outline of a version; an empty one if that needs more time. Raises ESTALE."""
         key = self._client.session, version.inode, version.data_version, version.size_bytes
-        entry = self._entry(key, version.size_bytes)
+        entry = self._known.get(key) or _Entry()
+        self._keep(key, entry, version.size_bytes)
         claim_reading(version.size_bytes)
         with self._clock.move_on_after(WORK_S):
             async with entry.lock:
@@ -59,20 +58,12 @@ class Outlines:
                     await trio.lowlevel.checkpoint()
                 if entry.result is None:
                     entry.result = Outlined(*entry.outliner.finish())
-                    self._weigh(key, entry, -UNFINISHED_BYTES)
+                    self._keep(key, entry, version.size_bytes)
         return entry.result or Outlined()
 
-    def _entry(self, key: tuple[int, ...], size_bytes: int) -> _Entry:
-        if key not in self._known:
-            self._known[key] = _Entry(0)
-            weight = ENTRY_BYTES + UNFINISHED_BYTES + 2 * size_bytes // BYTES_PER_TABLE_BYTE
-            self._weigh(key, self._known[key], weight)
-        self._known.move_to_end(key)
-        while self._known_bytes > KEPT_BYTES and len(self._known) > 1:
-            self._known_bytes -= self._known.popitem(last=False)[1].weight
-        return self._known[key]
-
-    def _weigh(self, key: tuple[int, ...], entry: _Entry, more_bytes: int) -> None:
-        if self._known.get(key) is entry:
-            entry.weight += more_bytes
-            self._known_bytes += more_bytes
+    def _keep(self, key: tuple[int, ...], entry: _Entry, file_bytes: int) -> None:
+        """Even the largest outline is kept, since it may take several requests."""
+        weight = ENTRY_BYTES + 2 * file_bytes // BYTES_PER_TABLE_BYTE
+        if entry.result is None:
+            weight += UNFINISHED_BYTES
+        self._known.put(key, entry, min(weight, KEPT_BYTES))
