@@ -169,13 +169,16 @@ async def remove(
 
 
 async def _remove(files: Files, item: Item, keep: Keep, began_ns: int, *, unchanged: bool) -> None:
-    name = item.directory, item.name, files.caller
     if not item.is_folder:
         expects = stamp_of(item.attributes) if unchanged else None
-        await files.perform(Unlink(*name, expects, int(keep)))
+        await files.perform(Unlink(item.directory, item.name, files.caller, expects, int(keep)))
         return
     try:
-        await files.perform(RemoveDirectory(*name, None, int(keep), began_ns=began_ns))
+        await files.perform(
+            RemoveDirectory(
+                item.directory, item.name, files.caller, keep=int(keep), began_ns=began_ns
+            )
+        )
     except Failure as failure:
         if is_errno(failure, errno.ENOTEMPTY):  # somebody has added a name since the survey
             raise os_failure(errno.ESTALE) from None

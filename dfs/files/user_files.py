@@ -335,8 +335,18 @@ class Files:
         """Like `give_name`, but it is committed with the following changes."""
         flags = int(RenameFlags.NOREPLACE if exclusive else RenameFlags.NONE)
         caller = await self.acting(new_directory, CHANGE)
-        how = flags, caller, expects, int(self.keep)
-        await self.perform(Rename(directory, old, new_directory, new, *how))
+        await self.perform(
+            Rename(
+                parent=directory,
+                name=old,
+                new_parent=new_directory,
+                new_name=new,
+                flags=flags,
+                caller=caller,
+                expects=expects,
+                keep=int(self.keep),
+            )
+        )
 
     async def show(self, directory: int, hidden: bytes, name: bytes) -> None:
         """Give a hidden file a free name.

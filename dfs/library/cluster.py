@@ -185,8 +185,16 @@ class ClusterBackend:
                 raise
             raise first_failure(failures) from None
         for one in reversed(directories):
-            name = one.parent, base_name(one.path) if one.depth else place.name
-            await self._remove(RemoveDirectory(*name, self._caller, began_ns=began_ns), one, tally)
+            await self._remove(
+                RemoveDirectory(
+                    parent=one.parent,
+                    name=base_name(one.path) if one.depth else place.name,
+                    caller=self._caller,
+                    began_ns=began_ns,
+                ),
+                one,
+                tally,
+            )
 
     async def _remove(self, operation: Operation, one: Visited, tally: Tally) -> None:
         try:

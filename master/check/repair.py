@@ -119,8 +119,12 @@ class FindingRepair:
     async def _rebuild(self, remedy: Rebuild) -> str:
         _, row = await self._audit.look_at(remedy.handle)
         if row.chunk is not None and (replica := row.listed.get(remedy.server)):
-            about = remedy.handle, replica.version, replica.length_bytes
-            report = ReplicaReport(*about, damaged=True)
+            report = ReplicaReport(
+                handle=remedy.handle,
+                version=replica.version,
+                length_bytes=replica.length_bytes,
+                damaged=True,
+            )
             await self._send(ReportReplicas(remedy.server, (report,), last=False))
         return ""
 

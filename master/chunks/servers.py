@@ -157,9 +157,9 @@ class Chunkservers:
         self.notes = ReplicaNotes()
         self.missing_replicas = MissingReplicas(self.machines.count)  # the notes, by replica set
         self.longest_silence_s = 0.0  # longest time between two heartbeats of a server
-        # Whether the trash can free any.
+        # Whether the trash can free any space.
         self.frees_space: Callable[[], bool] = required(lambda: False)
-        # Server, client bytes.
+        # Gets the server, and the bytes that it has moved for clients.
         self.on_heartbeat: Callable[[int, int], None] = required(lambda *_: None)
         # Called when a server that was silent sends heartbeats again without registering.
         self.on_returned: Callable[[int], None] = required(lambda _: None)
@@ -637,5 +637,18 @@ def _status(
         machine = registry.machine_of(tables, server)
         return ServerStatus(server, address, zone, False, (), 0, problem=problem, machine=machine)
     replicas = sum(d.replicas for d in live.disks)
-    about = live.release.version, "", live.setup, live.stalled_s, live.clock_ahead_s, live.unreached
-    return ServerStatus(server, address, zone, True, live.disks, replicas, *about, live.machine)
+    return ServerStatus(
+        id=server,
+        address=address,
+        zone=zone,
+        alive=True,
+        disks=live.disks,
+        replicas=replicas,
+        version=live.release.version,
+        problem="",
+        setup=live.setup,
+        stalled_s=live.stalled_s,
+        clock_ahead_s=live.clock_ahead_s,
+        unreached=live.unreached,
+        machine=live.machine,
+    )

@@ -57,9 +57,15 @@ class StepWork:
     waits_for_quota: bool = False
 
     def taken(self) -> StepTaken:
-        lists = tuple(self.missing), tuple(self.following)
-        before = len(self.before_ns), min(self.before_ns, default=0)
-        return StepTaken(self.names, self.reverted, *lists, *before, self.waits_for_quota)
+        return StepTaken(
+            names=self.names,
+            reverted=self.reverted,
+            missing=tuple(self.missing),
+            following=tuple(self.following),
+            before=len(self.before_ns),
+            before_ns=min(self.before_ns, default=0),
+            waits_for_quota=self.waits_for_quota,
+        )
 
     def count(self, command: RestoreName, answer: object) -> None:
         if isinstance(answer, Refused):
@@ -107,10 +113,19 @@ class StepWork:
                 self.missing.append(Missing(b"", Why.REFUSED, errno.EACCES))
                 return [], None
             elif choice is not None and self._is_due(step, scope, name, choice, present):
-                place = directory.number, name, self.asked.caller, present is not None
-                moment_ns = scope.moment_of(choice.id, choice.lost)
-                how = 0 if step.source else directory_ns, Keep.ALONE, moment_ns, choice.covers_ns
-                command = RestoreName(source.number, name, choice.id, *place, *how)
+                command = RestoreName(
+                    directory=source.number,
+                    name=name,
+                    id=choice.id,
+                    to_directory=directory.number,
+                    to_name=name,
+                    caller=self.asked.caller,
+                    replaces=present is not None,
+                    directory_ns=0 if step.source else directory_ns,
+                    keep=Keep.ALONE,
+                    since_ns=scope.moment_of(choice.id, choice.lost),
+                    covers_ns=choice.covers_ns,
+                )
                 wanted.append((choice.lost, command))
                 self.missing += [Missing(name, Why.THINNED)] * (not choice.is_exact)
                 logs = self._logs_of(source, name, choice) if scope.since_ns else {}
@@ -248,8 +263,17 @@ class StepWork:
             self.missing.append(Missing(name, Why.EVICTED))
             return []
         self.missing += [Missing(name, Why.THINNED)] * (not choice.is_exact)
-        place = directory.number, name, self.asked.caller, True
-        command = RestoreName(file.number, b"", choice.id, *place, keep=Keep.ALONE, in_place=True)
+        command = RestoreName(
+            directory=file.number,
+            name=b"",
+            id=choice.id,
+            to_directory=directory.number,
+            to_name=name,
+            caller=self.asked.caller,
+            replaces=True,
+            keep=Keep.ALONE,
+            in_place=True,
+        )
         return [(choice.lost, replace(command, covers_ns=choice.covers_ns))]
 
 

@@ -59,10 +59,18 @@ class Restores:
         return BroughtBack(1) if asked.only_top else await self._restore_below(request, asked)
 
     async def _restore_one(self, asked: BringBack, lost: Lost) -> None:
-        place = asked.to_directory, asked.to_name, asked.caller, asked.replaces
         above = trees.restored(self._tables, asked.directory)
         since_ns = Scope(above).moment_of(asked.id, lost)
-        command = RestoreName(asked.directory, asked.name, asked.id, *place, keep=asked.keep)
+        command = RestoreName(
+            directory=asked.directory,
+            name=asked.name,
+            id=asked.id,
+            to_directory=asked.to_directory,
+            to_name=asked.to_name,
+            caller=asked.caller,
+            replaces=asked.replaces,
+            keep=asked.keep,
+        )
         command = replace(command, since_ns=since_ns, in_place=asked.in_place)
         [answer] = await self.commit([(lost, command)])
         if isinstance(answer, Refused):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import AsyncIterator, Callable, Container, Iterable, Sequence
+from functools import partial
 from itertools import groupby, islice
 
 import trio
@@ -177,17 +178,24 @@ class Trash:
     def _listed(self, name: bytes, found: Found, ends_ns: int) -> Iterable[LostName]:
         id, lost = found
         inode = self._inode(lost.inode)
-        loss = lost.lost_ns, ends_ns, lost.uid, lost.since_ns
+        record = partial(
+            LostName,
+            name=name,
+            id=id,
+            how=How(lost.how),
+            lost_ns=lost.lost_ns,
+            ends_ns=ends_ns,
+            uid=lost.uid,
+            since_ns=lost.since_ns,
+        )
         if lost.note:
-            yield LostName(name, id, How(lost.how), 0, 0, 0, 0, *loss)
+            yield record(inode=0, mode=0, size_bytes=0, mtime_ns=0)
         elif inode is not None:
-            about = inode.number, inode.mode, inode.size_bytes, inode.mtime_ns
-            yield LostName(
-                name,
-                id,
-                How(lost.how),
-                *about,
-                *loss,
+            yield record(
+                inode=inode.number,
+                mode=inode.mode,
+                size_bytes=inode.size_bytes,
+                mtime_ns=inode.mtime_ns,
                 renamed=bool(lost.origin and name),
                 has_moved_on=lost.has_moved_on,
                 is_deleted=lost.is_deleted,

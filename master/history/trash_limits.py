@@ -99,7 +99,7 @@ class TrashLimits:
         self.snapshots_can_free_space: Callable[[Eviction], bool] = required(lambda _: False)
         self.staying_snapshots: Callable[[], list[snapshots.Record]] = required(list)
         self.freeable_bytes: Callable[[], int] = required(int)  # by the compaction of packs
-        # Since that time.
+        # Whether the dead bytes of packs have not been counted since that time.
         self.are_packs_uncounted: Callable[[float], bool] = required(lambda _: False)
         self._evicted_at = 0.0
 

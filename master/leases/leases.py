@@ -109,7 +109,7 @@ class Leases:
         # Called with a session that takes long to invalidate these inodes. It may wait at the gate
         # itself.
         self.on_held_up: Callable[[int, Collection[int]], None] = required(lambda _, __: None)
-        # That the gate has reserved.
+        # Drops the numbers that the gate has reserved.
         self.forget_numbers: Callable[[], None] = required(lambda: None)
 
     def handlers(self) -> Handlers:

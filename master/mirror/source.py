@@ -223,9 +223,21 @@ class Source:
         later = [one for one in site.given if one[0] not in (asked.base, token)]
         await self._keeper.change(given=(*base, *later[-GIVEN_MAX:], (token, snapshot.number)))
         root_only = snapshots.catalog(self._tables).root_only
-        about = snapshot.taken_ns, snapshot.next_inode, root_only, snapshot.name, bool(last)
         has_base = token != asked.base and self.find(asked.base) is not None
-        return Offer(Mark(token, *about), has_base, False, site.id, site.promotions)
+        return Offer(
+            Mark(
+                token=token,
+                taken_ns=snapshot.taken_ns,
+                next_inode=snapshot.next_inode,
+                root_only=root_only,
+                name=snapshot.name,
+                is_last=bool(last),
+            ),
+            has_base,
+            False,
+            site.id,
+            site.promotions,
+        )
 
     def _marked(self, token: int) -> Marked:
         return Marked(token, self._raft.lineage, self._settings())

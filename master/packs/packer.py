@@ -273,14 +273,14 @@ class Packer:
                 why = LeftOut(chunk.handle, error.code, error.message)
                 self._left_out(storage_class.number, chunk.version, why)
                 jobs.failed(storage_class.number, Goal.PACK.name, error.message)
-        about = (
-            job.number,
-            storage_class.number,
-            storage_class.key_digest,
-            await jobs.numbers(PACKS_PER_JOB),
-        )
         order = PackChunks(
-            *about, tuple(locations.values()), self._limits.pack_bytes, storage_class
+            job=job.number,
+            storage_class=storage_class.number,
+            key_digest=storage_class.key_digest,
+            first_pack=await jobs.numbers(PACKS_PER_JOB),
+            chunks=tuple(locations.values()),
+            pack_bytes=self._limits.pack_bytes,
+            definition=storage_class,
         )
         packed: Packed = await jobs.order(worker, order)
         left_out, chunks = packed.left_out, packed.chunks

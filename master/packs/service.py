@@ -198,10 +198,18 @@ class PackService:
     def use_of(self, one: StorageClass) -> ClassUse:
         """Return what the last walks have found."""
         chunks, found = self._census.last or census.Census(0), self._packs_of(one)
-        plain = chunks.plain[one.number], chunks.waiting[one.number]
-        sizes = found.packed_bytes, found.stored_bytes, found.dead_bytes, found.packs
         code = f"bucket {one.bucket}" if one.bucket else str(self.placing.form(one))
-        return ClassUse(one.number, *plain, *sizes, code, self.jobs.problem(one.number))
+        return ClassUse(
+            number=one.number,
+            plain_bytes=chunks.plain[one.number],
+            waiting_bytes=chunks.waiting[one.number],
+            packed_bytes=found.packed_bytes,
+            stored_bytes=found.stored_bytes,
+            dead_bytes=found.dead_bytes,
+            packs=found.packs,
+            code=code,
+            problem=self.jobs.problem(one.number),
+        )
 
     def _packs_of(self, one: StorageClass) -> ClassPacks:
         survey = self.upkeep.surveys.last

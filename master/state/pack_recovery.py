@@ -130,9 +130,17 @@ def _take_recipe(transaction: Transaction, chunk: Chunk, number: int, packed: Pa
     has_size = packing.has_deferred_size(tables, chunk)
     packing.take_recipe(transaction, chunk, number, packed)
     if has_size:  # the replicas had it, and are gone
-        end = packed.length_bytes, -(-packed.plain_bytes // BLOCK_BYTES)
         note = deferred_sizes.find(tables, chunk.inode)
-        deferred_sizes.close_end(transaction, CloseEnd(chunk.inode, note, chunk.index, *end))
+        deferred_sizes.close_end(
+            transaction,
+            CloseEnd(
+                inode=chunk.inode,
+                note=note,
+                index=chunk.index,
+                end_bytes=packed.length_bytes,
+                blocks=-(-packed.plain_bytes // BLOCK_BYTES),
+            ),
+        )
 
 
 def adopt_unpacked(transaction: Transaction, command: AdoptUnpacked) -> Done:

@@ -131,8 +131,16 @@ class Searcher:
             for one in top.rights
         )
         while True:
-            narrowed = wanted.kind, wanted.since_ns, wanted.uid
-            asked = Search(wanted.words, reaches, in_text, *narrowed, offset, limit)
+            asked = Search(
+                words=wanted.words,
+                reaches=reaches,
+                in_text=in_text,
+                kind=wanted.kind,
+                since_ns=wanted.since_ns,
+                uid=wanted.uid,
+                offset=offset,
+                limit=limit,
+            )
             answer = (
                 await self._client.shared.pool.call(address, asked, timeout_s=ANSWER_S)
             ).message

@@ -366,9 +366,23 @@ class Work:
     ) -> None:
         lost, is_folder = version.lost, stat.S_ISDIR(version.lost.mode)
         first = await self._beside(place) if is_folder else place
-        names = version.holder, lost.name, lost.id, place.folder.inode, first.name
-        how = place.old is not None and not is_folder, lost.inode, lost.lost_ns, int(Keep.ALONE)
-        asked = [history.limited(BringBack(*names, caller, *how)) for caller in callers]
+        asked = [
+            history.limited(
+                BringBack(
+                    directory=version.holder,
+                    name=lost.name,
+                    id=lost.id,
+                    to_directory=place.folder.inode,
+                    to_name=first.name,
+                    caller=caller,
+                    replaces=place.old is not None and not is_folder,
+                    inode=lost.inode,
+                    lost_ns=lost.lost_ns,
+                    keep=int(Keep.ALONE),
+                )
+            )
+            for caller in callers
+        ]
         bring_back = partial(self._call.parts.client.cluster_call, may_last=True)
         answer: BroughtBack = await first_allowed(asked, bring_back)
         if answer.failed:

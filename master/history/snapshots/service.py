@@ -146,9 +146,14 @@ class SnapshotService:
         found = [
             record.to_message(self._tables) for record in islice(self._shown(newest), PAGE + 1)
         ]
-        about = self._timetable.schedules(), snapshots.catalog(self._tables).root_only
         deleting = sum(1 for _ in snapshots.deleting(self._tables))
-        return Snapshots(tuple(found[:PAGE]), len(found) <= PAGE, *about, deleting)
+        return Snapshots(
+            snapshots=tuple(found[:PAGE]),
+            ends=len(found) <= PAGE,
+            schedules=self._timetable.schedules(),
+            root_only=snapshots.catalog(self._tables).root_only,
+            going=deleting,
+        )
 
     def _shown(self, newest: int = NUMBER_END - 1) -> Iterator[snapshots.Record]:
         return (record for record in snapshots.up_to(self._tables, newest) if record.shown)

@@ -158,9 +158,19 @@ def _is_new_and_plain(save: Save) -> bool:
 async def _create_small(to: Destination, save: Save) -> Attributes:
     files, folder = to.files, to.folder.inode
     data, caller = save.data, await files.acting(folder, CHANGE)
-    how = MODE, data, checksum(data), caller, files.umask, save.mtime_ns
     with ignoring(errno.EEXIST):
-        made = await files.perform(CreateSmallFile(folder, save.name, *how))
+        made = await files.perform(
+            CreateSmallFile(
+                parent=folder,
+                name=save.name,
+                mode=MODE,
+                data=data,
+                checksum=checksum(data),
+                caller=caller,
+                umask=files.umask,
+                mtime_ns=save.mtime_ns,
+            )
+        )
         assert isinstance(made, Attributes)
         # A mount may have written since, which must not count as the client's version.
         size_bytes, version = len(save.data), FIRST_CONTENTS_VERSION
@@ -299,16 +309,18 @@ async def _renew_folder(scope: Scope, make: MakeFolder) -> messages.Node:
 async def _remove(scope: Scope, remove: Remove) -> None:
     node = await scope.child(remove.folder, remove.name)
     keep = int(Keep.WITH_DIRECTORY if remove.with_folder else Keep.IN_RUN)
-    where = remove.folder, remove.name, node.remover()
+    remover = node.remover()
     if node.inode != remove.version[0]:
         raise os_failure(errno.ESTALE)
     await scope.call.require_removable(node)
     if node.is_folder:
         await _clear_hidden(scope, node.inode)
         expects = node.inode, (await scope.root.attributes(node.inode)).ctime_ns
-        await scope.root.perform(RemoveDirectory(*where, expects, keep))
+        await scope.root.perform(
+            RemoveDirectory(remove.folder, remove.name, remover, expects, keep)
+        )
     else:
-        await scope.root.perform(Unlink(*where, remove.version, keep))
+        await scope.root.perform(Unlink(remove.folder, remove.name, remover, remove.version, keep))
 
 
 async def _clear_hidden(scope: Scope, folder: int) -> None:
