@@ -36,7 +36,7 @@ DISK_CACHE_COUNTERS = {
     "hit_bytes": "Data read from the disk cache.",
     "miss_bytes": "Data that could have been in the disk cache, and came from chunkservers.",
     "stored_bytes": "Data added to the disk cache.",
-    "skipped_bytes": "Data not added: the cache was full, its disk busy, or the data changing.",
+    "skipped_bytes": "Data not added: the cache was full, its disk busy, or the data too new.",
     "validations": "Checksum tables requested to validate cached blocks.",
     "errors": "Damaged blocks, and accesses of the cache's disk that failed or took too long.",
 }

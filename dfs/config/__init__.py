@@ -424,6 +424,8 @@ class ClientLimits:
     # Data that waits to be written to `cache_dir`; what exceeds this is not cached.
     cache_dir_queue_bytes: int = 32 << 20
     cache_dir_timeout_s: float = 0.5  # time for a read from `cache_dir`; then servers are asked
+    # Of data that is newer than the last snapshot and arrives faster, `cache_dir` gets only a part.
+    cache_dir_fresh_bytes_per_s: int = 64 << 20
 
 
 @dataclass(frozen=True)

@@ -17,6 +17,8 @@ import trio
 from dfs import config as configuration
 from dfs.client.disk_cache import writing
 from dfs.client.disk_cache.file import CacheFile
+from dfs.client.disk_cache.format import UNFROZEN
+from dfs.client.disk_cache.throttle import Throttle
 from dfs.client.disk_cache.writing import Batch, Blocks, Update
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
@@ -59,6 +61,7 @@ class Updater:
         self._has_news, self._is_due = trio.Event(), trio.Event()
         self._taken = self._finished = 0  # numbers of batches
         self._progress = Broadcast()
+        self._unfrozen = Throttle(config.limits.cache_dir_fresh_bytes_per_s)
 
     def start(self) -> None:
         """Have the file opened. A client that reads no data never touches the directory."""
@@ -72,8 +75,7 @@ class Updater:
 
     def add(self, blocks: Blocks) -> None:
         length_bytes = len(blocks.data)
-        is_full = self._queued_bytes + length_bytes > self._config.limits.cache_dir_queue_bytes
-        if is_full and not self.warming_since_ms:  # then the reader waits, by `until_room`
+        if not self._takes(blocks):
             self.meter.skipped_bytes += length_bytes
             return
         self._queued_bytes += length_bytes
@@ -82,6 +84,14 @@ class Updater:
         self._has_news.set()
         if self.batch.data_bytes >= GATHER_BYTES:
             self._is_due.set()
+
+    def _takes(self, blocks: Blocks) -> bool:
+        if self.warming_since_ms:  # the reader waits instead, by `until_room`
+            return True
+        if self._queued_bytes + len(blocks.data) > self._config.limits.cache_dir_queue_bytes:
+            return False
+        now_s = self._env.clock.monotonic()
+        return blocks.stamp != UNFROZEN or self._unfrozen.admits(len(blocks.data), now_s)
 
     async def until_room(self) -> None:
         while self._queued_bytes > self._config.limits.cache_dir_queue_bytes:
