@@ -28,6 +28,7 @@ from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Part, ReplicaEntry, Store
 from chunkserver.fence import Fence
+from chunkserver.new_replicas import NewReplicas
 from dfs.chunk.checksums import verify
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
@@ -46,6 +47,7 @@ from dfs.messages.chunks import (
     WriteChunk,
 )
 from dfs.messages.common import Done
+from dfs.messages.new_chunks import CreateChunks
 from dfs.rpc import Handlers, Pool, Reply, Request
 from dfs.rpc.buffers import BufferPool
 from dfs.runtime import Buffer, Env
@@ -73,10 +75,12 @@ class DataPath:
         interval_s = config.limits.downstream_timeout_s / REPORTS_PER_TIMEOUT
         self.waiting = WaitingRequests(env, interval_s)
         self.streams = Streams(env, config.limits, store)
+        self._new_replicas = NewReplicas(config.limits, store, pool, self.fence)
 
     def handlers(self) -> Handlers:
         return {
             WriteChunk: self._write,
+            CreateChunks: self._new_replicas.handle,
             ClearBlocks: self._clear,
             GetDataMap: self._map,
             SyncChunk: self._sync,

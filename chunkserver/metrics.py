@@ -13,6 +13,7 @@ from chunkserver.disk.store import Store
 from chunkserver.leader import ControlConnection
 from chunkserver.packs.service import PackService
 from dfs.messages.chunks import CutChunk, ReadChunk, SyncChunk, WriteChunk
+from dfs.messages.new_chunks import CreateChunks
 from dfs.messages.scrubbing import DiskScrub
 from dfs.metrics.families import Number, counter, gauge, histogram
 from dfs.rpc.meter import Meter
@@ -69,7 +70,7 @@ class ChunkserverMetrics:
         yield counter(
             "dfs_chunkserver_written_bytes",
             "Data received down write chains, for each link of them.",
-            requests[WriteChunk].received_bytes,
+            requests[WriteChunk].received_bytes + requests[CreateChunks].received_bytes,
         )
         kinds: tuple[type, ...] = (WriteChunk, SyncChunk, CutChunk)
         calls = {kind.__name__: self._meter.calls[kind] for kind in kinds}

@@ -38,7 +38,7 @@ import json
 import logging
 import os
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import TypeVar
 
@@ -314,6 +314,40 @@ class DataDir:
         So after a power loss a missing replica means a loss. A replica that has lost data shows
         that in its header: data that was never synced may be old, but this must not be an error.
         """
+        [replica] = self.create_all({handle: version}, generation, state)
+        return replica
+
+    def create_all(
+        self,
+        versions: Mapping[int, int],
+        generation: int = 0,
+        state: ReplicaState = ReplicaState.SETTLED,
+    ) -> list[Replica]:
+        """Like `create`, for these handles and versions: all or none. Their names share a sync."""
+        replicas: list[Replica] = []
+        try:
+            for handle, version in versions.items():
+                replicas.append(self._open_new(handle, version, generation, state))
+            for replica in replicas:
+                replica.write_header(durable=True)
+            for handle in {self._directory_of(handle): handle for handle in versions}.values():
+                self.sync_entry(handle)
+        except OSError:
+            self.discard_new(replicas)
+            raise
+        for handle in versions:
+            self._new_names.pop(handle, None)
+        return replicas
+
+    def discard_new(self, replicas: Sequence[Replica]) -> None:
+        """Remove replicas whose creation has failed, and of which nobody knows yet."""
+        for replica in replicas:
+            replica.close()
+        for replica in replicas:
+            self._env.disk.unlink(self.replica_path(replica.handle))
+            self._new_names.pop(replica.handle, None)
+
+    def _open_new(self, handle: int, version: int, generation: int, state: ReplicaState) -> Replica:
         self.take(DATA_OFFSET, handle)
         path = self.replica_path(handle)
         with self._must_be_permitted():
@@ -325,16 +359,7 @@ class DataDir:
             self.set_aside(handle, "conflicts with a new replica")
             file = self._env.disk.open(path, write=True, create=True)
         about, boot = self._about(path), self._boot
-        replica = Replica.create(file, handle, version, generation, about, boot=boot, state=state)
-        try:
-            replica.write_header(durable=True)
-            self.sync_entry(handle)
-        except OSError:
-            file.close()
-            self._env.disk.unlink(path)
-            self._new_names.pop(handle, None)
-            raise
-        return replica
+        return Replica.create(file, handle, version, generation, about, boot=boot, state=state)
 
     def free_space_for_name(self, handle: int) -> None:
         """Make the directory for the replica's file, if it is missing."""

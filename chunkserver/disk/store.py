@@ -432,12 +432,16 @@ class Store:
         generation: int,
         state: ReplicaState = ReplicaState.SETTLED,
     ) -> ReplicaEntry:
-        """Create a replica on the emptiest working disk, if possible on none that is drained or
-        slow."""
-        directory = self._place(handle)
+        """Create a replica without data."""
+        directory = self.place(handle)
         work = partial(directory.create, handle, version, generation, state)
-        replica = await directory.run(work, waits=True)
-        entry = ReplicaEntry(handle, directory, version, generation, 0, state, recovered=True)
+        return self.add_created(directory, await directory.run(work, waits=True))
+
+    def add_created(self, directory: DataDir, replica: Replica) -> ReplicaEntry:
+        """List a replica that was just created."""
+        handle, version, generation = replica.handle, replica.version, replica.generation
+        entry = ReplicaEntry(handle, directory, version, generation, 0, replica.state)
+        entry.recovered = True
         self._index[handle] = entry
         directory.replicas += 1
         self._keep_open(entry, replica)
@@ -455,7 +459,8 @@ class Store:
         taken, self._unreported, self.has_unreported = list(self._unreported), {}, trio.Event()
         return taken
 
-    def _place(self, handle: int) -> DataDir:
+    def place(self, handle: int) -> DataDir:
+        """Choose the emptiest working disk, if possible none that is drained or slow."""
         best = max(self.directories, key=lambda disk: (disk.worth(), disk.free_for(handle)))
         best.must_be_writable()
         return best
@@ -654,6 +659,14 @@ class Store:
                 await self.run(entry, lambda r: r.end_sync(number, clean=clean))
                 if clean and replica.intent:
                     self._uses(entry.handle)
+
+    async def rest_after_sync(self, replica: Replica, number: int) -> None:
+        """End a sync that the caller has done. The replica is at rest, unless it was written."""
+        entry = self._index.get(replica.handle)
+        if entry is not None:
+            await self._end_sync(entry, replica, number, clean=True)
+            if entry.replica is replica and not replica.intent:
+                self._in_use.pop(entry.handle, None)
 
     async def sync_name(self, entry: ReplicaEntry) -> None:
         """Make the name of the replica's file durable."""

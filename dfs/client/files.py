@@ -173,6 +173,7 @@ class Files:
         for inode in inodes:
             if inode in self._files:
                 self._files[inode].send_all()
+        self.shared.write_batches.send_now()
         self.shared.sessions.commits.send_now()
 
     def others_may_write(self, inode: int) -> None:
@@ -213,6 +214,7 @@ class Files:
         """Send all written data now: a writer waits for buffer space."""
         for file in list(self._files.values()):
             file.send_all()
+        self.shared.write_batches.send_now()
 
     async def flush_all(self) -> None:
         """Return when nothing is left to be written, or cannot be."""

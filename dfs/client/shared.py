@@ -15,6 +15,7 @@ from dfs.client.chunks.packet import Grid
 from dfs.client.chunks.preallocation import ChunkPreallocator
 from dfs.client.chunks.servers import Servers
 from dfs.client.chunks.stalls import Stalls
+from dfs.client.chunks.write_batches import WriteBatches
 from dfs.client.disk_cache.cache import DiskCache
 from dfs.client.disk_cache.validation import TableFetcher
 from dfs.client.file.budget import ByteBudget
@@ -111,6 +112,7 @@ class Shared:
         self.servers = Servers(env, limits.avoid_server_s)
         self.local_replicas = LocalReplicas(env, self.pool, sessions, self.servers, limits)
         self.places = ChunkPreallocator(env, leader, limits, nursery, sessions)
+        self.write_batches = WriteBatches(env, limits, self.pool, sessions, nursery)
         self.dirty_budget = ByteBudget(limits.dirty_bytes, files.send_all)
         self.stalls = Stalls(env, lambda: self.dirty_budget.taken_bytes)
         self.cache = ReadCache(limits.cache_bytes)

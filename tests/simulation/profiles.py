@@ -159,6 +159,13 @@ PROFILES = {
             focus=("client deaths",),
         ),
         Profile(
+            "copies",
+            "bursts of small new files, which travel in batches",
+            ("copies",),
+            (*ALWAYS, *DISKS, "everything", "client deaths", "blackout"),
+            focus=("chunkservers",),
+        ),
+        Profile(
             "turns",
             "files changed in turn: cuts, growth, holes, ends of chunks",
             ("turns",),

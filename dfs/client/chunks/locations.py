@@ -209,6 +209,14 @@ class ChunkLocations:
                 await self._fetch(index, 1)
             return self._known.get(index) or await self._allocate(index)
 
+    async def allocate_first(self) -> ChunkLocation | None:
+        """Give a file without chunks its first one. None if that needs the masters."""
+        self.changes += 1
+        async with self._asking:
+            if self._count():
+                return None
+            return await self._allocate_here(0, self._shared.servers.to_avoid())
+
     async def refetch(self, old: ChunkLocation) -> bool:
         """Ask the masters again where the chunk is; whether its location has changed."""
         async with self._asking:

@@ -236,6 +236,7 @@ class FileState(ChangingFile):
             self._let_go()
 
     async def _finish(self) -> None:
+        await self._writes.until_batch_is_over()
         await self.flush()
         while self.lost is None and not self._writes.is_clean:  # no leader can be reached just now
             await self._shared.env.clock.sleep(AGAIN_S)

@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import cached_property, partial
@@ -31,7 +32,7 @@ from dfs.client.file.deferred_size import DeferredSize
 from dfs.client.file.dirty import PIECE_OVERHEAD_BYTES, DirtyBuffer, Piece, Uncommitted
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
-from dfs.layout import BLOCKS_PER_CHUNK, CHUNK_BYTES
+from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.chunks import RUNS_MAX, Clearing
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.metadata import ChunkLocation
@@ -85,6 +86,8 @@ class WriteBack:
         # While a small file moves to chunks: how many errors there were. The masters keep its bytes
         # until the commit.
         self._moving: int | None = None
+        self._may_batch = True  # nothing was sent yet, and nobody has waited for data
+        self._is_batched = False  # the first packet is with `WriteBatches`; later ones wait for it
         self._abandoned = False
         self._is_left = False
         # Writes about to be put here; not 0: the file is not a small one any more.
@@ -188,6 +191,12 @@ class WriteBack:
         self._dirty.make_all_due()
         self._pump()
 
+    async def until_batch_is_over(self) -> None:
+        """Send everything. If it joins a batch, wait for that without hurrying it."""
+        self.send_all()
+        while self._is_batched:
+            await self._progress.wait()
+
     async def flush(self) -> None:
         """Return when all that is written now is on its replicas and committed, or has failed."""
         if not self.is_clean:
@@ -213,6 +222,7 @@ class WriteBack:
         file's end, nothing has to be committed now. Otherwise the caller waits for the masters'
         commit; without `times` only if data depends on it.
         """
+        self._may_batch = False
         is_often = self._deferred_size.begin_sync()
         covers, most = self._unsynced.acknowledged, self._most_together()
         is_one = self._dirty.mark_syncs(covers, most) and self._moving is None
@@ -303,18 +313,31 @@ class WriteBack:
         limits, dirty = self._shared.limits, self._dirty
         while (
             dirty.due
+            and not self._is_batched
             and dirty.in_flight_bytes < limits.write_window_bytes
             and dirty.in_flight_messages < limits.max_in_flight
         ):
             messages = dirty.next_messages(self._most_together())
             if not messages:
                 return
+            self._is_batched = self._may_batch and self._joins_batch(messages)
+            if not self._is_batched:
+                self._may_batch = False
             for message in messages:
                 if self._sends_end and message[0].sync:
                     self._deferred_size.attach_end(message)
                 self._sends_end = False
                 self._count_in_flight(message, 1)
                 self._shared.nursery.start_soon(self._send, message)
+
+    def _joins_batch(self, messages: list[list[Packet]]) -> bool:
+        """Whether this is all data of a file without chunks, and a batch takes it."""
+        packet = messages[0][0]
+        is_whole_file = packet.start == 0 and packet.stop == self._end
+        if not is_whole_file or not self._shared.leases.owns(self.inode):
+            return False
+        has_chunks = self._shared.leases.count_extents(self.inode) != 0
+        return not has_chunks and self._shared.write_batches.offer(packet)
 
     def _most_together(self) -> int:
         """Return how many packets a message may have."""
@@ -323,17 +346,37 @@ class WriteBack:
     async def _send(self, message: list[Packet]) -> None:
         write = self._write_with_end if message[0].note else self._writer.write
         try:
-            location = await write(*message)
+            location = await self._write_in_batch(message[0]) if self._is_batched else None
+            location = location or await write(*message)
         except Failure as failure:
             self._dirty.finished(message)
             self._failed(failure)
         else:
             self._dirty.finished(message)
             self._acknowledge(message, location)
+        self._is_batched = self._may_batch = False
         self._count_in_flight(message, -1)
         self._shared.dirty_budget.give_back(sum(packet.charge_bytes for packet in message))
         self._pump()
         self._progress.notify_all()
+
+    async def _write_in_batch(self, packet: Packet) -> ChunkLocation | None:
+        """Write and sync the file's first packet. None: it has to be sent by itself."""
+        location = None
+        with suppress(Failure):  # the `ChunkWriter` tries again, and decides what a failure means
+            location = None if self._abandoned else await self._locations.allocate_first()
+        if location is None or not self._may_batch:
+            return None
+
+        def is_allowed() -> bool:
+            is_owner = self._shared.leases.valid() and not self._abandoned
+            return is_owner and self._locations.is_current(location)
+
+        if not await self._shared.write_batches.write(location, packet, is_allowed):
+            return None
+        packet.sync = True
+        self._locations.changed(location, blocks=math.ceil(packet.length_bytes / BLOCK_BYTES))
+        return location
 
     async def _write_with_end(self, *message: Packet) -> ChunkLocation:
         """Send the message to all replicas at once if that is possible, else down the chain."""
@@ -392,6 +435,9 @@ class WriteBack:
     async def _drain(self) -> None:
         """Return when everything written before is on its replicas, or has failed."""
         mark = self._dirty.writes
+        self._may_batch = False
+        if self._is_batched:
+            self._shared.write_batches.send_now()
         self.send_all()
         while self._dirty.oldest() <= mark:
             await self._progress.wait()
@@ -552,5 +598,6 @@ class WriteBack:
         """
         if self._moving is None:
             return True
-        await self._sync_chunk(0)
+        if self._unsynced:
+            await self._sync_chunk(0)
         return self._moving == self._errors.count

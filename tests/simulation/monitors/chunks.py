@@ -19,6 +19,7 @@ from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.datadir import DataDir
 from dfs.chunk.handles import is_of_pack
 from dfs.client.chunks.fan_out import FanOut
+from dfs.client.chunks.write_batches import WriteBatches
 from dfs.messages.chunks import (
     ChunkChanged,
     CutChunk,
@@ -77,6 +78,7 @@ class ChunkMonitor:
     def attach(self, taps: Taps) -> None:
         taps.around(Jobs, "hold", self._hold)
         taps.around(DataPath, "_write", self._write)
+        taps.around(WriteBatches, "_send", self._batch)
         taps.around(FanOut, "_send", self._fan_out)
         taps.around(DataPath, "_truncate", self._cut)
         taps.around(DataPath, "_clear", self._cut)  # either may change any byte
@@ -131,6 +133,24 @@ class ChunkMonitor:
         if not failed:
             self._check_links(location, tuple(answered))
         return failed
+
+    async def _batch(
+        self, original: Callable[..., Any], batches: WriteBatches, writes: list[Any]
+    ) -> Any:
+        """A batch that succeeds is durable on every replica of each of its chunks."""
+        changes = {}
+        for write in writes:
+            location, data = write.location, b"".join(write.packet.buffers)
+            links = tuple(f"chunkserver-{replica.server}" for replica in location.replicas)
+            change = _Change(location.version, 0, data, links, tuple(map(self._life, links)))
+            self._changes.setdefault(location.handle, deque(maxlen=KEPT)).append(change)
+            changes[location.handle] = change
+        is_durable = await original(batches, writes)
+        self._stage.reach["saw.batch" if is_durable else "saw.failed_batch"] += 1
+        if is_durable:
+            for handle, change in changes.items():
+                self._check_change(handle, change, synced=True)
+        return is_durable
 
     def _cut(self, original: Callable[..., Any], data_path: DataPath, request: Request) -> Any:
         answer = original(data_path, request)

@@ -41,7 +41,7 @@ class CustodyMonitor:
     def attach(self, taps: Taps) -> None:
         taps.around(DataDir, "remove", self._allowing)
         taps.around(DataDir, "remove_durably", self._moved)
-        taps.around(DataDir, "create", self._allowing)  # frees what it could not make
+        taps.around(DataDir, "discard_new", self._allowing)  # frees what it could not make
         taps.around(Quarantine, "_remove", self._from_quarantine)
         taps.around(Media, "unlink", self._unlink)
         taps.around(Replica, "fence", self._fence)

@@ -11,6 +11,7 @@ from dfs.client import Client
 from tests.simulation.stage import Stage
 from tests.simulation.workloads.blocks import Blocks
 from tests.simulation.workloads.clones import Clones
+from tests.simulation.workloads.copies import Copies
 from tests.simulation.workloads.feed import Feed
 from tests.simulation.workloads.locks import Locks
 from tests.simulation.workloads.logs import Logs
@@ -53,6 +54,7 @@ WORKLOADS: dict[str, type[Workload]] = {
     "feed": Feed,
     "locks": Locks,
     "logs": Logs,
+    "copies": Copies,
     "namespace": Namespace,
     "objects": Objects,
     "orphans": Orphans,

@@ -1,0 +1,148 @@
+"""Sends the data of small new files in batches (`CreateChunks`), as `tar` and `cp -r` produce them.
+
+A file that follows another one closely waits a moment for more files whose chunks have the same
+servers. A program that waits for the data ends that wait (`send_now`).
+
+A batch is only a short cut. It is tried once and briefly. After that each file is left to its
+`ChunkWriter`, which knows how to recover. Batching then pauses, for longer each time, since the
+cause may last: a slow disk does better with single writes, which it syncs side by side.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+import trio
+
+from dfs.client.chunks.packet import Packet
+from dfs.client.masters.sessions import Sessions
+from dfs.config import ClientLimits
+from dfs.errors import Failure
+from dfs.messages.metadata import ChunkLocation
+from dfs.messages.new_chunks import CHUNKS_MAX, CreateChunks, FirstData
+from dfs.rpc import Pool
+from dfs.runtime import Env
+from dfs.upgrade.levels import SPEED
+
+log = logging.getLogger(__name__)
+
+GATHER_S = 0.1
+SILENCE_S = 0.5  # a dead server delays a write by this much more than `data_timeout_s` (C6)
+PAUSE_MIN_S = 1.0
+PAUSE_MAX_S = 600.0
+
+ReplicaSet = tuple[int, ...]  # servers, rising
+
+
+@dataclass(frozen=True, slots=True)
+class _Write:
+    location: ChunkLocation
+    packet: Packet
+    is_allowed: Callable[[], bool]
+
+
+@dataclass(slots=True)
+class _Batch:
+    writes: list[_Write] = field(default_factory=list)
+    size_bytes: int = 0
+    due: trio.Event = field(default_factory=trio.Event)
+    over: trio.Event = field(default_factory=trio.Event)
+    is_durable: bool = False
+
+
+class WriteBatches:
+    """The batches of one client."""
+
+    def __init__(
+        self, env: Env, limits: ClientLimits, pool: Pool, sessions: Sessions, nursery: trio.Nursery
+    ) -> None:
+        self._env = env
+        self._limits = limits
+        self._pool = pool
+        self._sessions = sessions
+        self._nursery = nursery
+        self._gathering: dict[ReplicaSet, _Batch] = {}
+        self._offered_at = -math.inf
+        self._paused_until = -math.inf
+        self._pause_s = PAUSE_MIN_S
+
+    def offer(self, packet: Packet) -> bool:
+        """Note that a file has only this data to send. Returns whether to call `write` for it."""
+        if self._sessions.level < SPEED or 2 * packet.length_bytes > self._limits.packet_bytes:
+            return False
+        now = self._env.clock.monotonic()
+        follows_another = now - self._offered_at < GATHER_S
+        self._offered_at = now
+        return follows_another and now >= self._paused_until
+
+    async def write(
+        self, location: ChunkLocation, packet: Packet, is_allowed: Callable[[], bool]
+    ) -> bool:
+        """Write the first packet of a new chunk. Returns whether it is durable on all replicas.
+
+        `is_allowed` is asked just before the batch is sent.
+        """
+        servers = tuple(sorted(replica.server for replica in location.replicas))
+        batch = self._gathering.get(servers)
+        if batch and batch.size_bytes + packet.length_bytes > self._limits.packet_bytes:
+            self._close(servers)
+            batch = None
+        if batch is None:
+            batch = self._gathering[servers] = _Batch()
+            self._nursery.start_soon(self._gather_and_send, servers, batch)
+        batch.writes.append(_Write(location, packet, is_allowed))
+        batch.size_bytes += packet.length_bytes
+        if len(batch.writes) == CHUNKS_MAX:
+            self._close(servers)
+        await batch.over.wait()
+        return batch.is_durable
+
+    def send_now(self) -> None:
+        """Send all batches without waiting for more files."""
+        for servers in list(self._gathering):
+            self._close(servers)
+
+    def _close(self, servers: ReplicaSet) -> None:
+        self._gathering.pop(servers).due.set()
+
+    async def _gather_and_send(self, servers: ReplicaSet, batch: _Batch) -> None:
+        if not await self._env.clock.wait(batch.due, GATHER_S):
+            self._close(servers)
+        if all(write.is_allowed() for write in batch.writes):
+            batch.is_durable = await self._send(batch.writes)
+        batch.over.set()
+
+    async def _send(self, writes: list[_Write]) -> bool:
+        chain = tuple(replica.address for replica in writes[0].location.replicas)
+        if not all(chain):
+            return False
+        message = CreateChunks(tuple(map(_described, writes)), chain[1:], self._sessions.id)
+        payload = [buffer for write in writes for buffer in write.packet.buffers]
+        began = self._env.clock.monotonic()
+        try:
+            # Not `Pool.call`: so short a silence is no reason to replace the connection.
+            connection = await self._pool.get_within(chain[0], SILENCE_S)
+            await connection.call(message, payload, timeout_s=SILENCE_S, silence_s=SILENCE_S)
+        except Failure as failure:
+            self._pause(failure)
+            return False
+        if self._env.clock.monotonic() - began < GATHER_S:
+            self._pause_s = PAUSE_MIN_S
+        return True
+
+    def _pause(self, failure: Failure) -> None:
+        now = self._env.clock.monotonic()
+        if now < self._paused_until:
+            return
+        text = "%s: new files are sent one by one for %.0f s: %s"
+        log.info(text, self._env.name, self._pause_s, failure.message)
+        self._paused_until = now + self._pause_s
+        self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
+
+
+def _described(write: _Write) -> FirstData:
+    location, packet = write.location, write.packet
+    return FirstData(location.handle, location.version, packet.length_bytes, packet.checksums())
