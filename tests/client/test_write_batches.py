@@ -60,10 +60,10 @@ def test_many_files_take_few_messages_and_survive_a_power_cut(
 ) -> None:
     async def scene(s: Scene) -> None:
         async with s.mount() as client:
-            files = await unpack(s, client, 1 + 2 * CHUNKS_MAX)
+            files = await unpack(s, client, CHUNKS_MAX + 5)
             await client.sync_all()
         for server in s.servers:
-            assert s.doors.count(CreateChunks, server) <= 3
+            assert s.doors.count(CreateChunks, server) == 2
             assert s.doors.count(WriteChunk, server) == s.doors.count(SyncChunk, server) == 1
             assert s.cluster.storing[server].store.in_use_count <= 3
         assert sorted(s.stored(synced=True)) == sorted(files.values())

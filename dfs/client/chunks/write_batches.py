@@ -109,9 +109,13 @@ class WriteBatches:
         self._gathering.pop(servers).due.set()
 
     async def _gather_and_send(self, servers: ReplicaSet, batch: _Batch) -> None:
-        if not await self._env.clock.wait(batch.due, GATHER_S):
+        is_early = await self._env.clock.wait(batch.due, GATHER_S)
+        if not is_early:
             self._close(servers)
-        if all(write.is_allowed() for write in batch.writes):
+        if is_early and len(batch.writes) == 1:
+            # A program such as rsync waits for each file, and a plain write is answered sooner.
+            self._paused_until = max(self._paused_until, self._env.clock.monotonic() + GATHER_S)
+        elif all(write.is_allowed() for write in batch.writes):
             batch.is_durable = await self._send(batch.writes)
         batch.over.set()
 
