@@ -98,10 +98,32 @@ class SmallFile:
 
     async def write(self, offset: int, data: Buffer, size_bytes: int, caller: Credentials) -> None:
         """Write within the bounds of a small file, whose size is `size_bytes` now."""
-        before = self._data or b""
+        size_bytes = max(size_bytes, offset + len(data))
+        await self._replace(self._with(offset, data), size_bytes, caller)
+
+    def write_at_once(
+        self,
+        offset: int,
+        data: Buffer,
+        size_bytes: int,
+        caller: Credentials,
+        make_part: Callable[[SetContents], bool],
+    ) -> bool:
+        """Like `write`. False unless the file is known to stay small, and `make_part` succeeds."""
         stop = offset + len(data)
-        after = b"".join((before[:offset].ljust(offset, b"\0"), data, before[stop:]))
-        await self._replace(after, max(size_bytes, stop), caller)
+        if not self._known or self._data is None or not self.takes(stop):
+            return False
+        after = self._with(offset, data)
+        operation = SetContents(self._inode, after, max(size_bytes, stop), checksum(after), caller)
+        if not make_part(operation):
+            return False
+        self._learn(after)
+        return True
+
+    def _with(self, offset: int, data: Buffer) -> bytes:
+        """Return the file's bytes after a write."""
+        before = self._data or b""
+        return b"".join((before[:offset].ljust(offset, b"\0"), data, before[offset + len(data) :]))
 
     async def clear(self, request: Fallocate, size_bytes: int) -> None:
         """Clear part of a file that has `size_bytes` now. It grows only as far as this `takes` it.

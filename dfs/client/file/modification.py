@@ -65,6 +65,8 @@ class ChangingFile(KnownFile):
         if not leases.begin_write(self.inode):
             return False
         try:
+            if self._writes.is_clean:
+                return self._write_small_at_once(offset, data, caller)
             slot, stop = self._shared.grid.slot_at(offset), offset + len(data)
             start_max, stop_max = self._simple_range(self._look_at_once())
             if offset > start_max or not offset < stop <= stop_max:
@@ -76,6 +78,20 @@ class ChangingFile(KnownFile):
         finally:
             leases.end_write(self.inode)
         self._reader.written(slot, offset, stop)
+        self._shared.meter.written_bytes += len(data)
+        return True
+
+    def _write_small_at_once(self, offset: int, data: Buffer, caller: Credentials) -> bool:
+        row = self._look_at_once()
+        if row is None or row.flags or row.quota or not len(data):
+            return False
+        if self._writing_small.locked() or self._writes.expected:
+            return False
+        if offset + len(data) > row.size_bytes and self._shared.sizes.is_needed(self.inode):
+            return False
+        make_part = self._writes.make_part_at_once
+        if not self._small.write_at_once(offset, data, row.size_bytes, caller, make_part):
+            return False
         self._shared.meter.written_bytes += len(data)
         return True
 

@@ -512,6 +512,15 @@ class WriteBack:
         if self._shared.sync:
             await self._shared.commit()
 
+    def make_part_at_once(self, operation: SetContents) -> bool:
+        """Like `make_part`, but False if that would have to wait."""
+        shared = self._shared
+        if shared.sync or not shared.local.set_contents_at_once(operation, self.session):
+            return False
+        if self._history.version is not None:
+            self._history.version += 1
+        return True
+
     async def _commit(self, *, open_ended: bool = False) -> None:
         """Make what is on its replicas part of the file.
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 from collections import deque
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
@@ -48,7 +49,7 @@ class Loss:
     unreported: Failure | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class _Change:
     numbered: Numbered
     size_bytes: int
@@ -72,8 +73,10 @@ class CommitQueue:
         self._bytes = 0
         self.added = self.done = 0  # changes, since the session began
         self._needed = 0  # up to which of them reading data back depends on
-        self._work = trio.Event()
-        self._hurry = trio.Event()
+        self._work = trio.Event()  # set while changes come
+        self._gathers_until = 0.0  # monotonic
+        self._is_hurried = False
+        self._due = Broadcast()
         self._progress = Broadcast()  # whenever a batch is committed, or all is lost
         self._lost: Failure | None = None  # what has lost changes of this session
 
@@ -97,7 +100,7 @@ class CommitQueue:
             self._needed = self.added
         self._work.set()
         if self._is_batch():
-            self._hurry.set()
+            self.send_now()
 
     @property
     def uncommitted(self) -> int:
@@ -117,7 +120,9 @@ class CommitQueue:
 
     def send_now(self) -> None:
         """Send the next batch without waiting for more changes."""
-        self._hurry.set()
+        if self._waiting:
+            self._is_hurried = True
+            self._due.notify_all()
 
     async def flush(self, *, for_data: bool = False) -> None:
         """Return when all earlier changes are committed, or with `for_data` those that data needs.
@@ -141,8 +146,10 @@ class CommitQueue:
             await self._next_progress(patience_s)
 
     async def _next_progress(self, patience_s: float) -> None:
-        self._hurry.set()
-        if not await self._env.clock.wait(self._progress.next(), patience_s):
+        self.send_now()
+        if patience_s == math.inf:  # a timeout costs as much as the wait
+            await self._progress.wait()
+        elif not await self._env.clock.wait(self._progress.next(), patience_s):
             text = f"no master has committed what was changed here for {patience_s:.0f} s"
             raise Failure(Code.UNAVAILABLE, text, errno=errno.EIO)
 
@@ -160,22 +167,29 @@ class CommitQueue:
 
     async def run(self) -> None:
         """Send changes until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._end_gathering)
+            while True:
+                while not (self._waiting and (self._is_hurried or self._is_batch())):
+                    await self._due.wait()
+                self._is_hurried = False
+                await self._send(self._next_batch())
+                self._gathers_until = self._env.clock.monotonic() + self._limits.gather_s
+
+    async def _end_gathering(self) -> None:
+        """Have changes sent after `gather_s`. One timer serves many batches."""
+        clock = self._env.clock
         while True:
             await self._work.wait()
-            while await self._gather():
-                await self._send(self._next_batch())
-            self._work = trio.Event()
-
-    async def _gather(self) -> bool:
-        """Wait until the next batch is due. Returns whether there is one.
-
-        This begins right after a batch, so the changes of a busy program wake this task only once.
-        """
-        if not (self._hurry.is_set() or self._is_batch()):
-            await self._env.clock.wait(self._hurry, self._limits.gather_s)
-        if self._waiting:  # otherwise a request to hurry counts for the next change
-            self._hurry = trio.Event()
-        return bool(self._waiting)
+            self._gathers_until = clock.monotonic() + self._limits.gather_s
+            slept_until = None
+            while slept_until != self._gathers_until:
+                slept_until = self._gathers_until
+                await clock.sleep(slept_until - clock.monotonic())
+            if self._waiting:
+                self.send_now()
+            else:
+                self._work = trio.Event()
 
     def _is_batch(self) -> bool:
         """Whether enough changes wait: most of a batch's cost does not depend on its size."""

@@ -14,6 +14,7 @@ each inode lies in `inode_state`. Invariants:
 
 from __future__ import annotations
 
+import stat
 import sys
 from array import array
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
@@ -42,6 +43,7 @@ from dfs.runtime.broadcast import Broadcast
 SAFE_PART = 0.9  # of a lease's time is used here: clocks of two machines may differ in speed
 SET_BACK_NS = 60 * 10**9  # if the masters' clocks go back by more, the times of changes follow
 RETURNED_AT_ONCE = 10_000  # leases in one request: the leader has other things to do
+HANDED_OVER_PART = 0.2  # of `limits.pause_s`
 
 
 class Leases:
@@ -419,9 +421,10 @@ class Leases:
         A client that has just got an inode may go on using it for a moment: otherwise two clients
         that want the same inode would only hand it over. The changes made so far go out meanwhile.
         """
-        if self._turn_left_s(ahead) > 0:
+        pause_s = self._pause_s(message, ahead)
+        if self._turn_left_s(ahead, pause_s) > 0:
             self._send(ahead)
-        while (wait_s := self._turn_left_s(ahead)) > 0:
+        while (wait_s := self._turn_left_s(ahead, pause_s)) > 0:
             await self._env.clock.sleep(wait_s)
         ahead = self._ahead(ahead)  # other recalls may have ended
         self._release(ahead)
@@ -433,9 +436,22 @@ class Leases:
         answer = self._invalidate(message)
         return answer if isinstance(answer, Recalled) else await answer
 
-    def _turn_left_s(self, inodes: Iterable[int]) -> float:
+    def _pause_s(self, message: Recall, ahead: list[int]) -> float:
+        """After how long without a change the turn ends.
+
+        A file that was closed here, and that another client wants to read, is probably finished.
+        """
+        only_reads = all(rows.read for rows in message.changing)
+        is_handed_over = only_reads and all(map(self._is_closed_file, ahead))
+        return self._limits.pause_s * (HANDED_OVER_PART if is_handed_over else 1)
+
+    def _is_closed_file(self, inode: int) -> bool:
+        known = self.held.inode(inode)
+        return known is not None and stat.S_ISREG(known.mode) and inode not in self.session.opens
+
+    def _turn_left_s(self, inodes: Iterable[int], pause_s: float) -> float:
         """For how long a recall of these inodes still waits; 0 or less for no longer."""
-        now, pause_s = self._boottime(), self._limits.pause_s
+        now = self._boottime()
         states = (self._states.get(inode, NO_STATE) for inode in inodes)
         return max((state.turn_left_s(now, pause_s) for state in states), default=0.0)
 

@@ -153,6 +153,13 @@ class LocalChanges:
                 return None
         return None
 
+    def set_contents_at_once(self, operation: SetContents, session: ClientSession) -> bool:
+        """Like `perform`, for a caller that has begun a write. False if that would have to wait."""
+        leases = self._leases
+        if session.is_over or session.commits.is_full or leases.is_paused or leases.full:
+            return False
+        return isinstance(self._try(operation, _KINDS[SetContents], None), Done)
+
     def _raise_refusal(self, operation: Operation, kind: _Kind, fetched: HeldRows) -> None:
         """Raise the Failure with which the operation ends on these rows, if it does.
 
@@ -267,7 +274,7 @@ class LocalChanges:
         if lacking:
             next_ones = self._removed_next(operation, lacking, now_ns)
             return [Wanted(inode, own=True) for inode in lacking] + next_ones
-        if any(self._is_for_the_leader(inode) for inode in touched):
+        if any(map(self._is_for_the_leader, touched)):
             return None
         commit = operation if type(operation) is CommitWrite else None
         needed = self._quotas.needed(touched)
