@@ -30,7 +30,7 @@ from dfs.metrics.instruments import Timings
 from dfs.runtime import Env, KeyValue, WriteBatch
 from dfs.runtime.write_ahead_log import LoggedKeyValue, Overlay, in_order, merged
 from dfs.upgrade import levels
-from master.tables import STATE_TABLES
+from master.tables import SETTINGS, STATE_TABLES
 
 JOURNAL = "journal"  # the Raft log
 META = "raft"  # this master's own term, vote and applied index
@@ -41,6 +41,7 @@ RAFT_TABLES = (JOURNAL, META, MEMBERS)
 LOG_LEVEL = levels.HISTORY  # of the state, from which on commits are logged ahead of the file
 _ENTRY_OVERHEAD_BYTES = 200  # estimated, per key and value in an overlay
 _FIRST_PAGE, _MAX_PAGE = 8, 1024  # pairs that a scan reads at a time; most scans are short
+_SETTINGS_REMEMBERED = 256  # rows, until the next flush of the state
 _SMOOTHING = 0.2  # weight of the newest flush in the moving average
 
 Pair = tuple[bytes, bytes]
@@ -54,6 +55,9 @@ class Store:
         self._active: Overlay = {}
         self._sealed: Overlay = {}
         self._active_bytes = 0
+        # Every operation asks whether several features are in use. The file's answers:
+        self._settings: dict[bytes, bytes | None] = {}
+        self._empty_tables: set[str] = set()
         self.recent_flush_s = 2 * limits.inline_flush_below_s  # slow until it proves fast
         self._flushing_since = 0.0  # monotonic
         self._copying = trio.Lock()  # the file must not be replaced while it is copied
@@ -81,11 +85,16 @@ class Store:
             return changes[key]
         if self._sealed and key in self._sealed.get(table, ()):
             return self._sealed[table][key]
+        if table == SETTINGS and key in self._settings:
+            return self._settings[key]
         try:
-            return self._key_value.get(table, key)
+            value = self._key_value.get(table, key)
         except Failure as failure:
             self.on_damage(failure)
             raise
+        if table == SETTINGS and len(self._settings) < _SETTINGS_REMEMBERED:
+            self._settings[key] = value
+        return value
 
     def put(self, table: str, key: bytes, value: bytes) -> None:
         self._change(table, key, value, len(value))
@@ -95,7 +104,10 @@ class Store:
 
     def scan(self, table: str, start: bytes = b"", end: bytes | None = None) -> Iterator[Pair]:
         """Yield the pairs with start <= key < end in key order, as they are at this call."""
-        overlaid = self._overlaid(table, start, end)
+        has_changes = table in self._active or table in self._sealed
+        if table in self._empty_tables and not has_changes:
+            return iter(())
+        overlaid = self._overlaid(table, start, end) if has_changes else []
         durable = self._paged(table, start, end)
         return merged(durable, overlaid) if overlaid else durable
 
@@ -113,6 +125,8 @@ class Store:
             except Failure as failure:
                 self.on_damage(failure)
                 raise
+            if not page and not start and end is None:
+                self._empty_tables.add(table)
             yield from page
             if len(page) < length:
                 return
@@ -183,8 +197,16 @@ class Store:
     def _flushed(self, took_s: float) -> None:
         self.flush_timings.observe(took_s)
         self.recent_flush_s += _SMOOTHING * (took_s - self.recent_flush_s)
+        if len(self._sealed) > 1 or JOURNAL not in self._sealed:
+            self._forget_reads()
+        self._empty_tables.discard(JOURNAL)
         self._sealed = {}
         self.flushes += 1
+
+    def _forget_reads(self) -> None:
+        """The file has changed."""
+        self._settings.clear()
+        self._empty_tables.clear()
 
     def _write_timed(self, env: Env, batch: WriteBatch) -> float:
         started = env.clock.monotonic()
@@ -207,6 +229,7 @@ class Store:
         assert not self._active, "there are writes that no flush has carried out"
         assert not self._sealed, "no flush may be in progress"
         self._key_value.write(batch)
+        self._forget_reads()
 
     def get_durable(self, table: str, key: bytes) -> bytes | None:
         """Return the value on disk, without later writes."""
@@ -229,6 +252,7 @@ class Store:
         async with self._copying:
             self._active, self._active_bytes = {}, 0
             await env.run_blocking(partial(self._key_value.replace_with, path), "raft")
+            self._forget_reads()
 
     def used_bytes(self) -> int:
         return self._key_value.used_bytes()

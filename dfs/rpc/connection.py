@@ -432,6 +432,48 @@ class Connection:
                 await self._receive_reply(prefix)
         inbox.hand_back()
 
+    @property
+    def has_backlog(self) -> bool:
+        """Whether other frames, or answers to them, wait for the present handler to return."""
+        return self._inbox.end > self._inbox.start or self._outbox.corked
+
+    def receive_notice_in_place(self, within_s: float) -> bool:
+        """Wait for a small notice and handle it, without any other task. Returns whether one came.
+
+        Any other frame is left to the reader, also a malformed one.
+        """
+        inbox = self._inbox
+        if self._is_closed or not self._is_between_frames or self._outbox.queued_bytes:
+            return False
+        try:
+            if not inbox.receive_in_place(within_s):
+                return False
+        except (OSError, EOFError) as error:
+            self._lost(error)
+            return False
+        notice = self._take_notice()
+        inbox.hand_back()
+        if notice is not None:
+            self._service.dispatch(NOTICE_ID, notice.message, notice.payload, None)
+        return notice is not None
+
+    def _take_notice(self) -> Received | None:
+        """Take the first frame of the inbox, if it is a whole and valid notice."""
+        inbox = self._inbox
+        if inbox.end < PREFIX_BYTES:
+            return None
+        try:
+            prefix = frame.parse(inbox.data, 0, self._frame_limits)
+            payload_at = PREFIX_BYTES + prefix.header_bytes
+            end = payload_at + prefix.payload_bytes
+            if prefix.kind is not Kind.NOTICE or prefix.request_id != NOTICE_ID or end > inbox.end:
+                return None
+            message = codec.decode(inbox.data[PREFIX_BYTES:payload_at])
+        except Failure:
+            return None
+        inbox.start = end
+        return Received(message, memoryview(inbox.data[payload_at:end]))
+
     async def _header(self, prefix: Prefix) -> Buffer:
         """Return the header's bytes, which are valid until the inbox is used again."""
         inbox, count = self._inbox, prefix.header_bytes

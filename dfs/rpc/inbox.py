@@ -12,6 +12,7 @@ the same time on a payload, whatever its size.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 
 import trio
@@ -60,12 +61,14 @@ class Inbox:
             free = self._view[self.end :] if self.end else self._view
             self.end += self._count(self._stream.recv_nowait(free), free)
 
-    def receive_in_place(self) -> bool:
+    def receive_in_place(self, within_s: float = math.inf) -> bool:
         """Receive instead of the reading task, which is parked in `need`. Raises like that.
 
         After True, take what is wanted and call `hand_back`, before any other task runs.
         """
-        if self._real is None or self.end or not self._real.wait_in_place(is_shared=True):
+        if self._real is None or self.end:
+            return False
+        if not self._real.wait_in_place(is_shared=True, within_s=within_s):
             return False
         self._burst = 0
         self.end = self._count(self._real.recv_nowait(self._view), self._view)

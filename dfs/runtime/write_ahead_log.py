@@ -39,6 +39,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import msgpack
+import msgspec
 import xxhash
 from sortedcontainers import SortedDict
 
@@ -121,7 +122,7 @@ class LoggedKeyValue:
             if not self._logs():
                 self._file.write(batch)
                 return
-            record = self._record(MAGIC, msgpack.packb(batch.tables))
+            record = self._record(MAGIC, msgspec.msgpack.encode(batch.tables))
             if self._at + len(record) + _OVERHEAD > LOG_BYTES:
                 self._checkpoint(batch)
                 return

@@ -49,8 +49,9 @@ from master.clients.disk_space import DiskSpace
 from master.clients.sessions import LiveSessions
 from master.connections import required
 from master.history.trash_limits import FREE_LEAST
-from master.leases.gate import Gate, Sender
+from master.leases.gate import Gate, Sender, answers_of
 from master.leases.leases import Leases
+from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.state import queries, storage_classes
 from master.state.commands import NumbersTaken, TakeNumbers
@@ -99,16 +100,35 @@ class Operations:
         sender = Sender(message.session, request.connection, message.answered_below)
         return self._apply(sender, message)
 
-    async def _submit_done(self, request: Request) -> Submitted:
+    def _submit_done(self, request: Request) -> Submitted | Awaitable[Submitted]:
         """Commit operations that a client has carried out on inodes that it owns.
 
-        No recall is needed.
+        No recall is needed. An idle leader needs no task for it either.
         """
         message: SubmitDone = request.message
         self._sessions.touch(message.session, self._leases.lease_clock.now())
+        if not self._gate.has_reported(message.session):
+            return self._commit_after_reports(message)
+        waiter = self._gate.submit_owned(
+            message.session,
+            message.answered_below,
+            message.operations,
+            in_place=not request.connection.has_backlog,
+        )
+        if waiter.is_done:
+            return self._counted(message, answers_of(waiter.result()))
+        return self._until_committed(message, waiter)
+
+    async def _commit_after_reports(self, message: SubmitDone) -> Submitted:
         answers = await self._gate.apply_owned(
             message.session, message.answered_below, message.operations
         )
+        return self._counted(message, answers)
+
+    async def _until_committed(self, message: SubmitDone, waiter: Waiter) -> Submitted:
+        return self._counted(message, answers_of(await waiter.wait()))
+
+    def _counted(self, message: SubmitDone, answers: tuple[Answer, ...]) -> Submitted:
         for numbered, answer in zip(message.operations, answers, strict=True):
             self._meter.answered(numbered.operation, answer)
         return Submitted(answers)

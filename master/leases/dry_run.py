@@ -10,8 +10,6 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from sortedcontainers import SortedDict
-
 from dfs.errors import Code, Failure
 from dfs.messages.operations import (
     AllocateChunks,
@@ -29,7 +27,7 @@ from dfs.messages.operations import (
     named,
 )
 from dfs.rpc.codec import encode
-from dfs.runtime.write_ahead_log import merged
+from dfs.runtime.write_ahead_log import Overlay, in_order, merged
 from master.state import feed, snapshots, trash
 from master.state.commands import ApplyOperations, CommandBatch
 from master.state.machine import StateMachine
@@ -45,7 +43,7 @@ class Scratch:
 
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
-        self._changed: dict[str, SortedDict] = defaultdict(SortedDict)
+        self._changed: Overlay = defaultdict(dict)
 
     def get(self, table: str, key: bytes) -> bytes | None:
         if table in self._changed and key in self._changed[table]:
@@ -56,7 +54,7 @@ class Scratch:
     def scan(
         self, table: str, start: bytes = b"", end: bytes | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        changed = self._changed[table]
+        changed = in_order(self._changed, table)
         over = [(key, changed[key]) for key in changed.irange(start, end, (True, False))]
         return merged(self._tables.scan(table, start, end), over)
 
@@ -101,9 +99,10 @@ def _is_plain(tables: Tables, command: ApplyOperations) -> bool:
     least_inode = catalog.next_inode if catalog.newest else 0  # lower ones are in a snapshot
     if least_inode and any(inode < least_inode for one in operations for inode in named(one)):
         return False
-    unlinks = (one for one in operations if isinstance(one, Unlink))
-    has_quotas = next(tables.scan(QUOTAS), None) is not None
-    return not has_quotas and trash.are_first_losses(tables, unlinks, least_inode)
+    if next(tables.scan(QUOTAS), None) is not None:
+        return False
+    unlinks = [one for one in operations if isinstance(one, Unlink)]
+    return not unlinks or trash.are_first_losses(tables, unlinks, least_inode)
 
 
 def _concerns_chunks_or_trash(operation: Operation) -> bool:

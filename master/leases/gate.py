@@ -129,7 +129,7 @@ class Gate:
                 self._leases.release(change.busy)
         for place, (changes, waiter) in enumerate(sent):
             try:
-                found = _answers(await waiter.wait())
+                found = answers_of(await waiter.wait())
             except Failure as failure:
                 if not place:  # the first part was not carried out, so nothing was
                     raise
@@ -168,8 +168,23 @@ class Gate:
         The session owns what it has created as soon as this is applied. If it has changed an inode
         that it does not own, it is ended, and NO_SESSION is raised.
         """
-        if self._leases.holders.connection(session) is None:
+        if not self.has_reported(session):
             await self._leases.until_reported()
+        return answers_of(await self.submit_owned(session, answered_below, operations).wait())
+
+    def has_reported(self, session: int) -> bool:
+        """Whether this leader knows what the session owns."""
+        return self._leases.holders.connection(session) is not None
+
+    def submit_owned(
+        self,
+        session: int,
+        answered_below: int,
+        operations: tuple[Numbered, ...],
+        *,
+        in_place: bool = False,
+    ) -> Waiter:
+        """Begin `apply_owned` for a session that `has_reported`; see `RaftNode.submit_at_once`."""
         self._leases.check_leading()
         self._check_claims(session, operations)
         least = self._limits.min_replicas
@@ -177,10 +192,12 @@ class Gate:
         try:
             dry_run(self._tables, command, self._raft.clock.now_ns())
         except Failure as failure:
-            return (self._refusal(failure),) * len(operations)
-        created = [n.number for n in operations if self._is_new(n)]
+            refused = Waiter()
+            refused.answer(Submitted((self._refusal(failure),) * len(operations)))
+            return refused
+        created = [n.number for n in operations if n.number and self._is_new(n)]
         enter = partial(self._leases.enter_created, session, created)
-        return _answers(await self._raft.propose_at_once(command, enter))
+        return self._raft.submit_at_once(command, enter, in_place=in_place)
 
     def _is_new(self, numbered: Numbered) -> bool:
         """Whether the operation creates an inode. A repeated operation does not do so again."""
@@ -386,7 +403,8 @@ def _both(before: Changing | None, more: Changing) -> Changing:
     return Changing(more.inode, tuple(sorted({*before.names, *more.names})))
 
 
-def _answers(submitted: object) -> tuple[Answer, ...]:
+def answers_of(submitted: object) -> tuple[Answer, ...]:
+    """Return the answers to an `ApplyOperations`. Raises Failure if it was refused as a whole."""
     if isinstance(submitted, Refused):
         raise Failure(Code(submitted.code), submitted.message, errno=submitted.errno)
     assert isinstance(submitted, Submitted)

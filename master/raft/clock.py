@@ -32,20 +32,21 @@ class GroupClock:
     def now_ns(self) -> int:
         """Return the agreed time, in ns since 1970 UTC."""
         wall_ns = self._clock.wall_ns()
-        ahead_ns = wall_ns - self._boottime_ns() - self._most()
+        own = wall_ns - self._boottime_ns()
+        ahead_ns = own - self._most(own)
         return wall_ns if abs(ahead_ns) < AGREE_S * NS else wall_ns - ahead_ns
 
     def ahead_s(self, id: int) -> float:
         """How far that master's clock is ahead of most others; 0 if unknown."""
         known = {**self._others, self._id: self._own()}
-        return (known[id] - self._most()) / NS if id in known else 0.0
+        return (known[id] - self._most(known[self._id])) / NS if id in known else 0.0
 
-    def _most(self) -> int:
+    def _most(self, own: int) -> int:
         """Return the median clock, of two the earlier one.
 
         A time that does not advance does less harm than a jump forward.
         """
-        known = sorted([*self._others.values(), self._own()])
+        known = sorted([*self._others.values(), own])
         return known[(len(known) - 1) // 2]
 
     def _own(self) -> int:

@@ -116,6 +116,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         self._check_disk(applied)
         self._durable = self.journal.last_index  # except a new first entry, which does not count
         self.membership = Membership(store, self.journal)
+        self._changes_end = self.journal.last_index  # no later entry changes the membership
         others = [NumberedNode(peer) for peer in self.membership.present if peer != id]
         super().__init__(
             NumberedNode(id), others, self._conf(), nodeClass=NumberedNode, transport=_Later()
@@ -200,13 +201,44 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
             self.replicate()
             self.batching.sent(now)
 
+    def replicate_newest(self) -> None:
+        """Like `replicate_in_turn`, right after one `append`. This is its usual case, made short.
+
+        The spare followers wait, and the others have been sent all earlier entries.
+        """
+        batching, now = self.batching, self.env.clock.monotonic()
+        previous, newest = self.journal[-2:]
+        needed = list(map(NumberedNode, batching.needed))
+        next_indexes = set(map(self._SyncObj__raftNextIndex.get, needed))
+        if now >= batching.spare_at or next_indexes != {newest[1]} or self._SyncObj__readonlyNodes:
+            self.replicate_in_turn()
+            return
+        for node in needed:
+            self.set_next_index(node, newest[1] + 1)
+            message = {
+                "type": "append_entries",
+                "term": self.raftCurrentTerm,
+                "commit_index": self.raftCommitIndex,
+                "entries": [newest],
+                "prevLogIdx": previous[1],
+                "prevLogTerm": previous[2],
+            }
+            self.transport.send(node, message)
+        self.transport.resume()
+        batching.is_owed = bool(batching.spare)
+
     def apply_deferred(self) -> None:
         """Apply what `tick` has left, unless that was done less than `together_s` ago."""
-        now = self.env.clock.monotonic()
-        if self._is_deferring() and self.backlog() and now >= self._apply_at:
+        if self.apply_is_due():
             self._apply_committed()
             if not self.backlog():
-                self._apply_at = now + self.limits.together_s
+                self._apply_at = self.env.clock.monotonic() + self.limits.together_s
+
+    def apply_is_due(self) -> bool:
+        """Whether `apply_deferred` has work. It needs no timer: a heartbeat comes soon enough."""
+        if not self.backlog() or self.env.clock.monotonic() < self._apply_at:
+            return False
+        return self._is_deferring()
 
     def flushed(self, last_index: int) -> None:
         """Everything in the journal up to that index is on disk."""
@@ -234,7 +266,8 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
 
     def change_pending(self) -> bool:
         """Whether a change of membership is in progress (H8)."""
-        return self.membership.pending(self.raftLastApplied)
+        applied = self.raftLastApplied
+        return applied < self._changes_end and self.membership.pending(applied)
 
     def step_down(self) -> None:
         """Stop leading: this ends the term, and an election follows."""
@@ -243,10 +276,11 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
     def next_deadline(self) -> float:
         """The `monotonic` time at which `tick` must be called at the latest."""
         if not self.is_leader():
-            election_at = self._election_at()
-            return min(election_at, self._apply_at) if self.backlog() else election_at
+            return self._election_at()
         heartbeat_at = float(self._SyncObj__newAppendEntriesTime)
-        return min(heartbeat_at, self.batching.spare_at) if self.batching.is_owed else heartbeat_at
+        if self.batching.is_owed and self.raftCommitIndex < self.journal.last_index:
+            return min(heartbeat_at, self.batching.spare_at)  # a needed follower may have stalled
+        return heartbeat_at
 
     def _election_at(self) -> float:
         if not self.may_stand():
@@ -256,7 +290,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
     # -- queries
 
     def is_leader(self) -> bool:
-        return bool(self._isLeader())
+        return bool(self._SyncObj__raftState == _LEADER)
 
     def is_candidate(self) -> bool:
         return bool(self._SyncObj__raftState == _CANDIDATE)
@@ -267,8 +301,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
 
     def has_lease(self) -> bool:
         """Whether reads of the state are guaranteed to see every acknowledged write."""
-        peers = (node.id for node in self._SyncObj__otherNodes)
-        return self.serving() and self.lease.valid(peers)
+        return self.serving() and self.lease.valid(self._SyncObj__otherNodes)
 
     def may_stand(self) -> bool:
         """Whether this master may start an election: its own log must have it as a member."""
@@ -313,7 +346,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
 
     def backlog(self) -> bool:
         """Whether there are committed entries to apply."""
-        return bool(self.raftLastApplied < self.raftCommitIndex)
+        return bool(self._SyncObj__raftLastApplied < self._SyncObj__raftCommitIndex)
 
     def has_work(self) -> bool:
         """Whether the next step has to follow at once."""
@@ -482,6 +515,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
 
     def _membership_changed(self) -> None:
         """Pass the members to pysyncobj after the log has changed them."""
+        self._changes_end = self.journal.last_index
         self.membership.refresh(self.raftLastApplied)
         wanted = {NumberedNode(peer) for peer in self.membership.present if peer != self.id}
         for node in sorted(self._SyncObj__otherNodes - wanted, key=int_id):

@@ -3,7 +3,8 @@
 A commit needs a majority only. Most of what an entry costs a follower does not depend on its size:
 it is woken, syncs its disk and answers. So while entries follow each other closely, the leader
 sends each to just enough followers for a majority. The others are *spare*: they are sent what they
-lack every `together_s`. After a pause all followers get the next entry at once.
+lack every `together_s`, and the last entries of a series with the next heartbeat. After a pause all
+followers get the next entry at once.
 
 The followers that have acknowledged the most are not spare. So when one of them stalls, a commit
 waits for `together_s` at most, and the follower that has answered first takes its place.
@@ -23,6 +24,7 @@ class FollowerBatching:
     def __init__(self, limits: Raft) -> None:
         self._limits = limits
         self._order: list[int] = []  # the follower that has acknowledged the most comes first
+        self.needed: list[int] = []
         self.spare: list[int] = []
         self.spare_at = -math.inf  # when the spare followers are sent entries again
         self.is_owed = False  # a follower that waits has not been sent all entries
@@ -36,6 +38,7 @@ class FollowerBatching:
         known = [peer for peer in self._order if peer in matched]
         known += sorted(matched.keys() - known)
         self._order = sorted(known, key=matched.__getitem__, reverse=True)
+        self.needed = self._order[:needed]
         self.spare = self._order[needed:]
 
     def waiting(self, now: float) -> list[int]:

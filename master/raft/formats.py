@@ -36,6 +36,7 @@ from dataclasses import dataclass
 from typing import Any, cast
 
 import msgpack
+import msgspec
 
 from dfs.errors import Code, Failure
 from dfs.runtime.network import Buffer
@@ -217,20 +218,21 @@ LATER: Mapping[str, Message] = {
 
 
 def encode_message(message: Message) -> bytes:
-    return bytes(msgpack.packb(message))
+    return msgspec.msgpack.encode(message)
 
 
 def decode_message(data: Buffer) -> Message:
     """Decode a message. Raises Failure BAD_MESSAGE when it does not match `FIELDS`."""
     try:
-        message: Any = msgpack.unpackb(data, raw=False)
-    except (ValueError, msgpack.UnpackException, RecursionError) as error:
+        message: Any = msgspec.msgpack.decode(data)
+    except (ValueError, msgspec.DecodeError, RecursionError) as error:
         raise Failure(Code.BAD_MESSAGE, f"a Raft message is not msgpack: {error}") from None
     kind = message.get("type") if isinstance(message, dict) else None
     fields = FIELDS.get(kind) if isinstance(kind, str) else None
     if fields is None:
         raise Failure(Code.BAD_MESSAGE, f"no Raft message is of type {kind!r}")
-    message = {**LATER.get(str(kind), {}), **message}
+    if kind in LATER:
+        message = {**LATER[kind], **message}
     for name, cls in fields.items():
         if type(message.get(name)) is not cls:
             raise Failure(Code.BAD_MESSAGE, f"Raft message {kind}: {name} must be {cls.__name__}")
@@ -252,7 +254,7 @@ def _checked_entries(raw: list[Any], previous: int) -> list[LogEntry]:
     entries = []
     for item in raw:
         previous += 1
-        shape = [type(part) for part in item] if isinstance(item, list) else None
+        shape = list(map(type, item)) if isinstance(item, list) else None
         if shape != [bytes, int, int] or not item[0] or item[1] != previous:
             raise Failure(Code.BAD_MESSAGE, f"entry {previous} of append_entries is malformed")
         entries.append((item[0], item[1], item[2]))

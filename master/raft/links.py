@@ -17,7 +17,7 @@ A connection becomes a link when the node has accepted its hello. A link that re
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 import trio
@@ -34,6 +34,7 @@ from master.raft.formats import Message
 log = logging.getLogger(__name__)
 
 _ALIVE_PER_TIMEOUT = 3  # messages per timeout that keep a link alive
+_IN_PLACE_S = 0.002  # the calling task does not read its own connection meanwhile
 _MISSED_S = 10.0  # time without a majority until the missing masters are logged
 _MISSED_AGAIN_S = 60.0
 _MISSING = (
@@ -112,6 +113,13 @@ class Links:
     def broadcast(self, message: Message) -> None:
         for peer in sorted(self._links):
             self.send(peer, message)
+
+    def receive_in_place(self, peers: Iterable[int]) -> None:
+        """Handle the next message of each in the calling task, as long as that is possible."""
+        for peer in peers:
+            link = self._links.get(peer)
+            if link is None or not link.connection.receive_notice_in_place(_IN_PLACE_S):
+                return
 
     def heard(self, connection: Connection) -> bool:
         """Record that something was received. Returns whether the connection is a link."""

@@ -6,9 +6,7 @@ One round of the loop (it does what `core` demands of its caller):
     as a follower, apply entries  ->  wait for the next message, proposal or deadline
 
 During a flush the event loop goes on: messages queue in a bounded inbox, reads under the lease are
-answered, and proposals are collected for the next entry. Applied state alone needs no flush at
-once, since the log has it. It is written after `apply_flush_s`, so most flushes write only new
-entries.
+answered, and proposals are collected for the next entry. `flushing` decides what is written.
 
 While the loop rests and the disk is quick, the usual steps of a commit run in the task that has the
 proposal or the message (`_short_step`). They never wait, so steps still follow one another.
@@ -25,8 +23,7 @@ import errno
 import logging
 import math
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
@@ -39,6 +36,7 @@ from dfs.messages.cluster import FetchSnapshot, RaftMessage, Refusal
 from dfs.messages.common import Done
 from dfs.rpc import Connection, Endpoint, Handlers, Reply, Request
 from dfs.runtime import Env
+from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.current import current_env
 from dfs.upgrade.levels import OURS, Release
 from master.raft import duplicate_members, formats, membership
@@ -46,6 +44,7 @@ from master.raft import hello as greeting
 from master.raft.bootstrap import Bootstrap
 from master.raft.clock import GroupClock
 from master.raft.core import Core, Machine, check_limits
+from master.raft.flushing import Flusher
 from master.raft.formats import Member, Message
 from master.raft.learners import Learners
 from master.raft.links import Link, Links
@@ -57,7 +56,7 @@ from master.raft.snapshots import FULL_S, SnapshotFetch, SnapshotSource, own_val
 from master.refusals import Refusals
 from master.state.commands import ApplyOperations
 from master.state.level import level_of
-from master.store import JOURNAL, META, Store
+from master.store import META, Store
 
 log = logging.getLogger(__name__)
 
@@ -106,9 +105,8 @@ class RaftNode:
         self._clones = duplicate_members.Clones(env.clock, config.raft)
         self.clones = Refusals(env.clock, _CLONE_NAMED_S)
         self._fetched: tuple[int, int] | None = None  # index and term of a fetched snapshot
-        self._flush_wanted = False
-        self._dirty_since: float | None = None
-        self._wake, self._stepped = trio.Event(), trio.Event()
+        self._flusher = Flusher(env, config, store)
+        self._wake, self._stepped = trio.Event(), Broadcast()
         self._rests = False  # the loop waits, and is not within a step
         self._rests_until = 0.0  # monotonic
         self.nursery: trio.Nursery | None = None
@@ -130,14 +128,28 @@ class RaftNode:
         return waiter
 
     async def propose_at_once(self, command: object, on_done: Callable[[], None]) -> Any:
-        """Like `propose`, with `Waiter.on_done`. An idle leader adds the entry in this task."""
+        """Like `propose`, by way of `submit_at_once`."""
+        return await self.submit_at_once(command, on_done).wait()
+
+    def submit_at_once(
+        self, command: object, on_done: Callable[[], None], *, in_place: bool = False
+    ) -> Waiter:
+        """Like `submit`, with `Waiter.on_done`. An idle leader adds the entry in this task.
+
+        With `in_place` it also receives the acknowledgements, if they come soon and nothing else
+        happens. Then the waiter is done, and the commit has needed no other task.
+        """
         waiter, core = self._queue(command), self._core
         waiter.on_done = on_done
-        if core is not None and not self.proposals.in_flight and self._may_cut_short():
-            self._short_step(core, partial(self._begin_entries, core))
-        else:
+        if core is None or self.proposals.in_flight or not self._may_cut_short():
             self._wake.set()
-        return await waiter.wait()
+            return waiter
+        self._short_step(core, partial(self._begin_only_entry, core))
+        if in_place:
+            self._links.receive_in_place(core.batching.needed)
+        if not waiter.is_done:
+            self._wake_if_due(core)
+        return waiter
 
     def _queue(self, command: object) -> Waiter:
         if not self.is_leader() or self.handing_over:
@@ -311,15 +323,15 @@ class RaftNode:
         deadline = self._env.clock.monotonic() + seconds
         while not condition():
             left_s = deadline - self._env.clock.monotonic()
-            if left_s <= 0 or not await self._env.clock.wait(self._stepped, left_s):
+            if left_s <= 0 or not await self._env.clock.wait(self._stepped.next(), left_s):
                 return condition()
         return True
 
     async def flush_applied(self) -> None:
         """Return when everything applied so far is on disk."""
-        self._flush_wanted = True
+        self._flusher.is_wanted = True
         self._wake.set()
-        while self._flush_wanted:
+        while self._flusher.is_wanted:
             await self._stepped.wait()
 
     # -- the loop
@@ -385,11 +397,7 @@ class RaftNode:
         if core is not None:
             core.transport.release()
             core.apply_deferred()
-        self._announce_step()
-
-    def _announce_step(self) -> None:
-        self._stepped.set()
-        self._stepped = trio.Event()
+        self._stepped.notify_all()
 
     def _may_cut_short(self) -> bool:
         """Whether the loop has nothing to do, and a flush would not leave the event loop."""
@@ -398,22 +406,24 @@ class RaftNode:
     def _short_step(self, core: Core, work: Callable[[], None]) -> None:
         """Do the work in the calling task while the loop rests, and flush and answer after it.
 
-        To wake the loop costs as much as the work for a small entry. The loop is woken if it has
-        something to do earlier than it has planned.
+        To wake the loop costs as much as the work for a small entry. `_wake_if_due` has to follow.
         """
         current_env.set(self._env)  # this task belongs to a connection
         try:
             work()
             if core.journal.dirty:
-                with self._flushing(core, whole=False) as only:
-                    self._store.flush_now(self._env, only)
+                self._flusher.flush_log_now(core)
             core.transport.release()
+            core.apply_deferred()
         except Exception as error:  # noqa: BLE001 -- the loop raises it, not the calling task
             log.error("%s: a step of Raft has failed: %r", self._env.name, error)
             self._requests.append(partial(_raise, error))
             self._wake.set()
             return
-        self._announce_step()
+        self._stepped.notify_all()
+
+    def _wake_if_due(self, core: Core) -> None:
+        """Wake the loop if it has something to do earlier than it has planned."""
         if self._due(core, self._env.clock.monotonic()) < self._rests_until:
             self._wake.set()
 
@@ -451,44 +461,12 @@ class RaftNode:
             self.proposals.begin(core.append, core.raftCurrentTerm, self.clock.now_ns())
         core.replicate_in_turn()
 
+    def _begin_only_entry(self, core: Core) -> None:
+        self.proposals.begin(core.append, core.raftCurrentTerm, self.clock.now_ns())
+        core.replicate_newest()
+
     async def _flush(self, core: Core | None) -> None:
-        """Flush what must be durable before messages are sent, and what has waited long enough."""
-        whole = self._flush_wanted or self._store.full or self._flush_overdue()
-        if not whole and (core is None or not core.journal.dirty):
-            return
-        wanted, self._flush_wanted = self._flush_wanted, False
-        with self._flushing(core, whole=whole) as only:
-            await self._store.flush(self._env, only)
-        if wanted:
-            self._stepped.set()
-
-    @contextmanager
-    def _flushing(self, core: Core | None, *, whole: bool) -> Iterator[str | None]:
-        """Surround a flush of the store. Yields the only table that it has to write, or None."""
-        last_index = core.journal.last_index if core is not None else 0
-        if core is not None:
-            whole = whole or not core.journal.has_only_grown
-            core.journal.flush_begins()
-        try:
-            yield None if whole else JOURNAL
-        except (OSError, Failure) as error:
-            self._env.fatal(
-                f"the disk refused the Raft log: {error}; what was acknowledged is safe: "
-                f"see to the disk of {self._config.data_dir} and start this master again"
-            )
-        if whole:
-            self._dirty_since = None
-        if core is not None:
-            core.flushed(last_index)
-
-    def _flush_overdue(self) -> bool:
-        if not self._store.dirty:
-            self._dirty_since = None
-            return False
-        now = self._env.clock.monotonic()
-        if self._dirty_since is None:
-            self._dirty_since = now
-        return now - self._dirty_since >= self.limits.apply_flush_s
+        await self._flusher.flush(core)
 
     async def _rest(self) -> None:
         """Wait until there is something to do."""
@@ -508,11 +486,7 @@ class RaftNode:
         if core is not None and (core.has_work() or self._store.full):
             return -math.inf
         due = core.next_deadline() if core is not None else now + self.limits.link_timeout_s
-        if self._dirty_since is None and self._store.dirty:
-            self._dirty_since = now
-        if self._dirty_since is not None:
-            due = min(due, self._dirty_since + self.limits.apply_flush_s)
-        return due
+        return min(due, self._flusher.state_due_at(now))
 
     # -- messages
 
@@ -534,6 +508,7 @@ class RaftNode:
         core = self._core
         if core is not None and self._is_routine(core, message) and self._may_cut_short():
             self._short_step(core, partial(self._process_routine, core, connection, message))
+            self._wake_if_due(core)
         elif len(self._inbox) < self.limits.max_inbox:  # otherwise it is lost, which Raft tolerates
             self._inbox.append((connection, message))
             self._wake.set()
@@ -547,8 +522,13 @@ class RaftNode:
     def _process_routine(self, core: Core, connection: Connection, message: Message) -> None:
         changing = core.change_pending()
         self._process(connection, message)
-        core.tick()
-        core.replicate_in_turn()
+        if core.is_leader():
+            core.tick()
+            has_all = message.get("next_node_idx") == core.journal.last_index + 1
+            if not has_all or connection.peer.id not in core.batching.needed:
+                core.replicate_in_turn()
+        elif core.apply_is_due():  # a follower's tick only trims the log, which is not urgent
+            core.tick()
         if changing or core.change_pending():  # links follow the members
             self._wake.set()
 
@@ -679,7 +659,7 @@ class RaftNode:
     def _take_founding(self, packed: bytes, lineage: int) -> None:
         membership.found(self._store, packed)
         membership.take_lineage(self._store, lineage)
-        self._flush_wanted = True
+        self._flusher.is_wanted = True
         self._start_core()
         self._links.broadcast(self._hello())  # the founder may not reach all the others
 
@@ -772,7 +752,6 @@ class RaftNode:
             await self._store.replace_with(self._env, self._fetch.path)
         except (OSError, Failure) as error:  # H5
             self._env.fatal(f"a snapshot could not be installed: {error}")
-        self._dirty_since = None
         log.info("%s: installed a snapshot at %d", self._env.name, index)
         self._start_core()
 

@@ -18,6 +18,7 @@ import trio
 from dfs.config import Raft
 from dfs.errors import Code, Failure
 from dfs.rpc import codec
+from dfs.runtime.broadcast import Broadcast
 from master.raft import formats
 from master.state.commands import CommandBatch
 
@@ -28,11 +29,12 @@ _COMMAND_OVERHEAD_BYTES = 5  # per command in msgpack
 class Waiter:
     """A caller that waits for its answer. `on_done` is called in the step that answers it."""
 
-    __slots__ = ("_answer", "_done", "_failure", "on_done")
+    __slots__ = ("_answer", "_done", "_failure", "is_done", "on_done")
 
     def __init__(self) -> None:
         self.on_done: Callable[[], None] = _nothing
-        self._done = trio.Event()
+        self.is_done = False
+        self._done = Broadcast()
         self._answer: object = None
         self._failure: Failure | None = None
 
@@ -45,11 +47,19 @@ class Waiter:
         self._end()
 
     def _end(self) -> None:
-        self._done.set()
+        self.is_done = True
+        self._done.notify_all()
         self.on_done()
 
     async def wait(self) -> Any:
-        await self._done.wait()
+        if self.is_done:
+            await trio.lowlevel.checkpoint()
+        else:
+            await self._done.wait()
+        return self.result()
+
+    def result(self) -> Any:
+        """Return the answer, or raise the failure. Only if it `is_done`."""
         if self._failure is not None:
             raise self._failure
         return self._answer

@@ -19,17 +19,19 @@ from pysyncobj.node import Node
 from dfs.runtime.current import current_env
 
 
-class NumberedNode(Node):  # type: ignore[misc]  # pysyncobj has no annotations
-    """A master, for pysyncobj. Its hash is its number, so sets have the same order everywhere."""
+class NumberedNode(int, Node):  # type: ignore[misc]  # pysyncobj has no annotations
+    """A master, for pysyncobj. Its hash is its number, so sets have the same order everywhere.
+
+    It is an `int` because a commit hashes and compares nodes dozens of times.
+    """
 
     def __init__(self, id: int) -> None:
-        super().__init__(id)
+        pass
 
-    def __hash__(self) -> int:
-        return int(self._id)
+    id = property(int)
 
     def __str__(self) -> str:
-        return str(self._id)
+        return str(self.id)
 
 
 class SnapshotStub:

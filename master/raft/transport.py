@@ -223,6 +223,9 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
     def _new_part(self, message: Message) -> Message:
         """H1: remove the entries that this log has already."""
         journal = self._core.journal
+        continues_log = (message["prevLogIdx"], message["prevLogTerm"]) == journal[-1][1:]
+        if continues_log and message["entries"]:  # the usual case
+            return message
         message = self._from_first_kept(message)
         previous, entries = message["prevLogIdx"], message["entries"]
         if not journal.matches(previous, message["prevLogTerm"]):
@@ -433,8 +436,8 @@ class Window:
         return True
 
     def acknowledged(self, next_index: int) -> None:
-        kept = [item for item in self._sent if item[0] >= next_index]
-        self._bytes, self._sent = sum(size for _, size in kept), kept
+        while self._sent and self._sent[0][0] < next_index:
+            self._bytes -= self._sent.pop(0)[1]
 
     def clear(self) -> None:
         self._sent, self._bytes = [], 0

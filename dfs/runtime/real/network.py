@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 import os
 import socket
 from collections.abc import Awaitable, Callable, Sequence
@@ -99,9 +100,9 @@ class RealStream:
     async def wait_readable(self) -> None:
         await _parked(trio.lowlevel.wait_readable, self._socket)
 
-    def wait_in_place(self, *, is_shared: bool) -> bool:
+    def wait_in_place(self, *, is_shared: bool, within_s: float = math.inf) -> bool:
         """See `InPlace.wait`."""
-        return self._in_place.wait(is_shared=is_shared)
+        return self._in_place.wait(is_shared=is_shared, within_s=within_s)
 
     def wake(self) -> None:
         """Let the tasks go on that are parked for this stream, although it may not be ready."""

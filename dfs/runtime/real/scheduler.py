@@ -17,6 +17,7 @@ always park, with the same results.
 
 from __future__ import annotations
 
+import math
 import select
 import threading
 from collections import deque
@@ -72,7 +73,7 @@ class InPlace:
             self._poll.register(descriptor, select.POLLIN)
             self._poll.register(self._runner.io_manager._epoll, select.POLLIN)
 
-    def wait(self, *, is_shared: bool) -> bool:
+    def wait(self, *, is_shared: bool, within_s: float = math.inf) -> bool:
         """Returns True if the socket has data, and False if the task has to park.
 
         `is_shared`: another task is parked until the socket is readable.
@@ -91,7 +92,7 @@ class InPlace:
         if task._cancel_status.effectively_cancelled:
             return False
         left_s = runner.deadlines.next_deadline() - runner.clock.current_time()
-        events = self._poll.poll(1000 * min(left_s, _LONGEST_S)) if left_s > 0 else []
+        events = self._poll.poll(1000 * min(left_s, within_s, _LONGEST_S)) if left_s > 0 else []
         return self._readable in events and (is_shared or len(events) == 1)
 
     def close(self) -> None:

@@ -7,6 +7,7 @@ thread, which needs neither the GIL nor the event loop until the payload is comp
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 
@@ -74,8 +75,10 @@ class CompiledTlsStream:
         else:
             await self._stream.wait_readable()
 
-    def wait_in_place(self, *, is_shared: bool) -> bool:
-        return not self._session.is_readable() and self._stream.wait_in_place(is_shared=is_shared)
+    def wait_in_place(self, *, is_shared: bool, within_s: float = math.inf) -> bool:
+        if self._session.is_readable():
+            return False
+        return self._stream.wait_in_place(is_shared=is_shared, within_s=within_s)
 
     def wake(self) -> None:
         self._stream.wake()
