@@ -103,14 +103,15 @@ class Meeting:
 
 @asynccontextmanager
 async def puppet(
-    stage: Stage, limits: Rpc = LIMITS
+    stage: Stage, limits: Rpc = LIMITS, handlers: Handlers | None = None
 ) -> AsyncIterator[tuple[Connection, Stream, Inbox]]:
     """A client's connection whose server is the test itself, frame by frame."""
     listener = await stage.server.network.listen("127.0.0.1:0")
     held: list[Connection] = []
 
     async def dial(nursery: trio.Nursery) -> None:
-        held.append(await connect(stage.client_endpoint(limits), listener.address, nursery))
+        endpoint = stage.client_endpoint(limits)
+        held.append(await connect(endpoint, listener.address, nursery, handlers or {}))
 
     async with trio.open_nursery() as nursery:
         async with trio.open_nursery() as dialling:

@@ -136,3 +136,44 @@ def test_a_broken_stream_fails_all_calls(stage: Stage, data: bytes, expected_log
                 assert raised.value.code is Code.CONNECTION_LOST
 
     stage.run(main)
+
+
+FIRST_NOTICE = raw_frame(Kind.NOTICE, 0, HEADER, b"first")
+NOTICES = FIRST_NOTICE + raw_frame(Kind.NOTICE, 0, HEADER, b"second")
+
+
+@pytest.mark.parametrize(
+    "arrived_bytes", [0, 10, len(FIRST_NOTICE) - 1, len(FIRST_NOTICE), len(NOTICES)]
+)
+def test_only_a_whole_notice_is_handled_in_place(stage: Stage, arrived_bytes: int) -> None:
+    async def main(stage: Stage) -> None:
+        handled, payloads = trio.open_memory_channel[bytes](2)
+        handlers = {Told: lambda request: handled.send_nowait(bytes(request.payload))}
+        async with puppet(stage, handlers=handlers) as (connection, stream, _):
+            await wait_all_tasks_blocked()
+            await send(stream, NOTICES[:arrived_bytes])
+            is_whole = arrived_bytes >= len(FIRST_NOTICE)
+            assert connection.receive_notice_in_place(0.05) == is_whole
+            assert handled.statistics().current_buffer_used == is_whole
+            await send(stream, NOTICES[arrived_bytes:])
+            with trio.fail_after(SOON_S):
+                assert await payloads.receive() == b"first"
+                assert await payloads.receive() == b"second"
+
+    stage.run(main)
+
+
+@pytest.mark.parametrize("data", [b"", b"no frame" * 5], ids=["closed", "garbage"])
+def test_a_broken_stream_brings_no_notice(stage: Stage, data: bytes, expected_logs) -> None:
+    expected_logs("not a frame")
+
+    async def main(stage: Stage) -> None:
+        async with puppet(stage) as (connection, stream, _):
+            await wait_all_tasks_blocked()
+            await send(stream, data)
+            stream.close()
+            assert not connection.receive_notice_in_place(SOON_S)
+            with trio.fail_after(SOON_S):
+                await connection.closed.wait()
+
+    stage.run(main)

@@ -15,7 +15,7 @@ DISKS = pytest.mark.parametrize("inline_s", [0.0, 1.0], ids=["slow disks", "quic
 
 async def additions(leader: RaftNode, numbers: range) -> None:
     for number in numbers:
-        await leader.propose(Add(1, number, b"c", 1))
+        await leader.propose_at_once(Add(1, number, b"c", 1), lambda: None)
 
 
 def followers_by_flushes(cluster: Cluster, leader: RaftNode) -> list[int]:
@@ -56,7 +56,7 @@ def test_a_follower_that_stalls_delays_one_commit_briefly(inline_s: float) -> No
         taken_s = []
         for number in range(51, 101):
             began = clock.monotonic()
-            await leader.propose(Add(1, number, b"c", 1))
+            await additions(leader, range(number, number + 1))
             taken_s.append(clock.monotonic() - began)
         assert taken_s[0] < 1.5 * LIMITS.together_s
         assert max(taken_s[1:]) < LIMITS.together_s / 2

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from dfs.config import Raft
 from master.store import Store
+from master.tables import SETTINGS
 from tests.simulation.world import SimEnv, World
 
 INODES, XATTRS = "inodes", "xattrs"
@@ -170,5 +171,30 @@ def test_the_overlay_is_bounded_by_a_flag_that_asks_for_a_flush() -> None:
         assert store._active_bytes < 11_000
         await store.flush(env)
         assert not store.full
+
+    world.run(main)
+
+
+def test_remembered_reads_follow_writes_flushes_and_another_file() -> None:
+    world = World(1)
+
+    async def main() -> None:
+        def check(value: bytes | None) -> None:
+            assert store.get(SETTINGS, b"on") == value
+            assert dict(store.scan(SETTINGS)).get(b"on") == value
+
+        env = world.env("node")
+        store = opened(env)
+        check(None)
+        store.put(SETTINGS, b"on", b"1")
+        check(b"1")
+        await store.flush(env)
+        check(b"1")
+        await store.copy_to(env, "/data/copy")
+        store.delete(SETTINGS, b"on")
+        await store.flush(env, SETTINGS)
+        check(None)
+        await store.replace_with(env, "/data/copy")
+        check(b"1")
 
     world.run(main)
