@@ -232,7 +232,7 @@ def decode_message(data: Buffer) -> Message:
     if fields is None:
         raise Failure(Code.BAD_MESSAGE, f"no Raft message is of type {kind!r}")
     if kind in LATER:
-        message = {**LATER[kind], **message}
+        message = {**LATER[str(kind)], **message}
     for name, cls in fields.items():
         if type(message.get(name)) is not cls:
             raise Failure(Code.BAD_MESSAGE, f"Raft message {kind}: {name} must be {cls.__name__}")

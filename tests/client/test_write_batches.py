@@ -43,7 +43,7 @@ async def unpack(s: Scene, client: Client, count: int) -> Files:
             s.doors.asked.clear()
         data = pattern(30_000 + 1500 * number, salt=number)
         files[await write_like_tar(client, b"%d" % number, data)] = data
-        await s.clock.sleep(0.001)
+        await s.clock.sleep(0.001 if number else 0.8 * GATHER_S)  # the first one goes alone
     return files
 
 

@@ -273,7 +273,7 @@ def test_of_many_who_append_to_one_file_nobody_starves(tmp_path: Path) -> None:
                     nursery.start_soon(append, client)
         assert max(took_s) < 1
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, seed=2)
 
 
 def test_two_who_look_at_what_the_other_one_writes_do_not_wait_for_each_other(

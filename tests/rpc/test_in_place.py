@@ -96,7 +96,7 @@ def test_answers_arrive_however_their_frames_are_split(stage: Stage) -> None:
     [
         (Inbox.hand_back, "self.end or not", "not"),
         (Inbox.hand_back, " or not self._is_dry", ""),
-        (Inbox.receive_in_place, "self.end or ", ""),
+        (Inbox.receive_in_place, " or self.end:", ":"),
         (Connection._receive_in_place, "prefix.kind is Kind.REPLY and ", ""),
         (Connection._receive_in_place, " and frame_bytes <= inbox.end", ""),
     ],
