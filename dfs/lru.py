@@ -23,6 +23,10 @@ class LruCache(Generic[K, V]):
         self._entries: OrderedDict[K, tuple[V, int]] = OrderedDict()
         self._bytes = 0
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._entries
+
     def get(self, key: K) -> V | None:
         """Return the value, which counts as its use."""
         entry = self._entries.get(key)

@@ -14,8 +14,8 @@ from __future__ import annotations
 import errno
 import re
 import stat
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 
 from dfs.client.classes import set_class
 from dfs.errors import Code, Failure, ignoring
@@ -66,9 +66,10 @@ class OwnKeys:
             until_ns = self._backend.now_ns() + GAP_NS
             self._vacated.put(name, (found.storage_class, until_ns))
 
-    @asynccontextmanager
-    async def renaming(self, rename: Rename, pid: int) -> AsyncIterator[None]:
-        """Surround a rename."""
+    async def rename(
+        self, rename: Rename, pid: int, perform: Callable[[], Awaitable[object]]
+    ) -> None:
+        """Have `perform` carry out a rename. Nothing is awaited after it."""
         source = rename.parent, rename.name
         target = rename.new_parent, rename.new_name
         await self.vacating(source)
@@ -76,9 +77,10 @@ class OwnKeys:
             await self._prepare(target, source, rename.caller)
         if not rename.flags & RenameFlags.NOREPLACE:
             await self.vacating(target)
-        await self._prepare(source, target, rename.caller)
+        if not self._vacated.is_empty:
+            await self._prepare(source, target, rename.caller)
         try:
-            yield
+            await perform()
         except Failure as failure:
             if failure.errno == errno.EXDEV:
                 self._refused.put((pid, target), source)
@@ -96,6 +98,11 @@ class OwnKeys:
         self, operation: Create | MakeDirectory, made: Attributes, pid: int
     ) -> Attributes:
         """To be called before anything is written. Returns the new inode's present attributes."""
+        has_notes = not (
+            self._vacated.is_empty and self._refused.is_empty and self._originals.is_empty
+        )
+        if not has_notes and not _DERIVED.fullmatch(operation.name):
+            return made
         name = operation.parent, operation.name
         try:
             storage_class = await self._class_of_source(name, made, pid)

@@ -66,7 +66,6 @@ class WriteBack:
         self._history, self._on_committed = history, on_committed
         self._on_lost, self._on_sent = on_lost, on_sent
         self._unsynced, self._errors = history.unsynced, history.errors
-        self._writer = ChunkWriter(shared, locations, self._report_truncations, self._copied)
         self.session = shared.sessions.current
         self._dirty = DirtyBuffer(shared.grid)
         self._uncommitted = Uncommitted(self._dirty.oldest)
@@ -388,6 +387,11 @@ class WriteBack:
             location = await self._writer.write(*message)
             self._fan_out.chain_took(location, series)
         return location
+
+    @cached_property
+    def _writer(self) -> ChunkWriter:
+        """Most files never need one. It has the file's session, or `abandon` has stopped it."""
+        return ChunkWriter(self._shared, self._locations, self._report_truncations, self._copied)
 
     @cached_property
     def _fan_out(self) -> FanOut:

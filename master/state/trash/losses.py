@@ -59,8 +59,15 @@ def follow(transaction: Transaction, changes: Changes) -> None:
     """Record what is lost by an operation's changes, which are not written yet."""
     if transaction.level < LEVEL or type(transaction.operation) in CREATING:
         return
-    gone, moved = _left_entries(transaction.tables, changes)
     emptied = _emptied(transaction, changes)
+    if DENTRIES in changes:
+        _follow_names(transaction, changes)
+    for before in emptied:
+        _lose_contents(transaction, changes, before)
+
+
+def _follow_names(transaction: Transaction, changes: Changes) -> None:
+    gone, moved = _left_entries(transaction.tables, changes)
     for at, inode in gone:
         after = changes[DENTRIES][at]
         is_displaced = after is not None and identities.are_other_files(
@@ -76,8 +83,6 @@ def follow(transaction: Transaction, changes: Changes) -> None:
             _note_move(transaction, at, inode, earlier)
     if moves and transaction.level >= TREES_LEVEL:
         versions.take_along(transaction, changes, moves)
-    for before in emptied:
-        _lose_contents(transaction, changes, before)
 
 
 def who(tables: Tables, caller: Credentials) -> int:
