@@ -116,7 +116,7 @@ def test_a_directory_is_given_once(tmp_path: Path) -> None:
         (CLIENT + "master = 1\n", "unknown key 'master': is 'masters' meant?"),
         (
             CLIENT + "colour = 1\n",
-            "unknown key 'colour'; known are cluster, encrypt, gateway, key_file, ",
+            "unknown key 'colour'; known are cache_dir, cache_dir_bytes, cache_dir_encrypted, ",
         ),
         (CLIENT + "retry_for_s = 1\n", "'retry_for_s': it belongs under [limits]"),
         (
