@@ -380,6 +380,7 @@ master.chunks.repair Repair.has_room_elsewhere=has_space_elsewhere Repair.let_st
     Repair.pace=.throttle Repair(settling)=resync
 master.chunks.repair_queue RepairQueue,Rest,Resting=dfs.retired: Departure=PendingMove
     Departures=PendingMoves PendingMoves.let_stay=cancel_moves PendingMoves.is_hurried=is_urgent
+    Backoff=dfs.retired:Resting BackoffEntry=dfs.retired:Rest
 master.chunks.repair_steps RepairSteps(settling)=resync
 master.chunks.repair_throttle Pace=RepairThrottle
 master.chunks.replica_audit Census=ReplicaAudit ReplicaAudit(settling)=resync

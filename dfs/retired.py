@@ -310,6 +310,8 @@ class Resting:
         self.pause(handle, kind, now, for_s)
         self._rests[handle].unsettled = True
 
+    until_resynced = until_settled
+
     def changed(self, handle: int, now: float) -> None:
         if handle in self._rests and self._rests[handle].unsettled:
             self._rests[handle].until = now

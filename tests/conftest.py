@@ -8,6 +8,9 @@ for. A test that provokes one says so with the fixture `expected_logs`:
 
     def test_a_stranger_is_refused(expected_logs: ExpectedLogs) -> None:
         expected_logs("cannot prove the cluster key")     # a regular expression; may be repeated
+
+With `required=True` the test also fails without such a line. The patterns "" and "." accept all
+lines but those with a traceback, which show a bug. `EVEN_BUGS` accepts these, too.
 """
 
 from __future__ import annotations
@@ -25,11 +28,14 @@ from pathlib import Path
 import hypothesis
 import pytest
 
-from tests.marks import NOW, not_due
+from tests.marks import mark_long_cases
+from tests.progress import Progress
+from tests.skips import ListedSkips
 
 pytest.register_assert_rewrite("tests.support")
 
-ExpectedLogs = Callable[[str], None]
+ExpectedLogs = Callable[..., None]
+EVEN_BUGS = "^(WARNING|ERROR|CRITICAL) "
 OWN_LOGGERS = frozenset({"dfs", "master", "chunkserver", "fuse"})
 
 # The clocks here are virtual or shared with other work: a deadline per example says nothing.
@@ -59,7 +65,18 @@ CLUSTER_FOLDERS = (
 )
 
 
-def pytest_configure() -> None:
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption(
+        "--listed-skips", choices=("usual", "all"), help="fail on skips that tests/skips.py lacks"
+    )
+    parser.addoption("--progress", help="a file of tests that have passed, and are not repeated")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if run := config.getoption("listed_skips"):
+        config.pluginmanager.register(ListedSkips(run))
+    if path := config.getoption("progress"):
+        config.pluginmanager.register(Progress(config, Path(path)))
     # A shell has what it starts in the background ignore Ctrl-C, and so would all that we start.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -69,11 +86,17 @@ def pytest_configure() -> None:
     gc.set_threshold(50_000, 20, 50)
 
 
-@pytest.hookimpl(tryfirst=True)  # before `-m` and xdist look at the marks
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem():
+    made = yield
+    if made and isinstance(made, list):
+        mark_long_cases(made)
+    return made
+
+
+@pytest.hookimpl(tryfirst=True)  # before xdist looks at the marks
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """No process is to begin a long test when the others have nothing left to do."""
-    for item in not_due(items, NOW.toordinal()):
-        item.add_marker(pytest.mark.long)
     if not hasattr(config, "workerinput"):
         return
     for item in items:
@@ -115,12 +138,17 @@ def folder_totals(reports: Iterable[object]) -> list[tuple[str, float]]:
 
 def unexpected(records: list[logging.LogRecord], patterns: list[str]) -> list[str]:
     """The lines of our own, of level WARNING and above, that no pattern matches."""
-    lines = [
-        f"{record.levelname} {record.name}: {record.getMessage()}"
+    specific = [pattern for pattern in patterns if pattern not in ("", ".", ".*")]
+    return [
+        _line(record)
         for record in records
         if record.levelno >= logging.WARNING and record.name.split(".")[0] in OWN_LOGGERS
+        if not any(re.search(p, _line(record)) for p in (specific if record.exc_info else patterns))
     ]
-    return [line for line in lines if not any(re.search(p, line) for p in patterns)]
+
+
+def _line(record: logging.LogRecord) -> str:
+    return f"{record.levelname} {record.name}: {record.getMessage()}"
 
 
 class _Collector(logging.Handler):
@@ -138,12 +166,22 @@ class _Collector(logging.Handler):
 def expected_logs() -> Iterator[ExpectedLogs]:
     """Call it with a regular expression of a log line that the test provokes."""
     patterns: list[str] = []
+    wanted: list[str] = []
+
+    def expect(pattern: str, *, required: bool = False) -> None:
+        patterns.append(pattern)
+        if required:
+            wanted.append(pattern)
+
     collector = _Collector()
     logging.getLogger().addHandler(collector)
     try:
-        yield patterns.append
+        yield expect
     finally:
         logging.getLogger().removeHandler(collector)
     surprising = unexpected(collector.records, patterns)
     if surprising:
         pytest.fail("unexpected log lines:\n  " + "\n  ".join(surprising), pytrace=False)
+    for pattern in wanted:
+        if not any(re.search(pattern, _line(record)) for record in collector.records):
+            pytest.fail(f"no warning matches {pattern!r}", pytrace=False)

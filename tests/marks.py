@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import datetime
-from collections import defaultdict
-from collections.abc import Iterable
+import os
+from collections.abc import Iterable, Sequence
 
 import pytest
 from _pytest.mark.structures import ParameterSet
 
-NOW = datetime.datetime.now(datetime.UTC)
-ROTATION_DAYS = 7
+# The first of the seeds that no earlier run has tried. `scripts/test --all` sets it.
+FRESH_SEED = int(os.environ.get("DFS_FRESH_SEED", "1000"))
 
 
 def always(values: Iterable[str], *chosen: str) -> list[ParameterSet]:
@@ -31,15 +30,18 @@ def seeds(values: Iterable[int], every_time: int = 1) -> list[ParameterSet]:
     ]
 
 
-def not_due(items: Iterable[pytest.Item], day: int) -> list[pytest.Item]:
-    """The cases of `rotating` tests that run on other days. Each test keeps at least one."""
-    by_test = defaultdict(list)
-    for item in items:
-        if item.get_closest_marker("rotating") and not item.get_closest_marker("long"):
-            by_test[item.nodeid.partition("[")[0]].append(item)
-    return [
-        case
-        for cases in by_test.values()
-        for number, case in enumerate(cases)
-        if (number - day) % min(ROTATION_DAYS, len(cases))
-    ]
+def fresh_seeds(count: int) -> list[ParameterSet]:
+    return seeds(range(FRESH_SEED, FRESH_SEED + count), every_time=0)
+
+
+def mark_long_cases(cases: Sequence[pytest.Item]) -> None:
+    """Apply the mark `long_except` to all cases of one test."""
+    mark = cases[0].get_closest_marker("long_except")
+    if mark is None:
+        return
+    by_id = {case.callspec.id: case for case in cases}
+    if unknown := [id for id in mark.args if id not in by_id]:
+        pytest.fail(f"{cases[0].originalname} has no cases {unknown}", pytrace=False)
+    for id, case in by_id.items():
+        if id not in mark.args:
+            case.add_marker(pytest.mark.long)

@@ -6,10 +6,12 @@ import ast
 import importlib
 import inspect
 import io
+import re
 import subprocess
 import sys
 import tarfile
 from functools import cache, partial
+from pathlib import Path
 
 import pytest
 
@@ -22,20 +24,12 @@ from tests.files.access_methods import session_of
 from tests.gateway.web.site import ANN, on_site
 from tests.house import PACKAGES, ROOT
 
-RELEASE = "07e69c4f"
+RELEASE = "07e69c4f"  # the first of which all names and signatures are kept
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
-# Releases, and how many of their names are missing: internals that later ones have redesigned.
-MISSING = {
-    "3c32ec70": 0,
-    "2d3aa8b7": 0,
-    "7e270b2d": 0,
-    "5ecd03a9": 0,
-    "af3eaa97": 0,
-    RELEASE: 0,
-    "3aaf5fb2": 3,
-    "a64cc6b": 150,
-    "f1cdf44": 469,
-}
+# The commits of all releases, the latest first.
+RELEASES = re.findall(
+    r"(?m)^[\d-]+, commit `(\w+)`", (ROOT / "docs/reference/release-notes.md").read_text()
+)
 # Classes whose old fields do not suffice for today's work.
 REBUILT = {
     "dfs.s3.objects:New": "it is a `NewFile`, which needs the `Files` of its writer",
@@ -49,7 +43,7 @@ pytestmark = pytest.mark.xdist_group("aliases")
 
 
 @cache
-def released_modules(release=RELEASE):
+def released_modules(release):
     archive = subprocess.run(["git", "archive", release, *PACKAGES], cwd=ROOT, capture_output=True)
     if archive.returncode:
         pytest.skip(f"needs the history of this repository, with {release}")
@@ -88,7 +82,7 @@ def find(module, dotted):
     return found
 
 
-@pytest.mark.parametrize("release", MISSING)
+@pytest.mark.parametrize("release", RELEASES)
 def test_public_names_are_found_by_their_old_paths(release):
     missing = []
     for module, tree in released_modules(release).items():
@@ -97,7 +91,16 @@ def test_public_names_are_found_by_their_old_paths(release):
                 find(module, name)
             except (ImportError, AttributeError):
                 missing.append(f"{module}:{name}")
-    assert len(missing) == MISSING[release], "\n".join(missing)
+    is_early = RELEASES.index(release) > RELEASES.index(RELEASE)
+    gone = removed_names() if is_early else ()
+    missing = [name for name in missing if name not in gone]
+    assert not missing, "\n".join(missing)
+
+
+def removed_names():
+    text = re.sub(r"#.*\n", "", (ROOT / "tests/removed_names.txt").read_text())
+    rows = map(str.split, text.replace("\n ", " ").splitlines())
+    return {f"{module}:{name}" for module, *names in rows for name in names}
 
 
 def test_no_old_module_hides_a_present_one():
@@ -105,9 +108,14 @@ def test_no_old_module_hides_a_present_one():
     assert not [p for p in paths if p.with_suffix(".py").exists() or (p / "__init__.py").exists()]
 
 
+def compared_modules():
+    """Those of the releases whose signatures are compared."""
+    return [*released_modules(RELEASE).items(), *released_modules(RELEASES[0]).items()]
+
+
 def definitions(*kinds):
-    """Yield the release's functions or classes: the old path, the node, what it is now."""
-    for module, tree in released_modules().items():
+    """Yield their functions or classes: the old path, the node, what it is now."""
+    for module, tree in compared_modules():
         for name, node in public_names(tree):
             if isinstance(node, kinds) and f"{module}:{name}" not in REBUILT:
                 yield f"{module}:{name}", node, find(module, name)
@@ -180,6 +188,34 @@ def with_self(function):
     return method
 
 
+@cache
+def present_tree(module):
+    return ast.parse(Path(importlib.import_module(module).__file__).read_text())
+
+
+@cache
+def present_definitions(module):
+    return dict(public_names(present_tree(module)))
+
+
+def is_declared_to_take(old, path, cls=None):
+    """Whether the present source takes the old calls. Unlike the loaded object, it has neither
+    inherited fields nor the aliases of earlier releases, just as the old source."""
+    module, name = path.split(":")
+    node = present_definitions(aliases.present_name(module)).get(name)
+    if isinstance(node, ast.ClassDef):
+        node = constructor_of(node, cls)
+    if not isinstance(node, FUNCTIONS):
+        return False
+    (needed, needed_named), (positional, named) = calls_of(node)
+    (old_needed, old_needed_named), (old_positional, old_named) = calls_of(old)
+    return (
+        positional[: len(old_positional)] == old_positional
+        and {*old_named} <= {*named}
+        and {*needed, *needed_named} <= {*old_needed, *old_needed_named}
+    )
+
+
 def test_functions_and_methods_take_the_calls_that_they_took():
     changed = []
     for path, node, found in definitions(*FUNCTIONS):
@@ -187,7 +223,7 @@ def test_functions_and_methods_take_the_calls_that_they_took():
         if not inspect.isfunction(function):
             continue  # a property, a command or the like
         is_property = any("property" in ast.unparse(each) for each in node.decorator_list)
-        if is_property or not takes_the_calls(node, function):
+        if is_property or not (is_declared_to_take(node, path) or takes_the_calls(node, function)):
             changed.append(path)
     assert not changed, "\n".join(changed)
 
@@ -195,7 +231,8 @@ def test_functions_and_methods_take_the_calls_that_they_took():
 def test_constructors_take_the_calls_that_they_took():
     changed = []
     for path, node, cls in definitions(ast.ClassDef):
-        if old := constructor_of(node, cls):
+        old = constructor_of(node, cls)
+        if old and not is_declared_to_take(old, path, cls):
             new = cls.__new__ if issubclass(cls, tuple) else cls.__init__
             if not takes_the_calls(old, new if inspect.isfunction(new) else with_self(cls)):
                 changed.append(path)
@@ -220,7 +257,7 @@ def attributes_in(node):
 @cache
 def present_classes(module):
     is_ours = module.partition(".")[0] in PACKAGES
-    nodes = ast.parse(inspect.getsource(sys.modules[module])).body if is_ours else ()
+    nodes = present_tree(module).body if is_ours else ()
     return {node.name: attributes_in(node) for node in nodes if isinstance(node, ast.ClassDef)}
 
 
@@ -235,7 +272,7 @@ def test_classes_keep_their_fields_members_and_attributes():
 
 
 def test_messages_keep_their_fields():
-    for module, tree in released_modules().items():
+    for module, tree in compared_modules():
         for name, node in public_names(tree) if module.startswith("dfs.messages") else ():
             if isinstance(node, ast.ClassDef) and node.keywords:
                 old = [each.target.id for each in node.body if isinstance(each, ast.AnnAssign)]

@@ -1,14 +1,15 @@
-"""The watch over log lines itself, and the totals by folder."""
+"""The rules of a test run: log lines, skips, the choice of cases, and continuing a run."""
 
 from __future__ import annotations
 
 import logging
-from types import SimpleNamespace
+import subprocess
+import sys
 
 import pytest
 
 from tests.conftest import ExpectedLogs, folder_totals, unexpected
-from tests.marks import ROTATION_DAYS, not_due
+from tests.house import ROOT
 
 
 def record(name: str, level: int, text: str) -> logging.LogRecord:
@@ -48,14 +49,38 @@ def test_durations_are_summed_by_folder() -> None:
     assert folder_totals([*reports, "a warning"]) == [("tests/rpc", 3.0), ("tests", 2.5)]
 
 
-@pytest.mark.parametrize("count", [1, 3, 9])
-def test_rotation_runs_a_case_on_every_day_and_every_case_on_some_day(count: int) -> None:
-    def item(name, *marks):
-        return SimpleNamespace(nodeid=name, get_closest_marker=marks.__contains__)
+SAMPLE = """
+import logging, pytest
 
-    cases = [item(f"a[{number}]", "rotating") for number in range(count)]
-    others = [item("a[long]", "rotating", "long"), item("b[0]"), item("b[1]")]
-    days = [not_due(others + cases, day) for day in range(ROTATION_DAYS)]
-    assert all(count // 2 <= len(left_out) < count for left_out in days)
-    assert all(any(case not in left_out for left_out in days) for case in cases)
-    assert not any(other in left_out for other in others for left_out in days)
+@pytest.mark.long_except("1", "3")
+@pytest.mark.parametrize("case", range(4))
+def test_chosen(case): ...
+
+@pytest.mark.skip(reason="needs helm")
+def test_listed_skip(): ...
+
+def test_other_skip():
+    pytest.skip("TypeScript is not installed")
+
+def test_missing_warning(expected_logs):
+    expected_logs("spilled milk", required=True)
+
+def test_traceback(expected_logs):
+    expected_logs("")
+    logging.getLogger("dfs").error("a bug", exc_info=OverflowError())
+"""
+
+
+def test_a_run_fails_on_what_is_hidden_and_continues_with_what_has_not_passed(tmp_path) -> None:
+    (tmp_path / "test_sample.py").write_text(SAMPLE)
+    command = [sys.executable, "-m", "pytest", "-p", "tests.conftest", "-m", "not long"]
+    command += ["--listed-skips=usual", "--progress=passed"]
+    environment = {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    for passed, deselected in ((4, 2), (2, 4)):  # two of them fail only at their teardown
+        done = subprocess.run(
+            command, cwd=tmp_path, env=environment, capture_output=True, text=True
+        )
+        assert f"1 failed, {passed} passed, 1 skipped, {deselected} deselected" in done.stdout
+        assert "2 errors" in done.stdout
+    noted = (tmp_path / "passed").read_text().split()
+    assert noted == [f"test_sample.py::test_chosen[{case}]" for case in (1, 3)]

@@ -21,6 +21,7 @@ from tests.across.ways import Device, Mount, Pages
 from tests.local.driver import Local
 
 FIRST, LAST = map(int, os.environ.get("DFS_SEEDS", "1-6").split("-"))
+FRESH = [] if "DFS_SEEDS" in os.environ else marks.fresh_seeds(3)
 
 pytestmark = [
     pytest.mark.mount,
@@ -41,7 +42,7 @@ def office(tmp_path):
         local("down", "--force", "--purge", "--yes")
 
 
-@pytest.mark.parametrize("seed", marks.seeds(range(FIRST, LAST + 1)))
+@pytest.mark.parametrize("seed", [*marks.seeds(range(FIRST, LAST + 1)), *FRESH])
 def test_files_stay_what_people_expect(office, seed):
     model = Model(office)
     actions = Actions(model, Random(seed))

@@ -210,7 +210,7 @@ def test_the_session_outlives_idle_times(tmp_path: Path) -> None:
 # -- chunkservers while writing
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("hang-0")
 @pytest.mark.parametrize("victim", [0, 1, 2])
 @pytest.mark.parametrize("how", ["hang", "partition"])
 def test_a_server_that_falls_silent_in_a_stream_costs_a_stall_only(

@@ -19,7 +19,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetQuota
 from dfs.namespace.flags import IMMUTABLE
 from tests.client.scene import MIB, Scene, create, pattern, play
-from tests.conftest import ExpectedLogs
+from tests.conftest import EVEN_BUGS, ExpectedLogs
 from tests.simulation.run_twin import offer
 from tests.simulation.taps import Taps
 
@@ -188,7 +188,7 @@ def test_a_rule_holds(case: Case, tmp_path: Path) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize(("case", "edit"), MUTANTS)
 def test_a_mutant_is_found(case: Case, edit, tmp_path: Path, expected_logs: ExpectedLogs) -> None:
-    expected_logs("")
+    expected_logs(EVEN_BUGS)
     with Taps() as taps:
         taps.edit(*edit)
         with pytest.RaisesGroup(AssertionError, flatten_subgroups=True, allow_unwrapped=True):

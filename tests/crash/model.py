@@ -19,7 +19,9 @@ Each violation is a sentence; but for `Manifest.load` nothing here does I/O.
 
 from __future__ import annotations
 
+import errno
 import json
+import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -50,6 +52,13 @@ class Operation:
     length_bytes: int = 0
     acknowledged: bool = False
     problem: str = ""
+
+    @property
+    def shows_loss(self) -> bool:
+        """Whether it has failed because what the writer made before is gone."""
+        return bool(self.problem) and (
+            self.do == "read" or os.strerror(errno.ENOENT) in self.problem
+        )
 
     def __str__(self) -> str:
         details = [f"{self.path!r}"] if self.path else []
@@ -175,8 +184,12 @@ class FileHistory:
 
     def unreadable(self, problem: str) -> list[str]:
         """What is wrong if it cannot be read, which must never be."""
-        was = "was synced" if self._safe() else "holds nothing that was safe"
+        was = "was synced" if self.was_synced else "holds nothing that was safe"
         return [f"{problem}; the file {was}"]
+
+    @property
+    def was_synced(self) -> bool:
+        return self._safe() > 0
 
     def _safe(self) -> int:
         """How many operations, from the first on, are safe."""
@@ -234,6 +247,7 @@ class Violation:
     text: str
     path: str = ""
     file: int = DIRECTORY
+    is_loss: bool = True  # of an acknowledged change; otherwise it is some other error
 
 
 class Manifest:
@@ -277,7 +291,10 @@ class Manifest:
     def check(self, seen: Seen, *, survived: bool, power: bool = False) -> list[Violation]:
         """What does not hold; `survived`: the mount lived, so everything must be there."""
         if survived and self.in_doubt:
-            return [Violation(f"an error on a mount that lived: {o}") for o in self.in_doubt]
+            return [
+                Violation(f"an error on a mount that lived: {o}", is_loss=o.shows_loss)
+                for o in self.in_doubt
+            ]
         trees = self._trees()[:1] if survived else self._trees()
         if fitting := [tree for tree in trees if not _names_wrong(tree, seen)]:
             return min((self._contents_wrong(t, seen, survived, power) for t in fitting), key=len)
@@ -312,7 +329,8 @@ class Manifest:
                 texts = history.exact(found.data)
             else:
                 texts = history.after_crash(found.data, power=power)
-            wrong[file] = [Violation(f"{path}: {text}", path, file) for text in texts]
+            is_loss = not found.problem or history.was_synced
+            wrong[file] = [Violation(f"{path}: {text}", path, file, is_loss) for text in texts]
         return [violation for found_wrong in wrong.values() for violation in found_wrong]
 
 

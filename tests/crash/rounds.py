@@ -71,6 +71,7 @@ class Outcome:
     operations: int = 0
     took_s: float = 0.0
     facts: list[str] = field(default_factory=list)  # violated ones
+    has_loss: bool = False  # one of them is the loss of an acknowledged change
 
     def __str__(self) -> str:
         plan = ", then ".join(map(str, self.blows))
@@ -99,6 +100,7 @@ class Rounds:
         self._cluster, self._targets, self._replicas = cluster, targets, replicas
         self._left: list[list[_Left]] = []
         self._count = 0
+        self._has_loss = False  # in this round
 
     def run(self, seed: int) -> Outcome:
         """One round. Unmet when the cluster itself does not come back."""
@@ -116,7 +118,9 @@ class Rounds:
             for writer in writers:
                 writer.stop()
         power = any(blow.is_power_cut for blow in outcome.blows)
+        self._has_loss = False
         outcome.facts = self._check(writers, killed, power=power)
+        outcome.has_loss = self._has_loss
         outcome.operations = sum(len(writer.noted().operations) for writer in writers)
         self._forget_old()
         outcome.took_s = time.monotonic() - began
@@ -171,8 +175,10 @@ class Rounds:
                 seen = look(mount / name)
             except OSError as error:
                 facts.append(f"writer {writer.number} by {mount.name}: {error}")
+                self._has_loss |= isinstance(error, FileNotFoundError)
                 continue
             for violation in manifest.check(seen, survived=survived, power=power):
+                self._has_loss |= violation.is_loss
                 history = manifest.history(violation)[-HISTORY_LINES:]
                 facts.append(f"writer {writer.number} by {mount.name}: {violation.text}")
                 facts += [f"    {operation}" for operation in history]
@@ -185,6 +191,7 @@ class Rounds:
         try:
             seen = look(mount / earlier.directory)
         except OSError as error:
+            self._has_loss |= isinstance(error, FileNotFoundError)
             return [f"{earlier.directory}, right before, by {mount.name}: {error}"]
         differing = [
             path for path in {**earlier.seen, **seen} if _differs(earlier.seen, seen, path)

@@ -62,10 +62,6 @@ def test_what_was_synced_survives_power_loss(made: Make, tmp_path: Path) -> None
 
 
 REFUSED = re.compile("would delete|is truncated|differs from the one applied|have no valid header")
-LOSS = re.compile(
-    r"is lost|are safe|due is|bytes are there|No such file|not the file|the file was synced"
-    r"|should not be|read +file .*Input/output error"
-)
 
 
 def noticed(made: Make, base: Path, fault: str) -> bool:
@@ -73,7 +69,7 @@ def noticed(made: Make, base: Path, fault: str) -> bool:
     rounds = Rounds(made(faults.faulty_cluster(base, fault)), faults.ALL[fault], replicas=False)
     outcomes = (rounds.run(seed) for seed in range(ROUNDS_TO_NOTICE))
     try:
-        return any(LOSS.search("\n".join(outcome.facts)) for outcome in outcomes)
+        return any(outcome.has_loss for outcome in outcomes)
     except Unmet:  # servers that notice the loss themselves keep the cluster down
         return any(REFUSED.search(log.read_text()) for log in base.glob("root/logs/*.log"))
 

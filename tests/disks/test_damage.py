@@ -85,8 +85,7 @@ def test_writers_see_no_error_while_one_replica_is_good(rig: Rig, kind: str) -> 
     assert rig.read() == due
 
 
-@pytest.mark.rotating
-@pytest.mark.parametrize("kind", always(DAMAGES, "flipped data", "truncated"))
+@pytest.mark.parametrize("kind", always(DAMAGES, "flipped data"))
 def test_a_damaged_replica_is_replaced(rig: Rig, kind: str) -> None:
     write_three(rig)
     bad = rig.copies()[:1]

@@ -154,7 +154,12 @@ async def act(device: Device, verb: str, path: str = "", other: str | None = Non
         await kill_at_batch(device, 1, has_effect={"dies": True, "fails": False}[verb])
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except(
+    "1 chmod a, 1 fails",
+    "1 mv a b, 1 write a new, 1 dies, 1 mv b c, 1 rm a",
+    "2 mv a b, 2 sync, 1 dies, 2 rm b, 2 write a new, 2 sync",
+    "1 rm a, 1 fails, 1 write a old, 1 sync, 2 rm a, 2 sync",
+)
 @pytest.mark.parametrize("steps", SCENARIOS)
 def test_a_scenario(steps: str, tmp_path) -> None:
     async def play(drives: Drives) -> None:

@@ -12,15 +12,16 @@ import pytest
 
 from dfs.drive import reading, state, trash
 from dfs.gateway.web.sync import batches, stamps
+from tests.conftest import EVEN_BUGS
 from tests.drive import simulate
-from tests.marks import always, seeds
+from tests.marks import always, fresh_seeds
 from tests.simulation.taps import Taps
 
 KINDS = len(simulate.KINDS)
 
 
-@pytest.mark.rotating
-@pytest.mark.parametrize("seed", seeds(range(40 * KINDS), KINDS))
+@pytest.mark.long_except("3")
+@pytest.mark.parametrize("seed", [*range(40 * KINDS), *fresh_seeds(5 * KINDS)])
 def test_a_seed_passes(seed: int, expected_logs) -> None:
     expected_logs("")
     assert simulate.run(seed) == ""
@@ -73,7 +74,7 @@ BY_SEEDS = {
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", always(BY_SEEDS, "trust_the_trash"))
 def test_seeds_find_a_mutant(name: str, expected_logs) -> None:
-    expected_logs("")
+    expected_logs(EVEN_BUGS)
     tried, beginnings = BY_SEEDS[name]
     with Taps() as taps:
         globals()[name](taps)

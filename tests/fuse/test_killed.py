@@ -68,7 +68,7 @@ async def begun(place: Path, name: str, silence: Silence) -> subprocess.Popen[by
     return program
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("remove")
 @pytest.mark.parametrize("name", CALLS)
 def test_who_waits_for_the_cluster_can_be_killed(tmp_path: Path, name: str, expected_logs) -> None:
     expected_logs("is in use")  # the kernel may release the dead program's files a moment later

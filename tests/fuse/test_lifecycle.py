@@ -183,7 +183,7 @@ def test_what_is_no_directory_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_directory_with_entries_is_warned_of(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
-    expected_logs("is not empty")
+    expected_logs("is not empty", required=True)
     (tmp_path / "entry").touch()
     prepare_mountpoint(str(tmp_path))
 

@@ -108,7 +108,7 @@ def test_close_fails(process: MountProcess, path: Path, number: int) -> None:
         wait_for_failure(process, before)  # closing does not wait for the data
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("1-20480-28", "1025-20480-5", "2-4096-5")
 @pytest.mark.parametrize("number", DISK_ERRORS)
 @pytest.mark.parametrize("how", [os.O_SYNC, os.O_DSYNC, os.O_DSYNC | os.O_DIRECT])
 @pytest.mark.parametrize("access", [os.O_RDWR, os.O_WRONLY, os.O_WRONLY | os.O_APPEND])

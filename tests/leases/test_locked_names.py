@@ -90,7 +90,7 @@ def mixed(directory: int, other: int, number: int) -> Operation:
 WINNERS: dict[Change, int] = {same: 1, move: 1, create: 1, remove_directory: 1}
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("1-create-2", "1-different-3")
 @pytest.mark.parametrize("mounts", [2, 3])
 @pytest.mark.parametrize(
     "change",

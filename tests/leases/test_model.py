@@ -20,11 +20,8 @@ def test_the_protocol_holds(name: str) -> None:
     assert story is None, "\n".join(story)
 
 
-@pytest.mark.rotating
-@pytest.mark.parametrize(
-    ("mutant", "name"),
-    [pytest.param(*x, marks=[] if x[1] in QUICK else pytest.mark.long) for x in FOUND_IN],
-)
+@pytest.mark.long_except("sender-believes-one change")
+@pytest.mark.parametrize(("mutant", "name"), FOUND_IN)
 def test_a_rule_that_is_left_out_is_missed(mutant: str, name: str) -> None:
     _, story, _ = model.explore(mutant, SCENARIOS[name], 1_500_000)
     assert story is not None

@@ -123,7 +123,7 @@ async def chmod_and_append(cluster: SimCluster, one: Client, two: Client, number
 RACES = (read_and_append, cut_and_append, cut_and_open, rewrite_and_read, chmod_and_append)
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("cut_and_append-chunks")
 @pytest.mark.parametrize("small", [True, False], ids=["small", "chunks"])
 @pytest.mark.parametrize("race", RACES, ids=lambda race: race.__name__)
 def test_programs(tmp_path: Path, race: Race, small: bool) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dfs.errors import Failure
+from tests.conftest import EVEN_BUGS
 from tests.marks import always, seeds
 from tests.mirror.rules import MUTANTS, SCENES
 from tests.mirror.sites import play
@@ -13,7 +14,14 @@ from tests.simulation.taps import Taps
 from tests.simulation.violations import Violation
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except(
+    "m1_states_travel_with_their_numbers",
+    "m2_nobody_sees_half_a_round",
+    "m3_a_forged_checksum_lands_nothing",
+    "m4_a_mirror_refuses_all_changes",
+    "m6_a_source_without_the_mirrors_mark_is_not_followed",
+    "m8_a_mirror_compares_after_a_repair",
+)
 @pytest.mark.parametrize("name", SCENES)
 def test_a_rule_holds(name, tmp_path, expected_logs):
     expected_logs("")
@@ -22,7 +30,7 @@ def test_a_rule_holds(name, tmp_path, expected_logs):
 
 @pytest.mark.parametrize("name", always(MUTANTS, "let_root_write"))
 def test_a_mutant_is_found(name, tmp_path, expected_logs):
-    expected_logs("")
+    expected_logs(EVEN_BUGS)
     scene, plant = MUTANTS[name]
     with Taps() as taps:
         plant(taps)  # outside of what may fail: it asserts that the code is as it expects

@@ -25,7 +25,6 @@ from dfs.messages.snapshots import Schedule, SetSchedule
 from master.state import clock_jumps
 from master.state.pack_commands import PutClass
 from tests.conftest import ExpectedLogs
-from tests.marks import always
 from tests.mistakes.site import DAY_S, KEY, OTHER_KEY, YEAR_S, Site, at_site
 from tests.simulation.cluster import KEYS_DIR, PORT
 from tests.simulation.world.network import SimNetwork
@@ -478,24 +477,15 @@ async def a_schedule_cannot_take_its_snapshot(site: Site) -> None:
     await site.call(SetSchedule(Schedule(3600, 24, due_ns)))
 
 
-# These take longest, mostly because a client tries again and again while no write succeeds.
-SLOW_ROWS = (
-    "all_chunkservers_name_one_machine",
-    "there_is_one_chunkserver_and_two_are_needed",
-    "empty_chunkservers_are_stopped",
-    "all_chunkservers_are_behind_firewalls",
-    "the_data_directories_belong_to_root",
-    "master_1_is_cloned_with_its_address",
-    "master_2_is_cloned_with_its_address",
-    "one_server_has_lost_the_key_of_a_class",
-    "a_code_has_too_few_servers",
-    "a_server_with_a_piece_is_stopped",
-    "three_servers_of_2_plus_2_are_stopped",
+@pytest.mark.long_except(
+    "a_chunkserver_is_cloned_to_another_address",
+    "a_firewall_keeps_the_operator_from_the_leader",
+    "an_idle_disk_hangs",
+    "the_cluster_was_set_up_with_clocks_that_were_ahead",
+    "the_only_masters_disk_hangs",
+    "the_settings_of_a_bucket_are_gone",
 )
-
-
-@pytest.mark.rotating
-@pytest.mark.parametrize("name", always(ROWS, *(name for name in ROWS if name not in SLOW_ROWS)))
+@pytest.mark.parametrize("name", ROWS)
 def test_the_verdict_after(name: str, tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs("")
     row = ROWS[name]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 import tomllib
 from importlib.metadata import version
 from pathlib import Path
@@ -24,4 +25,7 @@ def test_every_dependency_is_pinned_to_a_version_that_is_allowed() -> None:
 def test_the_tests_run_with_the_pinned_versions() -> None:
     if Path(os.environ.get("DFS_PINS", "")).resolve() != PINS.resolve():
         pytest.skip("only scripts/test installs them")
-    assert {name: version(name) for name in pins()} == pins()
+    pinned = pins()
+    if sys.version_info >= (3, 14):  # which has it built in
+        del pinned["backports-zstd"]
+    assert {name: version(name) for name in pinned} == pinned

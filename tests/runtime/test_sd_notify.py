@@ -68,6 +68,6 @@ def test_nobody_is_told_without_a_manager(monkeypatch: pytest.MonkeyPatch) -> No
 def test_a_manager_that_is_gone_is_a_warning(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("cannot send READY=1")
+    expected_logs("cannot send READY=1", required=True)
     monkeypatch.setenv(sd_notify.VARIABLE, str(tmp_path / "gone"))
     sd_notify.notify(sd_notify.READY)

@@ -1,6 +1,6 @@
 """Plans that once found a bug, with a description of it.
 
-Every test run includes their first seconds.
+`scripts/test` runs one of them, and `scripts/test --long` the others.
 
 Each bug also has a test of its own next to the code. A plan here shows that runs still reach the
 situation that caused the bug. Whole plans are stored, because a seed gives another plan when there

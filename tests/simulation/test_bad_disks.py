@@ -31,7 +31,7 @@ async def write_and_sync(cluster: SimCluster, file: OpenFile, offset: int, data:
     return clock.monotonic() - began
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("read-5-4", "sync-5-3")
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(
     ("operation", "code"),

@@ -11,17 +11,16 @@ import pytest
 import trio
 
 from tests.conftest import ExpectedLogs
-from tests.marks import NOW, always
+from tests.marks import always
 from tests.simulation.profiles import PROFILES
 from tests.simulation.runner import Job, run_here
 from tests.simulation.world import World
-from tests.support.daily_profiles import DUE
 
 SECONDS = 5.0
 SEED = 1
 
 
-@pytest.mark.parametrize("profile", always(sorted(PROFILES), DUE[NOW.toordinal() % len(DUE)]))
+@pytest.mark.parametrize("profile", always(sorted(PROFILES), "double-losses"))
 def test_a_seed_is_replayed_exactly(profile: str, expected_logs: ExpectedLogs) -> None:
     """Here, where others ran before, and in a process of its own that hashes in its own way."""
     expected_logs("")

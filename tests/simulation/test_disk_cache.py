@@ -16,7 +16,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from master.state import founding
 from master.state.commands import TakeSnapshot
-from tests.conftest import ExpectedLogs
+from tests.conftest import EVEN_BUGS, ExpectedLogs
 from tests.simulation.cluster import CACHE_DIR, CHUNKS, SimCluster
 from tests.simulation.mutants.kinds import DIRECTED
 from tests.simulation.run import innermost
@@ -303,7 +303,7 @@ async def test_a_deleted_cache_is_made_again_by_a_running_client(s: Packs) -> No
 @pytest.mark.long
 @pytest.mark.parametrize("name", [n for n, one in DIRECTED.items() if one.area == "disk_cache"])
 def test_a_mutant_is_found(name: str, tmp_path: Path, expected_logs: ExpectedLogs) -> None:
-    expected_logs("")
+    expected_logs(EVEN_BUGS)
     with Taps() as taps:
         DIRECTED[name].plant(taps)
         with pytest.raises((AssertionError, BaseExceptionGroup)) as raised:

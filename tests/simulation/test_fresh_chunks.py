@@ -126,7 +126,7 @@ def test_no_member_leaves_after_a_missed_fence(tmp_path, expected_logs):
     simulate(tmp_path, 4, scenario)
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("0-full")
 @pytest.mark.parametrize("fault", ["full", "dies"])
 @pytest.mark.parametrize("member", [0, 1, 2])
 def test_a_member_fails_during_the_fence(tmp_path, fault, member, expected_logs):

@@ -37,7 +37,7 @@ async def writes_and_never_commits(
         await trio.sleep_forever()
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("truncate-0")
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("how", ["write", "truncate", "leader"])
 def test_what_a_dead_client_wrote_beyond_the_end_does_not_appear_in_a_gap(

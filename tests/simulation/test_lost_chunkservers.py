@@ -119,7 +119,7 @@ LOSSES: dict[str, Callable[[World, Taps], None]] = {
 }
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("one disk hangs")
 @pytest.mark.parametrize("loss", LOSSES)
 def test_nobody_waits_for_long_when_a_chunkserver_is_lost(
     tmp_path: Path, loss: str, expected_logs: ExpectedLogs

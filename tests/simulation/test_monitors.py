@@ -20,7 +20,7 @@ from master.raft.proposals import Proposals
 from master.raft.transport import PeerTransport
 from master.state.machine import StateMachine
 from master.tables import STATE_TABLES
-from tests.conftest import ExpectedLogs
+from tests.conftest import EVEN_BUGS, ExpectedLogs
 from tests.simulation.mutants import Mutant
 from tests.simulation.profiles import draw
 from tests.simulation.run import Outcome, run
@@ -133,12 +133,12 @@ PLANTED = [
 ]
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("_differ-rules3", "_read_without_lease-rules10")
 @pytest.mark.parametrize(("plant", "rules"), PLANTED)
 def test_a_broken_rule_is_seen(
     plant: Callable[[Taps], None], rules: set[str], tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("")
+    expected_logs(EVEN_BUGS)
     failure = _run(tmp_path, plant).failure
     assert isinstance(failure, Violation), failure
     assert failure.rule in rules

@@ -73,7 +73,7 @@ async def read_all(cluster: SimCluster, wanted: list[bytes]) -> None:
             assert await read_file(reader, FILES[n]) == data
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("disks0")
 @pytest.mark.parametrize("disks", [DISKS, DISKS[:1], DISKS[1:]])
 def test_an_old_copy_of_a_disk_is_never_read_from(
     tmp_path: Path, expected_logs: ExpectedLogs, disks: tuple[str, ...]

@@ -1,29 +1,26 @@
-"""The seeds of every test run: a fixed set, a set that changes daily, and those that found bugs.
+"""The simulator's seeds: fixed ones, fresh ones, and the plans that once found bugs.
 
-A failure shows its seed. `scripts/simulate --profile P --seed S` repeats it on any day.
+A failure shows its seed. `scripts/simulate --profile P --seed S` repeats it.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from dataclasses import replace
 
 import pytest
 
 from tests.conftest import ExpectedLogs
-from tests.marks import NOW, always
+from tests.marks import always, fresh_seeds
 from tests.simulation import report
 from tests.simulation.faults import KINDS
 from tests.simulation.profiles import PROFILES, draw
 from tests.simulation.regressions import REGRESSIONS, Regression
 from tests.simulation.runner import Job, run_here, run_plan
-from tests.support.daily_profiles import DUE
 
 pytestmark = pytest.mark.timeout(600)  # a run bounds itself, by processor time
 
-FIXED, DATED = 3, 3  # seeds of each profile; only the first of each kind is not `long`
+FIXED, FRESH = 3, 3  # seeds of each profile
 SECONDS = 12.0
-TODAY = int(f"{NOW:%Y%m%d}") * 1000
 
 
 def _hold(job: Job) -> None:
@@ -32,21 +29,20 @@ def _hold(job: Job) -> None:
     assert result.reach
 
 
-@pytest.mark.rotating
-@pytest.mark.parametrize("seed", always(map(str, range(FIXED)), "0"))
+@pytest.mark.long_except("double-losses-0", "namespace-0", "streams-0")
+@pytest.mark.parametrize("seed", range(FIXED))
 @pytest.mark.parametrize("profile", sorted(PROFILES))
-def test_a_fixed_seed_holds(profile: str, seed: str, expected_logs: ExpectedLogs) -> None:
+def test_a_fixed_seed_holds(profile: str, seed: int, expected_logs: ExpectedLogs) -> None:
     """Seed 0 packs only in the profile `packs`, since that takes half as long again."""
     expected_logs("")  # the monitor of logs is stricter
-    _hold(Job(profile, int(seed), SECONDS, packs=seed != "0" or profile == "packs"))
+    _hold(Job(profile, seed, SECONDS, packs=seed != 0 or profile == "packs"))
 
 
-@pytest.mark.rotating
-@pytest.mark.parametrize("number", always(map(str, range(DATED)), "0"))
-@pytest.mark.parametrize("profile", always(sorted(PROFILES), *DUE))
-def test_a_seed_of_the_day_holds(profile: str, number: str, expected_logs: ExpectedLogs) -> None:
+@pytest.mark.parametrize("seed", fresh_seeds(FRESH))
+@pytest.mark.parametrize("profile", sorted(PROFILES))
+def test_a_fresh_seed_holds(profile: str, seed: int, expected_logs: ExpectedLogs) -> None:
     expected_logs("")
-    _hold(Job(profile, TODAY + int(number), SECONDS))
+    _hold(Job(profile, seed, SECONDS))
 
 
 @pytest.mark.parametrize("profile", always(sorted(PROFILES), "packs"))
@@ -58,19 +54,11 @@ def test_a_seed_holds_with_a_second_site(profile: str, expected_logs: ExpectedLo
     assert result.reach["mirror.packs"] or profile != "packs"
 
 
-@pytest.mark.rotating
-@pytest.mark.parametrize("part", always(("beginning", "whole"), "beginning"))
+@pytest.mark.long_except("trees-730007")
 @pytest.mark.parametrize("regression", REGRESSIONS, ids=lambda r: r.name)
-def test_a_plan_that_once_failed_holds(
-    regression: Regression, part: str, expected_logs: ExpectedLogs
-) -> None:
-    """What mends each has a test of its own, so its first seconds do for every day."""
+def test_a_plan_that_once_failed_holds(regression: Regression, expected_logs: ExpectedLogs) -> None:
     expected_logs("")
-    plan = regression.plan
-    if part == "beginning":
-        strikes = tuple(strike for strike in plan.strikes if strike.at_s < SECONDS)
-        plan = replace(plan, seconds=min(plan.seconds, SECONDS), strikes=strikes)
-    outcome = run_plan(plan)
+    outcome = run_plan(regression.plan)
     assert outcome.failure is None, "\n".join(report.failure(outcome))
 
 

@@ -80,7 +80,7 @@ def test_a_new_leader_gives_out_no_chunk_before_the_servers_are_back(
     simulate(tmp_path, scenario, seed, knobs=SYNC)
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("2-0")
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("victim", [1, 2, 3])
 def test_a_chunkserver_dies_in_the_middle_of_a_stream(

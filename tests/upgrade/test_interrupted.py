@@ -34,7 +34,7 @@ def ended_at_each_step(begin: Files, work: Work, *, power_loss: bool) -> Iterato
             return
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("then convert-undo-without power")
 @pytest.mark.parametrize("power_loss", [False, True], ids=["killed", "without power"])
 @pytest.mark.parametrize("first", [convert, undo], ids=["convert", "undo"])
 @pytest.mark.parametrize("then", [convert, undo], ids=["then convert", "then undo"])

@@ -77,7 +77,7 @@ DOCUMENTS: dict[str, Callable[[bytes], object]] = {
 }
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("LifecycleConfiguration")
 @pytest.mark.parametrize("root", DOCUMENTS)
 @settings(max_examples=300, deadline=None)
 @given(st.dictionaries(NAMES, ELEMENTS | st.lists(ELEMENTS, max_size=2), max_size=4))

@@ -34,7 +34,7 @@ CHANGES: dict[str, tuple[Change, int]] = {
 }
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("take another file's place")
 @pytest.mark.parametrize("change", CHANGES)
 def test_two_that_change_a_directory_at_once_do_not_stall(
     sides: tuple[Path, Path], change: str

@@ -38,7 +38,7 @@ RACES = [pytest.param(race, id=race.__name__) for race in ROUNDS]
 DISTURBED_S = 30.0
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("attributes", "create_exclusively")
 @pytest.mark.parametrize("race", RACES)
 def test_race(sides: tuple[Path, Path], race: races.Race) -> None:
     race(*sides, Pace(ROUNDS[race], HANG_S))

@@ -81,7 +81,7 @@ def grow(top: Path, random: Random, count: int) -> None:
         os.utime(path, ns=(1, random.getrandbits(60)), follow_symlinks=False)
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("rm-False")
 @pytest.mark.parametrize("is_old", [False, pytest.param(True, marks=pytest.mark.long)])
 @pytest.mark.parametrize("program", REMOVING)
 def test_a_random_tree_comes_back_as_it_was(

@@ -108,7 +108,7 @@ GROWTH = {
 }
 
 
-@pytest.mark.rotating
+@pytest.mark.long_except("ftruncate")
 @pytest.mark.parametrize("growth", GROWTH)
 def test_an_open_file_has_the_bytes_that_another_mount_has_added(
     sides: tuple[Path, Path], growth: str

@@ -30,6 +30,7 @@ from master.state import deferred_sizes, leftovers, queries, recovery, storage_c
 from master.state.level import level_of
 from master.state.pack_commands import CommitPacked, CommitUnpacked, ReplaceBody
 from master.upgrade import Upgrade
+from tests.conftest import EVEN_BUGS
 from tests.simulation.cluster import PORT, Knobs, SimCluster
 from tests.simulation.world import World
 from tests.support import sim_bucket, sim_recovery
@@ -548,7 +549,7 @@ BROKEN_RULES = {
 @pytest.mark.long
 @pytest.mark.parametrize("rule", BROKEN_RULES)
 def test_a_broken_rule_is_noticed(tmp_path, monkeypatch, expected_logs, rule) -> None:
-    expected_logs(".")
+    expected_logs(EVEN_BUGS)
     *planted, test = BROKEN_RULES[rule]
     monkeypatch.setattr(*planted)
     with pytest.raises((AssertionError, Failure)):

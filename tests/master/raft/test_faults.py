@@ -2,7 +2,7 @@
 
 Each seed takes a random subset of the faults and random limits, so that rare combinations are
 reached (a batch of a few commands, a log of a few entries). The monitors of `cluster` watch all
-the while; `DFS_SEEDS` makes more seeds, of which all but the first few are `long`.
+the while; `DFS_SEEDS` makes more seeds, of which all but the first are `long`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from dfs.config import Raft
 from dfs.errors import Failure
 from master.raft import RaftNode
 from tests.conftest import ExpectedLogs
-from tests.marks import seeds
+from tests.marks import fresh_seeds, seeds
 from tests.master.raft.cluster import Broken, Cluster, address_of, name_of
 from tests.master.raft.ledger import Add
 
@@ -209,8 +209,7 @@ class Storm:
                 assert made == b"1", f"addition {number} of client {client} made {made!r} times"
 
 
-@pytest.mark.rotating
-@pytest.mark.parametrize("seed", seeds(SEEDS, 3))
+@pytest.mark.parametrize("seed", [*seeds(SEEDS), *fresh_seeds(8)])
 def test_nothing_acknowledged_is_lost_or_doubled(seed: int, expected_logs: ExpectedLogs) -> None:
     expected_logs("no snapshot")  # the source dies in the middle: the next attempt succeeds
     expected_logs("has gone silent|cannot be reached|it hands over")

@@ -1,0 +1,44 @@
+"""Lets a long run be stopped and continued. The file has a line for each test that has passed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+
+class Progress:
+    """A plugin. Under xdist only the controller uses the file, so all workers collect the same."""
+
+    def __init__(self, config: pytest.Config, path: Path) -> None:
+        self._path = path
+        self._is_worker = hasattr(config, "workerinput")
+        self._called: set[str] = set()  # passed, but not torn down yet
+        if self._is_worker:
+            self._passed = config.workerinput["passed"]
+        else:
+            self._passed = set(path.read_text().splitlines()) if path.exists() else set()
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_configure_node(self, node) -> None:
+        node.workerinput["passed"] = self._passed
+
+    @pytest.hookimpl(trylast=True)  # xdist has added the groups to the ids by then
+    def pytest_collection_modifyitems(
+        self, config: pytest.Config, items: list[pytest.Item]
+    ) -> None:
+        config.hook.pytest_deselected(items=[item for item in items if item.nodeid in self._passed])
+        items[:] = [item for item in items if item.nodeid not in self._passed]
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if self._is_worker or not report.passed:
+            return
+        if report.when == "call":
+            self._called.add(report.nodeid)
+        elif report.when == "teardown" and report.nodeid in self._called:
+            with self._path.open("a") as file:
+                print(report.nodeid, file=file)
+
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        if session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and self._passed:
+            session.exitstatus = pytest.ExitCode.OK

@@ -1,0 +1,77 @@
+"""The reasons for which a test may be skipped in a whole run. Any other skip fails it.
+
+`scripts/test` installs what the tests need. So a test that skips itself usually shows a broken
+installation, and its subject would go unchecked. Reasons are regular expressions.
+"""
+
+from __future__ import annotations
+
+import os
+import platform
+import re
+from pathlib import Path
+
+import pytest
+
+# What no script can install.
+OF_THE_MACHINE = (
+    "older kernel|kernel is older|this kernel repeats no requests",
+    "the kernel is a package of Debian 12",
+    "threads of the kernel cannot be seen",
+    "this file system is in memory|not on ext4",
+    "queue of events is too long",
+    "loop devices|overlay mounts|cgroup2|this root lacks capabilities|network namespaces",
+)
+SET_UP_BY_HAND = ("needs fsx", "needs root, systemd")  # the second is Kubernetes
+INSTALLED_ONLY_FOR_ALL = (
+    "(sshd|testparm|promtool|actionlint) is not installed",
+    "needs helm",
+    "iproute2",
+)
+WITHOUT_ROOT = (
+    "root",
+    "acts as",
+    "mounts cannot be changed",
+    "fusectl",
+    "accounts",
+    "its user sees",
+)
+OUTSIDE_OF_DEBIAN = ("(chromium|nginx|litmus) is not installed",)
+
+
+def allowed_reasons(run: str) -> list[str]:
+    reasons = [*OF_THE_MACHINE, *SET_UP_BY_HAND]
+    if run != "all":
+        reasons += INSTALLED_ONLY_FOR_ALL
+    if os.geteuid() != 0:
+        reasons += WITHOUT_ROOT
+    if platform.freedesktop_os_release()["ID"] != "debian":
+        reasons += OUTSIDE_OF_DEBIAN
+    if not os.environ.get("DFS_PINS", "").endswith("packaging/constraints.txt"):
+        reasons.append("only scripts/test installs them")
+    if Path(__file__).parents[1].joinpath(".git/shallow").exists():
+        reasons.append("history")
+    return reasons
+
+
+class ListedSkips:
+    """A plugin that turns the other skips into failures."""
+
+    def __init__(self, run: str) -> None:
+        self._allowed = re.compile("|".join(allowed_reasons(run)))
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(self):
+        return self._judged((yield))
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_make_collect_report(self):
+        return self._judged((yield))
+
+    def _judged(self, report):
+        if report.skipped and not hasattr(report, "wasxfail"):
+            _, _, reason = report.longrepr
+            if not self._allowed.search(reason):
+                report.outcome = "failed"
+                report.longrepr = f"{reason}. Provide that, or list the reason in tests/skips.py."
+        return report
