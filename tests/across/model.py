@@ -42,6 +42,7 @@ class Model:
         self.ended_links = []
         self.secrets = []  # contents that were only ever in an encrypted class
         self._addresses = {}  # what each name in Cy's "Shared with me" has led to
+        self._folders_before = []  # at the last look at the trail; one may be renamed since
         self._downloads = set()  # user and path, since the last look at the trail
 
     @property
@@ -155,7 +156,8 @@ class Model:
         self.secrets.clear()
 
     def _check_trail(self, actors):
-        folders = tuple(f"{folder}/" for folder in self.folders)
+        folders = tuple(f"{folder}/" for folder in (*self._folders_before, *self.folders))
+        self._folders_before = list(self.folders)
         records = self.office.new_records()
         changes = [
             one

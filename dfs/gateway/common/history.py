@@ -25,8 +25,10 @@ from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import HIDDEN, is_errno, stamp_of
 from dfs.gateway.common.rights import Node, Right, first_allowed
 from dfs.messages.common import Attributes, Credentials
+from dfs.messages.names import GetNames, Names
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import BringBack, How, ListLost, LostName, LostNames, ShowLost
+from dfs.namespace import saves
 from dfs.namespace.permissions import EXECUTE, READ, may, owns
 from dfs.namespace.saves import GAP_NS
 from dfs.namespace.snapshot_inodes import present_of
@@ -189,7 +191,21 @@ class History:
         then, now = await IdentityFinder(self._client).of_versions(inodes)
         if then.number:
             return then.number == now.number
-        return not await self._has_name(present_of(frozen.attributes.inode))
+        inode = present_of(frozen.attributes.inode)
+        return not await self._has_name(inode) and not await self._was_lost_elsewhere(
+            inode, frozen.name
+        )
+
+    async def _was_lost_elsewhere(self, inode: int, name: bytes) -> bool:
+        """Whether the trash shows that a file was renamed before it was replaced or removed."""
+        lost: Names = await self._client.cluster_call(GetNames(inode, lost=True))
+        places = [(folder, last) for folder, last in lost.names if last]
+        here = [last for folder, last in places if folder == self.folder.inode]
+        may_be_save = any(
+            last == name or saves.is_temporary(last) or saves.may_be_backup(last, name)
+            for last in here
+        )
+        return bool(places) and not may_be_save
 
     async def _has_name(self, inode: int) -> bool:
         with ignoring(errno.ENOENT):

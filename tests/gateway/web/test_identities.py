@@ -365,6 +365,26 @@ def test_a_file_that_is_moved_over_is_deleted_and_comes_back_as_itself(tmp_path)
     on_site(tmp_path, work, masters=1)
 
 
+def test_a_snapshot_of_a_file_that_has_moved_on_is_no_version_of_the_next_one(tmp_path):
+    async def work(site):
+        ann, limited = await site.user(ANN), await with_quota(site, "/ann/q")
+        files = {name: await site.put(ANN, f"/ann/{name}", b"old") for name in "abcd"}
+        await snapshots.create(site.mount, b"then")
+        for name in "abc":
+            await ann.good("PATCH", f"files/{files[name]}", {"file_name": f"{name}2"})
+        await move_by_job(site, ann, files["a"], limited)
+        await ann.good("DELETE", "content/ann/b2")
+        await ann.good("PUT", "content/ann/c2", b"saved")
+        await Mount(site, "/ann").run("mv d ~L.tmp; write d; write a; write b; write c")
+        await ann.good("DELETE", "content/ann/~L.tmp")
+        for name in files:
+            file = (await stat(site, f"/ann/{name}")).inode
+            versions = (await ann.good("GET", f"files/{file}/versions"))["versions"]
+            assert [one["how"] for one in versions] == (["snapshot"] if name == "d" else []), name
+
+    on_site(tmp_path, work, masters=1)
+
+
 def test_a_receiver_takes_only_a_copy_out_of_a_share(tmp_path):
     async def work(site):
         ann, bob = await site.user(ANN), await site.user(BOB, 1)
