@@ -333,6 +333,15 @@ class DataPath:
         entry = self._with_version(message.handle, message.version)
         return self._read_from_cache(message, entry) or self._read_from_disk(message, entry)
 
+    def read_at_once(self, message: ReadChunk) -> Reply | None:
+        """Answer a read with a valid range, unless that has to wait."""
+        return self._read_from_cache(message, self._with_version(message.handle, message.version))
+
+    async def read(self, message: ReadChunk) -> Reply:
+        """Answer a read with a valid range."""
+        entry = self._with_version(message.handle, message.version)
+        return self._read_from_cache(message, entry) or await self._read_from_disk(message, entry)
+
     def _read_from_cache(self, message: ReadChunk, entry: ReplicaEntry) -> Reply | None:
         """Read from the page cache, unless the chunk has other work or the data is not there."""
         replica = entry.replica

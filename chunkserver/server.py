@@ -14,6 +14,7 @@ import trio
 
 from chunkserver.advertised_address import own_address
 from chunkserver.checksum_tables import read_tables
+from chunkserver.batched_reads import BatchedReads
 from chunkserver.data_path import DataPath
 from chunkserver.disk.moving import ReplicaMover
 from chunkserver.disk.store import Store
@@ -94,6 +95,8 @@ class ChunkServer:
             packs = self.metrics.packs = PackService(self._env, self._config, *about)
             await packs.storage.load()
             handlers[ReadTables] = partial(read_tables, member, packs)
+            batched = BatchedReads(self._env, self._config.rpc, self.store, data_path, packs)
+            handlers |= batched.handlers()
             address = await self._listen(nursery, packs.around(handlers))
             source = ResyncSource(self._env, self._config, self.store, member, pool, self._address)
             copier = Copier(self._env, self._config, self.store, member, pool)

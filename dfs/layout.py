@@ -17,6 +17,7 @@ NAME_MAX_BYTES = 255
 PATH_MAX_BYTES = 4096
 SYMLINK_MAX_BYTES = 4095
 CONTENTS_MAX_BYTES = 16 * 1024  # largest file whose contents the masters keep
+LOCATED_MAX_BYTES = 4 << 20  # up to this size, a file's chunk location can come with its row
 FILE_MAX_BYTES = 2**63 - 1
 XATTR_NAME_MAX_BYTES = 255
 XATTR_VALUE_MAX_BYTES = 64 * 1024

@@ -48,6 +48,7 @@ class BodyAccess:
     def __init__(self, env: Env, config: Chunkserver, pool: Pool, storage: PackStorage) -> None:
         self._env, self._limits, self._pool, self._storage = env, config.limits, pool, storage
         self._most_bytes = min(2 * STEP_BYTES, config.rpc.max_payload_bytes)
+        self._server = config.id
         self._suspects: dict[str, float] = {}  # address -> until when
         self.decoded_bytes = 0
 
@@ -120,7 +121,9 @@ class BodyAccess:
         self, place: Place, start: int, stop: int, check: Callable[[Buffer], T]
     ) -> T:
         failures: list[Failure] = []
-        replicas = sorted(place.replicas[0], key=self._is_suspect)
+        replicas = sorted(
+            place.replicas[0], key=lambda one: (self._is_suspect(one), one.server != self._server)
+        )
         for is_patient in (False, True):
             for replica in replicas:
                 try:

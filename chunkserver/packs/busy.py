@@ -31,8 +31,12 @@ class BusyChunks:
 
     def note(self, request: Request) -> None:
         """Count a request about a chunk, if a client has sent it."""
-        if request.connection.peer.role != "chunkserver" and len(self._used) < CHUNKS_MAX:
-            self._used[request.message.handle] = None
+        if request.connection.peer.role != "chunkserver":
+            self.note_chunk(request.message.handle)
+
+    def note_chunk(self, handle: int) -> None:
+        if len(self._used) < CHUNKS_MAX:
+            self._used[handle] = None
 
     async def run(self) -> None:
         """Report once an hour, until cancelled."""

@@ -46,15 +46,19 @@ class Parts(NamedTuple):
     storage: PackStorage
 
 
-class _Item(NamedTuple):
+class Item(NamedTuple):
     """An item as it is stored."""
 
     cipher: Cipher
     number: int
     data: Buffer
 
+    def plain(self) -> Buffer:
+        """Return it decrypted, and still compressed."""
+        return self.cipher.decrypt(self.number, self.data)
+
     def decode(self) -> Buffer:
-        return decompress(self.cipher.decrypt(self.number, self.data))
+        return decompress(self.plain())
 
 
 class PackReader:
@@ -76,7 +80,7 @@ class PackReader:
 
         async def load() -> tuple[Recipe, int]:
             found = Recipe.decode((await self._items([at]))[at].decode())
-            return found, PART_BYTES * len(found.parts) + len(found.shape.checksums)
+            return found, memory_bytes(found)
 
         recipe = await self.cache.load(("recipe", at), load)
         if recipe.handle != handle:
@@ -102,8 +106,9 @@ class PackReader:
             self.cache.put(("segment", key), bytes(segments[key]), len(segments[key]))
         return data[offset - start : end - start]
 
-    async def _items(self, keys: Iterable[Key]) -> dict[Key, _Item]:
-        found, missing = dict[Key, _Item](), dict[int, dict[int, None]]()
+    async def _items(self, keys: Iterable[Key], gap_bytes: int = GAP_BYTES) -> dict[Key, Item]:
+        """Return these items, and those between them that were fetched along."""
+        found, missing = dict[Key, Item](), dict[int, dict[int, None]]()
         for key in keys:
             if item := self.cache.get(("item", key)):
                 found[key] = item
@@ -112,12 +117,12 @@ class PackReader:
         for pack, numbers in missing.items():
             place = await self._place(pack)
             try:
-                found |= await self._fetch(place, sorted(numbers))
+                found |= await self._fetch(place, sorted(numbers), gap_bytes)
             except Failure:
                 newer = await self._place(pack, again=True)
                 if newer == place:
                     raise
-                found |= await self._fetch(newer, sorted(numbers))
+                found |= await self._fetch(newer, sorted(numbers), gap_bytes)
         return found
 
     async def _place(self, pack: int, *, again: bool = False) -> Place:
@@ -139,7 +144,7 @@ class PackReader:
         self.cache.put(("place", pack), (places[0], now + PLACE_S), 512 * len(places[0].replicas))
         return places[0]
 
-    async def _fetch(self, place: Place, numbers: Sequence[int]) -> dict[Key, _Item]:
+    async def _fetch(self, place: Place, numbers: Sequence[int], gap_bytes: int) -> dict[Key, Item]:
         async def load() -> tuple[tuple[Index, Cipher], int]:
             index = await self._access.index(place)
             cipher = Cipher(self._storage.key(index.key_digest), index.salt)
@@ -147,9 +152,9 @@ class PackReader:
 
         index, cipher = await self.cache.load(("index", place.body.number), load)
         found, pack = {}, place.body.pack
-        for first, stop in runs(index, [index.position(number) for number in numbers]):
+        for first, stop in runs(index, [index.position(number) for number in numbers], gap_bytes):
             for at, data in enumerate(await self._run(place, index, first, stop), first):
-                key, item = (pack, index.numbers[at]), _Item(cipher, index.numbers[at], data)
+                key, item = (pack, index.numbers[at]), Item(cipher, index.numbers[at], data)
                 found[key] = item
                 if self._ahead_bytes:
                     self.cache.put(("item", key), item._replace(data=bytes(data)), len(data))
@@ -168,13 +173,19 @@ class PackReader:
             return await read_run(self._access, place, index, first, stop)
 
 
-def runs(index: Index, positions: Sequence[int]) -> Iterator[tuple[int, int]]:
+def memory_bytes(recipe: Recipe) -> int:
+    return PART_BYTES * len(recipe.parts) + len(recipe.shape.checksums)
+
+
+def runs(
+    index: Index, positions: Sequence[int], gap_bytes: int = GAP_BYTES
+) -> Iterator[tuple[int, int]]:
     """Yield ranges of places in the index that cover these, each to be fetched at once."""
     if not positions:
         return
     offsets, first, stop = index.offsets, positions[0], positions[0] + 1
     for at in positions[1:]:
-        if offsets[at] - offsets[stop] > GAP_BYTES or offsets[at] - offsets[first] > RUN_BYTES:
+        if offsets[at] - offsets[stop] > gap_bytes or offsets[at] - offsets[first] > RUN_BYTES:
             yield first, stop
             first = at
         stop = at + 1
@@ -196,7 +207,7 @@ def _assemble(
     parts: Sequence[Part],
     skipped: int,
     segments: dict[Key, Buffer],
-    items: Mapping[Key, _Item],
+    items: Mapping[Key, Item],
 ) -> memoryview:
     """Return whole blocks, verified. Adds the segments that it decodes."""
     shape = recipe.shape

@@ -23,6 +23,7 @@ from chunkserver.packs.reader import Ask, PackReader, Parts
 from chunkserver.packs.sources import Sources
 from chunkserver.packs.storage import LABEL, PackStorage
 from chunkserver.packs.stored import StoredBodies
+from chunkserver.packs.stored_ranges import StoredReader
 from chunkserver.resync.copy import Copier
 from dfs.chunk.checksums import checksum, piece_checksums
 from dfs.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION
@@ -83,9 +84,10 @@ class PackService:
         self.storage = PackStorage(env, config)
         self.access = BodyAccess(env, config, pool, self.storage)
         self._parts = Parts(env, ask, self.access, self.storage)
-        self.reader = PackReader(self._parts, config.limits.pack_cache_bytes)
+        self._bodies = StoredBodies(store, address)
+        self.reader = StoredReader(self._parts, config.limits.pack_cache_bytes, self._bodies)
         self.storage.on_key_removed = self.reader.cache.clear
-        self._busy = BusyChunks(env, config.limits.busy_hour_s, ask)
+        self.busy = BusyChunks(env, config.limits.busy_hour_s, ask)
         self._building, self._verifying = trio.Semaphore(1), trio.Semaphore(1)
         self.read_bytes = 0  # of packed chunks, for clients
         self.on_inspected: Callable[[], None] = lambda: None
@@ -98,13 +100,13 @@ class PackService:
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.storage.run)
-            nursery.start_soon(self._busy.run)
+            nursery.start_soon(self.busy.run)
 
     # -- requests of clients and other servers
 
     def around(self, handlers: Handlers) -> Handlers:
         """Return all handlers of the server, given those for replicas."""
-        found = {**handlers, **StoredBodies(self._store, self._address).handlers()}
+        found = {**handlers, **self._bodies.handlers()}
         for kind in (ReadChunk, ReadTable, GetDataMap):
             found[kind] = partial(self._either, handlers[kind])
         for message in (WriteChunk, FindReplica):
@@ -112,11 +114,11 @@ class PackService:
         return found
 
     def _noted(self, handler: Handler, request: Request) -> Any:
-        self._busy.note(request)
+        self.busy.note(request)
         return handler(request)
 
     def _either(self, handler: Handler, request: Request) -> Any:
-        self._busy.note(request)
+        self.busy.note(request)
         if request.message.recipe is None:
             return handler(request)
         return self._at_work(self._from_packs, request)
@@ -134,9 +136,12 @@ class PackService:
         if message.offset < 0 or not 0 <= message.length_bytes <= most:
             raise Failure(Code.BAD_MESSAGE, f"a read has {most} bytes at most")
         data = await self.reader.read(recipe, message.offset, message.length_bytes)
-        self.read_bytes += len(data)
-        self._store.client_bytes += len(data)
+        self.count_read(len(data))
         return Reply(ChunkData(piece_checksums(data, message.offset)), (data,) if len(data) else ())
+
+    def count_read(self, length_bytes: int) -> None:
+        self.read_bytes += length_bytes
+        self._store.client_bytes += length_bytes
 
     def _at_work(
         self, handler: Callable[[Request], Awaitable[T]], request: Request

@@ -9,15 +9,16 @@ Also describes replicas of files' chunks that are about to be packed.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
 from contextlib import suppress
 from functools import partial
 
 from chunkserver.chain import check_version
 from chunkserver.disk.entries import TOGETHER
-from chunkserver.disk.format import pack_bitmap
+from chunkserver.disk.format import block_count, pack_bitmap
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Store
-from dfs.chunk.checksums import verify
+from dfs.chunk.checksums import piece_checksums, verify
 from dfs.chunk.handles import is_of_pack
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
@@ -54,9 +55,26 @@ class StoredBodies:
             await store.sync(handle, clean=True)
         return Done()
 
-    async def _read(self, request: Request) -> Reply:
+    def read_at_once(self, handle: int, offset: int, length_bytes: int) -> memoryview | None:
+        """Return a verified range, if it is in the page cache. Errors are left to `ReadBody`."""
+        store = self._store
+        if not store.has(handle) or store.turns.busy(handle):
+            return None
+        entry = store.find(handle)
+        if entry.replica is None or entry.state is ReplicaState.JOINING:
+            return None
+        with suppress(Failure):
+            entry.directory.must_be_readable()
+            return store.run_inline(entry, entry.replica, partial(_cached, offset, length_bytes))
+        return None
+
+    def _read(self, request: Request) -> Reply | Awaitable[Reply]:
         message: ReadBody = request.message
         _check_range(message.handle, message.offset, message.length_bytes)
+        data = self.read_at_once(message.handle, message.offset, message.length_bytes)
+        return Reply(Done(), (data,)) if data else self._read_from_disk(message)
+
+    async def _read_from_disk(self, message: ReadBody) -> Reply:
         async with self._store.turns.enter(message.handle):
             entry = self._store.find(message.handle)
             entry.directory.must_be_readable()
@@ -95,6 +113,16 @@ def _read(offset: int, length_bytes: int, replica: Replica) -> memoryview:
     """The blocks are verified here, so that this server learns of their damage."""
     before = offset % BLOCK_BYTES
     data, _ = replica.blocks.read_verified(offset - before, before + length_bytes)
+    return data[before : before + length_bytes]
+
+
+def _cached(offset: int, length_bytes: int, replica: Replica) -> memoryview | None:
+    before = offset % BLOCK_BYTES
+    start = offset - before
+    whole_bytes = block_count(before + length_bytes) * BLOCK_BYTES
+    data, checksums = replica.blocks.read(start, whole_bytes, cached=True) or (None, b"")
+    if data is None or piece_checksums(data, start) != checksums:
+        return None
     return data[before : before + length_bytes]
 
 

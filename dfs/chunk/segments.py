@@ -76,6 +76,35 @@ def decompress(item: Buffer) -> Buffer:
         raise Failure(Code.CORRUPT, f"an item cannot be decompressed: {error}") from None
 
 
+def extract(
+    items: memoryview, lengths: Iterable[int], skipped_bytes: int, length_bytes: int
+) -> bytes:
+    """Return a range of the data of consecutive items in their plain form.
+
+    Nothing behind that range is decompressed. Raises Failure CORRUPT.
+    """
+    parts = []
+    missing_bytes = length_bytes
+    for item_bytes in lengths:
+        data = _beginning(items[:item_bytes], skipped_bytes + missing_bytes)
+        parts.append(data[skipped_bytes:])
+        missing_bytes -= len(parts[-1])
+        items = items[item_bytes:]
+        skipped_bytes = 0
+    if missing_bytes:
+        raise Failure(Code.CORRUPT, "the segments of a packed chunk are too short")
+    return b"".join(parts)
+
+
+def _beginning(item: memoryview, most_bytes: int) -> memoryview:
+    if item[:1] == _RAW:
+        return item[1 : 1 + most_bytes]
+    try:
+        return memoryview(zstd.ZstdDecompressor().decompress(item[1:], most_bytes))
+    except zstd.ZstdError as error:
+        raise Failure(Code.CORRUPT, f"an item cannot be decompressed: {error}") from None
+
+
 def key_digest(key: bytes) -> bytes:
     """Return what identifies a key, without giving it away."""
     return _derived(key, b"digest")[:KEY_DIGEST_BYTES]

@@ -55,7 +55,7 @@ from dfs.namespace import queries, read_only, snapshot_inodes
 from dfs.rpc import Endpoint, Identity
 from dfs.rpc.codec import Message
 from dfs.runtime import Env
-from dfs.upgrade.levels import IDENTITY
+from dfs.upgrade.levels import IDENTITY, SPEED
 
 T = TypeVar("T")
 
@@ -123,6 +123,8 @@ class Client(Files):
             return None
         self.shared.meter.read_bytes += row.size_bytes
         self.use.note(inode)
+        self.prefetcher.note(inode)
+        self.prefetcher.take(inode)
         return known.ljust(row.size_bytes, b"\0")
 
     async def lookup(self, parent: int, name: bytes) -> Attributes:
@@ -133,7 +135,8 @@ class Client(Files):
             return self._shown(cached)
         question = partial(queries.lookup, parent=parent, name=name)
         neighbours = not self.shared.leases.held.has_names(parent)
-        wanted = Wanted(parent, (name,), neighbours=neighbours)
+        location = self.shared.sessions.level >= SPEED
+        wanted = Wanted(parent, (name,), neighbours=neighbours, location=location)
         return self._shown(await self.shared.rows.ask(question, wanted))
 
     async def attributes(self, inode: int) -> Attributes:

@@ -29,6 +29,8 @@ from dfs.client.file.snapshot_file import SnapshotFile
 from dfs.client.file.state import FileState
 from dfs.client.file.write_back import WriteBack
 from dfs.client.file_use import FileUse
+from dfs.client.prefetch.first_read import FirstRead
+from dfs.client.prefetch.prefetcher import Prefetcher
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes, Credentials
@@ -66,6 +68,7 @@ class Files:
         self.shared = Shared(env, config, endpoint, nursery, description, self)
         self.locking, self.access_times = self.shared.locking, self.shared.access_times
         self.use = FileUse(self.shared, self._files)
+        self.prefetcher = Prefetcher(self.shared, self._files)
 
     @property
     def open_count(self) -> int:
@@ -96,6 +99,9 @@ class Files:
                 history.version, history.others_synced = row.data_version, True
             file = FileState(self.shared, row, history, self._released, created=created)
             self._files[row.inode] = file
+            file.first_read = FirstRead(self.prefetcher, row.inode)
+        if write and file.first_read:
+            file.first_read.opened_for_writing()
         unchanged = file.learn(row)
         file.handles += 1
         if not created:

@@ -31,3 +31,7 @@ class ClientMeter:
     unanswered_since: float | None = None  # monotonic; since when every attempt at masters failed
     copied_bytes: int = 0  # of shared or frozen chunks, before they were changed
     borrowed_bytes: int = 0  # of such chunks, by overlays
+    fetched_bytes: int = 0  # received from chunkservers, compressed if they were packed
+    awaited_reads: int = 0  # requests to chunkservers in flight, for files that are being read
+    prefetched_bytes: int = 0  # of files that no program had asked for yet
+    prefetch_unused_bytes: int = 0

@@ -5,6 +5,7 @@ Wire ids 90 to 97. `docs/internals/leases.md` describes the protocol.
 
 from __future__ import annotations
 
+from dfs.messages.metadata import ChunkLocation
 from dfs.rpc.codec import Message
 
 
@@ -18,7 +19,8 @@ class Wanted(Message, tag=90):
     added. `own`: the client wants to own the inode, to change its rows by itself. `contents`:
     return a small file's contents. `by_name`: the listing is in the byte order of the names and
     begins after `after_name`. `along`: the client would like these rows, but no lease of another
-    client is recalled only for them; a listing then comes only with a lease.
+    client is recalled only for them; a listing then comes only with a lease. `location`: return the
+    chunk of a file of up to `LOCATED_MAX_BYTES`, or of those that `names` lead to (level 10).
     """
 
     inode: int
@@ -32,6 +34,7 @@ class Wanted(Message, tag=90):
     by_name: bool = False
     after_name: bytes = b""
     along: bool = False
+    location: bool = False
 
 
 class GetRows(Message, tag=91):
@@ -68,6 +71,7 @@ class InodeRows(Message, tag=92):
     contents: bytes | None = None  # of a small file, as a record; None: not sent
     by_name: bool = False
     after_name: bytes = b""
+    location: ChunkLocation | None = None  # of a file's only chunk, for reading; None: not sent
 
 
 class Rows(Message, tag=93):

@@ -315,6 +315,11 @@ def cookies_of(values: Sequence[bytes]) -> list[int]:
     return [cookie for _, _, cookie in _ENTRY.iter_unpack(b"".join(values))]
 
 
+def inodes_of(values: Sequence[bytes]) -> list[int]:
+    """The inodes of many entries of this format. Empty values are left out."""
+    return [inode for _, inode, _ in _ENTRY.iter_unpack(b"".join(values))]
+
+
 def encode_index(inode: int, name: bytes) -> bytes:
     return _INDEXED.pack(FORMAT, inode) + name
 

@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import stat
 from collections.abc import Iterable
+from functools import cached_property
 from itertools import islice
 from typing import Protocol
 
 from dfs.config import MasterLimits
 from dfs.errors import Code, Failure
+from dfs.layout import LOCATED_MAX_BYTES
+from dfs.messages.metadata import ChunkLocation
 from dfs.messages.rows import InodeRows, Rows, Wanted
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import (
@@ -29,7 +32,8 @@ from dfs.namespace.records import (
     range_of,
 )
 from dfs.namespace.tables import CONTENTS, DENTRIES, DIRINDEX, INODES, SYMLINKS, XATTRS, Readable
-from master.state import trash
+from master.state import chunkmap, trash
+from master.state.recovery import recovering
 
 XATTRS_ALONG_BYTES = 4096  # an inode's extended attributes come unasked up to this size
 ALONG_BYTES = 1 << 20  # extended attributes that come unasked, for a whole answer
@@ -129,7 +133,9 @@ class _ReplyBuilder:
         if wanted.own:
             self._granter.want_along(wanted.inode)
         record = Inode.decode(wanted.inode, row)
-        if not wanted.listing or not stat.S_ISDIR(record.mode):
+        if wanted.contents or wanted.location:
+            self._add_rows(record, row, wanted.own, wanted, along=True)
+        elif not wanted.listing or not stat.S_ISDIR(record.mode):
             self._follow(wanted.inode, own=wanted.own)
         elif self._add_rows(record, row, wanted.own, wanted, along=True):
             self._list(record, True, wanted, wanted.after_cookie, wanted.listing)
@@ -178,6 +184,7 @@ class _ReplyBuilder:
         contents: bytes | None = None
         if record.contents and wanted is not None and wanted.contents:
             contents = self._tables.get(CONTENTS, key(inode))
+        is_located = leased and wanted is not None and wanted.location
         self.rows.append(
             InodeRows(
                 inode,
@@ -187,9 +194,25 @@ class _ReplyBuilder:
                 xattrs=xattrs,
                 owned=owned,
                 contents=contents,
+                location=self._location(record) if is_located else None,
             )
         )
         return leased
+
+    def _location(self, record: Inode) -> ChunkLocation | None:
+        """Return the chunk of a small file. Errors are left to `GetChunks`."""
+        if not record.extents or record.size_bytes > LOCATED_MAX_BYTES or self._is_recovering:
+            return None
+        try:
+            chunks = chunkmap.describe(self._tables, record, 0, 1).chunks
+        except Failure:
+            return None
+        return chunks[0] if chunks else None
+
+    @cached_property
+    def _is_recovering(self) -> bool:
+        """Whether the chunk map is being rebuilt from the chunkservers' reports."""
+        return recovering(self._tables) is not None
 
     def _free_up_space(self, length_bytes: int) -> None:
         """Count bytes towards the limit. Raises Failure(TOO_LARGE).
@@ -204,7 +227,9 @@ class _ReplyBuilder:
         pairs = self._tables.scan(XATTRS, *range_of(inode))
         return tuple(part for k, value in pairs for part in (k[8:], value))
 
-    def _follow(self, inode: int, *, own: bool, wanted: bool = True) -> None:
+    def _follow(
+        self, inode: int, *, own: bool, wanted: bool = True, location: bool = False
+    ) -> None:
         """Add the inode that a name leads to.
 
         If it is not `wanted`, it is left out when another client owns it.
@@ -217,7 +242,8 @@ class _ReplyBuilder:
             return
         row = self._row(inode)
         if row is not None:
-            self._add_rows(Inode.decode(inode, row), row, own, along=not owned_by_others)
+            more = Wanted(inode, location=True) if location else None
+            self._add_rows(Inode.decode(inode, row), row, own, more, along=not owned_by_others)
 
     def _add_names(self, directory: Inode, leased: bool, wanted: Wanted) -> None:
         entries = []
@@ -225,7 +251,7 @@ class _ReplyBuilder:
             entry = self._tables.get(DENTRIES, key(directory.number) + name)
             entries.append(entry or b"")
             if entry:
-                self._follow(decode_entry(entry)[0], own=wanted.own)
+                self._follow(decode_entry(entry)[0], own=wanted.own, location=wanted.location)
         row = directory.encode()
         self.rows.append(InodeRows(directory.number, leased, row, wanted.names, tuple(entries)))
 
@@ -274,7 +300,7 @@ class _ReplyBuilder:
             names.append(name)
             entries.append(encode_entry(inode, key_number(index_key, 8)))
             asked = (wanted.listing > 0 and not wanted.along) or name in wanted.names
-            self._follow(inode, own=wanted.own, wanted=asked)
+            self._follow(inode, own=wanted.own, wanted=asked, location=asked and wanted.location)
         self.rows.append(
             InodeRows(
                 directory.number,

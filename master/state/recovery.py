@@ -54,6 +54,7 @@ from dfs.namespace.records import (
     key2,
     key_number,
 )
+from dfs.namespace.tables import Readable
 from dfs.runtime import WriteBatch
 from dfs.upgrade.levels import AT_REST
 from master import tables as names
@@ -89,7 +90,7 @@ class Recovering:
         return head + self.source.encode()
 
 
-def recovering(tables: Tables) -> Recovering | None:
+def recovering(tables: Readable) -> Recovering | None:
     """The recovery in progress, or None."""
     stored = tables.get(names.SETTINGS, RECOVERING_KEY)
     if stored is None:

@@ -7,37 +7,20 @@ This module knows nothing of overlays, truncations or retries with new locations
 from __future__ import annotations
 
 import logging
-from typing import NamedTuple
 
 from dfs.chunk.checksums import verify
+from dfs.client.chunks.batched_reads import OVERHANG_BYTES, Fetched, read_chunks
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
+from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import CheckBlocks, ChunkData, ReadChunk
 from dfs.messages.metadata import ChunkLocation, Replica
-from dfs.runtime.network import Buffer
+from dfs.upgrade.levels import SPEED
 
 log = logging.getLogger(__name__)
 
 LASTING = (Code.CORRUPT, Code.DISK, Code.NO_REPLICA)  # what waiting does not fix
-
-
-class Fetched(NamedTuple):
-    """Verified bytes of a chunk, from `offset` on, with their checksums (`dfs.chunk.checksums`).
-
-    They may begin earlier and end later than what was asked for. They end earlier only where the
-    chunk ends.
-    """
-
-    offset: int
-    data: memoryview
-    checksums: bytes
-
-    def part(self, offset: int, length_bytes: int) -> Buffer:
-        """Return exactly that range. Beyond the chunk's end are zeros."""
-        start = offset - self.offset
-        found = self.data[start : start + length_bytes]
-        return found if len(found) == length_bytes else bytes(found).ljust(length_bytes, b"\0")
 
 
 class ChunkFetcher:
@@ -59,12 +42,16 @@ class ChunkFetcher:
         )
         failures: list[Failure] = []
         for replica in replicas:
+            self._shared.meter.awaited_reads += 1
             try:
-                is_last = replica is replicas[-1]
-                return await self._ask(replica, message, is_last=is_last)
+                fetched = await self._ask(replica, message, is_last=replica is replicas[-1])
+                self._shared.servers.gave_data(replica.server)
+                return fetched
             except Failure as failure:
                 self._note(location, replica, failure)
                 failures.append(failure)
+            finally:
+                self._shared.meter.awaited_reads -= 1
         hopeful = [f for f in failures if f.code not in LASTING]
         if not hopeful and (not replicas or len(replicas) < len(location.replicas)):
             text = f"no replica of chunk {location.handle:x} is reachable"
@@ -74,11 +61,18 @@ class ChunkFetcher:
     async def _ask(self, replica: Replica, message: ReadChunk, *, is_last: bool) -> Fetched:
         """Read from one replica. There is more time if no other can be asked."""
         shared, limits = self._shared, self._shared.limits
+        silence_s = limits.data_timeout_s if is_last else limits.read_timeout_s
+        if self._travels_compressed(message):
+            batch = ReadChunks((message,))
+            (result,) = await read_chunks(shared, replica.address, batch, silence_s=silence_s)
+            if isinstance(result, Failure):
+                raise result
+            return result
         received = await shared.pool.call(
             replica.address,
             message,
             timeout_s=limits.slow_timeout_s,
-            silence_s=limits.data_timeout_s if is_last else limits.read_timeout_s,
+            silence_s=silence_s,
             into=shared.buffers.lend(message.length_bytes),
         )
         data: ChunkData = received.message
@@ -86,22 +80,15 @@ class ChunkFetcher:
         try:
             verify(received.payload, message.offset, data.checksums, about)
         except Failure:
-            if message.recipe is None:
-                await self._report_damage(replica, message)
+            await report_damage(shared, replica, message)
             raise
-        shared.servers.gave_data(replica.server)
+        shared.meter.fetched_bytes += len(received.payload)
         return Fetched(message.offset, received.payload.toreadonly(), data.checksums)
 
-    async def _report_damage(self, replica: Replica, read: ReadChunk) -> None:
-        """Have a server check blocks that it took for good, so that they are repaired."""
-        try:
-            connection = await self._shared.pool.get(replica.address)
-        except Failure as error:
-            name = self._shared.env.name
-            log.info("%s: cannot report damage to %s: %s", name, replica.address, error.message)
-            return
-        message = CheckBlocks(read.handle, read.version, read.offset, read.length_bytes)
-        connection.notify(message)
+    def _travels_compressed(self, read: ReadChunk) -> bool:
+        if read.recipe is None or self._shared.sessions.level < SPEED:
+            return False
+        return read.length_bytes + OVERHANG_BYTES <= self._shared.rpc.max_payload_bytes
 
     def _note(self, location: ChunkLocation, replica: Replica, failure: Failure) -> None:
         self._shared.meter.failed_reads += 1
@@ -115,3 +102,16 @@ class ChunkFetcher:
             failure.message,
             extra=self._locations.extra(location, server=replica.server, code=failure.code.name),
         )
+
+
+async def report_damage(shared: Shared, replica: Replica, read: ReadChunk) -> None:
+    """Have a server check blocks of a replica that it took for good, so that they are repaired."""
+    if read.recipe is not None:
+        return  # the server has verified the items that it sent
+    try:
+        connection = await shared.pool.get(replica.address)
+    except Failure as error:
+        text = "%s: cannot report damage to %s: %s"
+        log.info(text, shared.env.name, replica.address, error.message)
+        return
+    connection.notify(CheckBlocks(read.handle, read.version, read.offset, read.length_bytes))

@@ -46,6 +46,10 @@ class ReadCache:
         """The data has come (`put` it now), or it will not."""
         self._reserved_bytes -= size_bytes
 
+    def has(self, inode: int) -> bool:
+        """Whether anything of the file is cached."""
+        return inode in self._by_inode
+
     def get(self, inode: int, slot: int, start: int, stop: int) -> memoryview | None:
         """Return bytes [start, stop) of the file, if all of them are cached."""
         parts = self.parts(inode, slot, start, stop)

@@ -65,8 +65,7 @@ class _Fetch:
     start: int
     stop: int
     done: trio.Event = field(default_factory=trio.Event)
-    data: memoryview = field(default_factory=lambda: memoryview(b""))
-    failure: Failure | None = None
+    data: memoryview | None = None  # None as well if the fetch has failed
 
 
 class FileReader:
@@ -81,6 +80,7 @@ class FileReader:
     ) -> None:
         self._shared = shared
         self._inode = inode
+        self._locations = locations
         self._overlay = overlay
         self._chunks = ChunkReader(shared, locations, uses_disk_cache=True)
         self._fetches: dict[int, _Fetch] = {}  # by slot; later readers may wait for them, too
@@ -91,8 +91,10 @@ class FileReader:
         self._read_ahead(ahead, start, stop, size_bytes)
         grid = self._shared.grid
         if (slot := grid.slot_at(start)) == grid.slot_at(stop - 1):
-            return await self._piece(slot, start, stop)
-        return b"".join([await self._piece(*piece) for piece in grid.pieces(start, stop)])
+            return await self._piece(slot, start, stop, size_bytes)
+        return b"".join(
+            [await self._piece(*piece, size_bytes) for piece in grid.pieces(start, stop)]
+        )
 
     def read_at_once(
         self, ahead: ReadAhead, start: int, stop: int, size_bytes: int
@@ -145,13 +147,32 @@ class FileReader:
         self._chunks.leave()
         self._shared.cache.drop(self._inode)
 
-    async def _piece(self, slot: int, start: int, stop: int) -> Buffer:
+    async def _piece(self, slot: int, start: int, stop: int, size_bytes: int) -> Buffer:
         cached = await self._cached(slot, start, stop)
         if cached is not None:
             self._shared.meter.cache_hits += 1
             return cached
         self._shared.meter.cache_misses += 1
-        return await self._fetched(start, stop)
+        location = self._locations.known(start // CHUNK_BYTES)
+        if location is None or location.recipe is None or slot in self._fetches:
+            return await self._fetched(start, stop)
+        return await self._whole_blocks(slot, start, stop, size_bytes)
+
+    async def _whole_blocks(self, slot: int, start: int, stop: int, size_bytes: int) -> Buffer:
+        """Read a range of a packed chunk, and keep its blocks: they are decompressed anyway."""
+        first, end = self._shared.grid.bounds(slot)
+        low = max(first, start - start % BLOCK_BYTES)
+        high = min(end, stop + -stop % BLOCK_BYTES, size_bytes)
+        fetch = self._fetches[slot] = _Fetch(slot, low, high)
+        try:
+            data = fetch.data = memoryview(await self._fetched(low, high))
+            if self._fetches.get(slot) is fetch and not self._is_left:
+                self._shared.cache.add(self._inode, slot, low, data)
+            return data[start - low : stop - low]
+        finally:
+            if self._fetches.get(slot) is fetch:
+                del self._fetches[slot]
+            fetch.done.set()
 
     async def _cached(self, slot: int, start: int, stop: int) -> Buffer | None:
         """Return the range if it is cached, unsent, or being fetched already."""
@@ -166,7 +187,7 @@ class FileReader:
         fetch = self._fetches.get(slot)
         if fetch is not None and fetch.start <= start and stop <= fetch.stop:
             await fetch.done.wait()
-            if fetch.failure is None:
+            if fetch.data is not None:
                 return fetch.data[start - fetch.start : stop - fetch.start]
         return None
 
@@ -229,15 +250,15 @@ class FileReader:
     async def _run(self, fetch: _Fetch) -> None:
         try:
             fetch.data = memoryview(await self._fetched(fetch.start, fetch.stop))
-        except Failure as failure:
-            fetch.failure = failure  # a reader that needs the data tries by itself, and raises it
+        except Failure:
+            fetch.data = None  # a reader that needs the data tries by itself, and raises it
         finally:
             self._shared.cache.unreserve(fetch.stop - fetch.start)
         if self._is_left:
             self._chunks.leave()
         if self._fetches.get(fetch.slot) is fetch:
             del self._fetches[fetch.slot]
-            if fetch.failure is None:
+            if fetch.data is not None:
                 self._shared.cache.put(self._inode, fetch.slot, fetch.start, fetch.data)
         fetch.done.set()
 

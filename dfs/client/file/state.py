@@ -20,6 +20,7 @@ from dfs.client.file.data_versions import History
 from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.modification import ChangingFile
 from dfs.client.file.reader import ReadAhead
+from dfs.client.prefetch.first_read import FirstRead
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES, CONTENTS_MAX_BYTES
@@ -50,6 +51,8 @@ class FileState(ChangingFile):
         super().__init__(shared, attributes, history, created=created)
         self._on_released = on_released
         self.handles = 0  # the last one is kept until its data is written
+        self.first_read: FirstRead | None = None
+        self._read_bytes = 0
 
     async def read(self, ahead: ReadAhead, offset: int, length_bytes: int) -> bytes | memoryview:
         """See `OpenFile.read`.
@@ -57,6 +60,8 @@ class FileState(ChangingFile):
         Holes are filled up to the size that the file had before. If it was truncated meanwhile,
         there would be zeros that nobody has written: then it is read again.
         """
+        if self.first_read and self.first_read.is_pending:
+            await self.first_read.wait(self._look_at_once() or await self._look(), offset)
         for _ in range(READ_ROUNDS):
             row = self._look_at_once() or await self._look()
             size_bytes = max(row.size_bytes, self._writes.end)
@@ -69,6 +74,7 @@ class FileState(ChangingFile):
                 await self._look()
             if invalidations == self._invalidations:
                 break
+        self._read_bytes += len(data)
         self._shared.meter.read_bytes += len(data)
         return data
 
@@ -77,10 +83,13 @@ class FileState(ChangingFile):
         row = self._look_at_once()
         if row is None or offset >= row.size_bytes or not self._writes.is_clean:
             return None
+        if self.first_read and self.first_read.is_pending and not self.first_read.at_once():
+            return None
         stop = min(offset + length_bytes, row.size_bytes)
         data = self._reader.read_at_once(ahead, offset, stop, row.size_bytes)
         if data is None or not self._shared.leases.valid():  # this process may have stood still
             return None
+        self._read_bytes += len(data)
         self._shared.meter.read_bytes += len(data)
         return data
 
@@ -250,6 +259,8 @@ class FileState(ChangingFile):
         if not self.handles:
             self._reader.leave()
             self._writes.leave()
+            if self.first_read:
+                self.first_read.closed(self._read_bytes)
             self._on_released(self)
         self._shared.sessions.close_inode(self.inode)
 

@@ -23,7 +23,7 @@ from types import MappingProxyType
 from msgspec.structs import replace
 
 from dfs.messages.common import Attributes
-from dfs.messages.metadata import DirectoryEntry, DirectoryPage
+from dfs.messages.metadata import ChunkLocation, DirectoryEntry, DirectoryPage
 from dfs.messages.rows import InodeRows, Wanted
 from dfs.namespace.records import (
     FIRST_COOKIE,
@@ -33,6 +33,7 @@ from dfs.namespace.records import (
     decode_entry,
     encode_entry,
     encode_index,
+    inodes_of,
     key,
     key2,
     key_number,
@@ -54,6 +55,7 @@ FEW = 256  # names that are sorted faster than a request is answered
 SHOWN_MAX = 16_384  # inodes that keep their decoded attributes, which take more than their rows
 NEAR = 16  # names among which the next directory is looked for
 NAME_BYTES = 200  # of memory for a name or an extended attribute, besides its text
+LOCATION_BYTES = 600  # of memory for the location of a chunk
 NO_NAME = b""  # in place of a dentry: there is no such name
 NO_XATTRS: Mapping[bytes, bytes] = MappingProxyType({})  # most inodes share it
 
@@ -215,6 +217,8 @@ class Known:
     contents: bytes | None = None  # a small file's, as a record; None: not known
     names_bytes: int = 0  # about what all names take that were ever learned here
     xattrs_bytes: int = 0
+    location: ChunkLocation | None = None  # of a small file's chunk (`dfs.client.prefetch`)
+    directory: int = 0  # in which the leader has last shown it; only a hint
 
     def learn(self, row: bytes | Inode | None) -> None:
         """Replace the row."""
@@ -260,6 +264,8 @@ class HeldRows:
         known.target = rows.target or known.target
         if rows.contents is not None:
             known.contents = rows.contents
+        if known.location is None:
+            known.location = rows.location
         if rows.xattrs is not None:
             pairs = zip(rows.xattrs[::2], rows.xattrs[1::2], strict=True)
             known.xattrs = dict(pairs) if rows.xattrs else NO_XATTRS
@@ -273,6 +279,9 @@ class HeldRows:
                 known.names.put(name, entry)
             if rows.by_name:
                 known.names.spell(rows)
+        for inode in inodes_of(rows.entries) if rows.entries else ():
+            if child := self._inodes.get(inode):
+                child.directory = rows.inode
 
     def learn_names(self, rows: InodeRows) -> None:
         """Learn names of a directory that this client owns, if nothing is known of them yet.
@@ -403,6 +412,22 @@ class HeldRows:
             if found is not None and found.contents:
                 yield other
 
+    def directory_of(self, inode: int) -> int:
+        """A directory in which the inode has or had a name; 0 if none is known."""
+        return self._inodes.get(inode, UNKNOWN).directory
+
+    def count_names(self, directory: int) -> int:
+        """How many names the directory's listing has, as far as it is known."""
+        names = self._inodes.get(directory, UNKNOWN).names
+        is_listed = names is not None and (names.ends or names.listed_to or names.spelled)
+        return len(names.entries) if names and is_listed else 0
+
+    def listed(self, directory: int) -> list[tuple[bytes, int]]:
+        """The known names of a directory with their inodes, in the order of their arrival."""
+        entries = (self._inodes.get(directory, UNKNOWN).names or Names()).entries
+        names = [name for name, entry in entries.items() if entry]
+        return list(zip(names, inodes_of(list(entries.values())), strict=True))
+
     def files_after(self, inode: int, count: int) -> Iterator[int]:
         """Files with the next numbers: files are mostly used in the order of their creation."""
         for other in range(inode + 1, inode + 1 + count):
@@ -438,6 +463,7 @@ class HeldRows:
                 if stat.S_ISDIR(inode.mode):
                     known.names = Names(ends=True)
             known.learn(inode)
+            known.location = None
         for row_key, value in changes.get(DENTRIES, {}).items():
             names = self._inodes[key_number(row_key)].names
             assert names is not None
@@ -486,19 +512,31 @@ class HeldRows:
         if known is None:
             return
         known.learn(None)
-        known.xattrs = known.contents = None
+        known.xattrs = known.contents = known.location = None
         if known.names is not None:
             for name in names:
                 known.names.invalidate(name)
 
+    def has_contents(self, inode: int) -> bool:
+        return self._inodes.get(inode, UNKNOWN).contents is not None
+
+    def location(self, inode: int) -> ChunkLocation | None:
+        """A small file's chunk. It is the same object for as long as the file is unchanged."""
+        return self._inodes.get(inode, UNKNOWN).location
+
     def contents_bytes(self, inode: int) -> int:
-        """The size of the record with a small file's bytes; 0 if none is here."""
-        return len(self._inodes.get(inode, UNKNOWN).contents or b"")
+        """The memory that a small file's bytes take, or their location; 0 if neither is here."""
+        known = self._inodes.get(inode, UNKNOWN)
+        return len(known.contents or b"") + (LOCATION_BYTES if known.location else 0)
 
     def evict_contents(self, inode: int) -> None:
-        """Evict a small file's bytes, and nothing else of it."""
-        if inode in self._inodes:
-            self._inodes[inode].contents = None
+        """Evict a small file's bytes or their location, and nothing else of it."""
+        if known := self._inodes.get(inode):
+            known.contents = known.location = None
+
+    def evict_location(self, inode: int) -> None:
+        if known := self._inodes.get(inode):
+            known.location = None
 
     def drop(self, inode: int) -> None:
         """Evict all of the inode."""

@@ -134,7 +134,7 @@ class Leases:
             inode, state = sent.inode, self._states.get(sent.inode, NO_STATE)
             if sent.leased and not (state.requests or state.uncommitted):
                 self.held.take(sent)
-                if sent.contents:
+                if sent.contents or sent.location:
                     self._contents.count(inode)
             elif self.owns(inode):
                 self.held.learn_names(sent)

@@ -9,7 +9,7 @@ uncommitted changes. So these are committed first, and meanwhile nothing is chan
 from __future__ import annotations
 
 import errno
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from itertools import count
 from typing import TypeVar
@@ -153,6 +153,13 @@ class RowReader:
                 rows = await self._get(wanted)
                 rest_s *= 2  # a slow client may have got the rows back meanwhile
         return rows
+
+    async def fetch_along(self, wanted: Sequence[Wanted]) -> None:
+        """Ask for rows that no program needs yet. Those that come with leases are held."""
+        leases = self._leases
+        await self._leader.ask(
+            lambda: GetRows(leases.session.number, tuple(wanted)), Rows, arrived=leases.arrived
+        )
 
     async def _get(self, wanted: tuple[Wanted, ...]) -> Rows | None:
         """The leader's rows; None if they may lack a change that was made here meanwhile."""

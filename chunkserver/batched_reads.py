@@ -1,0 +1,115 @@
+"""Answers requests that read several chunks, replicated or packed.
+
+Each read succeeds or fails by itself, with the checks of a single read. If all data is in this
+server's page cache, the answer needs neither a task nor a thread. Otherwise the replicas are opened
+and loaded together, and neighbours in a pack are fetched together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Sequence
+
+from chunkserver.data_path import DataPath
+from chunkserver.disk.entries import TOGETHER
+from chunkserver.disk.loading import load_together
+from chunkserver.disk.store import Store
+from chunkserver.packs.service import PackService
+from chunkserver.packs.stored_ranges import StoredRange
+from dfs.config import Rpc
+from dfs.errors import Code, Failure
+from dfs.messages.batched_reads import READS_MAX, ChunkRanges, RangeData, ReadChunks
+from dfs.messages.chunks import ReadChunk
+from dfs.rpc import Handlers, Reply, Request
+from dfs.rpc.problem import Problem, to_problem
+from dfs.rpc.service import at_work
+from dfs.runtime import Buffer, Env
+
+Results = dict[ReadChunk, StoredRange | Failure]
+
+
+class BatchedReads:
+    """The handler of `ReadChunks`."""
+
+    def __init__(
+        self, env: Env, rpc: Rpc, store: Store, data_path: DataPath, packs: PackService
+    ) -> None:
+        self._clock = env.clock
+        self._most_bytes = rpc.max_payload_bytes
+        self._store = store
+        self._data_path = data_path
+        self._packs = packs
+
+    def handlers(self) -> Handlers:
+        return {ReadChunks: self._read}
+
+    def _read(self, request: Request) -> Reply | Awaitable[Reply]:
+        message: ReadChunks = request.message
+        self._check(message.reads)
+        results: Results = {}
+        for read in message.reads:
+            if not message.ahead:
+                self._packs.busy.note_chunk(read.handle)
+            if (result := self._at_once(read)) is not None:
+                results[read] = result
+        if len(results) == len(message.reads):
+            return self._reply(message.reads, results)
+        return self._read_rest(request, results)
+
+    def _check(self, reads: Sequence[ReadChunk]) -> None:
+        is_negative = any(read.offset < 0 or read.length_bytes < 0 for read in reads)
+        total_bytes = sum(read.length_bytes for read in reads)
+        if is_negative or len(reads) > READS_MAX or total_bytes > self._most_bytes:
+            text = f"a request has at most {READS_MAX} reads of {self._most_bytes} bytes in all"
+            raise Failure(Code.BAD_MESSAGE, text)
+
+    def _at_once(self, read: ReadChunk) -> StoredRange | Failure | None:
+        if read.recipe is not None:
+            return self._packs.reader.stored_at_once(read)
+        try:
+            reply = self._data_path.read_at_once(read)
+        except Failure as failure:
+            return failure
+        return None if reply is None else _range_of(read, reply)
+
+    async def _read_rest(self, request: Request, results: Results) -> Reply:
+        reads: tuple[ReadChunk, ...] = request.message.reads
+        missing = [read for read in reads if read not in results]
+        if packed := [read for read in missing if read.recipe is not None]:
+            results |= await at_work(self._clock, request, self._packs.reader.stored(packed))
+        replicated = [read for read in missing if read.recipe is None]
+        for first in range(0, len(replicated), TOGETHER):
+            if first:
+                request.is_at_work()
+            results |= await self._from_disks(replicated[first : first + TOGETHER])
+        return self._reply(reads, results)
+
+    async def _from_disks(self, reads: Sequence[ReadChunk]) -> Results:
+        await self._store.open_together(read.handle for read in reads)
+        results = {read: result for read in reads if (result := self._at_once(read)) is not None}
+        cold = [read for read in reads if read not in results]
+        await load_together(self._store, cold)
+        for read in cold:
+            try:
+                results[read] = _range_of(read, await self._data_path.read(read))
+            except Failure as failure:
+                results[read] = failure
+        return results
+
+    def _reply(self, reads: Sequence[ReadChunk], results: Results) -> Reply:
+        described: list[RangeData | Problem] = []
+        payload: list[Buffer] = []
+        for read in reads:
+            result = results[read]
+            if isinstance(result, Failure):
+                described.append(to_problem(result))
+                continue
+            described.append(result.about)
+            payload += result.buffers
+            if read.recipe is not None:
+                self._packs.count_read(result.about.length_bytes)
+        return Reply(ChunkRanges(tuple(described)), payload)
+
+
+def _range_of(read: ReadChunk, reply: Reply) -> StoredRange:
+    length_bytes = sum(map(len, reply.payload))
+    return StoredRange(RangeData(read.offset, length_bytes, reply.message.checksums), reply.payload)

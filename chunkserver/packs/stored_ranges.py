@@ -1,0 +1,156 @@
+"""Reads ranges of packed chunks as they are stored, for clients that decompress them.
+
+Items are verified by their pack's index, and decrypted. The client verifies the writer's checksums
+(C5). A range with a hole is put together here instead. Whatever cannot be read at once from this
+server's page cache takes the way of `PackReader`, which also finds and reports all errors.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from chunkserver.packs.reader import GAP_BYTES, Item, Key, PackReader, Parts, memory_bytes, runs
+from chunkserver.packs.stored import StoredBodies
+from dfs.chunk.checksums import piece_checksums
+from dfs.chunk.recipes import Recipe
+from dfs.errors import Failure
+from dfs.layout import BLOCK_BYTES
+from dfs.messages.batched_reads import RangeData
+from dfs.messages.chunks import ReadChunk
+from dfs.messages.packs import Body
+from dfs.runtime import Buffer
+
+
+class StoredRange(NamedTuple):
+    """The result of one read, and its part of the answer's payload."""
+
+    about: RangeData
+    buffers: Sequence[Buffer]
+
+
+class _Blocks:
+    """The whole blocks that a read touches, and the segments that have them."""
+
+    def __init__(self, recipe: Recipe, read: ReadChunk) -> None:
+        shape = self._shape = recipe.shape
+        end = read.offset + read.length_bytes
+        self._start = read.offset - read.offset % BLOCK_BYTES
+        self._stop = min(end + -end % BLOCK_BYTES, shape.length_bytes)
+        self.keys: list[Key] = []  # none if the range is empty or has a hole
+        if self._start >= self._stop:
+            return
+        data_bytes = shape.data_before(self._stop) - shape.data_before(self._start)
+        if data_bytes == self._stop - self._start:
+            parts, self._skipped_bytes = recipe.covering(self._start, self._stop)
+            self.keys = [(part.pack, part.item) for part in parts]
+
+    def stored(self, items: Mapping[Key, Item]) -> StoredRange:
+        buffers = [items[key].plain() for key in self.keys]
+        about = RangeData(
+            offset=self._start,
+            length_bytes=self._stop - self._start,
+            checksums=self._shape.checksums_of(self._start, self._stop),
+            items=tuple(map(len, buffers)),
+            skipped_bytes=self._skipped_bytes,
+        )
+        return StoredRange(about, buffers)
+
+
+class StoredReader(PackReader):
+    """The reader for a server's clients. Its reads must name a recipe."""
+
+    def __init__(self, parts: Parts, cache_bytes: int, bodies: StoredBodies) -> None:
+        super().__init__(parts, cache_bytes)
+        self._bodies = bodies
+
+    def stored_at_once(self, read: ReadChunk) -> StoredRange | None:
+        """Return the range, unless that has to wait or fails."""
+        assert read.recipe is not None
+        with suppress(Failure):
+            recipe = self.cache.get(("recipe", read.recipe))
+            if recipe is None and (items := self._items_at_once([read.recipe])):
+                recipe = self._keep_recipe(read.recipe, items[read.recipe])
+            if recipe is not None and recipe.handle == read.handle:
+                blocks = _Blocks(recipe, read)
+                if items := self._items_at_once(blocks.keys):
+                    return blocks.stored(items)
+        return None
+
+    async def stored(self, reads: Sequence[ReadChunk]) -> dict[ReadChunk, StoredRange | Failure]:
+        """Return the result of each read."""
+        items: dict[Key, Item] = {}
+        if len(reads) > 1:
+            try:
+                items = await self._items_of_all(reads)
+            except Failure as failure:
+                if failure.retryable:  # each of them would wait as long again
+                    return dict.fromkeys(reads, failure)
+        results: dict[ReadChunk, StoredRange | Failure] = {}
+        for read in reads:
+            try:
+                results[read] = await self._stored(read, items)
+            except Failure as failure:
+                results[read] = failure
+        return results
+
+    async def _stored(self, read: ReadChunk, items: dict[Key, Item]) -> StoredRange:
+        assert read.recipe is not None
+        recipe = await self.recipe(read.handle, read.recipe)
+        blocks = _Blocks(recipe, read)
+        if blocks.keys:
+            items |= await self._items(key for key in blocks.keys if key not in items)
+            return blocks.stored(items)
+        data = await self.read(recipe, read.offset, read.length_bytes)
+        about = RangeData(read.offset, len(data), piece_checksums(data, read.offset))
+        return StoredRange(about, [data] if data else [])
+
+    async def _items_of_all(self, reads: Sequence[ReadChunk]) -> dict[Key, Item]:
+        """Fetch recipes and segments in few runs.
+
+        A recipe follows its chunk's segments. So what lies between the recipes of files that were
+        packed in a row is needed, too.
+        """
+        recipes = {read.recipe: self.cache.get(("recipe", read.recipe)) for read in reads}
+        unknown = [key for key, recipe in recipes.items() if key and recipe is None]
+        gap_bytes = GAP_BYTES + 2 * sum(read.length_bytes for read in reads) // len(reads)
+        items = await self._items(unknown, gap_bytes)
+        for key in unknown:
+            recipes[key] = self._keep_recipe(key, items[key])
+        keys = [key for read in reads for key in _Blocks(recipes[read.recipe], read).keys]
+        return items | await self._items(key for key in keys if key not in items)
+
+    def _keep_recipe(self, key: Key, item: Item) -> Recipe:
+        recipe = Recipe.decode(item.decode())
+        self.cache.put(("recipe", key), recipe, memory_bytes(recipe))
+        return recipe
+
+    def _items_at_once(self, keys: Iterable[Key]) -> dict[Key, Item] | None:
+        by_pack: dict[int, set[int]] = {}
+        for pack, number in keys:
+            by_pack.setdefault(pack, set()).add(number)
+        found = {}
+        for pack, numbers in by_pack.items():
+            place, valid_until = self.cache.get(("place", pack)) or (None, 0.0)
+            if place is None or valid_until <= self._env.clock.monotonic():
+                return None
+            opened = self.cache.get(("index", place.body.number))
+            if opened is None:
+                return None
+            index, cipher = opened
+            for first, stop in runs(index, sorted(map(index.position, numbers))):
+                data = self._from_own_disk(place.body, index.offsets[first], index.offsets[stop])
+                if data is None:
+                    return None
+                for at, item in enumerate(index.split(first, stop, data), first):
+                    found[pack, index.numbers[at]] = Item(cipher, index.numbers[at], item)
+        return found
+
+    def _from_own_disk(self, body: Body, start: int, stop: int) -> memoryview | None:
+        if body.bucket:
+            return None
+        piece, within = divmod(start, body.piece_bytes)
+        if within + stop - start > body.piece_bytes:
+            return None
+        return self._bodies.read_at_once(body.handles[piece], within, stop - start)

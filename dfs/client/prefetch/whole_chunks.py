@@ -1,0 +1,88 @@
+"""Fetches the chunks of many small files with few requests.
+
+Each chunk gets one attempt, at one server. A chunk that fails has no data afterwards, and no error
+is raised: the ordinary reader tries all replicas, and reports what remains.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import trio
+
+from dfs.client.chunks.batched_reads import read_chunks
+from dfs.client.chunks.fetching import report_damage
+from dfs.client.shared import Shared
+from dfs.errors import Code, Failure
+from dfs.messages.batched_reads import ReadChunks
+from dfs.messages.chunks import ReadChunk
+from dfs.messages.metadata import ChunkLocation, Replica
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class Chunk:
+    """The only chunk of a file that has `size_bytes`."""
+
+    location: ChunkLocation
+    size_bytes: int
+    data: memoryview | None = None
+
+    def read(self) -> ReadChunk:
+        location = self.location
+        return ReadChunk(location.handle, location.version, 0, self.size_bytes, location.recipe)
+
+
+def is_plain(location: ChunkLocation, size_bytes: int) -> bool:
+    """Whether the file's bytes are just those that a server has of that chunk."""
+    is_truncated = location.cut_bytes is not None and location.cut_bytes < size_bytes
+    return not (location.fresh or location.bases or is_truncated)
+
+
+async def fetch(shared: Shared, chunks: Sequence[Chunk], *, ahead: bool) -> None:
+    """Give the chunks their data. `ahead`: no program has asked for it yet."""
+    groups = _by_server(shared, [chunk for chunk in chunks if chunk.data is None])
+    if len(groups) == 1:
+        server, group = groups.popitem()
+        await _ask(shared, server, group, ahead)
+    elif groups:
+        async with trio.open_nursery() as nursery:
+            for server, group in groups.items():
+                nursery.start_soon(_ask, shared, server, group, ahead)
+
+
+def _by_server(shared: Shared, chunks: Sequence[Chunk]) -> dict[Replica, list[Chunk]]:
+    """A chunk goes to a server that is asked anyway, if one of these has it."""
+    groups: dict[Replica, list[Chunk]] = {}
+    for chunk in chunks:
+        location = chunk.location
+        servers = [server for server in groups if server in location.replicas]
+        if not servers:
+            is_packed = location.recipe is not None
+            servers = shared.servers.order(location.replicas, location.handle, is_packed=is_packed)
+        if servers and not shared.servers.has_failed(servers[0].server):
+            groups.setdefault(servers[0], []).append(chunk)
+    return groups
+
+
+async def _ask(shared: Shared, server: Replica, chunks: Sequence[Chunk], ahead: bool) -> None:
+    message = ReadChunks(tuple(chunk.read() for chunk in chunks), ahead=ahead)
+    silence_s = shared.limits.read_timeout_s
+    try:
+        results = await read_chunks(shared, server.address, message, silence_s=silence_s)
+    except Failure as failure:
+        shared.meter.failed_reads += 1
+        if failure.code is not Code.OVERLOADED:
+            shared.servers.failed(server.server)
+        log.info("%s: no files from %s: %s", shared.env.name, server.address, failure.message)
+        return
+    for chunk, result in zip(chunks, results, strict=True):
+        if not isinstance(result, Failure):
+            chunk.data = memoryview(result.part(0, chunk.size_bytes))
+        elif result.code is Code.CORRUPT:
+            shared.meter.checksum_mismatches += 1
+            shared.servers.failed(server.server)
+            await report_damage(shared, server, chunk.read())

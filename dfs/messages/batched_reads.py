@@ -1,0 +1,48 @@
+"""Reads of several chunks in one request, from level 10 on. Wire ids 1140 to 1142.
+
+This is also how packed data travels compressed. A request names chunks, never a range of a pack,
+and an answer has only segments of these chunks.
+"""
+
+from __future__ import annotations
+
+from dfs.messages.chunks import ReadChunk
+from dfs.rpc.codec import Message
+from dfs.rpc.problem import Problem
+
+READS_MAX = 256  # of one request
+
+
+class ReadChunks(Message, tag=1140):
+    """Answers ChunkRanges. The lengths together may be as large as that of one `ReadChunk`.
+
+    `ahead`: no program has asked for the data yet, so this does not count as use of the chunks.
+    """
+
+    reads: tuple[ReadChunk, ...]
+    ahead: bool = False
+
+
+class RangeData(Message, tag=1141):
+    """Bytes of a chunk that include the requested ones, as far as the chunk has them.
+
+    Without `items`, the payload has these bytes. Otherwise it has segments in their plain form
+    (`dfs.chunk.segments`), and `items` are their lengths. The bytes then begin `skipped_bytes` into
+    the first segment, and are whole blocks. `checksums` are as in `ChunkData`.
+    """
+
+    offset: int
+    length_bytes: int
+    checksums: bytes
+    items: tuple[int, ...] = ()
+    skipped_bytes: int = 0
+
+    @property
+    def payload_bytes(self) -> int:
+        return sum(self.items) if self.items else self.length_bytes
+
+
+class ChunkRanges(Message, tag=1142):
+    """A result for each read. The payload has their data in the same order."""
+
+    results: tuple[RangeData | Problem, ...]
