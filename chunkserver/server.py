@@ -13,8 +13,8 @@ from typing import Any
 import trio
 
 from chunkserver.advertised_address import own_address
-from chunkserver.checksum_tables import read_tables
 from chunkserver.batched_reads import BatchedReads
+from chunkserver.checksum_tables import read_tables
 from chunkserver.data_path import DataPath
 from chunkserver.disk.moving import ReplicaMover
 from chunkserver.disk.store import Store

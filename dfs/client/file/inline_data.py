@@ -67,6 +67,10 @@ class SmallFile:
                 self._learn(data)
         return self._data
 
+    def load_at_once(self) -> bytes | None:
+        """Like `load`, but None as well if the leader would have to be asked."""
+        return self._data if self._known else self._shared.rows.known(queries.contents, self._inode)
+
     def _learn(self, data: bytes | None) -> None:
         self._data, self._known = data, True
         self._turn += 1

@@ -99,7 +99,12 @@ class FileReader:
     def read_at_once(
         self, ahead: ReadAhead, start: int, stop: int, size_bytes: int
     ) -> Buffer | None:
-        """Like `read`, if a file on this machine has the bytes. Nothing may be unsent."""
+        """Like `read`, if this machine has the bytes. Nothing may be unsent."""
+        if size_bytes <= self._shared.grid.packet_bytes:  # one slot, so nothing to read ahead
+            cached = self._shared.cache.get(self._inode, 0, start, stop)
+            if cached is not None:
+                self._shared.meter.cache_hits += 1
+                return cached
         index, within = divmod(start, CHUNK_BYTES)
         if not self._chunks.may_read_at_once or within + stop - start > CHUNK_BYTES:
             return None

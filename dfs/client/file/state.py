@@ -86,7 +86,11 @@ class FileState(ChangingFile):
         if self.first_read and self.first_read.is_pending and not self.first_read.at_once():
             return None
         stop = min(offset + length_bytes, row.size_bytes)
-        data = self._reader.read_at_once(ahead, offset, stop, row.size_bytes)
+        data: Buffer | None
+        if row.size_bytes <= CONTENTS_MAX_BYTES and (small := self._small.load_at_once()):
+            data = small[offset:stop].ljust(stop - offset, b"\0")
+        else:
+            data = self._reader.read_at_once(ahead, offset, stop, row.size_bytes)
         if data is None or not self._shared.leases.valid():  # this process may have stood still
             return None
         self._read_bytes += len(data)

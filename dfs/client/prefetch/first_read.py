@@ -46,4 +46,6 @@ class FirstRead:
         if self._is_writable:
             self._prefetcher.drop(self._inode)
         else:
-            self._prefetcher.account(ahead_bytes=self._ahead_bytes, read_bytes=read_bytes)
+            self._prefetcher.closed(
+                self._inode, ahead_bytes=self._ahead_bytes, read_bytes=read_bytes
+            )

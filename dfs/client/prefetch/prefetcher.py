@@ -137,8 +137,15 @@ class Prefetcher:
         self._start_batches()
         return file.ahead_bytes
 
-    def account(self, *, ahead_bytes: int, read_bytes: int) -> None:
-        """So much of a file was read ahead, and so much of it was read in the end."""
+    def closed(self, inode: int, *, ahead_bytes: int, read_bytes: int) -> None:
+        """So much of the file was read ahead, and so much of it was read in the end."""
+        if self._shared.hard and 0 < ahead_bytes <= read_bytes:
+            self._shared.cache.drop(
+                inode
+            )  # a mount's kernel has it, and the next files need memory
+        self._account(ahead_bytes=ahead_bytes, read_bytes=read_bytes)
+
+    def _account(self, *, ahead_bytes: int, read_bytes: int) -> None:
         unused_bytes = max(0, ahead_bytes - read_bytes)
         self._shared.meter.prefetch_unused_bytes += unused_bytes
         balance = self._wasted_bytes + unused_bytes - read_bytes // READ_PER_WASTED
@@ -192,7 +199,7 @@ class Prefetcher:
 
     def _discard(self, file: _File) -> None:
         self._remove(file)
-        self.account(ahead_bytes=file.ahead_bytes, read_bytes=0)
+        self._account(ahead_bytes=file.ahead_bytes, read_bytes=0)
 
     def _expire(self) -> None:
         limit = self._shared.env.clock.monotonic() - UNUSED_S

@@ -44,6 +44,10 @@ def is_plain(location: ChunkLocation, size_bytes: int) -> bool:
 
 async def fetch(shared: Shared, chunks: Sequence[Chunk], *, ahead: bool) -> None:
     """Give the chunks their data. `ahead`: no program has asked for it yet."""
+    if shared.disk_cache:
+        ranges = [(chunk.location, 0, chunk.size_bytes) for chunk in chunks]
+        for chunk, data in zip(chunks, await shared.disk_cache.read_many(ranges), strict=True):
+            chunk.data = data
     groups = _by_server(shared, [chunk for chunk in chunks if chunk.data is None])
     if len(groups) == 1:
         server, group = groups.popitem()
@@ -82,6 +86,10 @@ async def _ask(shared: Shared, server: Replica, chunks: Sequence[Chunk], ahead: 
     for chunk, result in zip(chunks, results, strict=True):
         if not isinstance(result, Failure):
             chunk.data = memoryview(result.part(0, chunk.size_bytes))
+            if shared.disk_cache:
+                shared.disk_cache.store(
+                    chunk.location, result.offset, result.data, result.checksums
+                )
         elif result.code is Code.CORRUPT:
             shared.meter.checksum_mismatches += 1
             shared.servers.failed(server.server)
