@@ -387,7 +387,7 @@ class ClientLimits:
     sign_of_life_s: float = 1.0
     leased_inodes: int = 50_000  # inodes whose metadata is cached
     small_files_bytes: int = 16 << 20  # size of the cache for the contents of small files
-    contents_along: int = 32  # small files that are read ahead together with a requested one
+    contents_along: int = 32  # files of a directory that are read ahead at a time; 0: none
     places: int = 64  # new chunks that are preallocated at a time
     place_s: float = 10.0  # how long a preallocated chunk may be used
     # How long a client may keep an inode that it has just got, although others want it.

@@ -127,6 +127,7 @@ PROFILES = {
                 "snapshots",
                 "logs",
                 "trees",
+                "folders",
             ),
         ),
         Profile(
@@ -169,6 +170,12 @@ PROFILES = {
             "turns",
             "files changed in turn: cuts, growth, holes, ends of chunks",
             ("turns",),
+            (*ALWAYS, *DISKS, "everything", "operations", "client deaths"),
+        ),
+        Profile(
+            "folders",
+            "small files read in order and prefetched, while single ones change",
+            ("folders",),
             (*ALWAYS, *DISKS, "everything", "operations", "client deaths"),
         ),
         Profile(

@@ -16,6 +16,8 @@ from chunkserver.packs import reader
 from dfs.chunk import segments
 from dfs.chunk.checksums import piece_checksums
 from dfs.client import classes, snapshots
+from dfs.client.chunks.fetching import ChunkFetcher
+from dfs.client.prefetch import whole_chunks
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
@@ -429,6 +431,24 @@ def test_a_read_with_bad_memory_gives_no_wrong_bytes(tmp_path: Path) -> None:
             return data[::-1] if len(data) > 10 * KIB and faults and faults.pop() else data
 
         taps.replace(reader, "decompress", decompress)
+        # An older client leaves the decompression to the server.
+        taps.replace(ChunkFetcher, "_travels_compressed", lambda *_: False)
+        taps.replace(whole_chunks, "is_plain", lambda *_: False)
+        await p.check()
+        assert not faults
+
+    play(tmp_path, 3, scenario)
+
+
+def test_a_client_with_bad_memory_reads_no_wrong_bytes(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        await coded(p, 0, 0)
+        faults, extract = [1], segments.extract
+
+        def extract_badly(*arguments) -> bytes:
+            return extract(*arguments)[:: -1 if faults and faults.pop() else 1]
+
+        taps.replace(segments, "extract", extract_badly)
         await p.check()
         assert not faults
 

@@ -1,4 +1,4 @@
-"""Read-ahead across files (`docs/internals/reading.md`).
+"""Read-ahead across files (`docs/internals/data-path.md`).
 
 patterns      which files of a directory are likely to be read next
 prefetcher    the predicted files, their budget, and for how long their bytes are valid

@@ -14,7 +14,7 @@ from chunkserver.disk.chunk_queues import ChunkQueues, Turn
 from chunkserver.disk.headers import Headers
 from chunkserver.disk.quarantine import Quarantine
 from chunkserver.disk.store import Store
-from dfs.client.chunks import fetching
+from dfs.client.chunks import batched_reads, fetching
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.messages.metadata import ChunkLocation
 from dfs.runtime.current import current_env
@@ -123,5 +123,6 @@ def announce_nothing(taps: Taps) -> None:
 @mutant("logs", "logs hold", seeds=12, seconds=60.0, faults=("rot",))
 def read_unverified(taps: Taps) -> None:
     """Nobody compares what is read with its checksum."""
+    taps.replace(batched_reads, "verify", lambda *arguments: None)
     taps.replace(fetching, "verify", lambda *arguments: None)
     taps.replace(Blocks, "_edge", lambda *arguments: None)

@@ -13,6 +13,7 @@ from tests.simulation.workloads.blocks import Blocks
 from tests.simulation.workloads.clones import Clones
 from tests.simulation.workloads.copies import Copies
 from tests.simulation.workloads.feed import Feed
+from tests.simulation.workloads.folders import Folders
 from tests.simulation.workloads.locks import Locks
 from tests.simulation.workloads.logs import Logs
 from tests.simulation.workloads.namespace import Namespace
@@ -52,6 +53,7 @@ WORKLOADS: dict[str, type[Workload]] = {
     "blocks": Blocks,
     "clones": Clones,
     "feed": Feed,
+    "folders": Folders,
     "locks": Locks,
     "logs": Logs,
     "copies": Copies,

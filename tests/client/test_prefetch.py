@@ -1,0 +1,209 @@
+"""Read-ahead across files: what it saves, what it wastes, and that it never shows old bytes."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from dfs.client import classes
+from dfs.client.prefetch.prefetcher import UNUSED_S
+from dfs.config import ClientLimits
+from dfs.messages.batched_reads import ReadChunks
+from dfs.messages.chunks import ReadChunk
+from dfs.messages.common import ROOT
+from dfs.messages.metadata import GetChunks
+from dfs.messages.operations import SetAttributes
+from dfs.messages.rows import GetRows
+from tests.client.scene import MIB, Scene, create, damage, play
+from tests.support.sim_packs import text
+
+SIZE = 20_000
+
+
+async def fill(s: Scene, count: int, size: int = SIZE) -> dict[bytes, bytes]:
+    """Create files in another order than that of their names. Returns them in that order."""
+    numbers = random.Random(1).sample(range(count), count)
+    files = {b"%04d" % number: text(number, SIZE).ljust(size)[:size] for number in numbers}
+    async with s.mount("writer") as client:
+        for name, data in files.items():
+            file = await create(client, name, exclusive=True)
+            await file.write(0, data)
+            await file.close()
+        await client.sync_all()
+    return files
+
+
+async def read(client, name: bytes, length_bytes: int = 4 * MIB) -> bytes:
+    inode = (await client.lookup(client.root_inode, name)).inode
+    file = await client.open_file(inode, ROOT, write=False)
+    data = bytes(file.read_at_once(0, length_bytes) or await file.read(0, length_bytes))
+    await file.close()
+    return data
+
+
+async def check(client, files, names) -> None:
+    for name in names:
+        assert await read(client, name) == files[name], name
+
+
+async def overwrite(client, files, name: bytes) -> None:
+    file = await create(client, name)
+    await file.write(0, b"new")
+    await file.flush()
+    await file.close()
+    files[name] = b"new" + files[name][3:]
+
+
+async def pack(s: Scene) -> None:
+    async with s.command() as client:
+        await classes.freeze(client)
+        await classes.apply(client, None)
+    await s.cluster.until_clean()
+
+
+@pytest.mark.parametrize("form", ["inline", "replicated", "packed"])
+def test_many_files_take_few_requests(tmp_path, form) -> None:
+    async def main(s: Scene) -> None:
+        files = await fill(s, 100, 5000 if form == "inline" else SIZE)
+        if form == "packed":
+            await pack(s)
+        for names in (list(files), sorted(files), random.Random(2).sample(list(files), 100)):
+            async with s.mount() as client:
+                s.doors.asked.clear()
+                await check(client, files, names)
+                assert sum(map(s.doors.count, (GetRows, GetChunks, ReadChunk, ReadChunks))) <= 30
+                most_bytes = 100 * SIZE // (3 if form == "packed" else 1)
+                assert client.shared.meter.fetched_bytes <= most_bytes
+
+    play(tmp_path, main)
+
+
+@pytest.mark.parametrize("count", [300, pytest.param(3000, marks=pytest.mark.long)])
+def test_one_file_in_a_hundred_fetches_no_others(tmp_path, count) -> None:
+    async def main(s: Scene) -> None:
+        files = await fill(s, count)
+        sample = random.Random(2).sample(list(files), count // 100)
+        for names in (list(files)[::100], sorted(files)[::100], sample, sorted(sample)):
+            async with s.mount() as client:
+                page = await client.read_directory(client.root_inode, 0, count)
+                while not page.complete:
+                    cookie = page.entries[-1].cookie
+                    page = await client.read_directory(client.root_inode, cookie, count)
+                await check(client, files, names)
+                await s.clock.sleep(1)
+                assert client.shared.meter.fetched_bytes == len(names) * SIZE
+
+    play(tmp_path, main)
+
+
+@pytest.mark.parametrize("who", ["the reader", "another client"])
+@pytest.mark.parametrize("pause_s", [0, 1], ids=["in flight", "fetched"])
+def test_changes_of_prefetched_files_are_seen(tmp_path, who, pause_s) -> None:
+    async def main(s: Scene) -> None:
+        files = await fill(s, 10)
+        names = list(files)
+        async with s.mount() as client, s.mount("other") as other:
+            writer = client if who == "the reader" else other
+            await check(client, files, names[:5])
+            await s.clock.sleep(pause_s)
+            await overwrite(writer, files, names[9])
+            inode = (await writer.lookup(writer.root_inode, names[8])).inode
+            for size_bytes in (17_000, SIZE):
+                await writer.set_attributes(SetAttributes(inode, ROOT, size_bytes=size_bytes))
+            files[names[8]] = files[names[8]][:17_000].ljust(SIZE, b"\0")
+            await classes.freeze(other)  # the old chunk stays readable
+            await overwrite(writer, files, names[7])
+            assert client.shared.meter.prefetched_bytes >= 5 * SIZE
+            await check(client, files, names[5:])
+
+    play(tmp_path, main)
+
+
+def test_a_prefetch_recalls_no_owner(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        files = await fill(s, 10)
+        names = list(files)
+        async with s.mount() as client, s.mount("other") as other:
+            inode = (await client.lookup(client.root_inode, names[7])).inode
+            file = await other.open_file(inode, ROOT, write=True)
+            await file.write(0, b"new")
+            await check(client, files, names[:7])
+            await s.clock.sleep(1)
+            assert client.shared.meter.prefetched_bytes
+            assert other.shared.leases.is_ours(inode)
+            assert await read(client, names[7], 3) == b"new"
+            await file.close()
+
+    play(tmp_path, main)
+
+
+def test_reading_only_the_beginnings_ends_the_prefetching(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        files = await fill(s, 24, MIB)
+        async with s.mount(limits=ClientLimits(cache_bytes=8 * MIB, contents_along=2)) as client:
+            for name, data in files.items():
+                assert await read(client, name, 100) == data[:100]
+            assert 0 < client.shared.meter.prefetched_bytes <= 10 * MIB
+
+    play(tmp_path, main)
+
+
+def test_unread_files_keep_their_budget_and_expire(tmp_path) -> None:
+    limits = ClientLimits(cache_bytes=8 * SIZE)
+
+    async def main(s: Scene) -> None:
+        files = await fill(s, 30)
+        names = list(files)
+        async with s.mount(limits=limits) as client:
+            meter = client.shared.meter
+            await check(client, files, names[:10])
+            await s.clock.sleep(UNUSED_S + 1)
+            assert meter.fetched_bytes == 14 * SIZE
+            await check(client, files, names[-1:])
+            assert meter.prefetch_unused_bytes == 4 * SIZE
+        async with s.mount(limits=replace(limits, contents_along=0)) as client:
+            await check(client, files, names)
+            assert not client.shared.meter.prefetched_bytes
+
+    play(tmp_path, main)
+
+
+@pytest.mark.parametrize("fault", ["damaged", "silent"])
+def test_files_of_a_failed_batch_come_from_other_servers(tmp_path, fault, expected_logs) -> None:
+    expected_logs("damaged|checksum mismatch|not read|resync")
+
+    async def main(s: Scene) -> None:
+        files = await fill(s, 40)
+        async with s.mount() as client:
+            await check(client, files, list(files)[:4])
+            if fault == "damaged":
+                damage(s, s.servers[:2])
+            else:
+                s.doors.stuck = s.servers[:2]
+            began = s.clock.monotonic()
+            await check(client, files, list(files)[4:])
+            meter = client.shared.meter
+            assert meter.checksum_mismatches if fault == "damaged" else meter.failed_reads
+            assert s.clock.monotonic() - began < 2 * 3  # C6, for each of the two servers
+
+    play(tmp_path, main)
+
+
+def test_a_random_read_of_packed_data_keeps_its_block(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        ((name, data),) = (await fill(s, 1, 5 * MIB)).items()
+        await pack(s)
+        async with s.mount() as client:
+            file = await create(client, name)
+            await file.read(4 * MIB, 10)
+            s.doors.asked.clear()
+            for offset in (MIB + 50_000, MIB + 100):
+                assert await file.read(offset, 10) == data[offset : offset + 10]
+            assert s.doors.count(ReadChunks) == 1
+            await file.write(MIB + 200, b"new")
+            assert await file.read(MIB + 200, 3) == b"new"
+            await file.close()
+
+    play(tmp_path, main)
