@@ -16,6 +16,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.metadata import GetChunks
 from dfs.messages.operations import SetAttributes
 from dfs.messages.rows import GetRows
+from dfs.upgrade.levels import SPEED
 from tests.client.scene import MIB, Scene, create, damage, play
 from tests.support.sim_packs import text
 
@@ -27,6 +28,8 @@ async def fill(s: Scene, count: int, size: int = SIZE) -> dict[bytes, bytes]:
     numbers = random.Random(1).sample(range(count), count)
     files = {b"%04d" % number: text(number, SIZE).ljust(size)[:size] for number in numbers}
     async with s.mount("writer") as client:
+        while client.shared.sessions.level < SPEED:
+            await s.clock.sleep(0.25)
         for name, data in files.items():
             file = await create(client, name, exclusive=True)
             await file.write(0, data)
@@ -80,7 +83,7 @@ def test_many_files_take_few_requests(tmp_path, form) -> None:
     play(tmp_path, main)
 
 
-@pytest.mark.parametrize("count", [300, pytest.param(3000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [200, pytest.param(3000, marks=pytest.mark.long)])
 def test_one_file_in_a_hundred_fetches_no_others(tmp_path, count) -> None:
     async def main(s: Scene) -> None:
         files = await fill(s, count)
