@@ -14,7 +14,7 @@ from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import GetChunks
-from dfs.messages.operations import SetAttributes
+from dfs.messages.operations import MakeDirectory, Rename, SetAttributes
 from dfs.messages.rows import GetRows
 from dfs.upgrade.levels import SPEED
 from tests.client.scene import MIB, Scene, create, damage, play
@@ -120,6 +120,27 @@ def test_changes_of_prefetched_files_are_seen(tmp_path, who, pause_s) -> None:
             await overwrite(writer, files, names[7])
             assert client.shared.meter.prefetched_bytes >= 5 * SIZE
             await check(client, files, names[5:])
+
+    play(tmp_path, main)
+
+
+def test_a_walk_through_a_tree_finds_the_next_directory_fetched(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        files = await fill(s, 60, 100)
+        async with s.mount("writer") as client:
+            for number, name in enumerate(files):
+                if number % 12 == 0:
+                    folder = await client.perform(MakeDirectory(1, b"d" + name, 0o755, ROOT))
+                await client.perform(Rename(1, name, folder.inode, name, 0, ROOT))
+        async with s.mount() as client:
+            for folder in (await client.read_directory(1, 2, 100)).entries:
+                s.doors.asked.clear()
+                for entry in (await client.read_directory(folder.attributes.inode, 2, 100)).entries:
+                    file = await client.open_file(entry.attributes.inode, ROOT, write=False)
+                    assert await file.read(0, 100) == files[entry.name]
+                    await file.close()
+                    await s.clock.sleep(0.01)
+            assert not s.doors.count(GetRows)
 
     play(tmp_path, main)
 

@@ -89,9 +89,12 @@ class Prefetcher:
             return
         self._expire()
         is_cached = inode not in self._files and self._is_cached(inode)
-        to_fetch, to_locate = self._patterns.note(directory, inode, is_cached=is_cached)
-        if to_fetch and self._wasted_bytes <= TOLERATED_BYTES:
-            self._predict([inode, *(other for other in to_fetch if other not in self._now_open)])
+        to_fetch, to_locate, to_enter = self._patterns.note(directory, inode, is_cached=is_cached)
+        if self._wasted_bytes <= TOLERATED_BYTES:
+            if to_fetch:
+                self._predict([inode, *self._not_open(to_fetch)])
+            for following in to_enter:
+                self._shared.nursery.start_soon(self._enter, following)
         if unknown := [one for one in to_locate if self._lacks_location(one)]:
             self._shared.nursery.start_soon(self._ask_leader, unknown)
 
@@ -173,6 +176,13 @@ class Prefetcher:
 
     def _lacks_location(self, inode: int) -> bool:
         return self._held.location(inode) is None and self._is_wanted(inode)
+
+    def _not_open(self, inodes: Sequence[int]) -> list[int]:
+        return [inode for inode in inodes if inode not in self._now_open]
+
+    async def _enter(self, directory: int) -> None:
+        await self._shared.listings.fetch_beginning(directory)
+        self._predict(self._not_open(self._patterns.first_files(directory)))
 
     def _predict(self, inodes: Sequence[int]) -> None:
         unlocated = []

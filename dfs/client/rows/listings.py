@@ -73,6 +73,14 @@ class Listings:
             first = Wanted(following, listing=FIRST_ENTRIES, along=True)  # `along`: others stay
             self._nursery.start_soon(self._fetch, first)
 
+    async def fetch_beginning(self, inode: int) -> None:
+        """Fetch the first names of a directory that no program has asked for, if none is known."""
+        if inode in self._ahead:
+            await self._ahead[inode].wait()
+        elif not self._leases.held.has_names(inode):
+            self._ahead[inode] = trio.Event()
+            await self._fetch(Wanted(inode, listing=FIRST_ENTRIES, along=True))
+
     def _goes_on(self, inode: int, after_cookie: int, count: int) -> int | None:
         return self._leases.held.listing_goes_on(inode, after_cookie, count)
 
