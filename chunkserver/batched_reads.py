@@ -17,7 +17,7 @@ from chunkserver.packs.service import PackService
 from chunkserver.packs.stored_ranges import StoredRange
 from dfs.config import Rpc
 from dfs.errors import Code, Failure
-from dfs.messages.batched_reads import READS_MAX, ChunkRanges, RangeData, ReadChunks
+from dfs.messages.batched_reads import READS_MAX, ChunkRanges, ChunksUsed, RangeData, ReadChunks
 from dfs.messages.chunks import ReadChunk
 from dfs.rpc import Handlers, Reply, Request
 from dfs.rpc.problem import Problem, to_problem
@@ -40,7 +40,11 @@ class BatchedReads:
         self._packs = packs
 
     def handlers(self) -> Handlers:
-        return {ReadChunks: self._read}
+        return {ReadChunks: self._read, ChunksUsed: self._used}
+
+    def _used(self, request: Request) -> None:
+        for handle in request.message.handles:
+            self._packs.busy.note_chunk(handle)
 
     def _read(self, request: Request) -> Reply | Awaitable[Reply]:
         message: ReadChunks = request.message
@@ -80,13 +84,15 @@ class BatchedReads:
         for first in range(0, len(replicated), TOGETHER):
             if first:
                 request.is_at_work()
-            results |= await self._from_disks(replicated[first : first + TOGETHER])
+            results |= await self._from_disks(request, replicated[first : first + TOGETHER])
         return self._reply(reads, results)
 
-    async def _from_disks(self, reads: Sequence[ReadChunk]) -> Results:
+    async def _from_disks(self, request: Request, reads: Sequence[ReadChunk]) -> Results:
         await self._store.open_together(read.handle for read in reads)
         results = {read: result for read in reads if (result := self._at_once(read)) is not None}
         cold = [read for read in reads if read not in results]
+        if cold:
+            request.is_at_work()
         await load_together(self._store, cold)
         for read in cold:
             try:

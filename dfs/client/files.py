@@ -156,7 +156,8 @@ class Files:
 
         The next sync of such a file reports it: the program that wrote it may have closed it.
         """
-        lost, self._files = self._files, {}
+        lost = dict(self._files)
+        self._files.clear()  # others have a live view of it
         for inode, file in lost.items():
             file.lose()
             self._remembered[inode] = file.history

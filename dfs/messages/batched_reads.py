@@ -1,4 +1,4 @@
-"""Reads of several chunks in one request, from level 10 on. Wire ids 1140 to 1142.
+"""Reads of several chunks in one request, from level 10 on. Wire ids 1140 to 1143.
 
 This is also how packed data travels compressed. A request names chunks, never a range of a pack,
 and an answer has only segments of these chunks.
@@ -46,3 +46,9 @@ class ChunkRanges(Message, tag=1142):
     """A result for each read. The payload has their data in the same order."""
 
     results: tuple[RangeData | Problem, ...]
+
+
+class ChunksUsed(Message, tag=1143):
+    """A notice: programs have read these chunks, which were fetched `ahead`."""
+
+    handles: tuple[int, ...]

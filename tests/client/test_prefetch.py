@@ -6,11 +6,12 @@ import random
 from dataclasses import replace
 
 import pytest
+import trio
 
 from dfs.client import classes
 from dfs.client.prefetch.prefetcher import UNUSED_S
 from dfs.config import ClientLimits
-from dfs.messages.batched_reads import ReadChunks
+from dfs.messages.batched_reads import ChunksUsed, ReadChunks
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import GetChunks
@@ -183,9 +184,11 @@ def test_unread_files_keep_their_budget_and_expire(tmp_path) -> None:
         async with s.mount(limits=limits) as client:
             meter = client.shared.meter
             await check(client, files, names[:10])
-            await s.clock.sleep(UNUSED_S + 1)
+            await s.clock.sleep(UNUSED_S + 2)
             assert meter.fetched_bytes == 14 * SIZE
-            await check(client, files, names[-1:])
+            notices = [one for _, one in s.doors.asked if isinstance(one, ChunksUsed)]
+            used = sum(len(notice.handles) for notice in notices)
+            assert used * SIZE == meter.prefetched_bytes - 4 * SIZE > 0
             assert meter.prefetch_unused_bytes == 4 * SIZE
         async with s.mount(limits=replace(limits, contents_along=0)) as client:
             await check(client, files, names)
@@ -211,6 +214,19 @@ def test_files_of_a_failed_batch_come_from_other_servers(tmp_path, fault, expect
             meter = client.shared.meter
             assert meter.checksum_mismatches if fault == "damaged" else meter.failed_reads
             assert s.clock.monotonic() - began < 2 * 3  # C6, for each of the two servers
+
+    play(tmp_path, main)
+
+
+def test_no_file_waits_long_for_the_others_of_its_batch(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        files = await fill(s, 10)
+        s.doors.fault = lambda _, one: trio.Event().wait() if getattr(one, "ahead", 0) else None
+        async with s.mount(limits=ClientLimits(read_timeout_s=10)) as client:
+            began = s.clock.monotonic()
+            await check(client, files, list(files)[:4])
+            assert client.shared.meter.prefetch_unused_bytes
+            assert s.clock.monotonic() - began < 2
 
     play(tmp_path, main)
 

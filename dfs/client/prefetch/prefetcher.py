@@ -40,6 +40,9 @@ FILES_MAX = 1024  # that are predicted and not read yet
 BATCH_FILES = 64
 BATCHES_IN_FLIGHT = 4  # while no program waits for other data; else one
 UNUSED_S = 30.0  # after so long a prediction counts as wrong
+WAIT_S = 0.75  # for a request about other files, too, of which one may be slow
+UPKEEP_S = 1.0
+USED_MAX = 16_384  # chunks whose use is not reported yet
 TOLERATED_BYTES = 4 << 20  # fetched in vain, before predictions are ignored
 READ_PER_WASTED = 4  # so many bytes that are read make up for one that was fetched in vain
 
@@ -77,6 +80,8 @@ class Prefetcher:
         self._reserved_bytes = 0
         self._batches = 0  # in flight
         self._wasted_bytes = 0  # that reads have not made up for
+        self._used: list[ChunkLocation] = []
+        self._has_upkeep = False
 
     # -- for the readers of files
 
@@ -87,7 +92,6 @@ class Prefetcher:
             return
         if self._shared.sessions.level < SPEED:
             return
-        self._expire()
         is_cached = inode not in self._files and self._is_cached(inode)
         to_fetch, to_locate, to_enter = self._patterns.note(directory, inode, is_cached=is_cached)
         if self._wasted_bytes <= TOLERATED_BYTES:
@@ -114,8 +118,11 @@ class Prefetcher:
                 return
             file = self._add(row.inode)
             self._located(file)
-        while file.step is not None:
-            await file.step.wait()
+        while (step := file.step) is not None:
+            if not await self._shared.env.clock.wait(step, WAIT_S):
+                for late in [other for other in self._files.values() if other.step is step]:
+                    self._discard(late)
+                return
         if self._queue.get(file.inode) is file:
             del self._queue[file.inode]
             await self._fetch_chunks([file], _begin_step([file]), ahead=False)
@@ -135,6 +142,8 @@ class Prefetcher:
                     file.data if stop - start == len(file.data) else bytes(file.data[start:stop])
                 )
                 self._shared.cache.put(inode, slot, start, piece)
+            if file.ahead_bytes and file.location and len(self._used) < USED_MAX:
+                self._used.append(file.location)
         elif file.location is not None:
             self._held.evict_location(inode)  # the chunk may be elsewhere by now
         self._start_batches()
@@ -198,6 +207,9 @@ class Prefetcher:
         self._start_batches()
 
     def _add(self, inode: int) -> _File:
+        if not self._has_upkeep:
+            self._has_upkeep = True
+            self._shared.nursery.start_soon(self._upkeep)
         file = self._files[inode] = _File(inode, self._shared.env.clock.monotonic())
         return file
 
@@ -210,6 +222,14 @@ class Prefetcher:
     def _discard(self, file: _File) -> None:
         self._remove(file)
         self._account(ahead_bytes=file.ahead_bytes, read_bytes=0)
+
+    async def _upkeep(self) -> None:
+        while self._files or self._used:
+            await self._shared.env.clock.sleep(UPKEEP_S)
+            self._expire()
+            used, self._used = self._used, []
+            await whole_chunks.report_use(self._shared, used)
+        self._has_upkeep = False
 
     def _expire(self) -> None:
         limit = self._shared.env.clock.monotonic() - UNUSED_S

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 import trio
@@ -16,7 +17,7 @@ from dfs.client.chunks.batched_reads import read_chunks
 from dfs.client.chunks.fetching import report_damage
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
-from dfs.messages.batched_reads import ReadChunks
+from dfs.messages.batched_reads import ChunksUsed, ReadChunks
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.metadata import ChunkLocation, Replica
 
@@ -94,3 +95,16 @@ async def _ask(shared: Shared, server: Replica, chunks: Sequence[Chunk], ahead: 
             shared.meter.checksum_mismatches += 1
             shared.servers.failed(server.server)
             await report_damage(shared, server, chunk.read())
+
+
+async def report_use(shared: Shared, chunks: Sequence[ChunkLocation]) -> None:
+    """Tell servers that prefetched chunks were read, so that busy ones stay unpacked."""
+    handles: dict[Replica, list[int]] = {}
+    for chunk in chunks:
+        # As for packed chunks, all clients choose the same server.
+        for server in shared.servers.order(chunk.replicas, chunk.handle, is_packed=True)[:1]:
+            handles.setdefault(server, []).append(chunk.handle)
+    for server, used in handles.items():
+        with suppress(Failure):
+            connection = await shared.pool.get_within(server.address, shared.limits.read_timeout_s)
+            connection.notify(ChunksUsed(tuple(used)))
