@@ -10,12 +10,16 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from dfs.errors import Code, Failure
 from dfs.messages.operations import (
     AllocateChunks,
     CloneChunks,
     CommitWrite,
+    Create,
     DropReplicas,
+    MakeDirectory,
     Operation,
     RemoveDirectory,
     Rename,
@@ -35,6 +39,7 @@ from master.state.transaction import Transaction
 from master.tables import QUOTAS, Tables
 
 OF_CHUNKS = (AllocateChunks, CloneChunks, CommitWrite, DropReplicas, ReplaceChunk, SetClass)
+COPYING = (Create, MakeDirectory, SetContents, SetAttributes, AllocateChunks, CommitWrite)
 LOSING_NAMES = (RemoveDirectory, Rename)
 
 
@@ -73,14 +78,39 @@ def dry_run(tables: Tables, command: object, now_ns: int) -> None:
     read.
     """
     try:
-        if not (isinstance(command, ApplyOperations) and _is_plain(tables, command)):
-            batch = encode(CommandBatch(now_ns, (encode(command),)))
-            StateMachine(Scratch(tables)).apply(batch)
+        if isinstance(command, ApplyOperations):
+            if _is_plain(tables, command):
+                return
+            command = _without_new_small_files(tables, command)
+        batch = encode(CommandBatch(now_ns, (encode(command),)))
+        StateMachine(Scratch(tables)).apply(batch)
     except Failure:
         raise
     except Exception as error:
         text = f"{type(command).__name__} cannot be carried out: {error!r}"
         raise Failure(Code.DISK, text) from error
+
+
+def _without_new_small_files(tables: Tables, command: ApplyOperations) -> ApplyOperations:
+    """Leave out the files that get no chunks, if a command only copies files in, as `tar` does.
+
+    No other operation depends on them, and in a command of their own they would not be tried.
+    """
+    if not all(isinstance(one.operation, COPYING) for one in command.operations):
+        return command
+    small = {one.number for one in command.operations if isinstance(one.operation, Create)}
+    for one in command.operations:
+        if _concerns_chunks_or_trash(one.operation):
+            small.difference_update(named(one.operation))
+    skipped, tried = [], []
+    for one in command.operations:
+        if getattr(one.operation, "inode", one.number) in small:
+            skipped.append(one)
+        else:
+            tried.append(one)
+    if not skipped or not _is_plain(tables, replace(command, operations=tuple(skipped))):
+        return command
+    return replace(command, operations=tuple(tried))
 
 
 def _is_plain(tables: Tables, command: ApplyOperations) -> bool:
