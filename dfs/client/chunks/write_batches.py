@@ -3,9 +3,9 @@
 A file that follows another one closely waits a moment for more files whose chunks have the same
 servers. A program that waits for the data ends that wait (`send_now`).
 
-A batch is only a short cut. It is tried once and briefly. After that each file is left to its
-`ChunkWriter`, which knows how to recover. Batching then pauses, for longer each time, since the
-cause may last: a slow disk does better with single writes, which it syncs side by side.
+A batch is a short cut. It is tried once, and only briefly while a program waits. After that each
+file is left to its `ChunkWriter`, which knows how to recover. Batching then pauses, for longer with
+each failure in a row.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from dfs.upgrade.levels import SPEED
 log = logging.getLogger(__name__)
 
 GATHER_S = 0.1
-SILENCE_S = 0.5  # a dead server delays a write by this much more than `data_timeout_s` (C6)
+SILENCE_S = 0.5  # a dead server delays a program by this much beyond `data_timeout_s` (C6)
 PAUSE_MIN_S = 1.0
 PAUSE_MAX_S = 600.0
 
@@ -44,11 +44,14 @@ class _Write:
     is_allowed: Callable[[], bool]
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Batch:
+    servers: ReplicaSet
     writes: list[_Write] = field(default_factory=list)
     size_bytes: int = 0
     due: trio.Event = field(default_factory=trio.Event)
+    awaited: trio.Event = field(default_factory=trio.Event)
+    progress_at: float = 0.0  # when it was sent, or its servers last answered another batch
     over: trio.Event = field(default_factory=trio.Event)
     is_durable: bool = False
 
@@ -65,6 +68,7 @@ class WriteBatches:
         self._sessions = sessions
         self._nursery = nursery
         self._gathering: dict[ReplicaSet, _Batch] = {}
+        self._unfinished: list[_Batch] = []
         self._offered_at = -math.inf
         self._paused_until = -math.inf
         self._pause_s = PAUSE_MIN_S
@@ -91,7 +95,8 @@ class WriteBatches:
             self._close(servers)
             batch = None
         if batch is None:
-            batch = self._gathering[servers] = _Batch()
+            batch = self._gathering[servers] = _Batch(servers)
+            self._unfinished.append(batch)
             self._nursery.start_soon(self._gather_and_send, servers, batch)
         batch.writes.append(_Write(location, packet, is_allowed))
         batch.size_bytes += packet.length_bytes
@@ -104,6 +109,8 @@ class WriteBatches:
         """Send all batches without waiting for more files."""
         for servers in list(self._gathering):
             self._close(servers)
+        for batch in self._unfinished:
+            batch.awaited.set()
 
     def _close(self, servers: ReplicaSet) -> None:
         self._gathering.pop(servers).due.set()
@@ -116,8 +123,25 @@ class WriteBatches:
             # A program such as rsync waits for each file, and a plain write is answered sooner.
             self._paused_until = max(self._paused_until, self._env.clock.monotonic() + GATHER_S)
         elif all(write.is_allowed() for write in batch.writes):
-            batch.is_durable = await self._send(batch.writes)
+            batch.progress_at = self._env.clock.monotonic()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._give_up_if_silent, batch, nursery.cancel_scope)
+                batch.is_durable = await self._send(batch.writes)
+                nursery.cancel_scope.cancel()
+        self._unfinished.remove(batch)
+        for other in self._unfinished:
+            if batch.is_durable and other.servers == servers:
+                other.progress_at = self._env.clock.monotonic()
         batch.over.set()
+
+    async def _give_up_if_silent(self, batch: _Batch, sending: trio.CancelScope) -> None:
+        await batch.awaited.wait()
+        seen = None
+        while seen != batch.progress_at:
+            seen = batch.progress_at
+            await self._env.clock.sleep(seen + SILENCE_S - self._env.clock.monotonic())
+        self._pause("a program waits for a batch that is not answered")
+        sending.cancel()
 
     async def _send(self, writes: list[_Write]) -> bool:
         chain = tuple(replica.address for replica in writes[0].location.replicas)
@@ -125,24 +149,21 @@ class WriteBatches:
             return False
         message = CreateChunks(tuple(map(_described, writes)), chain[1:], self._sessions.id)
         payload = [buffer for write in writes for buffer in write.packet.buffers]
-        began = self._env.clock.monotonic()
+        timeout_s = self._limits.data_timeout_s
         try:
-            # Not `Pool.call`: so short a silence is no reason to replace the connection.
-            connection = await self._pool.get_within(chain[0], SILENCE_S)
-            await connection.call(message, payload, timeout_s=SILENCE_S, silence_s=SILENCE_S)
+            await self._pool.call(chain[0], message, payload, timeout_s=timeout_s)
         except Failure as failure:
-            self._pause(failure)
+            self._pause(failure.message)
             return False
-        if self._env.clock.monotonic() - began < GATHER_S:
-            self._pause_s = PAUSE_MIN_S
+        self._pause_s = PAUSE_MIN_S
         return True
 
-    def _pause(self, failure: Failure) -> None:
+    def _pause(self, reason: str) -> None:
         now = self._env.clock.monotonic()
         if now < self._paused_until:
             return
         text = "%s: new files are sent one by one for %.0f s: %s"
-        log.info(text, self._env.name, self._pause_s, failure.message)
+        log.info(text, self._env.name, self._pause_s, reason)
         self._paused_until = now + self._pause_s
         self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
 

@@ -223,6 +223,9 @@ class WriteBack:
         """
         self._may_batch = False
         is_often = self._deferred_size.begin_sync()
+        if self.is_clean and not (chunks or self._unsynced):  # as with every small file
+            await self._commit(open_ended=is_often)
+            return
         covers, most = self._unsynced.acknowledged, self._most_together()
         is_one = self._dirty.mark_syncs(covers, most) and self._moving is None
         sends_end = self._sends_end = is_one and self._deferred_size.may_send_end()

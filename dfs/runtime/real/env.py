@@ -61,7 +61,7 @@ class RealEnv:
         self, name: str, *, sync_delay_s: float = 0.0, lane_limit: int = LANE_LIMIT
     ) -> None:
         self._name = name
-        self._clock = RealClock()
+        self.clock = RealClock()  # no property: every request asks for it several times
         self._network = RealNetwork()
         self._disk = RealDisk(sync_delay_s)
         self._random = RealRandom()
@@ -73,10 +73,6 @@ class RealEnv:
     @property
     def name(self) -> str:
         return self._name
-
-    @property
-    def clock(self) -> RealClock:
-        return self._clock
 
     @property
     def network(self) -> RealNetwork:
