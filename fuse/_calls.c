@@ -36,6 +36,7 @@
 #include <fuse_lowlevel.h>
 #include <linux/fuse.h>
 #include <stddef.h>
+#include <sys/ioctl.h>
 #include <unistd.h>
 
 typedef unsigned long long u64;
@@ -225,6 +226,10 @@ static void on_ioctl(fuse_req_t request, fuse_ino_t inode, unsigned command, voi
                      size_t room)
 {
     (void)argument;
+    if (command == TCGETS) { /* isatty(3): Python asks for each file that it opens */
+        real.reply_err(request, ENOTTY);
+        return;
+    }
     call(IOCTL, request, "(KKIIy#K)", (u64)inode, handle_of(file), command, flags,
          data ? (const char *)data : "", (Py_ssize_t)(data ? length : 0), (u64)room);
 }

@@ -39,8 +39,7 @@ class MountFlags:
     ) -> Coroutine[Any, Any, tuple[int, bytes]]:
         """Carry out an ioctl. Returns its result and data.
 
-        Any other command fails at once with ENOTTY. This has to be fast: Python, for example, asks
-        for each file that it opens whether it is a terminal.
+        Any other command fails at once with ENOTTY.
         """
         if command not in COMMANDS:
             raise os_failure(errno.ENOTTY, f"inode {inode}: ioctl {command:#x}")

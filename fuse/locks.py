@@ -114,6 +114,11 @@ class MountLocks:
 
     # -- files that are closed
 
+    @property
+    def are_used(self) -> bool:
+        """Whether any open file may have a lock."""
+        return bool(self._holders)
+
     async def flushed(self, inode: int, owner: int) -> None:
         """A process has closed a descriptor of the file, which ends its fcntl(2) locks on it."""
         if self._holders:  # mostly there are no locks

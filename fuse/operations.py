@@ -474,10 +474,15 @@ class Operations(pyfuse3.Operations):
         return await self.writes.write(fh, self._handles.get(fh), off, buf)
 
     @handler
-    @killable
     async def flush(self, fh: FileHandleT) -> None:
         """Close one of possibly several descriptors: close(2). Readers have nothing to wait for."""
-        handle, owner = self._handles.get(fh), owner_of_locks()
+        handle = self._handles.get(fh)
+        if handle.writes or self.locks.are_used:
+            await self._flush(handle)
+
+    @killable
+    async def _flush(self, handle: Handle) -> None:
+        owner = owner_of_locks()
         try:
             if handle.writes:
                 await handle.file.leave()
