@@ -15,7 +15,6 @@ log line and the end of this connection, and nothing else.
 from __future__ import annotations
 
 import logging
-import os
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
@@ -40,8 +39,6 @@ log = logging.getLogger(__name__)
 _EMPTY = memoryview(b"")
 _SMALL_BYTES = 16 << 10  # requests up to this size may be delayed a little, to be sent together
 _TOGETHER = 3  # this happens from so many outstanding calls on
-# A thread that decrypts writes costs a server a tenth more processor time in all.
-_HAS_SPARE_CORES = len(os.sched_getaffinity(0)) > 2
 
 
 class Connection:
@@ -524,11 +521,18 @@ class Connection:
             destination[:] = self._inbox.take(count)
             return destination
 
+        # Answers without a buffer are decoded next, which a busy second core would only delay.
+        in_thread = call.into is not None or self._endpoint.env.has_spare_cores
+
         def is_wanted() -> bool:
             self._calls.receives(call, self._clock.monotonic())
             return self._calls.find(request_id) is call
 
-        return destination if await self._inbox.fill(destination, is_wanted) else None
+        return (
+            destination
+            if await self._inbox.fill(destination, is_wanted, in_thread=in_thread)
+            else None
+        )
 
     async def _unusable(self, prefix: Prefix, failure: Failure) -> None:
         """Fail the call whose answer cannot be used. The connection goes on."""
@@ -561,7 +565,7 @@ class Connection:
             self._uncork()
             buffer = await self._service.borrow(count)
             payload = memoryview(buffer)[:count]
-            await inbox.fill(payload, _always, in_thread=_HAS_SPARE_CORES)
+            await inbox.fill(payload, _always, in_thread=self._endpoint.env.has_spare_cores)
         self._service.dispatch(prefix.request_id, message, payload, buffer)
 
     async def _receive_control(self, prefix: Prefix) -> None:

@@ -51,6 +51,8 @@ class Usage:
 class Env(Protocol):
     """The environment of one node."""
 
+    has_spare_cores: bool  # whether it pays to move a few milliseconds of computing to a thread
+
     @property
     def name(self) -> str:
         """The node's name in log lines: `master-1`, `chunkserver-3`, `client`."""

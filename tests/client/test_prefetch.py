@@ -67,6 +67,7 @@ async def pack(s: Scene) -> None:
     await s.cluster.until_clean()
 
 
+@pytest.mark.long_except("packed")
 @pytest.mark.parametrize("form", ["inline", "replicated", "packed"])
 def test_many_files_take_few_requests(tmp_path, form) -> None:
     async def main(s: Scene) -> None:
@@ -142,6 +143,26 @@ def test_a_walk_through_a_tree_finds_the_next_directory_fetched(tmp_path) -> Non
                     await file.close()
                     await s.clock.sleep(0.01)
             assert not s.doors.count(GetRows)
+
+    play(tmp_path, main)
+
+
+def test_overlays_and_truncated_chunks_are_not_taken_for_their_files(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        files = await fill(s, 6, 15 * SIZE)
+        *_, overlay, truncated = files
+        async with s.command() as writer:
+            await classes.freeze(writer)
+            await overwrite(writer, files, overlay)
+            inode = (await writer.lookup(1, overlay)).inode
+            assert (await writer.chunk_map(inode, 0, 1)).chunks[0].bases
+            inode = (await writer.lookup(1, truncated)).inode
+            for size_bytes in (SIZE, 2 * SIZE):
+                await writer.set_attributes(SetAttributes(inode, ROOT, size_bytes=size_bytes))
+            files[truncated] = files[truncated][:SIZE] + bytes(SIZE)
+        async with s.mount() as client:
+            await check(client, files, files)
+            assert client.shared.meter.prefetched_bytes
 
     play(tmp_path, main)
 

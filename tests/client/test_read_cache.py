@@ -6,6 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs.client.file.budget import ByteBudget
+from dfs.client.file.kept_blocks import RECENT, KeptBlocks
 from dfs.client.file.read_cache import ReadCache
 
 
@@ -89,3 +90,12 @@ def test_a_budget_is_granted_in_the_order_asked() -> None:
     budget.give_back(60)
     assert budget.try_take(500)  # more than the limit, when nothing else is out
     assert not budget.try_take(1)
+
+
+def test_blocks_of_random_reads_stay_only_if_they_are_fetched_again() -> None:
+    cache = ReadCache(1 << 20)
+    kept = KeptBlocks(cache, 1)
+    for slot in (*range(2 * RECENT), 0, *range(2 * RECENT, 4 * RECENT)):
+        kept.add(slot, 100 * slot, memoryview(bytes(10)))
+    assert cache.used_bytes == 10 * (RECENT + 1)
+    assert cache.get(1, 0, 0, 10) is not None

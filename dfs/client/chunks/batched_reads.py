@@ -1,8 +1,8 @@
 """Reads ranges of several chunks from one server in one request, and verifies each (C5).
 
-Packed data arrives compressed. It is decompressed here, in a thread unless it is little, and then
-compared with its writer's checksums. An answer never unpacks to more than the requested blocks and
-the start of one segment.
+Packed data arrives compressed. It is decompressed here, and then compared with its writer's
+checksums. Large amounts go to a thread, except on a machine with one or two cores. An answer never
+unpacks to more than the requested blocks and the start of one segment.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ async def read_chunks(
         if isinstance(result, RangeData) and result.payload_bytes < result.length_bytes
     )
     work = partial(_decode_all, address, message.reads, results, received.payload)
-    if compressed_bytes > INLINE_BYTES:
+    if compressed_bytes > INLINE_BYTES and shared.env.has_spare_cores:
         return await shared.env.run_blocking(work, "packs")
     return work()
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import cached_property
 
 import trio
 
@@ -17,6 +18,7 @@ from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.packet import Packet
 from dfs.client.chunks.reader import ChunkReader
 from dfs.client.file.dirty import Piece
+from dfs.client.file.kept_blocks import KeptBlocks
 from dfs.client.shared import Shared
 from dfs.config import ClientLimits
 from dfs.errors import Failure
@@ -163,6 +165,10 @@ class FileReader:
             return await self._fetched(start, stop)
         return await self._whole_blocks(slot, start, stop, size_bytes)
 
+    @cached_property
+    def _kept_blocks(self) -> KeptBlocks:
+        return KeptBlocks(self._shared.cache, self._inode)
+
     async def _whole_blocks(self, slot: int, start: int, stop: int, size_bytes: int) -> Buffer:
         """Read a range of a packed chunk, and keep its blocks: they are decompressed anyway."""
         first, end = self._shared.grid.bounds(slot)
@@ -172,7 +178,7 @@ class FileReader:
         try:
             data = fetch.data = memoryview(await self._fetched(low, high))
             if self._fetches.get(slot) is fetch and not self._is_left:
-                self._shared.cache.add(self._inode, slot, low, data)
+                self._kept_blocks.add(slot, low, data)
             return data[start - low : stop - low]
         finally:
             if self._fetches.get(slot) is fetch:

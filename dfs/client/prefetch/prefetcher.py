@@ -38,7 +38,7 @@ from dfs.upgrade.levels import SPEED
 
 FILES_MAX = 1024  # that are predicted and not read yet
 BATCH_FILES = 64
-BATCHES_IN_FLIGHT = 4  # while no program waits for other data; else one
+BATCHES_IN_FLIGHT = 3  # while no program waits for other data; else one
 UNUSED_S = 30.0  # after so long a prediction counts as wrong
 WAIT_S = 0.75  # for a request about other files, too, of which one may be slow
 UPKEEP_S = 1.0
@@ -280,7 +280,7 @@ class Prefetcher:
         """Take the first files of the queue, if there is space for them."""
         batch, batch_bytes = [], 0
         for file in islice(self._queue.values(), BATCH_FILES):
-            if batch and batch_bytes + file.size_bytes > self._largest_bytes // 4:
+            if batch and batch_bytes + file.size_bytes > self._largest_bytes // 2:
                 break
             batch.append(file)
             batch_bytes += file.size_bytes

@@ -57,6 +57,8 @@ class RealRandom:
 class RealEnv:
     """The environment of one node. It may be created outside an event loop, and used by several."""
 
+    has_spare_cores = len(os.sched_getaffinity(0)) > 2
+
     def __init__(
         self, name: str, *, sync_delay_s: float = 0.0, lane_limit: int = LANE_LIMIT
     ) -> None:

@@ -65,6 +65,8 @@ class SimRandom:
 class SimEnv:
     """A node's world for the time between a start and a crash."""
 
+    has_spare_cores = True
+
     def __init__(
         self,
         name: str,
