@@ -43,7 +43,16 @@ from tests.stored.cluster import (
 from tests.support.stored_files import files
 
 UNKNOWN = "f1cdf44"  # its formats are older than the first release
-KNOWN = ("a64cc6b", "d035de81", "af3eaa97", "5ecd03a9", "7e270b2d", "3c32ec70", "2d3aa8b7")
+KNOWN = (
+    "a64cc6b",
+    "d035de81",
+    "af3eaa97",
+    "5ecd03a9",
+    "7e270b2d",
+    "3c32ec70",
+    "2d3aa8b7",
+    "3009a548",
+)
 
 
 @pytest.fixture
