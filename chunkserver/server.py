@@ -83,21 +83,10 @@ class ChunkServer:
             data_path = DataPath(self._env, self._config, self.store, pool, self._address)
             scrub = Scrub(self._env, self._config, self.store)
             await scrub.load()
-            handlers = {
-                **data_path.handlers(),
-                **member.handlers(),
-                **scrub.handlers(),
-                **Listing(self._env, self._config.limits, self.store).handlers(),
-                **LocalReads(self._env, self.store).handlers(),
-                **key_handlers(self._endpoint),
-            }
             about = self.store, Pool(self._endpoint, nursery), self._address, self._ask_leader
             packs = self.metrics.packs = PackService(self._env, self._config, *about)
             await packs.storage.load()
-            handlers[ReadTables] = partial(read_tables, member, packs)
-            batched = BatchedReads(self._env, self._config.rpc, self.store, data_path, packs)
-            handlers |= batched.handlers()
-            address = await self._listen(nursery, packs.around(handlers))
+            address = await self._listen(nursery, self._handlers(data_path, member, scrub, packs))
             source = ResyncSource(self._env, self._config, self.store, member, pool, self._address)
             copier = Copier(self._env, self._config, self.store, member, pool)
             control = ControlConnection(
@@ -137,6 +126,22 @@ class ChunkServer:
             nursery.cancel_scope.cancel()
         await scrub.stop()
         await self.store.stop()
+
+    def _handlers(
+        self, data_path: DataPath, member: ResyncMember, scrub: Scrub, packs: PackService
+    ) -> Handlers:
+        """Return the handlers for requests of clients and other chunkservers."""
+        handlers = {
+            **data_path.handlers(),
+            **member.handlers(),
+            **scrub.handlers(),
+            **Listing(self._env, self._config.limits, self.store).handlers(),
+            **LocalReads(self._env, self.store).handlers(),
+            **BatchedReads(self._env, self._config.rpc, self.store, data_path, packs).handlers(),
+            **key_handlers(self._endpoint),
+            ReadTables: partial(read_tables, member, packs),
+        }
+        return packs.around(handlers)
 
     async def _ask_leader(self, message: Message) -> Any:
         if self.metrics.control is None:

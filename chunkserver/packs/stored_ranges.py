@@ -112,8 +112,12 @@ class StoredReader(PackReader):
         A recipe follows its chunk's segments. So what lies between the recipes of files that were
         packed in a row is needed, too.
         """
-        recipes = {read.recipe: self.cache.get(("recipe", read.recipe)) for read in reads}
-        unknown = [key for key, recipe in recipes.items() if key and recipe is None]
+        recipes = {
+            read.recipe: recipe
+            for read in reads
+            if (recipe := self.cache.get(("recipe", read.recipe)))
+        }
+        unknown = [read.recipe for read in reads if read.recipe and read.recipe not in recipes]
         gap_bytes = GAP_BYTES + 2 * sum(read.length_bytes for read in reads) // len(reads)
         items = await self._items(unknown, gap_bytes)
         for key in unknown:

@@ -278,7 +278,8 @@ class Prefetcher:
 
     def _next_batch(self) -> list[_File]:
         """Take the first files of the queue, if there is space for them."""
-        batch, batch_bytes = [], 0
+        batch: list[_File] = []
+        batch_bytes = 0
         for file in islice(self._queue.values(), BATCH_FILES):
             if batch and batch_bytes + file.size_bytes > self._largest_bytes // 2:
                 break
