@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import platform
 import re
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -39,6 +40,14 @@ WITHOUT_ROOT = (
 OUTSIDE_OF_DEBIAN = ("(chromium|nginx|litmus) is not installed",)
 
 
+def has_history() -> bool:
+    """False for a shallow clone and for an exported tree."""
+    oldest_format = ["git", "cat-file", "-e", "f1cdf44^{commit}"]
+    return not subprocess.run(
+        oldest_format, cwd=Path(__file__).parent, capture_output=True
+    ).returncode
+
+
 def allowed_reasons(run: str) -> list[str]:
     reasons = [*OF_THE_MACHINE, *SET_UP_BY_HAND]
     if run != "all":
@@ -49,8 +58,8 @@ def allowed_reasons(run: str) -> list[str]:
         reasons += OUTSIDE_OF_DEBIAN
     if not os.environ.get("DFS_PINS", "").endswith("packaging/constraints.txt"):
         reasons.append("only scripts/test installs them")
-    if Path(__file__).parents[1].joinpath(".git/shallow").exists():
-        reasons.append("history")
+    if not has_history():
+        reasons.append("history|needs a git checkout")
     return reasons
 
 
