@@ -131,7 +131,7 @@ class ChunkServer:
         self, data_path: DataPath, member: ResyncMember, scrub: Scrub, packs: PackService
     ) -> Handlers:
         """Return the handlers for requests of clients and other chunkservers."""
-        handlers = {
+        handlers: Handlers = {
             **data_path.handlers(),
             **member.handlers(),
             **scrub.handlers(),
