@@ -103,18 +103,17 @@ class Prefetcher:
             self._shared.nursery.start_soon(self._ask_leader, unknown)
 
     def is_ready(self, inode: int) -> bool:
-        """Whether `fetch` would have nothing to do."""
+        """Whether `fetch` would have nothing to do. Reads the disk cache if that needs no wait."""
         file = self._files.get(inode)
         if file is None:
-            return self._held.location(inode) is None
+            return self._held.location(inode) is None or self._read_from_disk(inode)
         return file.step is None and inode not in self._queue
 
     async def fetch(self, row: Attributes, offset: int) -> None:
         """Wait for the file if it is predicted. Otherwise fetch it, if that saves a request."""
         file = self._files.get(row.inode)
         if file is None:
-            is_first_slot = not offset and row.size_bytes <= self._shared.grid.packet_bytes
-            if not is_first_slot or self._is_cached(row.inode):
+            if offset or not self._has_one_slot(row.size_bytes) or self._is_cached(row.inode):
                 return
             file = self._add(row.inode)
             self._located(file)
@@ -151,10 +150,9 @@ class Prefetcher:
 
     def closed(self, inode: int, *, ahead_bytes: int, read_bytes: int) -> None:
         """So much of the file was read ahead, and so much of it was read in the end."""
-        if self._shared.hard and 0 < ahead_bytes <= read_bytes:
-            self._shared.cache.drop(
-                inode
-            )  # a mount's kernel has it, and the next files need memory
+        is_done = 0 < ahead_bytes <= read_bytes or self._shared.disk_cache is not None
+        if self._shared.hard and is_done:
+            self._shared.cache.drop(inode)  # the kernel has it, and the next files need memory
         self._account(ahead_bytes=ahead_bytes, read_bytes=read_bytes)
 
     def _account(self, *, ahead_bytes: int, read_bytes: int) -> None:
@@ -168,6 +166,30 @@ class Prefetcher:
         self._held.evict_location(inode)
         if file := self._files.get(inode):
             self._discard(file)
+
+    # -- the disk cache
+
+    def _read_from_disk(self, inode: int) -> bool:
+        disk_cache = self._shared.disk_cache
+        location = self._held.location(inode)
+        row = self._leases.attributes(inode)
+        if not (disk_cache and location and row and self._has_one_slot(row.size_bytes)):
+            return False
+        if not whole_chunks.is_plain(location, row.size_bytes):
+            return False
+        data = disk_cache.read_at_once(location, 0, row.size_bytes)
+        if data is not None:
+            self._shared.cache.put(inode, 0, 0, data)
+        return data is not None
+
+    def _is_on_disk(self, file: _File) -> bool:
+        disk_cache = self._shared.disk_cache
+        if not (disk_cache and file.location and self._has_one_slot(file.size_bytes)):
+            return False
+        return disk_cache.has(file.location, 0, file.size_bytes)
+
+    def _has_one_slot(self, size_bytes: int) -> bool:
+        return 0 < size_bytes <= self._shared.grid.packet_bytes
 
     # -- predicted files
 
@@ -201,7 +223,7 @@ class Prefetcher:
                 if self._held.location(inode) is None:
                     unlocated.append(file)
                 else:
-                    self._located(file)
+                    self._located_ahead(file)
         if unlocated:
             self._shared.nursery.start_soon(self._locate, unlocated, _begin_step(unlocated))
         self._start_batches()
@@ -247,7 +269,7 @@ class Prefetcher:
         _end_step(files, step)
         for file in files:
             if self._files.get(file.inode) is file:
-                self._located(file)
+                self._located_ahead(file)
         self._start_batches()
 
     async def _ask_leader(self, inodes: Sequence[int], *, contents: bool = False) -> None:
@@ -255,6 +277,11 @@ class Prefetcher:
         shared = self._shared
         with suppress(Failure), shared.env.clock.move_on_after(shared.limits.metadata_timeout_s):
             await shared.rows.fetch_along(wanted)
+
+    def _located_ahead(self, file: _File) -> None:
+        self._located(file)
+        if self._is_on_disk(file):  # holding it in memory would gain little
+            self._remove(file)
 
     def _located(self, file: _File) -> None:
         """Queue the file, if its chunk can simply be read."""
