@@ -284,7 +284,8 @@ class Operations(pyfuse3.Operations):
         if not flags and self._kernel_cache.had_directory(parent_inode_new, name_new):
             with ignoring(errno.ENOENT):
                 replaced = await self._backend.lookup(parent_inode_new, name_new)
-        await self._own_keys.rename(operation, ctx.pid, lambda: self._perform(operation, ctx))
+        async with self._own_keys.renaming(operation, ctx.pid):
+            await self._perform(operation, ctx)
         if replaced is not None and stat.S_ISDIR(replaced.mode):
             self._kernel_cache.generations.removed(replaced.inode)
         self._kernel_cache.renamed(old, new)

@@ -14,8 +14,8 @@ from __future__ import annotations
 import errno
 import re
 import stat
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 
 from dfs.client.classes import set_class
 from dfs.errors import Code, Failure, ignoring
@@ -66,10 +66,9 @@ class OwnKeys:
             until_ns = self._backend.now_ns() + GAP_NS
             self._vacated.put(name, (found.storage_class, until_ns))
 
-    async def rename(
-        self, rename: Rename, pid: int, perform: Callable[[], Awaitable[object]]
-    ) -> None:
-        """Have `perform` carry out a rename. Nothing is awaited after it."""
+    @asynccontextmanager
+    async def renaming(self, rename: Rename, pid: int) -> AsyncIterator[None]:
+        """The block carries out the rename. Nothing is awaited after it."""
         source = rename.parent, rename.name
         target = rename.new_parent, rename.new_name
         await self.vacating(source)
@@ -80,7 +79,7 @@ class OwnKeys:
         if not self._vacated.is_empty:
             await self._prepare(source, target, rename.caller)
         try:
-            await perform()
+            yield
         except Failure as failure:
             if failure.errno == errno.EXDEV:
                 self._refused.put((pid, target), source)

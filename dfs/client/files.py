@@ -316,7 +316,7 @@ class Files:
             await self.use.end()
             # Else the masters end the session once it is silent. They first have chunkservers
             # refuse its data that is still in flight: it would replace what others write.
-            await shared.sessions.end()
+            await shared.sessions.end(log_level=min(self.loss_level, logging.WARNING))
 
     def give_up(self) -> None:
         """Have the client end without waiting for what is not written."""

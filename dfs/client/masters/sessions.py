@@ -162,7 +162,7 @@ class Sessions:
         if not self._ends:
             self._nursery.start_soon(self._keep_alive)
 
-    async def end(self) -> None:
+    async def end(self, *, log_level: int = logging.WARNING) -> None:
         """Close the session at the leader. If that fails, it expires."""
         if not self.id:
             return
@@ -172,7 +172,7 @@ class Sessions:
             message = CloseSession(self.id)
             await self._leader.ask(lambda: message, Done, retry_for_s=patience_s)
         except Failure as failure:
-            log.warning("%s: session not closed: %s", self._env.name, failure.message)
+            log.log(log_level, "%s: session not closed: %s", self._env.name, failure.message)
 
     # -- open inodes
 

@@ -20,6 +20,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from dfs.client.rows.cache import HeldRows
+from dfs.config import ClientLimits
 
 BEHIND = 4  # files before this one that decide whether it is read in order; one may be missing
 SKIPPED_MAX = 64  # directories, links and empty files that are passed over in search of them
@@ -78,17 +79,21 @@ class _Pass:
 
 
 class ReadPatterns:
-    """Predicts about `at_once` files at a time, and remembers at most `most_names` names."""
+    """Predicts about `limits.contents_along` files at a time."""
 
-    def __init__(self, held: HeldRows, *, at_once: int, most_names: int) -> None:
+    def __init__(self, held: HeldRows, limits: ClientLimits) -> None:
         self._held = held
-        self._at_once = at_once
-        self._most_names = most_names
+        self._at_once = limits.contents_along
+        self._limits = limits
         self._passes: OrderedDict[int, _Pass] = OrderedDict()  # by directory, the oldest first
         self._weight = 0
         self._streak = 0  # rises with each read in order, and halves with any other
         self._last_directory = 0
         self._walked = 0  # changes of directory since the last read that was in no order
+
+    @property
+    def _most_names(self) -> int:
+        return 2 * self._limits.leased_inodes
 
     def note(self, directory: int, inode: int, *, is_cached: bool) -> Prediction:
         """Note that a program begins to read the file."""

@@ -68,9 +68,7 @@ class Prefetcher:
         self._held = shared.leases.held
         self._now_open = now_open
         limits = shared.limits
-        self._patterns = ReadPatterns(
-            self._held, at_once=limits.contents_along, most_names=2 * limits.leased_inodes
-        )
+        self._patterns = ReadPatterns(self._held, limits)
         self._budget_bytes = limits.cache_bytes // 2
         self._largest_bytes = min(
             LOCATED_MAX_BYTES, self._budget_bytes // 2, shared.rpc.max_payload_bytes // 2

@@ -8,6 +8,7 @@ import random
 import secrets
 import threading
 from collections.abc import Awaitable, Callable
+from functools import cached_property
 from typing import NoReturn, TypeVar
 
 import outcome
@@ -63,7 +64,6 @@ class RealEnv:
         self, name: str, *, sync_delay_s: float = 0.0, lane_limit: int = LANE_LIMIT
     ) -> None:
         self._name = name
-        self.clock = RealClock()  # no property: every request asks for it several times
         self._network = RealNetwork()
         self._disk = RealDisk(sync_delay_s)
         self._random = RealRandom()
@@ -75,6 +75,10 @@ class RealEnv:
     @property
     def name(self) -> str:
         return self._name
+
+    @cached_property  # every request asks for it several times
+    def clock(self) -> RealClock:
+        return RealClock()
 
     @property
     def network(self) -> RealNetwork:

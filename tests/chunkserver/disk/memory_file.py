@@ -37,6 +37,9 @@ class MemoryFile:
     def pread_cached(self, buffer: memoryview, offset: int) -> int | None:
         return self.pread_into(buffer, offset)
 
+    def pread_uncached(self, buffer: memoryview, offset: int) -> int:
+        return self.pread_into(buffer, offset)
+
     def load(self, offset: int, length_bytes: int) -> None: ...
 
     def pwrite(self, buffers: Sequence[Buffer], offset: int) -> None:
