@@ -53,6 +53,7 @@ def test_only_an_administrators_browser_gets_in(tmp_path: Path, expected_logs) -
             assert (await ann.ask("GET", f"/admin/{tab}".rstrip("/"))).status == 200, tab
         assert b"Your data is safe" in (await ann.ask("GET", "/admin")).data
         await site.put(ANN, "/large", bytes(range(256)) * 400)
+        await site.mount.sync_all()
         site.scene.kill(site.scene.servers[:1])
         await site.scene.clock.sleep(10)
         assert b"Your data is safe" not in (page := (await ann.ask("GET", "/admin")).data)
