@@ -33,6 +33,7 @@ from dfs.rpc.codec import Message
 from dfs.upgrade.levels import OURS
 from master.leadership import Leadership
 from master.server import MasterServer
+from master.state import queries
 from tests.conftest import ExpectedLogs
 from tests.master.chunks.fake_servers import KEY, FakeCluster, FakeWriter
 from tests.simulation.world import World
@@ -100,6 +101,8 @@ def test_a_follower_names_the_leader_to_whoever_needs_one(tmp_path: Path) -> Non
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         leader = leading(cluster)[0]
         follower = next(name for name in cluster.running if name != leader)
+        tables = cluster.running[follower].tables  # a spare follower gets entries a moment later
+        await cluster.until(lambda: len(list(queries.servers(tables))) == 3)
         async with line(cluster, follower) as connection:
             for message in FOR_LEADERS:
                 failure = await refusal(connection, message)

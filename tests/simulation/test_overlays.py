@@ -24,6 +24,7 @@ from dfs.client.chunks.tables import block_table
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
+from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import Clearing, ReadChunk, SyncChunk
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Borrowed, ChunkLocation
@@ -186,10 +187,11 @@ def test_a_base_is_asked_for_by_its_recipe_and_found_again_when_that_is_old(
         locations = ChunkLocations(client.shared, file.inode, len(OLD))
         locations._known[0] = structs.replace(chunk, bases=(packed,))
         old = Failure(Code.STALE_VERSION, "old recipe")
-        s.doors.fault = lambda _, message: old if getattr(message, "recipe", None) else None
+        s.doors.fault = lambda _, message: old if isinstance(message, ReadChunks) else None
         s.doors.asked.clear()
         assert await ChunkReader(client.shared, locations).read(0, B, 7 * B) == OLD[B:]
-        recipes = [m.recipe for _, m in s.doors.asked if isinstance(m, ReadChunk)]
+        asked = [m.reads[0] if isinstance(m, ReadChunks) else m for _, m in s.doors.asked]
+        recipes = [m.recipe for m in asked if isinstance(m, ReadChunk)]
         assert recipes == [(7, 1)] * 3 + [None]
 
     with_frozen_file(tmp_path, body)
