@@ -8,7 +8,8 @@ from dataclasses import replace
 import pytest
 import trio
 
-from dfs.client import classes
+from dfs.client import classes, open_client
+from dfs.client.file.state import FileState
 from dfs.client.prefetch.prefetcher import UNUSED_S
 from dfs.config import ClientLimits
 from dfs.messages.batched_reads import ChunksUsed, ReadChunks
@@ -16,9 +17,11 @@ from dfs.messages.chunks import ReadChunk
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import GetChunks
 from dfs.messages.operations import MakeDirectory, Rename, SetAttributes
-from dfs.messages.rows import GetRows
+from dfs.messages.rows import GetRows, Wanted
 from dfs.upgrade.levels import SPEED
 from tests.client.scene import MIB, Scene, create, damage, play
+from tests.simulation.cluster import CACHE_DIR
+from tests.support import sim_disk_cache
 from tests.support.sim_packs import text
 
 SIZE = 20_000
@@ -268,3 +271,40 @@ def test_a_random_read_of_packed_data_keeps_its_block(tmp_path) -> None:
             await file.close()
 
     play(tmp_path, main)
+
+
+def test_a_first_read_that_a_writer_overtakes_caches_no_old_bytes(tmp_path, monkeypatch) -> None:
+    async def main(p) -> None:
+        inode = await p.write(b"a", text(1, SIZE), sync=True)
+        await p.apply()
+        await sim_disk_cache.read_all(p)
+        config = replace(
+            p.cluster.client_config(),
+            cache_dir=CACHE_DIR,
+            cache_dir_bytes=sim_disk_cache.LIMIT_BYTES,
+        )
+        async with open_client(p.world.env(sim_disk_cache.NODE), config, "", sync=False) as client:
+            await read(client, b"a")  # opens the disk cache
+            reader = await client.open_file(inode, ROOT, write=False)
+            writers = []
+
+            async def look_slowly(state):
+                monkeypatch.undo()
+                monkeypatch.setattr("tests.simulation.world.disk._NOT_CACHED_PROBABILITY", 0)
+                writers.append(await client.open_file(inode, ROOT, write=True))
+                await writers[0].write(0, b"new")
+                await client.shared.rows.fetch_along([Wanted(inode, along=True, location=True)])
+                location = client.shared.leases.held.location(inode)
+                assert location
+                assert client.shared.disk_cache.read_at_once(location, 0, SIZE)
+                return await state._look()
+
+            monkeypatch.setattr(FileState, "_look_at_once", lambda state: None)
+            monkeypatch.setattr(FileState, "_look", look_slowly)
+            await reader.read(0, 3)
+            assert bytes(await writers[0].read(0, 3)) == b"new"
+            await writers[0].close()
+            await reader.close()
+        p.files[b"a"] = b"new" + p.files[b"a"][3:]
+
+    sim_disk_cache.simulate(tmp_path, main)

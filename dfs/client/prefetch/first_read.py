@@ -19,6 +19,8 @@ class FirstRead:
 
     def at_once(self) -> bool:
         """Take what was fetched. Returns False if that has to be waited for."""
+        if not self.is_pending:  # a writer may have opened the file while the caller waited
+            return True
         if not self._is_noted:
             self._is_noted = True
             self._prefetcher.note(self._inode)
