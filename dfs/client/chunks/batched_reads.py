@@ -16,7 +16,7 @@ from dfs.chunk.checksums import verify
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
-from dfs.messages.batched_reads import RangeData, ReadChunks
+from dfs.messages.batched_reads import ChunkRanges, RangeData, ReadChunks
 from dfs.messages.chunks import ReadChunk
 from dfs.rpc.problem import Problem, to_failure
 from dfs.runtime.network import Buffer
@@ -51,7 +51,7 @@ async def read_chunks(
     received = await shared.pool.call(
         address, message, timeout_s=shared.limits.slow_timeout_s, silence_s=silence_s
     )
-    results: tuple[RangeData | Problem, ...] = received.message.results
+    results = received.message.results if isinstance(received.message, ChunkRanges) else ()
     if len(results) != len(message.reads):
         raise Failure(Code.BAD_MESSAGE, f"{address} has not answered each read")
     shared.meter.fetched_bytes += len(received.payload)
