@@ -6,6 +6,8 @@ buffered of each open file (`file`), and the transfer of data to and from the ch
 `Client`. A failover of masters or chunkservers shows as a stall, never as an error, within the
 bounds of `dfs.config.ClientLimits`. Leaves to its users: kernel caches, umask, and (but for `tree`)
 the permission checks of lookups and opens.
+
+`prefetch` reads ahead across files, and `disk_cache` keeps blocks on the client's own disk.
 """
 
 from dfs.client.client import Client, open_client

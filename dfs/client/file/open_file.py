@@ -73,7 +73,7 @@ class OpenFile:
         return await self._state.read(self._read_ahead, offset, length_bytes)
 
     def read_at_once(self, offset: int, length_bytes: int) -> Buffer | None:
-        """Like `read`, but None unless a file on this machine has the bytes in memory."""
+        """Like `read`, but None unless this machine has the bytes in memory."""
         self.must_be_usable()
         return self._state.read_at_once(self._read_ahead, offset, length_bytes)
 

@@ -127,7 +127,7 @@ class Prefetcher:
     def take(self, inode: int) -> int:
         """Move the file's bytes into the read cache. Returns how many of them were read ahead.
 
-        The caller has the file open, and has just looked at its row.
+        The caller has just looked at its row. Unless its data is inline, it has the file open.
         """
         file = self._files.get(inode)
         if file is None:

@@ -1,9 +1,9 @@
 """Caches rows of the namespace, as `Tables` that the rules and queries run on.
 
 Owns what is known of each inode: its row, a link's target, extended attributes, a small file's
-bytes, and some or all names of a directory. A row that is not here raises `Missing`, which says
-what to ask the leader for. A name that is known not to exist is an answer like any other. `Leases`
-knows for how long the rows are true.
+bytes or chunk location, and some or all names of a directory. A row that is not here raises
+`Missing`, which says what to ask the leader for. A name that is known not to exist is an answer
+like any other. `Leases` knows for how long the rows are true.
 
 Names are also kept in the order of their cookies, in which directories are listed. Cookies only
 rise, so new names come last. A listing is known for one range of cookies. Names in that range that

@@ -1,7 +1,8 @@
 """Bounds the bytes of small files that a client holds as rows (`limits.small_files_bytes`).
 
 A file counts from when the masters have its bytes, too. The bytes that came first are evicted
-first. The inode and its lease stay, and the next read asks the leader again.
+first. The inode and its lease stay, and the next read asks the leader again. The chunk
+location that came with the row of a larger file is counted and evicted in the same way.
 """
 
 from __future__ import annotations
