@@ -44,10 +44,12 @@ class LeaseMonitor:
         original(leases, *arguments, **named)
         self._clients[leases._env.name] = leases
 
-    async def _end(self, original: Callable[..., Awaitable[None]], sessions: Sessions) -> None:
+    async def _end(
+        self, original: Callable[..., Awaitable[None]], sessions: Sessions, **options
+    ) -> None:
         """Nobody asks this client anything any more."""
         self._clients.pop(sessions._env.name, None)
-        await original(sessions)
+        await original(sessions, **options)
 
     def _changed(
         self, original: Callable[..., None], leases: Leases, inodes: Collection[int]
