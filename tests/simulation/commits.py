@@ -88,6 +88,8 @@ class Commits:
         if not isinstance(transaction.tables, SpeculativeState):
             self._ended[session] = None
 
-    async def _close(self, original: Callable[..., Awaitable[Any]], sessions: Sessions) -> None:
+    async def _close(
+        self, original: Callable[..., Awaitable[Any]], sessions: Sessions, **options
+    ) -> None:
         self._closed[sessions.id] = None
-        await original(sessions)
+        await original(sessions, **options)
