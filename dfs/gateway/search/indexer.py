@@ -108,7 +108,7 @@ class Indexer:
         """Index the next changes, or wait for some. After a failure, go by what the engine has."""
         if not self.is_open or self.job.problem:
             await self.open()
-        await self._purger.step()
+        await self._purger.step(changes_wait=bool(self._waiting))
         await self._step()
 
     async def _blocking(self, work: Callable[[], T]) -> T:

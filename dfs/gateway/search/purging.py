@@ -2,11 +2,14 @@
 
 A purge may rewrite the whole index. So the pause after one is ten times as long as its work was,
 within `PAUSE_LEAST_S` and `PAUSE_MAX_S`. Its steps alternate with the indexer's rounds.
+A purge waits up to `DEFER_MAX_S` for changes that the indexer already knows of, since their old
+text would otherwise stay for a whole pause.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Iterator
 
 from dfs.errors import Code, Failure
@@ -18,6 +21,7 @@ log = logging.getLogger(__name__)
 PAUSE_LEAST_S = 5.0
 PAUSE_MAX_S = 6 * 3600.0
 PAUSE_FACTOR = 10
+DEFER_MAX_S = 4.0
 
 
 class Purger:
@@ -29,14 +33,16 @@ class Purger:
         self._steps: Iterator[bool] | None = None
         self._began_s = 0.0
         self._due_s = 0.0
+        self._deferred_until_s = math.inf
         self.is_busy = False
         self.problem = ""
 
-    async def step(self) -> None:
+    async def step(self, *, changes_wait: bool = False) -> None:
         """Do the next step, if one is due. Raises Failure(DISK): the index must be opened again."""
         if self._steps is None:
-            if self._env.clock.monotonic() < self._due_s:
+            if not self._is_due(changes_wait):
                 return
+            self._deferred_until_s = math.inf
             self._began_s = self._env.clock.monotonic()
             self._steps = self._engine.purge()
         steps = self._steps
@@ -50,6 +56,13 @@ class Purger:
         self.is_busy = bool(goes_on)
         if goes_on is None:
             self._end("")
+
+    def _is_due(self, changes_wait: bool) -> bool:
+        now_s = self._env.clock.monotonic()
+        if now_s < self._due_s:
+            return False
+        self._deferred_until_s = min(self._deferred_until_s, now_s + DEFER_MAX_S)
+        return not changes_wait or now_s >= self._deferred_until_s
 
     def _end(self, problem: str) -> None:
         if problem and problem != self.problem:

@@ -293,6 +293,29 @@ def test_an_old_index_and_overwritten_text_leave_the_disk(tmp_path: Path) -> Non
     searching(tmp_path, Embedded(str(index)), work)
 
 
+def test_texts_that_are_replaced_in_a_row_leave_the_disk_together(tmp_path: Path) -> None:
+    (index := tmp_path / "index").mkdir()
+    secrets = ["q7zk2vw9xj4m", "h3nc6dfs1gu8", "b5ty0plr8eo2"]
+
+    async def work(site: Site) -> None:
+        await site.put(ANN, "/ann/stays", b"walrus")
+        for number, secret in enumerate(secrets):
+            await site.put(ANN, f"/ann/{number}", secret.encode())
+        await rest(site)
+        await site.scene.clock.sleep(3)
+        for number in range(len(secrets)):
+            await site.put(ANN, f"/ann/{number}", b"walrus")
+            await site.mount.commit()
+            await site.scene.clock.sleep(1)
+        seen = set()
+        for _ in range(15):
+            seen.add(len(documents.words_on_disk(index, secrets)))
+            await site.scene.clock.sleep(1)
+        assert seen == {len(secrets), 0}
+
+    searching(tmp_path, Embedded(str(index)), work)
+
+
 @pytest.mark.long
 def test_hostile_documents_cost_a_worker_and_nothing_else(tmp_path: Path, engine: Engine) -> None:
     async def work(site: Site) -> None:
