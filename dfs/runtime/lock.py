@@ -13,7 +13,7 @@ import trio
 class Lock:
     """Use it with `async with`."""
 
-    __slots__ = ("_held", "_waiting")
+    __slots__ = ("__weakref__", "_held", "_waiting")
 
     def __init__(self) -> None:
         self._held = False

@@ -47,6 +47,7 @@ from master.leases.overdue import OverdueRecalls
 from master.leases.postponed import Postponed, RequestRecalls
 from master.leases.size_recovery import RECOVERY_SESSION, SizeRecovery
 from master.leases.table import LeaseTable
+from master.leases.writer_queues import WriterQueues
 from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.state import queries
@@ -93,6 +94,7 @@ class Leases:
         self.pausing_first: dict[int, None] = {}  # slow sessions, which must not write before that
         self._withholds = False  # all inodes of the present are busy
         self._postponed = Postponed()
+        self._writer_queues = WriterQueues()
         self.contention = Contention(self._limits.fought_over_s)
         self.overdue = OverdueRecalls(2 * self._limits.lease_ttl_s)
         # Set, and replaced, whenever a session begins or ends to hold leases.
@@ -158,7 +160,8 @@ class Leases:
         Raises OVERLOADED if that takes too long.
         """
         with self._env.clock.move_on_after(self._limits.recall_wait_s):
-            return await self._reply_when_free(request, scans)
+            async with self._writer_queues.turn(request.message):
+                return await self._reply_when_free(request, scans)
         text = "another client has changes here that it cannot write out, or it does not answer"
         text += "; see `dfs status` and `dfs session list`"
         raise Failure(Code.OVERLOADED, text)

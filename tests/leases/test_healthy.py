@@ -271,9 +271,9 @@ def test_of_many_who_append_to_one_file_nobody_starves(tmp_path: Path) -> None:
             async with trio.open_nursery() as nursery:
                 for client in clients:
                     nursery.start_soon(append, client)
-        assert max(took_s) < 1
+        assert max(took_s) < 0.3  # five turns of others
 
-    simulate(tmp_path, scenario, seed=2)
+    simulate(tmp_path, scenario)
 
 
 def test_two_who_look_at_what_the_other_one_writes_do_not_wait_for_each_other(
