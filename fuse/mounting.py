@@ -102,6 +102,7 @@ async def run(
         description,
         sync=place.sync,
         hard=True,
+        kernel_caches=True,
         begin_after_s=begin_after_s,
         follows_sizes=config.mount.follow_sizes,
     ) as client:

@@ -499,6 +499,7 @@ async def open_client(
     writes_behind: bool = False,
     begin_after_s: float | None = None,
     follows_sizes: bool = False,
+    kernel_caches: bool = False,
 ) -> AsyncIterator[Client]:
     """Open a session with the cluster and keep it; on exit flush everything and end the session.
 
@@ -513,6 +514,8 @@ async def open_client(
 
     With `follows_sizes`, other clients announce new sizes of the files that are open here.
 
+    `kernel_caches` is for mounts. Their kernel keeps what was read, so the client frees it early.
+
     `description` identifies the client to operators (host, pid, mount point). Raises Failure
     when no master can be reached or the key is wrong. Unclosed files are flushed at exit within
     `limits.close_timeout_s`, but their errors are only logged: close files before.
@@ -523,7 +526,9 @@ async def open_client(
         async with trio.open_nursery() as nursery:
             client = Client(env, config, endpoint, nursery, description)
             shared = client.shared
-            shared.hard, shared.sync = hard, sync and not writes_behind
+            shared.hard = hard
+            shared.sync = sync and not writes_behind
+            shared.kernel_caches = kernel_caches
             shared.leader.waits_for_landings = hard
             shared.sessions.follows_sizes = follows_sizes
             if not hard:  # one attempt to reach a master may take longer than `retry_for_s`

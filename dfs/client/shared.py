@@ -70,6 +70,7 @@ class Shared:
         self.env, self.limits, self.rpc, self.meter = env, limits, rpc, meter
         self.config, self.nursery = config, nursery
         self.hard = False  # written data is kept while servers are unavailable, for however long
+        self.kernel_caches = False  # a kernel keeps what was read, so this client need not
         self.sync = True  # changes are committed before they are answered
         self.leases = Leases(
             env,

@@ -248,7 +248,7 @@ async def _run(
         about = writers.labelled(about, wanted.writer, wanted.inode)
     sizes = config.mount.follow_sizes
     async with open_client(
-        RealEnv("mount"), config, about, hard=True, follows_sizes=sizes
+        RealEnv("mount"), config, about, hard=True, kernel_caches=True, follows_sizes=sizes
     ) as client:
         await Resumed(client, config, directory, device).run(stop)
 

@@ -35,7 +35,7 @@ class Scene:
         self, name: str = "mount", limits: ClientLimits | None = None
     ) -> AsyncIterator[Client]:
         """Open a client like a mount."""
-        async with self._client(name, limits, sync=False, hard=True) as client:
+        async with self._client(name, limits, sync=False, hard=True, kernel_caches=True) as client:
             yield client
 
     @asynccontextmanager

@@ -89,7 +89,7 @@ class Archivist:
     async def work(self, done: trio.Event, env: Env) -> None:
         config = self._cluster.client_config()
         async with (
-            open_client(env, config, env.name, sync=True, hard=True) as client,
+            open_client(env, config, env.name, sync=True, hard=True, kernel_caches=True) as client,
             trio.open_nursery() as nursery,
         ):
             nursery.start_soon(self._files.work, env.name, 1, client, CHANGES_PER_SECOND)

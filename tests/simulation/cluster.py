@@ -217,7 +217,9 @@ class SimCluster:
         """
         env, config = self.world.env(name), self.client_config()
         sync = self.knobs.sync if sync is None else sync
-        async with open_client(env, config, name, sync=sync, hard=hard) as client:
+        async with open_client(
+            env, config, name, sync=sync, hard=hard, kernel_caches=hard
+        ) as client:
             yield client
 
     def client_config(self) -> ClientConfig:

@@ -180,7 +180,9 @@ class _Run:
         config, knobs = self._stage.cluster.client_config(), self._stage.plan.knobs
         hard = not knobs.sync and "objects" not in self._stage.plan.workloads  # gateways give up
         async with (
-            open_client(env, config, name, sync=knobs.sync, hard=hard) as client,
+            open_client(
+                env, config, name, sync=knobs.sync, hard=hard, kernel_caches=hard
+            ) as client,
             trio.open_nursery() as nursery,
         ):
             for workload in self._workloads:

@@ -232,7 +232,7 @@ class FileReader:
         A file that fits into the cache stays, except in a mount, whose kernel caches it as well.
         """
         shared, grid = self._shared, self._shared.grid
-        if shared.hard or size_bytes > shared.limits.cache_bytes:
+        if shared.kernel_caches or size_bytes > shared.limits.cache_bytes:
             first = grid.slot_at(start)
             for passed in range(grid.slot_at(stop) - first):  # as many as this read will pass
                 shared.cache.drop_slot(self._inode, first - NEAR_SLOTS - passed)

@@ -149,7 +149,7 @@ class Prefetcher:
     def closed(self, inode: int, *, ahead_bytes: int, read_bytes: int) -> None:
         """So much of the file was read ahead, and so much of it was read in the end."""
         is_done = 0 < ahead_bytes <= read_bytes or self._shared.disk_cache is not None
-        if self._shared.hard and is_done:
+        if self._shared.kernel_caches and is_done:
             self._shared.cache.drop(inode)  # the kernel has it, and the next files need memory
         self._account(ahead_bytes=ahead_bytes, read_bytes=read_bytes)
 

@@ -183,7 +183,9 @@ class Snapshots:
     async def _visit(self, done: trio.Event, env: Env) -> None:
         stage, story = self._stage, self._new_story()
         config = stage.cluster.client_config()
-        async with open_client(env, config, env.name, sync=False, hard=True) as client:
+        async with open_client(
+            env, config, env.name, sync=False, hard=True, kernel_caches=True
+        ) as client:
             writer = _Writer(stage, env.name, client, self._root, stage.chance(env.name))
             for _ in range(VISIT_STEPS):
                 if not _is_doubtful(stage, story):
