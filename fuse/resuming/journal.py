@@ -79,8 +79,7 @@ class Journal:
         self._files: dict[int, _File] = {}
         self.open: dict[int, list[OpenFile]] = {}  # by inode
         self._session = client.shared.sessions.current
-        self._commit: Callable[[Collection[int]], Awaitable[None]] = self._leases.commit
-        self._leases.commit = self.settle  # which comes before a file is released to others
+        self._leases.around_release = self.settle
         self.on_session_lost: Callable[[], None] = lambda: None
 
     async def run(self) -> NoReturn:
@@ -135,7 +134,7 @@ class Journal:
         """Return when the cluster has all writes so far, and the journal has them no more."""
         sealed = {inode: self._seal(inode) for inode in inodes if inode in self._files}
         try:
-            await (self._commit(inodes) if commit is None else commit())
+            await (self._leases.commit(inodes) if commit is None else commit())
         finally:
             for inode in inodes:
                 self.note_errors(inode)

@@ -68,6 +68,8 @@ class Leases:
         """
         self._env, self._limits, self._meter, self._nursery = env, limits, meter, nursery
         self.commit, self._send = commit, send
+        # Runs in place of `commit` before inodes are released to other clients, and has to call it.
+        self.around_release: Callable[[Collection[int]], Awaitable[None]] | None = None
         self._others_may_write = others_may_write
         self._boottime = env.clock.boottime  # every answer asks for it
         self.held = HeldRows()
@@ -483,7 +485,8 @@ class Leases:
         try:
             while any(self._states.get(inode, NO_STATE).writes for inode in inodes):
                 await self._written.wait()
-            await self.commit(inodes)
+            commit = self.around_release or self.commit
+            await commit(inodes)
         finally:
             for inode in inodes:
                 self._states.end_release(inode, released)
