@@ -1,17 +1,16 @@
 """All replicas of one chunkserver: the index of them, and access to their files.
 
 The index (handle -> `ReplicaEntry`) is read from the headers at the start. The number of open files
-is limited. Every access to a replica needs its chunk's turn (`chunk_queues`), and runs in the lane
-of its disk (`run`).
+is limited (`open_replicas`). Every access to a replica needs its chunk's turn (`chunk_queues`), and
+runs in the lane of its disk (`run`).
 
 A replica is in use from its first change until a sync during which nothing was written. Then its
 intent is empty, the replica is at rest, and it needs no recovery after a stop. Replicas are synced
 one after another some time after their last sync or first change, even if no client requested it. A
 sync takes the chunk's turn only at its beginning and end, so that writes can go on meanwhile.
 
-The least recently used files are closed first, even if the replica is in use. If a change fails,
-the replica is closed, and recovered when it is opened again. It then serves nobody until it is
-resynced with the other replicas of its chunk.
+If a change fails, the replica is closed, and recovered when it is opened again. It then serves
+nobody until it is resynced with the other replicas of its chunk.
 
 Errors: Failure NO_REPLICA, CORRUPT, DISK; `detail` is this server's address.
 """
@@ -22,7 +21,7 @@ import logging
 from collections import OrderedDict
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from itertools import groupby, islice
+from itertools import groupby
 from typing import TypeVar
 
 import trio
@@ -37,6 +36,7 @@ from chunkserver.disk.entries import ReplicaEntry as ReplicaEntry
 from chunkserver.disk.entries import together
 from chunkserver.disk.format import Header, block_bits, block_count
 from chunkserver.disk.incoming import IncomingReplicas
+from chunkserver.disk.open_replicas import OpenReplicas
 from chunkserver.disk.replica import Replica
 from chunkserver.meter import StoreMeter
 from dfs.chunk.checksums import piece_checksums
@@ -67,7 +67,7 @@ class Store:
         self.turns, self.meter = ChunkQueues(), StoreMeter()
         self.directories = [DataDir(env, p, config.limits, address) for p in config.data_dirs]
         self._index: dict[int, ReplicaEntry] = {}
-        self._open: OrderedDict[int, None] = OrderedDict()
+        self._open = OpenReplicas(self.turns)
         # Handle -> the time since when it is in use.
         self._in_use: OrderedDict[int, float] = OrderedDict()
         self._resting: dict[int, None] = {}  # no longer in use, and being synced
@@ -151,8 +151,7 @@ class Store:
         with self._env.clock.move_on_after(self._limits.stop_sync_s):
             while self._in_use:
                 await self._rest(next(iter(self._in_use)))
-        for handle in list(self._open):
-            self._close(self._index[handle])
+        self._open.close_all()
 
     # -- queries
 
@@ -283,7 +282,7 @@ class Store:
     ) -> T:
         """Run the work on the opened replica, in the lane of its disk."""
         replica = entry.replica or await self._opened(entry)
-        self._open.move_to_end(entry.handle)
+        self._open.touch(entry.handle)
         try:
             return await entry.directory.run(partial(work, replica), waits=waits)
         except Failure as error:
@@ -296,7 +295,7 @@ class Store:
 
         The replica must be open, and nobody may have its turn.
         """
-        self._open.move_to_end(entry.handle)
+        self._open.touch(entry.handle)
         try:
             return work(replica)
         except OSError as error:
@@ -319,7 +318,7 @@ class Store:
             work = partial(replica.blocks.warm, offset, length_bytes)
             await entry.directory.run(work, waits=True)
         finally:
-            self._unpin(entry, replica)
+            self._open.unpin(entry, replica)
         return True
 
     async def change(
@@ -471,7 +470,7 @@ class Store:
 
     def moved(self, entry: ReplicaEntry, directory: DataDir, replica: Replica) -> None:
         """Note that the replica is on another disk now. The caller holds its turn."""
-        self._close(entry)
+        self._open.close(entry)
         entry.directory.replicas -= 1
         directory.replicas += 1
         entry.directory, entry.recovered = directory, True
@@ -489,7 +488,7 @@ class Store:
         if not entry.directory.writable:
             self._give_up(entry)
             return
-        self._close(entry)
+        self._open.close(entry)
         try:
             remove = partial(entry.directory.remove, handle)
             await entry.directory.lane.run(remove, waits=True)
@@ -506,7 +505,7 @@ class Store:
         found = [self._index[h] for h in handles if h in self._index and h not in self._spares]
         entries = [entry for entry in found if entry.directory.writable]
         for entry in entries:
-            self._close(entry)
+            self._open.close(entry)
         await together(entries, ReplicaEntry.remove, lambda entry, _: self._give_up(entry))
 
     async def delete_spares(self) -> None:
@@ -536,7 +535,7 @@ class Store:
 
     async def lose(self, entry: ReplicaEntry, why: str) -> None:
         """Put a bad replica's file into quarantine, and let the leader replace the replica."""
-        self._close(entry)
+        self._open.close(entry)
         work = partial(entry.directory.set_aside, entry.handle, why)
         await entry.directory.run(work, waits=True)
         self._unlist(entry)
@@ -554,7 +553,7 @@ class Store:
         return True
 
     def _give_up(self, entry: ReplicaEntry) -> None:
-        self._close(entry)
+        self._open.close(entry)
         self._unlist(entry)
         self.damage.gone(entry.handle)
 
@@ -562,7 +561,7 @@ class Store:
         """Unlist a replica whose file has vanished. Returns the error that says so."""
         text = "%s: the file of replica %x has vanished from %s"
         log.error(text, self._env.name, entry.handle, entry.directory.path)
-        self._close(entry)
+        self._open.close(entry)
         self._unlist(entry)
         self.damage.lost(entry.handle, entry.version)
         text = f"{self._address}: the file of replica {entry.handle:x} has vanished"
@@ -609,7 +608,7 @@ class Store:
         """
         entry, replica, number = await self._begin_sync(handle, clean=clean)
         if not number and entry.directory.has_durable_name(handle):
-            self._unpin(entry, replica)
+            self._open.unpin(entry, replica)
             return
         is_small = replica.syncing_blocks <= _FEW_BLOCKS
         try:
@@ -618,7 +617,7 @@ class Store:
             # The kernel reports a failure to only one sync, so check the disk's state, too.
             entry.directory.must_be_writable()
         finally:
-            self._unpin(entry, replica)
+            self._open.unpin(entry, replica)
         self.meter.syncs[entry.directory.path].observe(took_s)
         if number:
             await self._end_sync(entry, replica, number, clean=clean)
@@ -673,7 +672,7 @@ class Store:
         work = partial(entry.directory.sync_entry, entry.handle)
         await entry.directory.run(work, waits=True)
 
-    # -- open files
+    # -- opening files
 
     async def open_together(self, handles: Iterable[int]) -> None:
         """Open up to `TOGETHER` replicas that are about to be used. Errors wait for that use."""
@@ -714,13 +713,7 @@ class Store:
     def _keep_open(self, entry: ReplicaEntry, replica: Replica) -> None:
         entry.replica = replica
         self._note(entry, replica)
-        self._open[entry.handle] = None
-        excess = len(self._open) - self._limits.max_open_replicas
-        for handle in list(islice(self._open, 2 * excess)) if excess > 0 else ():
-            idle = self._index[handle]
-            pinned = idle.replica is not None and idle.replica.pins
-            if not pinned and not self.turns.busy(handle):
-                self._close(idle)
+        self._open.add(entry, limit=self._limits.max_open_replicas)
 
     def _note(self, entry: ReplicaEntry, replica: Replica) -> None:
         entry.version, entry.generation = replica.version, replica.generation
@@ -732,7 +725,7 @@ class Store:
             entry.recovered = False
             entry.state = max(entry.state, ReplicaState.UNSETTLED)
             self.may_differ(entry, self._address)
-            self._close(entry)
+            self._open.close(entry)
 
     def may_differ(self, entry: ReplicaEntry, address: str) -> None:
         """A change was applied on only one of two servers: here, or at `address`.
@@ -765,18 +758,6 @@ class Store:
             blocks = block_bits(0, max(1, block_count(entry.length_bytes)))
             self.damage.saw(entry.handle, entry.version, blocks)
             entry.directory.count_read_errors(1)
-
-    def _close(self, entry: ReplicaEntry) -> None:
-        replica, entry.replica = entry.replica, None
-        self._open.pop(entry.handle, None)
-        if replica is not None and not replica.pins:
-            replica.close()
-
-    def _unpin(self, entry: ReplicaEntry, replica: Replica) -> None:
-        """A user of the file that was counted in `pins` has finished."""
-        replica.pins -= 1
-        if entry.replica is not replica and not replica.pins:
-            replica.close()
 
     def _named(self, error: Failure) -> Failure:
         self.meter.damaged_reads += error.code is Code.CORRUPT
