@@ -279,7 +279,7 @@ class Operations(pyfuse3.Operations):
             await self._must_be_real(parent_inode_new, name_new)
         old, new = (parent_inode_old, name_old), (parent_inode_new, name_new)
         caller = await callers.displacer_of(ctx, self._backend, old, new)
-        operation = Rename(*old, *new, flags, caller)
+        operation = Rename(parent_inode_old, name_old, parent_inode_new, name_new, flags, caller)
         replaced = None
         if not flags and self._kernel_cache.had_directory(parent_inode_new, name_new):
             with ignoring(errno.ENOENT):

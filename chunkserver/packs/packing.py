@@ -165,10 +165,19 @@ class PackJob:
         pack, item = await self._add(segments.compress(recipe.encode()), entry_bytes)
         uses[pack] = uses.get(pack, 0) | 1 << item
         encoded = tuple((number, item_sets.encode(items)) for number, items in uses.items())
-        about = recipe.handle, cut.location.version, pack, item, cut.shape.data_bytes
         hooks = cut.probes[: segments.HOOKS]
         self._chunks.append(
-            PackedChunk(*about, hooks, encoded, cut.shape.length_bytes, cut.location.cut_bytes or 0)
+            PackedChunk(
+                handle=recipe.handle,
+                version=cut.location.version,
+                pack=pack,
+                item=item,
+                plain_bytes=cut.shape.data_bytes,
+                hooks=hooks,
+                uses=encoded,
+                length_bytes=cut.shape.length_bytes,
+                cut_bytes=cut.location.cut_bytes or 0,
+            )
         )
         self._trailer_bytes += len(encode(self._chunks[-1]))
 

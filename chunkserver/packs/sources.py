@@ -150,11 +150,10 @@ class Sources:
             view[: len(data)] = data
             verify(view, at, expected, about)
             return
-        read = chunk.handle, chunk.version, at, len(view)
         last = Failure(Code.NO_REPLICA, f"{about} has no replica")
         for replica in sorted(chunk.replicas, key=lambda one: one.address != self._address):
             try:
-                message = ReadChunk(*read)
+                message = ReadChunk(chunk.handle, chunk.version, offset=at, length_bytes=len(view))
                 await self._pool.call(
                     replica.address, message, timeout_s=self._limits.pack_timeout_s, into=view
                 )
@@ -163,7 +162,8 @@ class Sources:
             except Failure as failure:
                 last = failure
             if last.code is Code.CORRUPT:
-                (await self._pool.get(replica.address)).notify(CheckBlocks(*read))
+                check = CheckBlocks(chunk.handle, chunk.version, offset=at, length_bytes=len(view))
+                (await self._pool.get(replica.address)).notify(check)
         raise last
 
 

@@ -195,13 +195,15 @@ class ResyncMember:
 
 def describe(replica: Replica) -> Reply:
     """Return the `ReplicaTable` of a replica."""
+    note, end_bytes = replica.deferred_size
     table = ReplicaTable(
-        replica.generation,
-        replica.length_bytes,
-        replica.state,
-        layout.pack_bitmap(replica.blocks.damaged),
-        layout.pack_bitmap(replica.blocks.doubtful),
-        *replica.deferred_size,
+        generation=replica.generation,
+        length_bytes=replica.length_bytes,
+        state=replica.state,
+        damaged=layout.pack_bitmap(replica.blocks.damaged),
+        doubtful=layout.pack_bitmap(replica.blocks.doubtful),
+        note=note,
+        end_bytes=end_bytes,
     )
     packed = replica.blocks.packed_table()
     return Reply(table, (packed,) if packed else ())

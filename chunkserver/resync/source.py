@@ -207,16 +207,32 @@ def _ending(handle: int, version: int, own: Table) -> tuple[EndSettling, bytes]:
     damaged = sorted(own.damaged)
     digest = checksum(pack_checksums(own.entries))
     marks = pack_bitmap(sum(1 << block for block in damaged))
-    about = handle, version, own.generation, own.length_bytes
-    ending = EndSettling(*about, digest, marks, *own.end)
+    note, end_bytes = own.end
+    ending = EndSettling(
+        handle=handle,
+        version=version,
+        generation=own.generation,
+        length_bytes=own.length_bytes,
+        digest=digest,
+        damaged=marks,
+        note=note,
+        end_bytes=end_bytes,
+    )
     return ending, pack_checksums([own.entries[block] for block in damaged])
 
 
 def _outcome(copied_bytes: int, replica: Replica) -> Settled:
     blocks = replica.blocks
-    damaged, written = pack_bitmap(blocks.damaged), blocks.written.bit_count()
-    about = blocks.length_bytes, blocks.digest(), copied_bytes, damaged
-    return Settled(*about, *replica.deferred_size, blocks=written)
+    note, end_bytes = replica.deferred_size
+    return Settled(
+        length_bytes=blocks.length_bytes,
+        digest=blocks.digest(),
+        copied_bytes=copied_bytes,
+        damaged=pack_bitmap(blocks.damaged),
+        note=note,
+        end_bytes=end_bytes,
+        blocks=blocks.written.bit_count(),
+    )
 
 
 def _read(offset: int, length_bytes: int, replica: Replica) -> tuple[memoryview, bytes]:

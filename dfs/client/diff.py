@@ -87,7 +87,10 @@ async def _touched(ask: Ask, older: int, newer: int) -> tuple[list[Entry], list[
     lost, gained, changed = list[Entry](), list[Entry](), list[int]()
     page: Touched | None = None
     while page is None or page.holder:
-        page = await ask(ListTouched(older, newer, *((page.holder, page.after) if page else ())))
+        asked = ListTouched(older, newer)
+        if page is not None:
+            asked = ListTouched(older, newer, holder=page.holder, after=page.after)
+        page = await ask(asked)
         lost += page.lost
         gained += page.gained
         changed += page.changed

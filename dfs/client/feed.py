@@ -224,7 +224,9 @@ class Follower:
         """
         is_top_changed, is_located, has_more = False, True, True
         while has_more:
-            message = GetChanges(*cursor, waits, not self._knows_all)
+            message = GetChanges(
+                feed=cursor.feed, number=cursor.number, waits=waits, locates=not self._knows_all
+            )
             answer: Changed = await self._client.cluster_call(message)
             cursor, has_more, waits = Cursor(answer.feed, answer.number), answer.has_more, False
             is_located &= self._knows_all or answer.names is not None

@@ -262,8 +262,17 @@ class FileLocking:
             self._number += 2
             file.number = self._number
             waiting = tuple(lock for lock in file.waiting if not waits or lock != wanted)
-            about = self._leases.session.number, file.inode, self._number, file.held, waiting
-            return ChangeLocks(*about, wanted, waits, asks, keeps)
+            return ChangeLocks(
+                session=self._leases.session.number,
+                inode=file.inode,
+                number=self._number,
+                held=file.held,
+                waiting=waiting,
+                wanted=wanted,
+                waits=waits,
+                asks=asks,
+                keeps=keeps,
+            )
 
         def arrived(connection: Connection, answer: LocksChanged) -> None:
             nonlocal counts

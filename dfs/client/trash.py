@@ -163,9 +163,20 @@ class TrashCan:
         if place is None:
             raise os_failure(errno.ENOENT, f"{quoted(found.path)}: its directory")
         lost = found.lost
-        names = found.directory, lost.name, lost.id, place.parent, place.name
-        asked = BringBack(*names, self._caller, replaces, lost.inode, lost.lost_ns, int(Keep.ALONE))
-        asked = replace(asked, only_top=only_top, in_place=True)
+        asked = BringBack(
+            directory=found.directory,
+            name=lost.name,
+            id=lost.id,
+            to_directory=place.parent,
+            to_name=place.name,
+            caller=self._caller,
+            replaces=replaces,
+            inode=lost.inode,
+            lost_ns=lost.lost_ns,
+            keep=int(Keep.ALONE),
+            only_top=only_top,
+            in_place=True,
+        )
         ask = partial(self._client.cluster_call, asked, may_last=True)
         with naming(place.path):
             answer: BroughtBack = await self._client.shared.quotas.patiently(ask)

@@ -58,9 +58,18 @@ class RemoteSteps:
         if not upload and is_text_name(at.name):
             self._state.set_base(local.sum, data)
         (folder, name), version = at.remote, old.version if old else None
-        what = local.sum, local.mtime_ns, None if is_kept else local.is_executable, permissions
         return step, messages.Save(
-            folder, name, version, *what, data, upload, copy_of=original, revives=revived_by(step)
+            folder=folder,
+            name=name,
+            replaces=version,
+            sum=local.sum,
+            mtime_ns=local.mtime_ns,
+            is_executable=None if is_kept else local.is_executable,
+            permissions=permissions,
+            data=data,
+            upload=upload,
+            copy_of=original,
+            revives=revived_by(step),
         )
 
     def prepare(self, step: Step) -> Request:

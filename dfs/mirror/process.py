@@ -122,9 +122,16 @@ class LinkEnd:
             self._link_problem or (transfer and transfer.extents.problem) or self._pull_problem
         )
         role, lag_s = (peer.role, peer.lag_s) if peer else (None, 0.0)
-        amounts = (transfer.extents.pending_bytes, transfer.copied_bytes) if transfer else (0, 0)
         theirs = printable(peer.problem[:PROBLEM_MAX]) if peer else ""
-        report = LinkReport(self._link.peer, problem, role, lag_s, *amounts, theirs)
+        report = LinkReport(
+            peer=self._link.peer,
+            problem=problem,
+            peer_role=role,
+            peer_lag_s=lag_s,
+            pending_bytes=transfer.extents.pending_bytes if transfer else 0,
+            copied_bytes=transfer.copied_bytes if transfer else 0,
+            peer_problem=theirs,
+        )
         if peer is None:
             return report
         return replace(

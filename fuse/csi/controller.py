@@ -157,8 +157,10 @@ class Controller:
             return m.Validated(None, problem)
         if _own(request.parameters) not in ({}, record.parameters):
             return m.Validated(None, "the volume was made with other parameters")
-        confirmed = request.volume_context, request.volume_capabilities, request.parameters
-        return m.Validated(m.Confirmed(*confirmed))
+        confirmed = m.Confirmed(
+            request.volume_context, request.volume_capabilities, request.parameters
+        )
+        return m.Validated(confirmed)
 
     async def _list(self, request: m.ListAll) -> m.Volumes:
         async with self._connect() as volumes:

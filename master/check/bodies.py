@@ -203,4 +203,12 @@ class Bodies:
                 keys = ((n, packs.USES + key2(n, chunk.handle)) for n in packing.packs)
                 rows = ((n, self._tables.get(SETTINGS, at)) for n, at in keys)
                 uses = tuple((n, decode_blob(row) if row else b"") for n, row in rows)
-                yield PackedChunk(chunk.handle, chunk.version, *packing[:2], 0, (), uses)
+                yield PackedChunk(
+                    handle=chunk.handle,
+                    version=chunk.version,
+                    pack=packing.pack,
+                    item=packing.item,
+                    plain_bytes=0,
+                    hooks=(),
+                    uses=uses,
+                )

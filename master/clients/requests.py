@@ -155,19 +155,25 @@ class Clients:
         else:
             introduced = self._leases.hear(session, connection)
             live.confirmed |= introduced
-        now_ns = self._raft.clock.now_ns()
-        small_files, full = (
-            self._disk_space.has_for_contents(),
-            not self._disk_space.has_for_names(),
-        )
-        about = now_ns, small_files, self._leases.share(), full, level_of(self._tables)
-        pauses = self._leases.is_pausing or session in self._leases.pausing_first
-        pause = snapshots.catalog(self._tables).last, pauses
-        ttl_s = self._limits.lease_ttl_s
-        report_s = self.use_report_s()
         trail = audit.stored(self._tables).settings
-        site, audits = self._site(), trail.is_on * (1 + trail.reads)
-        return Registered(introduced, holds, ttl_s, *about, *pause, True, report_s, *site, audits)
+        serves_until_ns, promotions = self._site()
+        return Registered(
+            introduced=introduced,
+            holds=holds,
+            lease_ttl_s=self._limits.lease_ttl_s,
+            now_ns=self._raft.clock.now_ns(),
+            small_files=self._disk_space.has_for_contents(),
+            leases=self._leases.share(),
+            full=not self._disk_space.has_for_names(),
+            level=level_of(self._tables),
+            snapshots=snapshots.catalog(self._tables).last,
+            paused=self._leases.is_pausing or session in self._leases.pausing_first,
+            passes_sizes=True,
+            use_report_s=self.use_report_s(),
+            serves_until_ns=serves_until_ns,
+            promotions=promotions,
+            audits=1 + trail.reads if trail.is_on else 0,
+        )
 
     def _site(self) -> tuple[int, int]:
         """Return `serves_until_ns` and `promotions`."""

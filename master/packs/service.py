@@ -335,11 +335,16 @@ class PackService:
         problems = [problem for one in classes for problem in self._problems(one, storages)]
         problems += self._bucket_problems(list(classes), problems)
         last = self.upkeep.surveys.last
-        counts = (last.lacking, last.endangered, last.unreadable) if last else (0, 0, 0)
         notes = tuple(note for one in classes if one.key for note in self._exposures(one))
         is_counting = last is None and next(packs.after(self._tables), None) is not None
         return PackStatus(
-            *counts, tuple(problems), is_counting, notes, last.spare_pieces if last else None
+            lacking=last.lacking if last else 0,
+            endangered=last.endangered if last else 0,
+            unreadable=last.unreadable if last else 0,
+            problems=tuple(problems),
+            is_counting=is_counting,
+            notes=notes,
+            spare_pieces=last.spare_pieces if last else None,
         )
 
     def _problems(self, one: StorageClass, storages: readability.Storages) -> list[ClassProblem]:

@@ -102,9 +102,18 @@ class Copies:
         pieces = self._read(location.index, with_data & ~sum(bases.values()))
         blocks = await self.fill(location.handle, target, location.generation, pieces)
         servers = tuple(replica.server for replica in target.replicas)
-        about = self._locations.inode, location.index, location.handle, location.generation
         lent = tuple((handle, bitmaps.encode(some)) for handle, some in bases.items())
-        operation = ReplaceChunk(*about, target.handle, servers, target.wanted, blocks, lent)
+        operation = ReplaceChunk(
+            inode=self._locations.inode,
+            index=location.index,
+            old_handle=location.handle,
+            generation=location.generation,
+            handle=target.handle,
+            servers=servers,
+            wanted=target.wanted,
+            blocks=blocks,
+            bases=lent,
+        )
         source = await self._present(location)
         await self._locations.change(operation, self._session)
         self._shared.meter.borrowed_bytes += sum(bases.values()).bit_count() * BLOCK_BYTES
@@ -129,8 +138,16 @@ class Copies:
         chain, blocks = tuple(replica.address for replica in target.replicas), 0
         async with aclosing(pieces):
             async for at, data in pieces:
-                about = target.handle, 1, generation, at, piece_checksums(data, at), chain[1:]
-                message = WriteChunk(*about, create=not blocks, session=self._session.number)
+                message = WriteChunk(
+                    handle=target.handle,
+                    version=1,
+                    generation=generation,
+                    offset=at,
+                    checksums=piece_checksums(data, at),
+                    chain=chain[1:],
+                    create=not blocks,
+                    session=self._session.number,
+                )
                 answer = await self._call(source, target, message, data)
                 assert isinstance(answer, ChunkChanged)
                 blocks = answer.blocks

@@ -114,8 +114,14 @@ class FanOut:
     ) -> Failed:
         limits, calls = self._shared.limits, []
         failed: Failed = []
-        about = location.handle, location.version, location.generation
-        message = WriteChunk(*about, chain=(), session=self._session.number, **fields_of(packets))
+        message = WriteChunk(
+            handle=location.handle,
+            version=location.version,
+            generation=location.generation,
+            chain=(),
+            session=self._session.number,
+            **fields_of(packets),
+        )
         payload = [buffer for packet in packets for buffer in packet.buffers]
         slow_s, silent_s = limits.slow_timeout_s, limits.data_timeout_s
         for replica, connection in links:

@@ -177,8 +177,15 @@ class FileState(ChangingFile):
             if not length:
                 return None
             first, at = source_offset // CHUNK_BYTES, offset // CHUNK_BYTES
-            chunks = first, at, -(-length // CHUNK_BYTES)
-            operation = CloneChunks(source.inode, self.inode, *chunks, offset + length, caller)
+            operation = CloneChunks(
+                inode=source.inode,
+                target=self.inode,
+                first=first,
+                at=at,
+                count=-(-length // CHUNK_BYTES),
+                end_bytes=offset + length,
+                caller=caller,
+            )
             try:
                 perform = partial(self._shared.sessions.perform, operation)
                 await self._shared.quotas.patiently(perform)

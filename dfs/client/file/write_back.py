@@ -484,8 +484,15 @@ class WriteBack:
         """
         async with self.committing:
             open_ended = open_ended and self._deferred_size.may_note()
-            newest, about = self._dirty.writes, (self.inode, self._end, self.caller, self.mtime_ns)
-            operation = CommitWrite(*about, written_ns=self.written_ns, open_ended=open_ended)
+            newest = self._dirty.writes
+            operation = CommitWrite(
+                inode=self.inode,
+                end_bytes=self._end,
+                caller=self.caller,
+                mtime_ns=self.mtime_ns,
+                written_ns=self.written_ns,
+                open_ended=open_ended,
+            )
             self._deferred_size.committing(has_all=True)
             try:
                 await self.make_part(operation)
@@ -550,9 +557,18 @@ class WriteBack:
                 report, own = self._locations.report(), self._locations.taken
                 open_ended = open_ended and self._deferred_size.may_note()
                 written, blocks = report
-                about = self.inode, end, self.caller, self.mtime_ns
-                news = (), written, self.written_ns, blocks
-                operation = CommitWrite(*about, *news, open_ended, own)
+                operation = CommitWrite(
+                    inode=self.inode,
+                    end_bytes=end,
+                    caller=self.caller,
+                    mtime_ns=self.mtime_ns,
+                    cuts=(),
+                    written=written,
+                    written_ns=self.written_ns,
+                    blocks=blocks,
+                    open_ended=open_ended,
+                    taken=own,
+                )
 
                 def taken() -> None:
                     self._on_committed()
@@ -601,8 +617,17 @@ class WriteBack:
         async with self.committing:
             truncations = self._locations.truncations_done
             if truncations and self._moving is None:
-                about = self.inode, 0, self.caller, self.mtime_ns or None
-                await self.make_part(CommitWrite(*about, truncations, (), self.written_ns or None))
+                await self.make_part(
+                    CommitWrite(
+                        inode=self.inode,
+                        end_bytes=0,
+                        caller=self.caller,
+                        mtime_ns=self.mtime_ns or None,
+                        cuts=truncations,
+                        written=(),
+                        written_ns=self.written_ns or None,
+                    )
+                )
                 # `commit` would also raise the loss of changes that have nothing to do with this.
                 await self._shared.sessions.commits.drained()
                 self._locations.truncations_reported(truncations)

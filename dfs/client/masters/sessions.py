@@ -468,8 +468,15 @@ class Sessions:
             self._introductions += 1
             number, locks = self._introductions, self.locking.introducing()
         opens = session.opens.report_all()
-        about = number, owned, locks, OURS, self.follows_sizes
-        message = RegisterOpens(session.number, opens, *about)
+        message = RegisterOpens(
+            session=session.number,
+            inodes=opens,
+            introduces=number,
+            owned=owned,
+            locks=locks,
+            release=OURS,
+            follows_sizes=self.follows_sizes,
+        )
         sent_at, timeout_s = self._env.clock.boottime(), self._limits.metadata_timeout_s
         turn = self.pause.asking()
         answer = await connection.call(message, [held], timeout_s=timeout_s)

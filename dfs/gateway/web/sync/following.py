@@ -68,8 +68,17 @@ async def changes(call: Call) -> Response:
         if wanted.repairs not in (None, repairs):
             raise other_history()
         made = await stamp.made()
-    top = scope.may_change, scope.top.path
-    return answer(messages.Changes(entries, str(cursor), cursor != end, *top, repairs, made))
+    return answer(
+        messages.Changes(
+            entries=entries,
+            cursor=str(cursor),
+            has_more=cursor != end,
+            may_change=scope.may_change,
+            path=scope.top.path,
+            repairs=repairs,
+            made=made,
+        )
+    )
 
 
 async def versions(call: Call) -> Response:
