@@ -39,7 +39,12 @@ from fuse.resuming.state import INIT, Wanted, this_boot, waiting_writes
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 
-OFFERS = (1, 2, 5)  # staging, statistics, and the access mode with one writer
+_CAPABILITIES = {  # as the CSI specification names and numbers them
+    "STAGE_UNSTAGE_VOLUME": 1,
+    "GET_VOLUME_STATS": 2,
+    "SINGLE_NODE_MULTI_WRITER": 5,
+}
+OFFERS = tuple(_CAPABILITIES.values())
 SERVED_WITHIN_S, LOOK_S = 60.0, 0.05
 ENDS_WITHIN_S = 10.0
 PROTECTIONS = frozenset({"ro", "noexec", "nosuid", "nodev"})

@@ -32,13 +32,14 @@ from dfs.messages.metadata import ChunkLocation, Replica
 from dfs.rpc import Pool
 from dfs.runtime import Env, File
 from dfs.runtime.lock import Lock
+from dfs.upgrade import levels
 
 if TYPE_CHECKING:
     from dfs.client.chunks.locations import ChunkLocations
 
 log = logging.getLogger(__name__)
 
-FROM_LEVEL = 2  # chunkservers know `FindReplica` and `LoadBlocks`
+FROM_LEVEL = levels.HISTORY  # chunkservers know `FindReplica` and `LoadBlocks`
 READS_BEFORE = 3  # reads of a chunk through its server before its file is asked for
 LARGE_BYTES = 512 << 10  # a read of this size is worth asking for the file at once
 ASK_AGAIN_S = 1800.0

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from dfs import backoff
 from dfs.client.chunks.packet import Packet
 from dfs.client.masters.sessions import Sessions
 from dfs.config import ClientLimits
@@ -71,7 +72,7 @@ class WriteBatches:
         self._unfinished: list[_Batch] = []
         self._offered_at = -math.inf
         self._paused_until = -math.inf
-        self._pause_s = PAUSE_MIN_S
+        self._pauses_in_a_row = 0
 
     def offer(self, packet: Packet) -> bool:
         """Note that a file has only this data to send. Returns whether to call `write` for it."""
@@ -155,17 +156,18 @@ class WriteBatches:
         except Failure as failure:
             self._pause(failure.message)
             return False
-        self._pause_s = PAUSE_MIN_S
+        self._pauses_in_a_row = 0
         return True
 
     def _pause(self, reason: str) -> None:
         now = self._env.clock.monotonic()
         if now < self._paused_until:
             return
+        self._pauses_in_a_row += 1
+        pause_s = backoff.delay_s(self._pauses_in_a_row, first_s=PAUSE_MIN_S, most_s=PAUSE_MAX_S)
         text = "%s: new files are sent one by one for %.0f s: %s"
-        log.info(text, self._env.name, self._pause_s, reason)
-        self._paused_until = now + self._pause_s
-        self._pause_s = min(2 * self._pause_s, PAUSE_MAX_S)
+        log.info(text, self._env.name, pause_s, reason)
+        self._paused_until = now + pause_s
 
 
 def _described(write: _Write) -> FirstData:

@@ -37,8 +37,9 @@ from dfs.client.file.data_versions import History
 from dfs.client.masters.session import ClientSession
 from dfs.client.shared import Shared
 from dfs.layout import CHUNK_BYTES
+from dfs.upgrade import levels
 
-LEVEL = 2  # of the state (`dfs.upgrade.levels`), from which on all servers know this
+LEVEL = levels.HISTORY  # from here on all servers know deferred sizes
 OFTEN_S = 0.25  # between two syncs of a file; with more, its commits cost little
 
 

@@ -40,6 +40,7 @@ from dfs.messages.operations import CommitWrite, SetContents
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from dfs.runtime.network import Buffer
+from dfs.upgrade import levels
 
 log = logging.getLogger(__name__)
 
@@ -343,7 +344,7 @@ class WriteBack:
 
     def _most_together(self) -> int:
         """Return how many packets a message may have."""
-        return RUNS_MAX if self._shared.sessions.level >= 2 else 1
+        return RUNS_MAX if self._shared.sessions.level >= levels.HISTORY else 1
 
     async def _send(self, message: list[Packet]) -> None:
         write = self._write_with_end if message[0].note else self._writer.write

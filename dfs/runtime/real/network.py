@@ -17,6 +17,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
+from dfs import backoff
 from dfs.runtime.network import Buffer, Stream
 from dfs.runtime.real.addresses import (
     Target,
@@ -134,7 +135,7 @@ class RealListener:
 
         Aborted connections and a lack of descriptors do not end it.
         """
-        pause_s = _ACCEPT_PAUSE_MIN_S
+        failures = 0
         while True:
             try:
                 accepted = self._accept_now()
@@ -145,6 +146,10 @@ class RealListener:
                 if error.errno in _LOST_WHILE_ACCEPTING:
                     await trio.lowlevel.checkpoint()
                 elif error.errno in _OUT_OF_RESOURCES:
+                    failures += 1
+                    pause_s = backoff.delay_s(
+                        failures, first_s=_ACCEPT_PAUSE_MIN_S, most_s=_ACCEPT_PAUSE_MAX_S
+                    )
                     log.warning(
                         "%s cannot accept a connection: %s; trying again in %.2f s",
                         self._address,
@@ -152,7 +157,6 @@ class RealListener:
                         pause_s,
                     )
                     await trio.sleep(pause_s)
-                    pause_s = min(2 * pause_s, _ACCEPT_PAUSE_MAX_S)
                 else:
                     raise
             else:
