@@ -11,10 +11,15 @@ there is a cluster, or hears nothing and waits.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import logging
+from collections.abc import Callable, Mapping
 
-from master.raft import formats
-from master.raft.formats import Member
+from dfs.runtime import Env
+from master.raft import formats, membership
+from master.raft.formats import Member, Message
+from master.store import META, Store
+
+log = logging.getLogger(__name__)
 
 
 class Bootstrap:
@@ -40,3 +45,45 @@ class Bootstrap:
             return None
         configured = sorted(self._configured.items())
         return formats.pack_founding([Member(id, a, self._nonces[id]) for id, a in configured])
+
+
+class FirstStart(Bootstrap):
+    """Puts the founding members into an empty store, and then calls `on_founded` once."""
+
+    def __init__(
+        self,
+        env: Env,
+        me: int,
+        configured: Mapping[int, str],
+        store: Store,
+        on_founded: Callable[[], None],
+    ) -> None:
+        super().__init__(me, configured)
+        self._env = env
+        self._store = store
+        self._on_founded = on_founded
+
+    def begin(self) -> None:
+        """Count this master's own disk as empty. A single master founds its cluster now."""
+        log.info("%s: empty disk, looking for the other masters", self._env.name)
+        self.empty_disk(self._me, self._store.get(META, b"nonce") or b"")
+        self.found_if_complete()
+
+    def greeted(self, peer: int, hello: Message) -> None:
+        """Join the peer's cluster if it has one. Only for a master that has none yet."""
+        if hello["founding"]:
+            self._take(hello["founding"], lineage=hello["lineage"])
+        else:
+            self.empty_disk(peer, hello["nonce"])
+
+    def found_if_complete(self) -> None:
+        """Found the cluster if that is due. Only for a master that has none yet."""
+        members = self.decided()
+        if members is not None:
+            log.info("%s: founds a cluster of masters %s", self._env.name, sorted(self._configured))
+            self._take(members, lineage=0)
+
+    def _take(self, members: bytes, *, lineage: int) -> None:
+        membership.found(self._store, members)
+        membership.take_lineage(self._store, lineage)
+        self._on_founded()

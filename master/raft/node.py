@@ -41,7 +41,7 @@ from dfs.runtime.current import current_env
 from dfs.upgrade.levels import OURS, Release
 from master.raft import duplicate_members, formats, membership
 from master.raft import hello as greeting
-from master.raft.bootstrap import Bootstrap
+from master.raft.bootstrap import FirstStart
 from master.raft.clock import GroupClock
 from master.raft.core import Core, Machine, check_limits
 from master.raft.flushing import Flusher
@@ -95,7 +95,7 @@ class RaftNode:
         self._core: Core | None = None  # none before the cluster is founded
         self._inbox: deque[tuple[Connection, Message]] = deque()
         self._requests: deque[Callable[[], None]] = deque()
-        self._founding = Bootstrap(self.id, self.members())
+        self._founding = FirstStart(env, self.id, self.members(), store, self._on_founded)
         self._learners = Learners(env)
         self._changes = MembershipChanges(
             env, self, store, self._links, self._reach, self._learners
@@ -371,10 +371,8 @@ class RaftNode:
         if membership.founding(self._store):
             self._start_core()
         else:
-            log.info("%s: empty disk, looking for the other masters", self._env.name)
             self._links.want(self.members())
-            self._founding.empty_disk(self.id, self._store.get(META, b"nonce") or b"")
-            self._found_if_complete()
+            self._founding.begin()
 
     async def _step(self) -> None:
         for _ in range(len(self._inbox)):
@@ -597,10 +595,8 @@ class RaftNode:
         if (link := self._links.get(peer)) and self._clones.is_rival(link, message):
             self._on_rival(link, connection, message)
             return
-        if self._core is None and message["founding"]:
-            self._take_founding(message["founding"], message["lineage"])
-        elif self._core is None:
-            self._founding.empty_disk(peer, nonce)
+        if self._core is None:
+            self._founding.greeted(peer, message)
         elif not message["founding"]:  # this master may have dialled before the founding
             self._links.greet_again(connection)
         self.refused.pop(peer, None)
@@ -612,7 +608,8 @@ class RaftNode:
         self._reach.begin(peer, self.nursery)
         if self._core is not None:
             self._core.transport.link_up(peer)
-        self._found_if_complete()
+        else:
+            self._founding.found_if_complete()
 
     def _on_rival(self, link: Link, connection: Connection, hello: Message) -> None:
         """Another process has sent a hello as the master at the end of that link."""
@@ -648,17 +645,9 @@ class RaftNode:
             self._core.removed = True
             log.info("%s: is no member any more; it may be stopped", self._env.name)
 
-    # -- founding
+    # -- starting the core
 
-    def _found_if_complete(self) -> None:
-        packed = self._founding.decided() if self._core is None else None
-        if packed is not None:
-            log.info("%s: founds a cluster of masters %s", self._env.name, sorted(self.members()))
-            self._take_founding(packed, 0)
-
-    def _take_founding(self, packed: bytes, lineage: int) -> None:
-        membership.found(self._store, packed)
-        membership.take_lineage(self._store, lineage)
+    def _on_founded(self) -> None:
         self._flusher.is_wanted = True
         self._start_core()
         self._links.broadcast(self._hello())  # the founder may not reach all the others
