@@ -60,7 +60,7 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
 @in_session
 async def list_masters(session: CommandSession, as_json: bool) -> None:
     """Show the members of the group, as the leader sees them."""
-    status: ClusterStatus = await session.client.cluster_call(GetClusterStatus())
+    status = await session.client.cluster_call(GetClusterStatus(), ClusterStatus)
     rows = [("id", "address", "role", "reachable", "version")]
     for member in status.masters:
         reachable = "yes" if member.reachable else "no"

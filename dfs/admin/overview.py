@@ -44,7 +44,7 @@ async def look(session: Operator) -> Overview:
     """Return the leader's view. Raises Failure when there is no leader for too long."""
     for _ in range(_ELECTIONS):
         repair = await _repair(session)
-        status: ClusterStatus = await session.client.cluster_call(GetClusterStatus())
+        status = await session.client.cluster_call(GetClusterStatus(), ClusterStatus)
         if status.leader == status.master:
             return Overview(status, repair)
         # Any master answers that request with its own view. Only the leader answers this one:
@@ -54,8 +54,7 @@ async def look(session: Operator) -> Overview:
 
 async def _repair(session: Operator) -> RepairStatus | None:
     with ignoring(Code.BAD_MESSAGE):
-        repair: RepairStatus = await session.client.cluster_call(GetRepairStatus())
-        return repair
+        return await session.client.cluster_call(GetRepairStatus(), RepairStatus)
     return None
 
 

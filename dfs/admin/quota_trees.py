@@ -58,7 +58,7 @@ async def all_quotas(session: Operator) -> list[QuotaStatus]:
 
 
 async def quota_of(session: Operator, inode: int) -> QuotaStatus | None:
-    page: Quotas = await session.client.cluster_call(GetQuotas(inode - 1))
+    page = await session.client.cluster_call(GetQuotas(inode - 1), Quotas)
     return next((quota for quota in page.quotas if quota.inode == inode), None)
 
 

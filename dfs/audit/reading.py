@@ -60,8 +60,7 @@ async def status_of(
 ) -> AuditStatus:
     if client.shared.sessions.level < OFFICE:
         raise Failure(Code.CONFIG, TOO_EARLY)
-    status: AuditStatus = await client.cluster_call(GetAudit(after, moves))
-    return status
+    return await client.cluster_call(GetAudit(after, moves), AuditStatus)
 
 
 async def oldest_first(

@@ -11,7 +11,7 @@ import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 
 import trio
 from msgspec.structs import replace
@@ -445,17 +445,38 @@ class Client(Files):
         assert isinstance(received.message, ReplicaInfo)
         return received.message
 
+    @overload
+    async def cluster_call(
+        self,
+        message: Message,
+        answer: type[T],
+        *,
+        retry_for_s: float | None = None,
+        may_last: bool = False,
+    ) -> T: ...
+
+    @overload
     async def cluster_call(
         self, message: Message, *, retry_for_s: float | None = None, may_last: bool = False
+    ) -> Any: ...
+
+    async def cluster_call(
+        self,
+        message: Message,
+        answer: type[object] = object,
+        *,
+        retry_for_s: float | None = None,
+        may_last: bool = False,
     ) -> Any:
         """The leader's answer to any request, asked again until `retry_for_s` are over.
 
         What was changed here is committed first, so the answer takes it into account.
+        `answer` is the expected type; any other raises Failure BAD_MESSAGE.
         `may_last`: an attempt goes on while the leader reports progress.
         """
         await self.commit()
         ask, message = self.shared.leader.ask, origin.stamped(message)
-        return await ask(lambda: message, object, retry_for_s=retry_for_s, may_last=may_last)
+        return await ask(lambda: message, answer, retry_for_s=retry_for_s, may_last=may_last)
 
     async def known(self) -> None:
         """Return once a master knows this client, however long that takes.

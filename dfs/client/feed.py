@@ -160,7 +160,7 @@ class Follower:
         Raises STALE_VERSION for a cursor that is too old.
         """
         if cursor is None:
-            answer: Changed = await self._client.cluster_call(GetChanges())
+            answer = await self._client.cluster_call(GetChanges(), Changed)
             await self._find_top()
             await self._complete([_TOP])
             end = await self._catch_up(Cursor(answer.feed, answer.number))
@@ -227,7 +227,7 @@ class Follower:
             message = GetChanges(
                 feed=cursor.feed, number=cursor.number, waits=waits, locates=not self._knows_all
             )
-            answer: Changed = await self._client.cluster_call(message)
+            answer = await self._client.cluster_call(message, Changed)
             cursor, has_more, waits = Cursor(answer.feed, answer.number), answer.has_more, False
             is_located &= self._knows_all or answer.names is not None
             for one in answer.changes:

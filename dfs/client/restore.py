@@ -197,7 +197,7 @@ class Restore:
     async def _ask(self, path: bytes, step: RestoreStep, answers: list[StepTaken]) -> None:
         asked = RestorePage(step, self._caller, self._since_ns, self._removed_only)
         with naming(path or b"/"):
-            taken: StepTaken = await self._client.cluster_call(asked, may_last=True)
+            taken = await self._client.cluster_call(asked, StepTaken, may_last=True)
         answers.append(taken)
         self.report.names += taken.names
         self.report.reverted += taken.reverted

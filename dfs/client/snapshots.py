@@ -50,9 +50,9 @@ async def listed(client: Client) -> Snapshots:
     """Return all snapshots, the newest first, with the schedules."""
     if not await has_level(client, LEVEL):
         return Snapshots((), True, (), False, 0)
-    found: Snapshots = await client.cluster_call(ListSnapshots())
+    found = await client.cluster_call(ListSnapshots(), Snapshots)
     while not found.ends:
-        more: Snapshots = await client.cluster_call(ListSnapshots(found.snapshots[-1].number))
+        more = await client.cluster_call(ListSnapshots(found.snapshots[-1].number), Snapshots)
         found = replace(more, snapshots=found.snapshots + more.snapshots)
     return found
 
@@ -92,7 +92,7 @@ async def has_level(client: Client, level: int) -> bool:
     if client.shared.sessions.level >= level:
         return True
     for _ in range(LOOKS):
-        status: ClusterStatus = await client.cluster_call(GetClusterStatus())
+        status = await client.cluster_call(GetClusterStatus(), ClusterStatus)
         if status.level >= level or status.release.level < level or status.level_awaits:
             break
         await client.shared.env.clock.sleep(LOOK_S)  # a new cluster is about to reach it

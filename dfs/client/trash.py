@@ -202,8 +202,7 @@ class TrashCan:
             if days is not None:
                 answer = await self._client.cluster_call(SetKeep(directory, days, self._caller))
                 assert isinstance(answer, Done)
-            kept: Kept = await self._client.cluster_call(GetKeep(directory))
-            return kept
+            return await self._client.cluster_call(GetKeep(directory), Kept)
 
     # -- paths, which may lead through removed directories
 
@@ -249,7 +248,7 @@ class TrashCan:
         self, directory: _Directory, name: bytes, path: bytes, *, evicted: bool = False
     ) -> list[LostPath]:
         asked = ListLost(directory.inode, self._caller, name, evicted=evicted, moved=True)
-        answer: LostNames = await self._client.cluster_call(asked)
+        answer = await self._client.cluster_call(asked, LostNames)
         return [LostPath(path, directory.inode, lost, directory.removed) for lost in answer.lost]
 
 

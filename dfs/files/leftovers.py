@@ -65,7 +65,7 @@ async def remove_if_left(root: Files, directory: int, entry: Listed, judge: Judg
 async def _lives(client: Client, session: int) -> bool:
     if session == client.session:
         return True
-    found: Sessions = await client.cluster_call(GetSessions(session - 1))
+    found = await client.cluster_call(GetSessions(session - 1), Sessions)
     return bool(found.sessions) and found.sessions[0].session == session
 
 

@@ -73,7 +73,7 @@ class Checks:
     async def _follow(self, number: int, findings: list[Finding], watch: Watch) -> Checked:
         while True:
             message = FollowCheck(number, len(findings))
-            progress: CheckProgress = await self._client.cluster_call(message)
+            progress = await self._client.cluster_call(message, CheckProgress)
             findings += progress.findings
             watch(progress)
             if progress.finished:

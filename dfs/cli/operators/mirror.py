@@ -118,8 +118,7 @@ def run_command(
 async def _ask(session: CommandSession, message: Message) -> MirrorStatus:
     if not await snapshots.has_level(session.client, MIRROR):
         raise Failure(Code.CONFIG, TOO_EARLY)
-    status: MirrorStatus = await session.client.cluster_call(message, may_last=True)
-    return status
+    return await session.client.cluster_call(message, MirrorStatus, may_last=True)
 
 
 async def _splits(session: CommandSession) -> set[bytes]:

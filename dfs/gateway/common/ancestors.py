@@ -102,7 +102,7 @@ class AncestryFinder:
             if is_errno(failure, errno.ENOENT):
                 return ()
             raise
-        answer: Names = await self._client.cluster_call(GetNames(inode))
+        answer = await self._client.cluster_call(GetNames(inode), Names)
         return answer.names
 
     async def _checked(self, inode: int, directory: int, name: bytes) -> Step | None:

@@ -132,7 +132,7 @@ class History:
             asked = replace(
                 asked, below=right.shared_inode, since_ns=since_ns, place=self.folder.inode
             )
-        page: LostNames = await self._client.cluster_call(asked)
+        page = await self._client.cluster_call(asked, LostNames)
         after = page.after or (page.lost[-1].name if page.lost else b"")  # as from an older leader
         return LostNames(
             tuple(one for one in page.lost if one.lost_ns >= since_ns), page.complete, after
@@ -198,7 +198,7 @@ class History:
 
     async def _was_lost_elsewhere(self, inode: int, name: bytes) -> bool:
         """Whether the trash shows that a file was renamed before it was replaced or removed."""
-        lost: Names = await self._client.cluster_call(GetNames(inode, lost=True))
+        lost = await self._client.cluster_call(GetNames(inode, lost=True), Names)
         places = [(folder, last) for folder, last in lost.names if last]
         here = [last for folder, last in places if folder == self.folder.inode]
         may_be_save = any(

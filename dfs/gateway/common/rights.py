@@ -232,14 +232,14 @@ class Finder:
             with ignoring(errno.ENOENT):
                 return await self.by_id(identity.holder)
             return None
-        lost: Names = await self._client.cluster_call(GetNames(inode, lost=True))
+        lost = await self._client.cluster_call(GetNames(inode, lost=True), Names)
         for directory, name in reversed(lost.names):
             async with aclosing(self._ancestries.to(directory)) as ancestries:
                 ancestry = await anext(ancestries, None)
             folder = None if ancestry is None else await self._reached(ancestry)
             if name and folder is not None and folder.right_to(READ | EXECUTE):
                 found = await self.child(folder, name)
-                page: LostNames = await self._client.cluster_call(ListLost(directory, ROOT, name))
+                page = await self._client.cluster_call(ListLost(directory, ROOT, name), LostNames)
                 since = dropwhile(lambda one: one.inode != inode, page.lost)
                 is_other_file = any(one.is_deleted or one.has_moved_on for one in since)
                 if found is not None and found.inode != inode and not is_other_file:

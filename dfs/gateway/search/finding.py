@@ -96,7 +96,7 @@ class Searcher:
     async def _processes(self) -> list[tuple[str, bool]]:
         if self._client.shared.sessions.level < OFFICE:
             return []
-        status: SearchStatus = await self._client.cluster_call(GetSearch())
+        status = await self._client.cluster_call(GetSearch(), SearchStatus)
         return [(one.address, one.is_whole and not one.problem) for one in status.reports[:2]]
 
     def _add(self, node: Node, snippet: str = "") -> bool:

@@ -136,7 +136,7 @@ class Indexer:
 
     async def _begin_anew(self, why: str) -> None:
         log.info("%s: the index is built from the start: %s", self._env.name, why)
-        now: Changed = await self._client.cluster_call(GetChanges())
+        now = await self._client.cluster_call(GetChanges(), Changed)
         id = self._progress.id or self._env.random.token(8).hex()
         self._progress = Progress(FORMAT, id, now.feed, now.number, now.repairs)
         self.folders, self._round = Folders(), _Round()
@@ -174,7 +174,7 @@ class Indexer:
         waits = waits and not self._purger.is_busy
         while has_more and len(self._waiting) < WAITING_MAX:
             asked = GetChanges(progress.feed, progress.number, waits, True)
-            page: Changed = await self._client.cluster_call(asked)
+            page = await self._client.cluster_call(asked, Changed)
             if page.repairs != progress.repairs:
                 raise Failure(Code.STALE_VERSION, "fsck has changed files")
             names, now_s = dict[int, list[Name]](), self._env.clock.monotonic()
@@ -268,7 +268,7 @@ class Indexer:
             return [(0, b"")]
         names = entry.names
         if names is None:
-            answer: Names = await self._client.cluster_call(GetNames(inode))
+            answer = await self._client.cluster_call(GetNames(inode), Names)
             names = list(answer.names)
         shown = [(folder, name) for folder, name in names if not name.startswith(HIDDEN)]
         for folder, _ in shown if entry.is_folder else ():

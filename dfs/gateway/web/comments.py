@@ -154,5 +154,5 @@ class Comments:
         with ignoring(errno.ENOENT):
             await self._client.attributes(inode)
             return True
-        lost: Names = await self._client.cluster_call(GetNames(inode, lost=True))
+        lost = await self._client.cluster_call(GetNames(inode, lost=True), Names)
         return bool(lost.names)

@@ -73,7 +73,7 @@ async def id_of_lost(call: Call, node: Node) -> str | None:
     if folder is None or right is None:
         return None
     asked = ListLost(folder.inode, right.caller, node.name)
-    page: LostNames = await call.parts.client.cluster_call(asked)
+    page = await call.parts.client.cluster_call(asked, LostNames)
     ids = [lost.id for lost in page.lost if lost.inode == node.inode]
     return _id(folder, str(max(ids)), node.name) if ids else None
 

@@ -55,7 +55,7 @@ class Feed:
 
     async def present(self, *, waits: bool = False) -> tuple[Cursor, int]:
         """Return the present cursor, and how many repairs have changed files."""
-        reply: Changed = await self._client.cluster_call(GetChanges(0, self._end.number, waits))
+        reply = await self._client.cluster_call(GetChanges(0, self._end.number, waits), Changed)
         self._end = Cursor(reply.feed, reply.number)
         return self._end, reply.repairs
 
@@ -111,7 +111,7 @@ class Feed:
         return directory == top
 
     async def _read(self, cursor: Cursor) -> Page:
-        reply: Changed = await self._client.cluster_call(GetChanges(*cursor))
+        reply = await self._client.cluster_call(GetChanges(*cursor), Changed)
         changed = {(one.directory, one.name): one.inode for one in reply.changes if one.name}
         renamed = frozenset(changed)
         named = {one.inode for one in reply.changes if one.name and not one.gone}
@@ -123,5 +123,5 @@ class Feed:
         return Page(Cursor(reply.feed, reply.number), reply.has_more, shown, renamed=renamed)
 
     async def _names(self, inode: int) -> tuple[Name, ...]:
-        reply: Names = await self._client.cluster_call(GetNames(inode))
+        reply = await self._client.cluster_call(GetNames(inode), Names)
         return reply.names

@@ -114,7 +114,7 @@ class Replacements:
     async def _follows(self, share: Share, found: Attributes) -> bool:
         """Whether the name has passed from the shared file to this one without a gap."""
         asked = ListLost(share.folder, ROOT, bytes.fromhex(share.name))
-        reply: LostNames = await self._client.cluster_call(asked)
+        reply = await self._client.cluster_call(asked, LostNames)
         lost = [one for one in reply.lost if one.lost_ns >= share.seen_ns and not one.renamed]
         if not share.has_name and all(one.inode != share.inode for one in lost):
             return False  # the shared file has not come back since

@@ -66,10 +66,10 @@ def test_waiting_for_news_costs_little_while_others_write(tmp_path: Path) -> Non
         ann, client, asked = await site.user(ANN), site.gateways[0].parts.client, []
         home, cluster_call = await id_at(ann, "/ann"), client.cluster_call
 
-        async def counting(message: Any) -> Any:
+        async def counting(message: Any, answer: type = object) -> Any:
             asked.append(type(message))
             await site.scene.clock.sleep(0.01)  # a network that is slower than the writer
-            return await cluster_call(message)
+            return await cluster_call(message, answer)
 
         async def write(inode: int) -> None:
             for time_ns in range(10_000):

@@ -69,7 +69,7 @@ async def _give_class(call: Call, form: Form) -> None:
 
 
 async def _mirror(call: Call) -> Values:
-    status: MirrorStatus = await call.parts.client.cluster_call(GetMirror())
+    status = await call.parts.client.cluster_call(GetMirror(), MirrorStatus)
     findings = list(mirror_health.of_site(status))
     return {
         "mirror": status,

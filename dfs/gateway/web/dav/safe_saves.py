@@ -135,7 +135,7 @@ async def _undelete(
     undo: AsyncExitStack,
 ) -> bool:
     client, name = call.parts.client, deleted.name
-    page: LostNames = await client.cluster_call(ListLost(folder.inode, ROOT, name))
+    page = await client.cluster_call(ListLost(folder.inode, ROOT, name), LostNames)
     lost = next((one for one in page.lost[-1:] if one.inode == deleted.inode), None)
     since_ns = identity.since_ns or (lost.born_ns if lost else 0)
     if new is not None and not await _is_new_version(call, new, name, since_ns):
@@ -254,8 +254,8 @@ async def drop_placeholder(call: Call, old: Node) -> None:
     client, folder = call.parts.client, old.ancestry[-2].attributes.inode
     if not old.attributes.size_bytes and client.shared.sessions.level >= OFFICE:
         with ignoring(Code.ERRNO):  # the file is saved
-            page: LostNames = await client.cluster_call(ListLost(folder, ROOT, old.name))
-            earlier: LostNames = await client.cluster_call(ListLost(old.inode, ROOT, b""))
+            page = await client.cluster_call(ListLost(folder, ROOT, old.name), LostNames)
+            earlier = await client.cluster_call(ListLost(old.inode, ROOT, b""), LostNames)
             lost = tuple(
                 (one.name, one.id)
                 for one in page.lost

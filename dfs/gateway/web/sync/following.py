@@ -92,7 +92,7 @@ async def _earlier_ids(scope: Scope, folder: int, name: bytes) -> list[int]:
     with ignoring(Code.ERRNO):
         caller = (await scope.child(folder, name)).caller_for(READ)
         asked = ListLost(folder, caller, name, moved=True)
-        page: LostNames = await scope.call.parts.client.cluster_call(asked)
+        page = await scope.call.parts.client.cluster_call(asked, LostNames)
         for lost in page.lost:
             if lost.is_deleted:  # it and its versions were another file
                 ids.clear()
