@@ -165,7 +165,14 @@ class Leadership:
         self._handlers = self.upgrade.guarding(self._made_handlers(shared))
         self.chunkservers.on_heartbeat = self._heard
         self.chunkservers.on_returned = self._returned
-        self.jobs = self.feed.job, self.audit.job, self.idleness.walks, *self.packs.walks
+        self.jobs = (
+            self.feed.job,
+            self.audit.job,
+            self.idleness.walks,
+            self.trash.limits.job,
+            *self.packs.walks,
+            *self.packs.polls,
+        )
         check_connected(self)
 
     def _connect_packs(self) -> None:

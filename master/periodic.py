@@ -7,10 +7,24 @@ master can take over. Lasting problems are no warnings, since `dfs status` repor
 from __future__ import annotations
 
 import logging
+from collections.abc import Awaitable, Callable
 
 from dfs.periodic import Periodic
+from dfs.runtime import Env
 
 
 class LeaderJob(Periodic):
     _STOPS_ON_BUGS = True
     _LASTING_LEVEL = logging.INFO
+
+
+def polling(
+    env: Env,
+    name: str,
+    once: Callable[[], Awaitable[object]],
+    interval_s: Callable[[], float],
+    *,
+    starts_at_once: bool = False,
+) -> LeaderJob:
+    """Return a job whose passes handle their own failures, so that any exception is a bug."""
+    return LeaderJob(env, name, once, interval_s, starts_at_once=starts_at_once, expected=())

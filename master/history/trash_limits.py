@@ -39,6 +39,7 @@ from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.connections import required
 from master.leases.leases import Leases
+from master.periodic import polling
 from master.shared import Shared
 from master.state import name_ages, queries, snapshots, trash, trash_usage
 from master.state.commands import EvictLost, ForgetLost
@@ -102,6 +103,7 @@ class TrashLimits:
         # Whether the dead bytes of packs have not been counted since that time.
         self.are_packs_uncounted: Callable[[float], bool] = required(lambda _: False)
         self._evicted_at = 0.0
+        self.job = polling(shared.env, "trash-limits", self._enforce, lambda: LOOK_S)
 
     # -- questions
 
@@ -161,12 +163,13 @@ class TrashLimits:
 
     async def run(self) -> None:
         """Look at the trash again and again, until cancelled."""
-        while True:
-            await self._env.clock.sleep(LOOK_S)
-            await self._try(self._purge_due)
-            await self._try(self._keep_limits)
-            await self._try(self._relieve_masters)
-            await self._try(self._relieve_chunkservers)
+        await self.job.run()
+
+    async def _enforce(self) -> None:
+        await self._try(self._purge_due)
+        await self._try(self._keep_limits)
+        await self._try(self._relieve_masters)
+        await self._try(self._relieve_chunkservers)
 
     async def _try(self, step: Callable[[], Awaitable[None]]) -> None:
         """Do one step. An unreadable record ends neither the other steps nor this master."""

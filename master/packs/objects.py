@@ -14,6 +14,7 @@ from dfs.errors import Failure
 from dfs.messages.classes import Remaining
 from dfs.messages.packs import DeleteBodies
 from master.packs.jobs import Jobs
+from master.periodic import polling
 from master.shared import Shared
 from master.state import leftovers, packs
 from master.state.pack_commands import ForgetObjects
@@ -32,23 +33,26 @@ class ObjectDeletions:
         self._jobs = jobs
         self._seen: dict[str, dict[int, float]] = {}  # by bucket and body: since when
         self.problems: dict[str, str] = {}  # by bucket: why its last deletion has failed
+        self.job = polling(shared.env, "bucket-deletions", self._visit_buckets, self._interval_s)
 
     async def run(self) -> None:
         """Look at each bucket in turn, until cancelled."""
-        while True:
-            limits, bucket = self._limits, ""
-            await self._env.clock.sleep(
-                max(limits.reap_interval_s, limits.deletion_grace_s / LOOK_TIMES)
-            )
-            problems = {}
-            while bucket := packs.next_bucket(self._tables, bucket):
-                try:
-                    await self._delete_due(bucket)
-                except Failure as error:
-                    text = "%s: deletions in bucket %s wait: %s"
-                    log.info(text, self._env.name, bucket, error.message)
-                    problems[bucket] = error.message
-            self.problems = problems
+        await self.job.run()
+
+    def _interval_s(self) -> float:
+        return max(self._limits.reap_interval_s, self._limits.deletion_grace_s / LOOK_TIMES)
+
+    async def _visit_buckets(self) -> None:
+        bucket = ""
+        problems = {}
+        while bucket := packs.next_bucket(self._tables, bucket):
+            try:
+                await self._delete_due(bucket)
+            except Failure as error:
+                text = "%s: deletions in bucket %s wait: %s"
+                log.info(text, self._env.name, bucket, error.message)
+                problems[bucket] = error.message
+        self.problems = problems
 
     def remaining(self, spared: Container[str], below: int) -> Remaining:
         """Return the bodies below a number that wait for deletion, except in `spared` buckets."""

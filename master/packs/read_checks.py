@@ -22,6 +22,7 @@ from dfs.namespace.records import NUMBER_END
 from dfs.upgrade.levels import IDENTITY
 from master.packs.jobs import Jobs
 from master.packs.walks import Repeated, used_items, walk
+from master.periodic import polling
 from master.shared import Shared
 from master.state import packs, queries, storage_classes, unreadable_packs
 from master.state.level import level_at_least
@@ -53,6 +54,7 @@ class ReadChecks:
         self._sound_until: dict[int, float] = {}  # by pack
         self._rechecked = 0  # the last recorded pack that has had its turn
         self._listed_objects = 0
+        self.job = polling(shared.env, "pack-read-checks", self._check_due, lambda: ROUND_S)
         # The result says why buckets could not be listed, by their names.
         self.listings = Repeated(
             shared.env, self._list_buckets, self._listing_interval_s, "bucket-listings"
@@ -62,11 +64,12 @@ class ReadChecks:
         """Work until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.listings.run)
-            while True:
-                await self._env.clock.sleep(ROUND_S)
-                if self._may_check():
-                    await self._check_reported()
-                    await self._check_recorded()
+            await self.job.run()
+
+    async def _check_due(self) -> None:
+        if self._may_check():
+            await self._check_reported()
+            await self._check_recorded()
 
     def _may_check(self) -> bool:
         return level_at_least(self._tables, IDENTITY) and self._jobs.queue.may_work()

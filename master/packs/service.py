@@ -51,6 +51,7 @@ from master.packs.read_checks import ReadChecks
 from master.packs.search import PackSearch
 from master.packs.upkeep import REWRITE, ClassPacks, Upkeep
 from master.packs.walks import Repeated
+from master.periodic import polling
 from master.shared import Shared
 from master.state import leftovers, packs, snapshots, storage_classes
 from master.state.chunkmap import ERASED_TAIL
@@ -81,6 +82,14 @@ class PackService:
         self._deletions = ObjectDeletions(shared, self.jobs)
         self._checks = ReadChecks(shared, self.jobs, self._buckets, self.upkeep.surveys.wake)
         self.walks = self.packer.finding, self.upkeep.surveys, self._census, self._checks.listings
+        self._storages_seen: tuple[list[Storage], list[str]] = [], []
+        self._storage_watch = polling(
+            shared.env,
+            "storage-watch",
+            self._watch_storages,
+            lambda: shared.limits.repair_interval_s,
+        )
+        self.polls = self._storage_watch, self.upkeep.job, self._deletions.job, self._checks.job
         self.erasure = Erasure(shared, self.jobs, self.packer)
         self.until_reaped: Callable[[], Awaitable[None]] = required(trio.lowlevel.checkpoint)
         self._followed_s = 0.0  # a census from before may lack chunks that `apply` has made due
@@ -110,21 +119,18 @@ class PackService:
             nursery.start_soon(self.search.run)
             nursery.start_soon(self._deletions.run)
             nursery.start_soon(self._checks.run)
-            nursery.start_soon(self._watch_storages)
+            nursery.start_soon(self._storage_watch.run)
 
     async def _watch_storages(self) -> None:
         """When keys or buckets change, find out whether classes need them, and list the buckets."""
-        before: tuple[list[Storage], list[str]] = [], []
-        while True:
-            await self._shared.env.clock.sleep(self._shared.limits.repair_interval_s)
-            storages = self.placing.storages()
-            now = [one for one in storages.values() if one.keys or one.buckets], self._buckets()
-            if now != before:
-                self._census.wake()
-                self._checks.listings.wake()
-            before = now
-            if self.packer.followed.lost:  # so that the finding ends soon after its files do
-                self.packer.finding.wake()
+        storages = self.placing.storages()
+        now = [one for one in storages.values() if one.keys or one.buckets], self._buckets()
+        if now != self._storages_seen:
+            self._census.wake()
+            self._checks.listings.wake()
+        self._storages_seen = now
+        if self.packer.followed.lost:  # so that the finding ends soon after its files do
+            self.packer.finding.wake()
 
     def _buckets(self) -> list[str]:
         """Return the buckets that have packs."""

@@ -42,6 +42,7 @@ from master.packs.layouts import Form
 from master.packs.readability import Readability, Storages
 from master.packs.rebuilding import REBUILD, Rebuilding, judge
 from master.packs.walks import PAGE, Repeated, interval_s, used_items, walk
+from master.periodic import polling
 from master.shared import Shared
 from master.state import chunkmap, leftovers, packs, queries, storage_classes, unreadable_packs
 from master.state.pack_commands import CountDead, ReplaceBody
@@ -112,6 +113,13 @@ class Upkeep:
         self._counted_at = -math.inf  # when the last walk began that found space short
         self.lacks_space: Callable[[], bool] = required(lambda: False)
         self.on_freed: Callable[[], None] = required(lambda: None)
+        self._had_trouble = True
+        self.job = polling(
+            shared.env,
+            "pack-watch",
+            self._survey_if_troubled,
+            lambda: self._limits.repair_interval_s,
+        )
 
     def ask_to_compact(self, storage_class: int, below: int) -> None:
         below = max(below, self._asked_below(storage_class))
@@ -132,14 +140,14 @@ class Upkeep:
 
     async def watch(self) -> None:
         """Have the packs walked while there is trouble, and once more after it. Runs for ever."""
-        had_trouble = True
-        while True:
-            await self._env.clock.sleep(self._limits.repair_interval_s)
-            has_packs = next(packs.after(self._tables), None) is not None
-            has_trouble = has_packs and self._has_trouble()
-            if has_trouble or had_trouble:
-                self.surveys.wake()
-            had_trouble = has_trouble
+        await self.job.run()
+
+    async def _survey_if_troubled(self) -> None:
+        has_packs = next(packs.after(self._tables), None) is not None
+        has_trouble = has_packs and self._has_trouble()
+        if has_trouble or self._had_trouble:
+            self.surveys.wake()
+        self._had_trouble = has_trouble
 
     def _has_trouble(self) -> bool:
         notes = self._chunkservers.notes
