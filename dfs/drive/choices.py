@@ -138,7 +138,7 @@ class Choices:
         tree = self._state.remote
         key, place = tree.top, None
         for name in path.split(b"/"):
-            place = key, name
+            place = Place((key, name))
             if (node := tree.get(place)) is None:
                 return None
             key = node.key

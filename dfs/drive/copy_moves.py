@@ -60,10 +60,10 @@ class CopyMoves:
         for id, entry in zip(missing, holders, strict=True):
             if entry is None or entry.node is None or entry.node.id == id:
                 continue
-            known = state.remote.get((entry.folder, entry.name))
+            known = state.remote.get(Place((entry.folder, entry.name)))
             if known is None or known.id != entry.node.id:
                 continue
-            self._choices.follow_copy(id, entry.node.id, (entry.folder, entry.name))
+            self._choices.follow_copy(id, entry.node.id, Place((entry.folder, entry.name)))
             key = state.paired[REMOTE].get(id)
             if key and entry.node.id not in state.paired[REMOTE]:
                 pair = state.pairs[key]
@@ -129,8 +129,10 @@ class CopyMoves:
         """Whether the old name is free, and the new one is new and in another folder."""
         state, spot = self._state, self._spot(target)
         folder = state.pairs[source[0]].keys[REMOTE]
-        is_free = not (state.remote.is_attached(folder) and state.remote.get((folder, source[1])))
+        is_free = not (
+            state.remote.is_attached(folder) and state.remote.get(Place((folder, source[1])))
+        )
         return is_free and spot[0] != source[0] and state.synced(spot) is None
 
     def _spot(self, place: Place) -> Spot:
-        return self._state.paired[REMOTE].get(place[0], 0), place[1]
+        return Spot((self._state.paired[REMOTE].get(place[0], 0), place[1]))

@@ -29,7 +29,7 @@ from dfs.drive.jobs import Jobs
 from dfs.drive.local_steps import LocalSteps
 from dfs.drive.mass_removals import MassRemovals
 from dfs.drive.names import Rules
-from dfs.drive.nodes import LOCAL, TOP, Pair, Remote
+from dfs.drive.nodes import LOCAL, TOP, Pair, Place, Remote, Spot
 from dfs.drive.outcomes import Outcomes
 from dfs.drive.progress import Progress
 from dfs.drive.remote_steps import RemoteSteps
@@ -123,12 +123,14 @@ class Engine:
             state.set_setting(RULES, setup.rules.fingerprint)
             self._follower.list_all_soon()
         for key, name in state.dirty():  # the last process may have listed them only once
-            if state.synced((key, name)) is not None:
-                self._scanner.doubt((state.pairs[key].keys[LOCAL], name))
+            if state.synced(Spot((key, name))) is not None:
+                self._scanner.doubt(Place((state.pairs[key].keys[LOCAL], name)))
         for pair in state.pairs.values():  # and may have ended before it saw its own move
             match pair.moving:
                 case side, (key, name) if side == LOCAL and key in state.pairs:
-                    self._scanner.expect((state.pairs[key].keys[LOCAL], name), pair.keys[LOCAL])
+                    self._scanner.expect(
+                        Place((state.pairs[key].keys[LOCAL], name)), pair.keys[LOCAL]
+                    )
         transfers.clear_staging()
 
     def _jobs(self, at_once: int, most: int = SUMS_MAX) -> Jobs:
@@ -374,7 +376,7 @@ class Engine:
         self._choices.unbind()
         state.set_setting(PINNED, {})
         state.remote.reset(Remote(top, top))
-        state.set_pair(TOP, Pair((TOP, top), (0, b"")))
+        state.set_pair(TOP, Pair((TOP, top), Spot((0, b""))))
         state.set_setting(STAMP, Stamp(self._setup.env.random.token(16).hex(), 0, 0))
         state.set_setting(REPAIRS, -1)
         state.set_setting(follower.CURSOR, "")

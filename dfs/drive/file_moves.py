@@ -155,7 +155,7 @@ class FileMoves:
             for folder in (one for key in tree.detached for one in tree.below(key)):
                 key = self._state.paired[side].get(folder, 0)
                 for name in self._state.synced_in(key):
-                    seen = Seen.of(self._state, self._folders.at((key, name)))
+                    seen = Seen.of(self._state, self._folders.at(Spot((key, name))))
                     yield seen._replace(remote=None) if side else seen._replace(local=None)
 
     def arrivals(self, side: int) -> Iterator[Arrival]:

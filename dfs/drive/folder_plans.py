@@ -22,6 +22,7 @@ from dfs.drive.nodes import (
     TOP,
     Local,
     Pair,
+    Place,
     Remote,
     Spot,
     Synced,
@@ -95,7 +96,7 @@ class FolderPlans:
             return Presence.RETURNING
         if above not in (HERE, GONE):
             return UNKNOWN if above is Presence.REPLACED else above
-        place = self.at(pair.home).on(side) if above is HERE else (0, b"")
+        place = self.at(pair.home).on(side) if above is HERE else Place((0, b""))
         node = tree.get(place)
         if place in tree.unsure or (node is not None and node.problem):
             return UNKNOWN
@@ -134,7 +135,7 @@ class FolderPlans:
     def _spot(self, key: int, side: int) -> Spot:
         """Return where a pair's folder is. Its parent is 0 if that is not synced."""
         parent, name = self._trees[side].where.get(self._pairs[key].keys[side], (0, b""))
-        return self._state.paired[side].get(parent, 0), name
+        return Spot((self._state.paired[side].get(parent, 0), name))
 
     def _own(self, key: int, side: int) -> At:
         """Return where a pair's folder is on one side."""
@@ -199,10 +200,10 @@ class FolderPlans:
         """Return the steps for a folder that only that side still has."""
         at, tree, folder = self._own(key, side), self._trees[side], self._pairs[key].keys[side]
         names = tree.names(folder, IGNORED_MAX)
-        nodes = [tree.get((folder, name)) for name in names]
+        nodes = [tree.get(Place((folder, name))) for name in names]
         if not all(node and node.problem in (IGNORED, EXCLUDED) for node in nodes):
             return []
-        if any(self._state.synced((key, name)) for name in names):
+        if any(self._state.synced(Spot((key, name))) for name in names):
             return []
         kept = [
             name
@@ -362,7 +363,7 @@ class FolderPlans:
         for name, child in self._trees[side].children(node.key).items():
             if name in LITTER and child.problem == IGNORED and not child.key:
                 continue
-            inner = self._leaving(side, self.at((key, name)), child)
+            inner = self._leaving(side, self.at(Spot((key, name))), child)
             if inner is None:
                 return None
             stuck += inner

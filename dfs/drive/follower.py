@@ -17,7 +17,7 @@ from dfs.drive.choices import EXCLUDED_IDS as EXCLUDED_IDS
 from dfs.drive.choices import Choices
 from dfs.drive.copy_moves import CopyMoves
 from dfs.drive.names import Rules
-from dfs.drive.nodes import EXCLUDED, REMOTE, Place
+from dfs.drive.nodes import EXCLUDED, REMOTE, Place, Spot
 from dfs.drive.seams import Env
 from dfs.drive.state import State
 from dfs.errors import Failure
@@ -79,7 +79,7 @@ class Follower:
                 await self._list_all()
                 await self._read()
             for entry in await self.copy_moves.follow_pinned():
-                self._take((entry.folder, entry.name), entry.node, is_renamed=True)
+                self._take(Place((entry.folder, entry.name)), entry.node, is_renamed=True)
             await self._find_saved_files()
         except BaseException:
             self.is_due = True
@@ -93,7 +93,7 @@ class Follower:
             answer = await self._changes()
             for entry in answer.entries:
                 if entry.folder in tree.folders:
-                    self._take((entry.folder, entry.name), entry.node, entry.is_renamed)
+                    self._take(Place((entry.folder, entry.name)), entry.node, entry.is_renamed)
             self._state.set_setting(CURSOR, answer.cursor)
             self._state.set_setting(PATH, answer.path)
             has_more, self.may_change = answer.has_more, answer.may_change
@@ -133,7 +133,7 @@ class Follower:
         tree, names = self._tree, seen.setdefault(key, {})
         for name, node in listing.entries:
             names[name] = None
-            self._take((key, name), node, is_renamed=True)
+            self._take(Place((key, name)), node, is_renamed=True)
         if listing.has_more and listing.entries:
             return
         del seen[key]
@@ -141,7 +141,7 @@ class Follower:
         if not listing.error:
             for name in tree.names(key):
                 if name not in names:
-                    self._take((key, name), None, is_renamed=False)
+                    self._take(Place((key, name)), None, is_renamed=False)
         elif key == tree.top:
             tree.set_incomplete(key, True)
             raise nonsense(f"the folder cannot be listed: {listing.error}")
@@ -169,7 +169,7 @@ class Follower:
         if old is not None and node is not None and old.id == node.id:
             return
         self._arrived.pop(place, None)
-        synced = self._state.synced((self._state.paired[REMOTE].get(place[0], 0), place[1]))
+        synced = self._state.synced(Spot((self._state.paired[REMOTE].get(place[0], 0), place[1])))
         if synced is not None and node is not None and synced.remote.id == node.id:
             return  # its own upload
         if old is not None and not old.key and (synced or old.problem == EXCLUDED):
@@ -183,7 +183,7 @@ class Follower:
         missing = {id: place for id, place in self._left.items() if id not in present}
         places = [place for place, node in self._arrived.items() if node.id not in self._left]
         if missing and places and len({*missing.values(), *places}) > 1:
-            for place, ids in zip(places, await self._api.earlier_ids(places), strict=True):
+            for place, ids in zip(places, await self._api.earlier_ids(list(places)), strict=True):
                 for id in (id for id in ids if missing.get(id, place) != place):
                     node = self._arrived[place]
                     self._state.saved_there[id] = node.id

@@ -89,7 +89,7 @@ def _missing_folders(state: State) -> Iterator[tuple[Pair, Permissions]]:
 def _successor(state: State, pair: Pair) -> int:
     """Return the new local folder, perhaps a copy, that has taken a synced one's name, or 0."""
     parent = state.pairs.get(pair.home[0])
-    node = state.local.get((parent.keys[LOCAL], pair.home[1])) if parent else None
+    node = state.local.get(Place((parent.keys[LOCAL], pair.home[1]))) if parent else None
     return node.key if node and node.key not in state.paired[LOCAL] else 0
 
 

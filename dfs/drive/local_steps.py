@@ -21,7 +21,7 @@ from dfs.drive.executable_bit import after_chmod, as_synced, to_download
 from dfs.drive.jobs import Jobs
 from dfs.drive.merging import is_text_name, merged
 from dfs.drive.names import conflict_name, folded
-from dfs.drive.nodes import LOCAL, REMOTE, SIDES, Local, Note, Place, Remote, Synced, stricter
+from dfs.drive.nodes import LOCAL, REMOTE, SIDES, Local, Note, Place, Remote, Spot, Synced, stricter
 from dfs.drive.outcomes import Outcomes
 from dfs.drive.scanner import Scanner
 from dfs.drive.seams import Env, Folder, Name, Stat
@@ -96,7 +96,9 @@ class LocalSteps:
         if error.errno == errno.EEXIST and may_deadlock:
             key, name = getattr(step, "to", step.at).local
             others = (one for one in self._state.local.names(key) if one != name)
-            self._state.in_the_way |= {(key, one) for one in others if folded(one) == folded(name)}
+            self._state.in_the_way |= {
+                Place((key, one)) for one in others if folded(one) == folded(name)
+            }
 
     # -- only the database
 
@@ -270,7 +272,7 @@ class LocalSteps:
                 inode = state.local.folders[state.pairs[step.key].keys[LOCAL]].inode
                 return partial(self._move_folder, step, inode)
             case steps.RemoveFolder() if step.litter:
-                place = state.pairs[step.key].keys[LOCAL], step.litter
+                place = Place((state.pairs[step.key].keys[LOCAL], step.litter))
                 record = Trashed(place, (), (0o600, 0), is_removal=True)
                 return partial(self._remove_litter, place, self.trash.reserve(record, 0))
             case steps.RemoveFolder():
@@ -419,14 +421,14 @@ class LocalSteps:
         now_ns = self._env.clock.wall_ns()
         for number in range(1, COPIES_MAX):
             name = conflict_name(place[1], self._device, now_ns, number, is_folder=is_folder)
-            if self._is_free((place[0], name)):
-                return place[0], name
+            if self._is_free(Place((place[0], name))):
+                return Place((place[0], name))
         raise OSError(errno.EMLINK, "it has too many conflict copies")
 
     def _is_free(self, place: Place) -> bool:
         """Whether neither side has that name, and no synced file has just had it."""
         state, key = self._state, self._state.paired[LOCAL].get(place[0])
-        if key and state.remote.get((state.pairs[key].keys[REMOTE], place[1])) is not None:
+        if key and state.remote.get(Place((state.pairs[key].keys[REMOTE], place[1]))) is not None:
             return False
-        is_used = key and state.synced((key, place[1])) is not None
+        is_used = key and state.synced(Spot((key, place[1]))) is not None
         return not is_used and self._folder.stats(state.directory(place[0]), [place[1]]) == [None]

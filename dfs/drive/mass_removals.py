@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from dfs.drive.local_steps import agree
-from dfs.drive.nodes import SIDES, Record
+from dfs.drive.nodes import SIDES, Place, Record
 from dfs.drive.seams import Clock
 from dfs.drive.state import State
 from dfs.drive.steps import RemoveFile, RemoveFolder, Step, Wait
@@ -124,6 +124,6 @@ class MassRemovals:
         pair, tree = self._state.pairs.get(key), self._state.trees[side]
         if pair is not None and (key, side) not in self._repositories:
             self._repositories[key, side] = False  # homes may form a cycle for a moment
-            is_top = all(tree.get((pair.keys[side], name)) for name in _OF_REPOSITORY)
+            is_top = all(tree.get(Place((pair.keys[side], name))) for name in _OF_REPOSITORY)
             self._repositories[key, side] = is_top or self._is_in_repository(pair.home[0], side)
         return self._repositories.get((key, side), False)

@@ -8,7 +8,7 @@ nothing on the other side (D5).
 from __future__ import annotations
 
 import stat
-from typing import Final
+from typing import Final, NewType
 
 from msgspec import Struct
 
@@ -22,8 +22,8 @@ TOP = 1  # the local key of the synced folder, and the key of its pair
 
 IGNORED, EXCLUDED = "ignored", "excluded"  # problems that the user has asked for
 
-Place = tuple[int, bytes]  # a folder's key on one side, and a name in it
-Spot = tuple[int, bytes]  # the key of a pair, and a name in both of its folders
+Place = NewType("Place", tuple[int, bytes])  # a folder's key on one side, and a name in it
+Spot = NewType("Spot", tuple[int, bytes])  # the key of a pair, and a name in both of its folders
 
 
 class Record(Struct, frozen=True, array_like=True, gc=False):

@@ -9,7 +9,7 @@ from posixpath import splitext
 
 from dfs.drive import reading
 from dfs.drive.names import is_scratch_name_of, without_conflict_mark
-from dfs.drive.nodes import REMOTE, stricter
+from dfs.drive.nodes import REMOTE, Place, stricter
 from dfs.drive.seams import Folder
 from dfs.drive.state import State
 from dfs.drive.steps import At, Upload
@@ -35,7 +35,7 @@ class Originals:
         if step.replaces is not None:
             return b""
         for name in (without_conflict_mark(at.name), splitext(at.name)[0], at.name.rstrip(b"~")):
-            node = self._state.remote.get((at.keys[REMOTE], name))
+            node = self._state.remote.get(Place((at.keys[REMOTE], name)))
             if node and not node.key and is_scratch_name_of(at.name, name):
                 return name
         if at.pair not in self._names_by_sum:
@@ -56,7 +56,7 @@ class Originals:
         remote = self._state.remote
         if known is not None and known[0] & 0o044 != 0o044:
             return known
-        model = remote.get((at.keys[REMOTE], original))
+        model = remote.get(Place((at.keys[REMOTE], original)))
         if model is not None and model.local_mask == OWNER_ONLY:
             return known if model.has_usual_acl else _within(known, model.permissions)
         directory, name = self._state.name(at.local)

@@ -16,7 +16,7 @@ from dfs.drive.executable_bit import as_synced
 from dfs.drive.follower import Follower
 from dfs.drive.local_steps import NOTED_MAX, agree
 from dfs.drive.merging import is_text_name
-from dfs.drive.nodes import LOCAL, REMOTE, Local, Pair, Place, Remote, stricter
+from dfs.drive.nodes import LOCAL, REMOTE, Local, Pair, Place, Remote, Spot, stricter
 from dfs.drive.outcomes import STALE_CODES, Outcomes
 from dfs.drive.state import State
 from dfs.drive.steps import Step
@@ -96,7 +96,7 @@ class RemoteSteps:
             case steps.RenewFolder():
                 return messages.MakeFolder(*at.remote, renews=step.pair.keys[REMOTE])
             case steps.RemoveFolder() if step.litter:
-                place = state.pairs[step.key].keys[REMOTE], step.litter
+                place = Place((state.pairs[step.key].keys[REMOTE], step.litter))
                 litter = state.remote.get(place)
                 assert litter is not None
                 return messages.Remove(*place, litter.version, with_folder=True)
@@ -174,7 +174,7 @@ class RemoteSteps:
             where = state.remote.where.get(pair.keys[REMOTE]) if pair else None
             return messages.File(*where, (pair.keys[REMOTE], 0)) if pair and where else None
         key = state.paired[LOCAL].get(place[0], 0)
-        synced = state.synced((key, place[1]))
+        synced = state.synced(Spot((key, place[1])))
         if synced is None or not synced.local.may_be(local):
             return None
         return messages.File(state.pairs[key].keys[REMOTE], place[1], synced.remote.version)
@@ -209,7 +209,7 @@ class RemoteSteps:
             if key := state.paired[REMOTE].get(old):
                 pair = state.pairs[key]
                 state.set_pair(key, replace(pair, keys=(pair.keys[LOCAL], new)))
-                spots += [(key, name) for name in state.synced_in(key)]
+                spots += [Spot((key, name)) for name in state.synced_in(key)]
         for spot in spots:
             synced = state.synced(spot)
             if synced is not None and synced.remote.version in copies:

@@ -66,8 +66,8 @@ class RenameTrail:
 
     def _place(self, path: bytes) -> Place:
         place = self._nearest(path)
-        return place if self._state.local.path(place) == path else (0, b"")
+        return place if self._state.local.path(place) == path else Place((0, b""))
 
     def _spot(self, path: bytes) -> Spot:
         folder, name = self._place(path)
-        return self._state.paired[LOCAL].get(folder, 0), name
+        return Spot((self._state.paired[LOCAL].get(folder, 0), name))

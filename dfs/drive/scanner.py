@@ -24,7 +24,7 @@ from dfs.drive import reading
 from dfs.drive.choices import Choices
 from dfs.drive.jobs import Jobs
 from dfs.drive.names import Rules
-from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, TOP, Local, Place
+from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, TOP, Local, Place, Spot
 from dfs.drive.rename_trail import RenameTrail
 from dfs.drive.seams import Directory, Env, Folder, Name, Stat
 from dfs.drive.similarity import SIMILAR, head_of
@@ -198,7 +198,7 @@ class Scanner:
                 if key in tree.folders and not await self._scan(key, names, wanted):
                     failed.add(key)
                     self._retry_s = self._env.clock.monotonic() + RETRY_S
-                    self._due |= {(key, name): self._retry_s for name in names}
+                    self._due |= {Place((key, name)): self._retry_s for name in names}
 
     def _take_due(self, now: float, has_backlog: bool) -> dict[int, dict[bytes, None]]:
         wanted = dict[int, dict[bytes, None]]()
@@ -227,11 +227,11 @@ class Scanner:
         """Return the place of a path, or of the first folder on it that is not in the tree."""
         key, (*above, last) = TOP, path.split(b"/")
         for name in above:
-            node = self._tree.get((key, name))
+            node = self._tree.get(Place((key, name)))
             if node is None or not node.key or node.problem:
-                return key, name
+                return Place((key, name))
             key = node.key
-        return key, last
+        return Place((key, last))
 
     async def _scan(
         self, key: int, hinted: dict[bytes, None], wanted: dict[int, dict[bytes, None]]
@@ -243,14 +243,14 @@ class Scanner:
         if tree.problem(key):
             tree.set_incomplete(key, False)
             for name in self._unsure.pop(key, ()):
-                tree.unsure.pop((key, name), None)
+                tree.unsure.pop(Place((key, name)), None)
             return True
         try:
             await self._list(key, hinted)
         except OSError as error:
             if key == TOP:
                 raise
-            parent, name = place = tree.where.get(key, (TOP, b""))
+            parent, name = place = tree.where.get(key, Place((TOP, b"")))
             if error.errno in _MOVED or not name:
                 wanted.setdefault(parent, {})[name] = None
                 self._due[place] = self._env.clock.monotonic() + RETRY_S
@@ -271,28 +271,29 @@ class Scanner:
         for start in range(0, len(names), NAMES_AT_ONCE):
             some = names[start : start + NAMES_AT_ONCE]
             for name, found in zip(some, self._folder.stats(directory, some), strict=True):
-                self._state.modes.take((key, name), found)
+                place = Place((key, name))
+                self._state.modes.take(place, found)
                 if found is not None and found.kind == "file" and found.links > 1:
-                    self._take_link((key, name), found)
+                    self._take_link(place, found)
                 if found is None:
                     vanished.append(name)
                 elif found.kind == "folder":
-                    self._take_folder((key, name), prefix + name, found, is_whole)
-                elif name not in hinted and self._is_settled((key, name), prefix, known, found):
+                    self._take_folder(place, prefix + name, found, is_whole)
+                elif name not in hinted and self._is_settled(place, prefix, known, found):
                     continue
-                elif prefix + name not in self._events or self._is_other((key, name), found):
-                    self._take_file((key, name), Name(directory, name), found, name in hinted)
+                elif prefix + name not in self._events or self._is_other(place, found):
+                    self._take_file(place, Name(directory, name), found, name in hinted)
             await trio.lowlevel.checkpoint()
         listed_again = set(self._folder.names(directory)) if vanished else ()
         for name in vanished:
             if name in listed_again:
-                self._take_unreachable((key, name))
+                self._take_unreachable(Place((key, name)))
             else:
                 del present[name]
         unsure = self._unsure.get(key, ()) if is_whole else ()
         for name in (*sorted(known), *hinted, *unsure):
             if name not in present:
-                self._take_absence((key, name), began)
+                self._take_absence(Place((key, name)), began)
         tree.set_incomplete(key, False)
 
     def _take_unreachable(self, place: Place) -> None:
@@ -317,7 +318,9 @@ class Scanner:
         if self._choices.is_excluded_here(path):
             state, old = self._state, self._tree.get(place)
             is_paired = old is not None and old.key in state.paired[LOCAL]
-            if not is_paired and not state.synced((state.paired[LOCAL].get(place[0], 0), place[1])):
+            if not is_paired and not state.synced(
+                Spot((state.paired[LOCAL].get(place[0], 0), place[1]))
+            ):
                 return EXCLUDED
         return self._ignored(place, path, found)
 
@@ -452,7 +455,7 @@ class Scanner:
     def _suspicion(self, place: Place, path: bytes, found: Stat) -> str:
         """Hold back a new file that resembles a missing ignored one. Events may be lacking."""
         state, samples = self._state, self._choices.samples()
-        spot = state.paired[LOCAL].get(place[0], 0), place[1]
+        spot = Spot((state.paired[LOCAL].get(place[0], 0), place[1]))
         if not samples or state.synced(spot) is not None:
             return ""
         if self._tree.get(place) is None and not state.note(place).fetched:

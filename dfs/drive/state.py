@@ -173,7 +173,7 @@ class State:
     def set_synced(self, spot: Spot, synced: Synced | None) -> None:
         before = self._synced.get(spot)
         if before and synced and _has_lost_readers(before.remote.permissions, synced.remote):
-            self.newly_private[self.pairs[spot[0]].keys[LOCAL], spot[1]] = None
+            self.newly_private[Place((self.pairs[spot[0]].keys[LOCAL], spot[1]))] = None
         (old,) = _base_of(spot[1], before)
         self._synced.put(spot, synced)
         if old and not self._query("SELECT 1 FROM synced WHERE base=?", old).fetchone():
@@ -211,7 +211,10 @@ class State:
 
     def permissions(self, place: Place) -> Permissions | None:
         """Return those of the original of a local name that is new to the cluster."""
-        noted = self.note(place).permissions or self.note((0, self.local.path(place))).permissions
+        noted = (
+            self.note(place).permissions
+            or self.note(Place((0, self.local.path(place)))).permissions
+        )
         node = self.local.get(place)
         query = "SELECT mode, gid FROM departed WHERE inode=? AND birth=?"
         former = node and self.run(query, (node.inode, node.birth)).fetchone()
@@ -226,7 +229,9 @@ class State:
     def reset_local(self) -> None:
         """Forget the local tree. Its folders get new keys, so notes go by their paths now."""
         for place in self._query("SELECT folder, name FROM notes WHERE folder != 0").fetchall():
-            self.set_note((0, self.local.path(place)), Note(permissions=self.permissions(place)))
+            self.set_note(
+                Place((0, self.local.path(place))), Note(permissions=self.permissions(place))
+            )
             self.set_note(place)
         self.local.reset(Local(TOP, 0))
 
@@ -245,7 +250,7 @@ class State:
         for folder, name in self._with_begun_steps():
             key = self.paired[LOCAL].get(folder)
             if key and not self.run(query, (key, name)).fetchone():
-                self._forget_begun((folder, name))
+                self._forget_begun(Place((folder, name)))
 
     def forget_history(self) -> None:
         """Forget all that was synced, and the begun steps, which would count as synced (D7)."""
@@ -294,7 +299,9 @@ class State:
     def _copy_sent(self, old: int, new: int) -> None:
         """What was sent to the cluster's folder is still there when the local one is replaced."""
         for name, note in self._notes.in_folder(old).items():
-            self.set_note((new, name), replace(self.note((new, name)), sent=note.sent))
+            self.set_note(
+                Place((new, name)), replace(self.note(Place((new, name))), sent=note.sent)
+            )
 
     def forget_pair(self, key: int) -> None:
         """Forget that a folder and its files were synced. They keep their permissions."""
@@ -305,7 +312,7 @@ class State:
         for name, synced in self.synced_in(key).items():
             self.set_departed(synced.local.identity, synced.remote.permissions)
             if folder in self.local.folders:
-                self.set_note((folder, name), Note(permissions=synced.remote.permissions))
+                self.set_note(Place((folder, name)), Note(permissions=synced.remote.permissions))
         self._synced.remove_folder(key)
         self._query("DELETE FROM dirty WHERE pair=?", key)
         self.run("DELETE FROM pairs WHERE key=?", (key,))
@@ -345,7 +352,7 @@ class State:
     def _changed(self, side: int, place: Place) -> None:
         if side == LOCAL and CONFLICT_MARK in place[1]:
             self._copies[place] = None
-        self.set_dirty((self.paired[side].get(place[0], 0), place[1]))
+        self.set_dirty(Spot((self.paired[side].get(place[0], 0), place[1])))
 
     def _moved(self, side: int, folder: int, with_contents: bool) -> None:
         if key := self.paired[side].get(folder):

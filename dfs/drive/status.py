@@ -8,7 +8,7 @@ from typing import Literal
 from msgspec import Struct
 
 from dfs.drive import steps
-from dfs.drive.nodes import LOCAL
+from dfs.drive.nodes import LOCAL, Place
 from dfs.drive.state import State
 
 Phase = Literal["synced", "syncing", "incomplete", "offline", "stopped", "paused"]
@@ -97,7 +97,7 @@ def all_unsynced(
 def _dirty_paths(state: State) -> Iterator[bytes]:
     """A move that waits has only the old name. These include the one that the user sees."""
     for key, name in state.dirty():
-        place = state.pairs[key].keys[LOCAL], name
+        place = Place((state.pairs[key].keys[LOCAL], name))
         if state.local.is_attached(place[0]) and state.local.get(place):
             yield state.local.path(place)
 

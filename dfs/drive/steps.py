@@ -20,18 +20,18 @@ class At(Struct, frozen=True):
 
     @property
     def spot(self) -> Spot:
-        return self.pair, self.name
+        return Spot((self.pair, self.name))
 
     @property
     def local(self) -> Place:
-        return self.keys[LOCAL], self.name
+        return Place((self.keys[LOCAL], self.name))
 
     @property
     def remote(self) -> Place:
-        return self.keys[REMOTE], self.name
+        return Place((self.keys[REMOTE], self.name))
 
     def on(self, side: int) -> Place:
-        return self.keys[side], self.name
+        return Place((self.keys[side], self.name))
 
 
 class Step(Struct, frozen=True):

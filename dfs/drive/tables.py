@@ -16,7 +16,7 @@ from typing import Generic, TypeVar
 import msgspec
 from msgspec.msgpack import encode
 
-from dfs.drive.nodes import Place
+from dfs.drive.nodes import Place, Spot
 
 R = TypeVar("R")
 
@@ -50,9 +50,9 @@ class Table(Generic[R]):
         self._folders: dict[int, dict[bytes, R | None]] = {}
         self._whole: set[int] = set()  # folders that have no other names than the cached ones
         self._cached = 0
-        self._unwritten: dict[Place, R | None] = {}  # these are cached, too
+        self._unwritten: dict[Place | Spot, R | None] = {}  # these are cached, too
 
-    def get(self, place: Place) -> R | None:
+    def get(self, place: Place | Spot) -> R | None:
         folder, name = place
         known = self._folders.get(folder)
         if known is not None and (name in known or folder in self._whole):
@@ -69,7 +69,7 @@ class Table(Generic[R]):
         known[name] = record = None if row is None else self._decode(row[1])
         return record
 
-    def put(self, place: Place, record: R | None) -> None:
+    def put(self, place: Place | Spot, record: R | None) -> None:
         """Set the record of a name, or remove it."""
         self._with_space(place[0])[place[1]] = record
         self._unwritten[place] = record

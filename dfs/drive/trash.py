@@ -129,7 +129,9 @@ class Trash:
         ]
         for name, found in zip(names, self._folder.stats(TRASH, names), strict=True):
             if found is not None and found.kind == "file":
-                self._store(name, Trashed((TOP, name), (), (0o600, 0), False), 0, found.size_bytes)
+                self._store(
+                    name, Trashed(Place((TOP, name)), (), (0o600, 0), False), 0, found.size_bytes
+                )
 
     def _check(self, name: Name, record: Trashed, now_ns: int) -> None:
         (found,) = self._folder.stats(TRASH, [name.name])
@@ -163,7 +165,7 @@ class Trash:
     def _return(self, name: Name, record: Trashed) -> None:
         place, note = record.place, Note(permissions=record.permissions)
         if not self._state.local.is_attached(place[0]):  # its folder may have been private
-            place, note = (TOP, place[1]), Note(permissions=(0o600, record.permissions[1]))
+            place, note = Place((TOP, place[1])), Note(permissions=(0o600, record.permissions[1]))
         self._give_back(name, place, note, record.is_removal and place == record.place)
         self._forget(name)
 

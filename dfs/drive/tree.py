@@ -52,7 +52,7 @@ class Tree(Generic[N]):
         for key, parent, name, node, incomplete in self._run(query, (side,)):
             self.folders[key] = msgspec.msgpack.decode(node, type=kind)
             if parent:
-                self.where[key] = parent, name
+                self.where[key] = Place((parent, name))
             elif parent is None:
                 self.detached[key] = NOT_LOOKED
             else:
