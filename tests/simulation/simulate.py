@@ -92,7 +92,7 @@ def _seeds(arguments: argparse.Namespace, mutant: Mutant | None, profiles: int) 
         return int(arguments.seeds)
     if arguments.seed is not None:
         return profiles  # that seed of each
-    return SEEDS if mutant is None else mutant.seeds
+    return SEEDS if mutant is None else mutant.most_seeds
 
 
 def _tell(results: Iterator[Result], arguments: argparse.Namespace) -> int:
@@ -109,6 +109,8 @@ def _tell(results: Iterator[Result], arguments: argparse.Namespace) -> int:
             if arguments.shrink and not arguments.mutant:
                 print("\n".join(f"    {text}" for text in shrink(result.job)), flush=True)
         print(f"  {result.wall_s:.1f} s", file=sys.stderr)
+        if found and arguments.seeds is None and arguments.minutes is None:
+            break
     unreached = _tell_reach(reach, done)
     print(f"{done - failed} of {done} seeds passed")
     wall_s = time.monotonic() - began

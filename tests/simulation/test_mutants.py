@@ -1,4 +1,4 @@
-"""Every planted fault is found within the given number of seeds, by the rule that it breaks.
+"""Every planted fault is found by some seed, and by the rule that it breaks.
 
 `scripts/test` runs one of them, and `scripts/test --long` the others.
 """
@@ -19,13 +19,13 @@ def test_the_catalogue_is_as_large_as_was_promised() -> None:
 
 
 @pytest.mark.long_except("freeze_no_chunks")
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", CATALOGUE)
 def test_a_mutant_is_found(name: str, expected_logs: ExpectedLogs) -> None:
     expected_logs(EVEN_BUGS)  # it is broken, and says so
     mutant = CATALOGUE[name]
     told: list[str] = []
-    for seed in range(mutant.seeds):
+    for seed in range(mutant.most_seeds):
         told.append(_run(mutant, seed).rule)
         if mutant.is_found(told[-1]):
             return

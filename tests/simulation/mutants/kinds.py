@@ -17,7 +17,7 @@ Plant = Callable[[Taps], None]
 class Mutant:
     """`plant` breaks the classes; sibling protections that would hide it go off with it.
 
-    One of the seeds 0 to `seeds` - 1 of `profile` finds it, run for `seconds`, by one of the rules
+    About one in `seeds` seeds of `profile` finds it, run for `seconds`, by one of the rules
     `found_by` (beginnings of their names). `faults`: kinds that strike, in place of those that the
     seed would choose, for what shows only under them; `knobs`, `masters`, `chunkservers`
     and `packing` likewise. Only the mutants of the profile `packs` run with packing, so that the
@@ -36,6 +36,15 @@ class Mutant:
     masters: int = 0  # 0: as many as the seed says
     chunkservers: int = 0
     packing: Mapping[str, Any] = field(default_factory=dict)
+
+    @property
+    def most_seeds(self) -> int:
+        """How many seeds to try before it counts as not found.
+
+        Any change of the product's timing changes which seeds find it. So `seeds` tries would miss
+        it in a third of all commits, while six times as many miss it in one of 400.
+        """
+        return 6 * self.seeds
 
     def is_found(self, rule: str) -> bool:
         """Whether a run that broke that rule ("": none) has found it, not something else."""
