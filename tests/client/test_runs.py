@@ -140,6 +140,9 @@ async def none_with_set_id_bits(s: Scene, client: Client, file: OpenFile) -> Non
 
 @finds((ChangingFile._run_limits, " or self._writes.is_paused", ""))
 async def none_while_a_chmod_waits_for_writes(s: Scene, client: Client, file: OpenFile) -> None:
+    await file.flush()  # a flush that allocates a chunk would prevent runs by itself
+    await file.write(*ONE)
+    assert offer(file, ONE)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(client.set_attributes, SetAttributes(file.inode, ROOT, mode=0o4755))
         while not file._state._writes.is_paused:
