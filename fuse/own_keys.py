@@ -14,8 +14,8 @@ from __future__ import annotations
 import errno
 import re
 import stat
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import dataclass
 
 from dfs.client.classes import set_class
 from dfs.errors import Code, Failure, ignoring
@@ -62,29 +62,33 @@ class OwnKeys:
     async def vacating(self, name: Name) -> None:
         """The name is about to lose its file."""
         found = await found_at(self._backend, *name)
-        if found and stat.S_ISREG(found.mode) and await self._has_own_key(name, found):
+        if found is None or not found.storage_class:
+            return
+        if stat.S_ISREG(found.mode) and await self._has_own_key(name, found):
             until_ns = self._backend.now_ns() + GAP_NS
             self._vacated.put(name, (found.storage_class, until_ns))
 
-    @asynccontextmanager
-    async def renaming(self, rename: Rename, pid: int) -> AsyncIterator[None]:
+    def renaming(self, rename: Rename, pid: int) -> AbstractAsyncContextManager[None]:
         """The block carries out the rename. Nothing is awaited after it."""
+        return _Renaming(self, rename, pid)
+
+    async def _before_rename(self, rename: Rename) -> None:
         source = rename.parent, rename.name
         target = rename.new_parent, rename.new_name
         await self.vacating(source)
-        if rename.flags & RenameFlags.EXCHANGE:
+        if rename.flags == RenameFlags.EXCHANGE:
             await self._prepare(target, source, rename.caller)
-        if not rename.flags & RenameFlags.NOREPLACE:
+        if rename.flags != RenameFlags.NOREPLACE:
             await self.vacating(target)
         if not self._vacated.is_empty:
             await self._prepare(source, target, rename.caller)
-        try:
-            yield
-        except Failure as failure:
-            if failure.errno == errno.EXDEV:
-                self._refused.put((pid, target), source)
-            raise
-        self._vacated.pop(target)
+
+    def _after_rename(self, rename: Rename, pid: int, error: BaseException | None) -> None:
+        target = rename.new_parent, rename.new_name
+        if error is None:
+            self._vacated.pop(target)
+        elif isinstance(error, Failure) and error.errno == errno.EXDEV:
+            self._refused.put((pid, target), (rename.parent, rename.name))
 
     async def _prepare(self, source: Name, target: Name, caller: Credentials) -> None:
         """Give a file the class that it needs under its next name."""
@@ -160,3 +164,18 @@ class OwnKeys:
             return False
         parent = self._backend.known_row(name[0]) or await self._backend.attributes(name[0])
         return key != key_of(parent.storage_class)
+
+
+@dataclass(slots=True)
+class _Renaming:
+    """A class, since `asynccontextmanager` would add almost a tenth to the time of each rename."""
+
+    keys: OwnKeys
+    rename: Rename
+    pid: int
+
+    async def __aenter__(self) -> None:
+        await self.keys._before_rename(self.rename)
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        self.keys._after_rename(self.rename, self.pid, error)

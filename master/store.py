@@ -28,9 +28,9 @@ from dfs.config import Raft
 from dfs.errors import Failure
 from dfs.metrics.instruments import Timings
 from dfs.runtime import Env, KeyValue, WriteBatch
-from dfs.runtime.write_ahead_log import LoggedKeyValue, Overlay, in_order, merged
+from dfs.runtime.write_ahead_log import LoggedKeyValue, Overlay, changes_in_range, merged
 from dfs.upgrade import levels
-from master.tables import SETTINGS, STATE_TABLES
+from master.tables import DENTRIES, INODES, SETTINGS, STATE_TABLES
 
 JOURNAL = "journal"  # the Raft log
 META = "raft"  # this master's own term, vote and applied index
@@ -41,7 +41,9 @@ RAFT_TABLES = (JOURNAL, META, MEMBERS)
 LOG_LEVEL = levels.HISTORY  # of the state, from which on commits are logged ahead of the file
 _ENTRY_OVERHEAD_BYTES = 200  # estimated, per key and value in an overlay
 _FIRST_PAGE, _MAX_PAGE = 8, 1024  # pairs that a scan reads at a time; most scans are short
-_SETTINGS_REMEMBERED = 256  # rows, until the next flush of the state
+# An operation reads the same rows of these tables several times, so the file's answers are cached.
+_CACHED_TABLES = (SETTINGS, INODES, DENTRIES)
+_CACHED_ROWS = 256  # of each table
 _SMOOTHING = 0.2  # weight of the newest flush in the moving average
 
 Pair = tuple[bytes, bytes]
@@ -55,8 +57,7 @@ class Store:
         self._active: Overlay = {}
         self._sealed: Overlay = {}
         self._active_bytes = 0
-        # Every operation asks whether several features are in use. The file's answers:
-        self._settings: dict[bytes, bytes | None] = {}
+        self._cached: Overlay = {table: {} for table in _CACHED_TABLES}
         self._empty_tables: set[str] = set()
         self.recent_flush_s = 2 * limits.inline_flush_below_s  # slow until it proves fast
         self._flushing_since = 0.0  # monotonic
@@ -85,15 +86,18 @@ class Store:
             return changes[key]
         if self._sealed and key in self._sealed.get(table, ()):
             return self._sealed[table][key]
-        if table == SETTINGS and key in self._settings:
-            return self._settings[key]
+        cached = self._cached.get(table)
+        if cached is not None and key in cached:
+            return cached[key]
         try:
             value = self._key_value.get(table, key)
         except Failure as failure:
             self.on_damage(failure)
             raise
-        if table == SETTINGS and len(self._settings) < _SETTINGS_REMEMBERED:
-            self._settings[key] = value
+        if cached is not None:
+            if len(cached) >= _CACHED_ROWS:
+                cached.clear()
+            cached[key] = value
         return value
 
     def put(self, table: str, key: bytes, value: bytes) -> None:
@@ -143,14 +147,9 @@ class Store:
         self, table: str, start: bytes, end: bytes | None
     ) -> list[tuple[bytes, bytes | None]]:
         """Return the pending changes of the range, in key order."""
-        layers = [in_order(o, table) for o in (self._sealed, self._active) if table in o]
-        ranges = [
-            [(key, layer[key]) for key in layer.irange(start, end, (True, False))]
-            for layer in layers
-        ]
-        if len(ranges) < 2:
-            return ranges[0] if ranges else []
-        return sorted(dict(ranges[0] + ranges[1]).items())
+        active = changes_in_range(self._active, table, start, end)
+        sealed = changes_in_range(self._sealed, table, start, end)
+        return sorted(dict(sealed + active).items()) if sealed else active
 
     # -- durability
 
@@ -205,7 +204,8 @@ class Store:
 
     def _forget_reads(self) -> None:
         """The file has changed."""
-        self._settings.clear()
+        for cached in self._cached.values():
+            cached.clear()
         self._empty_tables.clear()
 
     def _write_timed(self, env: Env, batch: WriteBatch) -> float:

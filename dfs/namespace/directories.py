@@ -21,6 +21,7 @@ from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 
 DOTS = (b".", b"..")
+_SLASH = ord("/")  # `in` finds a number in bytes ten times as fast as it finds bytes
 
 
 class DirectoryEntry(NamedTuple):
@@ -50,7 +51,7 @@ def check_name(name: bytes) -> None:
         raise refusal(errno.ENOENT, "the empty name")
     if len(name) > NAME_MAX_BYTES:
         raise refusal(errno.ENAMETOOLONG, f"name of {len(name)} bytes")
-    if b"/" in name or b"\0" in name:
+    if _SLASH in name or 0 in name:
         raise refusal(errno.EINVAL, f"name {name!r}")
 
 
@@ -76,7 +77,8 @@ def check_may_add(directory: Inode, caller: Credentials) -> None:
     """Raise ENOENT for a removed directory, EPERM for an immutable one, or EACCES."""
     if directory.nlink == 0:
         raise refusal(errno.ENOENT, f"directory {directory.number} was removed")
-    flags.check(directory, flags.IMMUTABLE, f"change of directory {directory.number}")
+    if directory.flags:
+        flags.check(directory, flags.IMMUTABLE, f"change of directory {directory.number}")
     if not may(directory, caller, WRITE | EXECUTE):
         raise refusal(errno.EACCES, f"change of directory {directory.number}")
 
@@ -86,11 +88,13 @@ def check_may_remove(directory: Inode, victim: Inode, caller: Credentials, *, tr
 
     With `tree` a directory is expected. Raises EACCES, EPERM, ENOTDIR, EISDIR.
     """
-    flags.check(directory, flags.IMMUTABLE, f"change of directory {directory.number}")
+    if directory.flags:
+        flags.check(directory, flags.IMMUTABLE, f"change of directory {directory.number}")
     if not may(directory, caller, WRITE | EXECUTE):
         raise refusal(errno.EACCES, f"change of directory {directory.number}")
-    flags.check(directory, flags.APPEND, f"removal from directory {directory.number}")
-    flags.check(victim, flags.FIXED, f"removal of inode {victim.number}")
+    if directory.flags or victim.flags:
+        flags.check(directory, flags.APPEND, f"removal from directory {directory.number}")
+        flags.check(victim, flags.FIXED, f"removal of inode {victim.number}")
     if sticky_forbids(directory, victim, caller):
         raise refusal(errno.EPERM, f"inode {victim.number} in sticky directory {directory.number}")
     if tree and not stat.S_ISDIR(victim.mode):

@@ -50,6 +50,8 @@ _tag = bytes([FORMAT])
 _INODE = struct.Struct(">B4I2Q4q5Q2IBQIQI2H")  # followed by the two ACLs
 _U32, _MODE_AT, _LINKS_AT = struct.Struct(">I"), 1, 5
 _SIZE_AT = struct.calcsize(">B4IQ")
+_TIME = struct.Struct(">q")
+_MTIME_AT = struct.calcsize(">B4I2Qq")
 _QUOTA_AT = struct.calcsize(">B4I2Q4q5Q2IBQI")
 _ENTRY = struct.Struct(">BQQ")
 _INDEXED = struct.Struct(">BQ")
@@ -189,6 +191,12 @@ class Inode(msgspec.Struct, gc=False):
         """The `size_bytes` of an encoded inode. Much faster than decoding it."""
         size_bytes: int = _u64.unpack_from(value, _SIZE_AT)[0]
         return size_bytes
+
+    @staticmethod
+    def mtime_of(value: bytes) -> int:
+        """The `mtime_ns` of an encoded inode. Much faster than decoding it."""
+        mtime_ns: int = _TIME.unpack_from(value, _MTIME_AT)[0]
+        return mtime_ns
 
     @staticmethod
     def quota_of(value: bytes) -> int:

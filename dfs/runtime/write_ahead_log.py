@@ -106,12 +106,7 @@ class LoggedKeyValue:
 
     def scan(self, table: str, start: bytes = b"", end: bytes | None = None) -> Iterator[Pair]:
         with self._guard:
-            changes = in_order(self._changes, table) if table in self._changes else None
-            over = (
-                []
-                if changes is None
-                else [(key, changes[key]) for key in changes.irange(start, end, (True, False))]
-            )
+            over = changes_in_range(self._changes, table, start, end)
         below = self._file.scan(table, start, end)
         return merged(below, over) if over else below
 
@@ -299,6 +294,16 @@ def in_order(overlay: Overlay, table: str) -> SortedDict[bytes, bytes | None]:
     if not isinstance(changes, SortedDict):
         changes = overlay[table] = SortedDict(changes)
     return changes
+
+
+def changes_in_range(
+    overlay: Overlay, table: str, start: bytes, end: bytes | None
+) -> list[tuple[bytes, bytes | None]]:
+    """Return the table's changes with start <= key < end, in key order."""
+    if table not in overlay:
+        return []
+    changes = in_order(overlay, table)
+    return [(key, changes[key]) for key in changes.irange(start, end, (True, False))]
 
 
 def merged(below: Iterator[Pair], over: list[tuple[bytes, bytes | None]]) -> Iterator[Pair]:

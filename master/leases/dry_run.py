@@ -31,7 +31,7 @@ from dfs.messages.operations import (
     named,
 )
 from dfs.rpc.codec import encode
-from dfs.runtime.write_ahead_log import Overlay, in_order, merged
+from dfs.runtime.write_ahead_log import Overlay, changes_in_range, merged
 from master.state import feed, snapshots, trash
 from master.state.commands import ApplyOperations, CommandBatch
 from master.state.machine import StateMachine
@@ -59,8 +59,7 @@ class Scratch:
     def scan(
         self, table: str, start: bytes = b"", end: bytes | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
-        changed = in_order(self._changed, table)
-        over = [(key, changed[key]) for key in changed.irange(start, end, (True, False))]
+        over = changes_in_range(self._changed, table, start, end)
         return merged(self._tables.scan(table, start, end), over)
 
     def put(self, table: str, key: bytes, value: bytes) -> None:

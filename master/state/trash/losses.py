@@ -19,7 +19,7 @@ from itertools import product
 from dfs.errors import Code, ignoring
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Credentials
-from dfs.messages.operations import CREATING, Keep, QuotaState, RemoveDirectory, Unlink
+from dfs.messages.operations import CREATING, Keep, QuotaState, RemoveDirectory, Rename, Unlink
 from dfs.messages.trash import How
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import ID_END, Inode, decode_entry, key, key2, key_number, range_of
@@ -59,7 +59,8 @@ def follow(transaction: Transaction, changes: Changes) -> None:
     """Record what is lost by an operation's changes, which are not written yet."""
     if transaction.level < LEVEL or type(transaction.operation) in CREATING:
         return
-    emptied = _emptied(transaction, changes)
+    keeps_sizes = type(transaction.operation) in (Unlink, Rename)
+    emptied = [] if keeps_sizes else _emptied(transaction, changes)
     if DENTRIES in changes:
         _follow_names(transaction, changes)
     for before in emptied:
@@ -74,6 +75,8 @@ def _follow_names(transaction: Transaction, changes: Changes) -> None:
             transaction.tables, changes, inode, decode_entry(after)[0]
         )
         _lose_name(transaction, at, inode, replaced=after is not None, is_final=is_displaced)
+    if not moved:
+        return
     # All are looked up first: two names may be exchanged.
     moves = [
         (at, inode, of_name(transaction.tables, key_number(at), at[8:])) for at, inode in moved
@@ -81,7 +84,7 @@ def _follow_names(transaction: Transaction, changes: Changes) -> None:
     for at, inode, earlier in moves:
         if changes[DENTRIES][at] is None:
             _note_move(transaction, at, inode, earlier)
-    if moves and transaction.level >= TREES_LEVEL:
+    if transaction.level >= TREES_LEVEL:
         versions.take_along(transaction, changes, moves)
 
 
@@ -127,13 +130,16 @@ def are_first_losses(tables: Tables, unlinks: Iterable[Unlink], least_inode: int
 
 def _left_entries(tables: Tables, changes: Changes) -> tuple[Entries, Entries]:
     """Return the names that no longer lead to their inodes: the lost ones, and the moved ones."""
-    left, led_to = [], set[int]()
+    left = []
+    led_to: set[int] = set()
     for at, after in changes.get(DENTRIES, {}).items():
         if after is not None:
             led_to.add(decode_entry(after)[0])
         before = tables.get(DENTRIES, at)
         if before is not None and before != after:
             left.append((at, decode_entry(before)[0]))
+    if not led_to:
+        return left, []
     return [one for one in left if one[1] not in led_to], [one for one in left if one[1] in led_to]
 
 
@@ -159,7 +165,7 @@ def _lose_name(
     row, above = tables.get(INODES, key(number)), tables.get(INODES, at[:8])
     if row is None or above is None or at[8:].startswith(HIDDEN):
         return
-    inode, mtime_ns = Inode.decode(number, row), Inode.decode(directory, above).mtime_ns
+    inode, mtime_ns = Inode.decode(number, row), Inode.mtime_of(above)
     earlier, has_trees = of_name(tables, directory, at[8:]), transaction.level >= TREES_LEVEL
     age, is_listed = _leave(transaction, at, inode, earlier), _is_listed(transaction, at)
     has_versions = bool(earlier)
@@ -175,7 +181,7 @@ def _lose_name(
         at, age, replaced, has_versions = at.removesuffix(BACKUP), saved, True, True
     how = How.REPLACED if replaced else How.REMOVED
     least_ns, own = trees.PART_NS * is_listed, None
-    if transaction.level >= IDENTITY and (is_final or not replaced):
+    if earlier and transaction.level >= IDENTITY and (is_final or not replaced):
         least_ns = max(least_ns, versions.kept_until(earlier) - transaction.now_ns)
     if stat.S_ISDIR(inode.mode) and has_trees:
         own = _removal_of(transaction, inode)

@@ -38,19 +38,15 @@ def take_along(
     transaction: Transaction, changes: Changes, moved: list[tuple[bytes, int, list[Found]]]
 ) -> None:
     """Show the earlier versions of renamed files under their new names."""
-    tables, moves = transaction.tables, list[tuple[bytes, bytes, list[Found]]]()
+    tables = transaction.tables
+    moves: list[tuple[bytes, bytes, list[Found]]] = []
     places = {decode_entry(after)[0]: at for at, after in changes[DENTRIES].items() if after}
     for old, number, earlier in moved:
         new, row = places[number], changes[INODES][key(number)] or b""
         is_directory = stat.S_ISDIR(Inode.mode_of(row))
-        if not is_directory:
-            moves.append(
-                (
-                    old,
-                    new,
-                    _versions_to_move(transaction, Inode.decode(number, row), old, new, earlier),
-                )
-            )
+        if earlier and not is_directory:
+            file = Inode.decode(number, row)
+            moves.append((old, new, _versions_to_move(transaction, file, old, new, earlier)))
         if old[:8] == new[:8]:
             continue
         if is_directory:
