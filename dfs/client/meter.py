@@ -32,6 +32,5 @@ class ClientMeter:
     copied_bytes: int = 0  # of shared or frozen chunks, before they were changed
     borrowed_bytes: int = 0  # of such chunks, by overlays
     fetched_bytes: int = 0  # received from chunkservers, compressed if they were packed
-    awaited_reads: int = 0  # requests to chunkservers in flight, for files that are being read
     prefetched_bytes: int = 0  # of files that no program had asked for yet
     prefetch_unused_bytes: int = 0

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import gc
 import random
+import weakref
 from dataclasses import replace
 
 import pytest
@@ -168,6 +170,25 @@ def test_overlays_and_truncated_chunks_are_not_taken_for_their_files(tmp_path) -
             assert client.shared.meter.prefetched_bytes
 
     play(tmp_path, main)
+
+
+def test_a_file_that_was_read_is_freed_without_the_garbage_collector(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        [(name, data)] = (await fill(s, 1)).items()
+        async with s.mount() as client:
+            inode = (await client.lookup(client.root_inode, name)).inode
+            file = await client.open_file(inode, ROOT, write=False)
+            state = weakref.ref(file._state)
+            assert await file.read(0, SIZE) == data
+            await file.close()
+            del file
+            assert state() is None
+
+    gc.disable()
+    try:
+        play(tmp_path, main)
+    finally:
+        gc.enable()
 
 
 def test_a_prefetch_recalls_no_owner(tmp_path) -> None:

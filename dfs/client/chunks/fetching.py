@@ -42,7 +42,7 @@ class ChunkFetcher:
         )
         failures: list[Failure] = []
         for replica in replicas:
-            self._shared.meter.awaited_reads += 1
+            self._shared.servers.awaited_reads += 1
             try:
                 fetched = await self._ask(replica, message, is_last=replica is replicas[-1])
                 self._shared.servers.gave_data(replica.server)
@@ -51,7 +51,7 @@ class ChunkFetcher:
                 self._note(location, replica, failure)
                 failures.append(failure)
             finally:
-                self._shared.meter.awaited_reads -= 1
+                self._shared.servers.awaited_reads -= 1
         hopeful = [f for f in failures if f.code not in LASTING]
         if not hopeful and (not replicas or len(replicas) < len(location.replicas)):
             text = f"no replica of chunk {location.handle:x} is reachable"

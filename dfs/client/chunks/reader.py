@@ -43,7 +43,7 @@ class ChunkReader:
         self._locations = locations
         self._fetcher = ChunkFetcher(shared, locations)
         # By `Part.number`: for the file's own chunks, for their first bases, and so on.
-        self._local = defaultdict[int, LocalChunks](
+        self._local: dict[int, LocalChunks] = defaultdict(
             partial(LocalChunks, shared.local_replicas, locations)
         )
         self.is_cached = False  # the last read needed no server: reading ahead would not help

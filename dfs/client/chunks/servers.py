@@ -18,6 +18,7 @@ class Servers:
         self._failed_write_at: dict[int, float] = {}
         self._silent_at: dict[int, float] = {}
         self._spread = env.random.randrange(1 << 30)  # clients begin with different replicas
+        self.awaited_reads = 0  # in flight for open files; prefetching gives way to them
 
     def failed(self, server: int) -> None:
         """The server gave no answer, or a bad one."""

@@ -93,7 +93,8 @@ class ReadCache:
         found = self._slots.get((inode, slot))
         if found is None or start >= found.stop:
             return
-        left, freed_bytes = list[Piece](), 0
+        left: list[Piece] = []
+        freed_bytes = 0
         for piece in found.pieces:
             begin, data = piece
             if stop <= begin or begin + len(data) <= start:

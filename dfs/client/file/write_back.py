@@ -214,6 +214,9 @@ class WriteBack:
     def leave(self) -> None:
         """The file is closed. Opening it again makes another `WriteBack`, which reserves quota."""
         self._is_left = True
+        # The callbacks refer to the file. Only the garbage collector could free such a cycle.
+        self._on_committed = self._on_lost = lambda: None
+        self._on_sent = lambda _: None
 
     async def sync(self, chunks: Collection[int] = (), *, times: bool = True) -> None:
         """As `flush`, and durable. Also syncs these `chunks`, which other clients may have written.

@@ -24,7 +24,7 @@ class FirstRead:
         if not self._is_noted:
             self._is_noted = True
             self._prefetcher.note(self._inode)
-        if self._prefetcher.is_ready(self._inode):
+        if self._prefetcher.is_ready(self._inode) or self._prefetcher.load_from_disk(self._inode):
             self._take()
         return not self.is_pending
 

@@ -146,14 +146,14 @@ class ReadPatterns:
         if place >= BEHIND and current.read.issuperset(order.inodes[place - BEHIND : place]):
             return True
         before = reversed(order.inodes[max(0, place - SKIPPED_MAX) : place])
-        files = list(islice(self._with_data(before), BEHIND))
+        files = list(islice(self._with_data(current, before), BEHIND))
         read = len(current.read.intersection(files))
         is_start = read == len(files) and (read > 1 or self._streak >= STEADY)
         return is_start or read >= BEHIND - 1
 
-    def _with_data(self, inodes: Iterable[int]) -> Iterator[int]:
+    def _with_data(self, current: _Pass, inodes: Iterable[int]) -> Iterator[int]:
         for inode in inodes:
-            row = self._held.attributes(inode)
+            row = None if inode in current.read else self._held.attributes(inode)
             if row is None or (stat.S_ISREG(row.mode) and row.size_bytes):
                 yield inode
 

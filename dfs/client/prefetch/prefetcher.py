@@ -101,10 +101,10 @@ class Prefetcher:
             self._shared.nursery.start_soon(self._ask_leader, unknown)
 
     def is_ready(self, inode: int) -> bool:
-        """Whether `fetch` would have nothing to do. Reads the disk cache if that needs no wait."""
+        """Whether `fetch` would have nothing to do."""
         file = self._files.get(inode)
         if file is None:
-            return self._held.location(inode) is None or self._read_from_disk(inode)
+            return self._held.location(inode) is None
         return file.step is None and inode not in self._queue
 
     async def fetch(self, row: Attributes, offset: int) -> None:
@@ -167,11 +167,14 @@ class Prefetcher:
 
     # -- the disk cache
 
-    def _read_from_disk(self, inode: int) -> bool:
+    def load_from_disk(self, inode: int) -> bool:
+        """Copy a file that is not predicted into the read cache, if that needs no waiting."""
         disk_cache = self._shared.disk_cache
+        if disk_cache is None or inode in self._files:
+            return False
         location = self._held.location(inode)
         row = self._leases.attributes(inode)
-        if not (disk_cache and location and row and self._has_one_slot(row.size_bytes)):
+        if not (location and row and self._has_one_slot(row.size_bytes)):
             return False
         if not whole_chunks.is_plain(location, row.size_bytes):
             return False
@@ -296,7 +299,7 @@ class Prefetcher:
     # -- asking chunkservers
 
     def _start_batches(self) -> None:
-        most = 1 if self._shared.meter.awaited_reads else BATCHES_IN_FLIGHT
+        most = 1 if self._shared.servers.awaited_reads else BATCHES_IN_FLIGHT
         while self._queue and self._batches < most and (batch := self._next_batch()):
             self._batches += 1
             self._shared.nursery.start_soon(self._run_batch, batch, _begin_step(batch))
