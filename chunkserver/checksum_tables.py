@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import logging
 
+from chunkserver.disk.entries import TOGETHER
+from chunkserver.disk.store import Store
 from chunkserver.packs.service import PackService
 from chunkserver.resync.member import ResyncMember
 from dfs.errors import Code, Failure
@@ -16,12 +18,19 @@ from dfs.rpc import Request
 log = logging.getLogger(__name__)
 
 
-async def read_tables(member: ResyncMember, packs: PackService, request: Request) -> ChecksumTables:
+async def read_tables(
+    store: Store, member: ResyncMember, packs: PackService, request: Request
+) -> ChecksumTables:
     """Handle the request."""
     message: ReadTables = request.message
     if len(message.chunks) > TABLES_MAX:
         raise Failure(Code.BAD_MESSAGE, f"a request names {TABLES_MAX} tables at most")
-    return ChecksumTables(tuple([await _table(member, packs, chunk) for chunk in message.chunks]))
+    tables = []
+    for first in range(0, len(message.chunks), TOGETHER):
+        chunks = message.chunks[first : first + TOGETHER]
+        await store.open_together(chunk.handle for chunk in chunks if chunk.recipe is None)
+        tables += [await _table(member, packs, chunk) for chunk in chunks]
+    return ChecksumTables(tuple(tables))
 
 
 async def _table(member: ResyncMember, packs: PackService, chunk: ReadTable) -> bytes:

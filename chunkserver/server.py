@@ -139,7 +139,7 @@ class ChunkServer:
             **LocalReads(self._env, self.store).handlers(),
             **BatchedReads(self._env, self._config.rpc, self.store, data_path, packs).handlers(),
             **key_handlers(self._endpoint),
-            ReadTables: partial(read_tables, member, packs),
+            ReadTables: partial(read_tables, self.store, member, packs),
         }
         return packs.around(handlers)
 

@@ -96,6 +96,18 @@ class Blocks:
             self._edge(view, packed, start, first, offset, edge_end)
         return view[offset - start : end - start], bytes(packed)
 
+    def read_unverified(self, offset: int, length_bytes: int) -> memoryview | None:
+        """Exactly that range, for a caller that has checksums of its own.
+
+        None unless all of it is in the page cache. Raises Failure CORRUPT for known damage.
+        """
+        end = offset + length_bytes
+        if not offset < end <= self.length_bytes:
+            return None
+        self._refuse_damaged(offset // BLOCK_BYTES, layout.block_count(end))
+        view = memoryview(bytearray(length_bytes))
+        return view if self._fill(view, offset, cached=True) else None
+
     def read_verified(self, offset: int, length_bytes: int) -> tuple[memoryview, bytes]:
         """Whole verified blocks, up to the end of the replica, and their checksums.
 

@@ -66,6 +66,5 @@ async def together(
 
     for directory in dict.fromkeys(entry.directory for entry in entries):
         some = [entry for entry in entries if entry.directory is directory]
-        if len(some) > 1:
-            for entry, result in await directory.lane.run(partial(attempt, some), waits=True):
-                on_done(entry, result)
+        for entry, result in await directory.lane.run(partial(attempt, some), waits=True):
+            on_done(entry, result)

@@ -9,7 +9,7 @@ Also describes replicas of files' chunks that are about to be packed.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
@@ -55,8 +55,17 @@ class StoredBodies:
             await store.sync(handle, clean=True)
         return Done()
 
-    def read_at_once(self, handle: int, offset: int, length_bytes: int) -> memoryview | None:
-        """Return a verified range, if it is in the page cache. Errors are left to `ReadBody`."""
+    def read_unverified(self, handle: int, offset: int, length_bytes: int) -> memoryview | None:
+        """Return a range, if it is in the page cache.
+
+        The caller verifies its items. If one is damaged it uses `ReadBody`, which reports that.
+        """
+        return self._at_once(handle, lambda one: one.blocks.read_unverified(offset, length_bytes))
+
+    def _at_once(
+        self, handle: int, read: Callable[[Replica], memoryview | None]
+    ) -> memoryview | None:
+        """Return None if the read would have to wait, or fails."""
         store = self._store
         if not store.has(handle) or store.turns.busy(handle):
             return None
@@ -65,13 +74,13 @@ class StoredBodies:
             return None
         with suppress(Failure):
             entry.directory.must_be_readable()
-            return store.run_inline(entry, entry.replica, partial(_cached, offset, length_bytes))
+            return store.run_inline(entry, entry.replica, read)
         return None
 
     def _read(self, request: Request) -> Reply | Awaitable[Reply]:
         message: ReadBody = request.message
         _check_range(message.handle, message.offset, message.length_bytes)
-        data = self.read_at_once(message.handle, message.offset, message.length_bytes)
+        data = self._at_once(message.handle, partial(_cached, message.offset, message.length_bytes))
         return Reply(Done(), (data,)) if data else self._read_from_disk(message)
 
     async def _read_from_disk(self, message: ReadBody) -> Reply:

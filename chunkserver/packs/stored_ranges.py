@@ -157,4 +157,4 @@ class StoredReader(PackReader):
         piece, within = divmod(start, body.piece_bytes)
         if within + stop - start > body.piece_bytes:
             return None
-        return self._bodies.read_at_once(body.handles[piece], within, stop - start)
+        return self._bodies.read_unverified(body.handles[piece], within, stop - start)
