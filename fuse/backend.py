@@ -173,6 +173,10 @@ class Backend(Protocol):
         """The result of `attributes` if it is known without waiting, else None."""
         ...
 
+    def known_class(self, directory: int, name: bytes) -> int | None:
+        """The storage class of what has the name; 0 if nothing has; None if that is not known."""
+        ...
+
     def known_row(self, inode: int) -> Attributes | None:
         """Like `known_attributes`, but without unflushed data, which is faster."""
         ...

@@ -245,7 +245,8 @@ class KernelCache:
             # If other clients change names here, these may have changed already. Programs may also
             # work in these directories. So the names only expire.
             places = [place for place in (old, new) if self._is_contested(place[0])]
-            self.names.submit_all(InvalidateName(*place, look_again=True) for place in places)
+            if places:
+                self.names.submit_all(InvalidateName(*place, look_again=True) for place in places)
 
     def _allowed(self, trust_s: float) -> float:
         """The time for which the kernel may cache what this client may use for `trust_s`."""

@@ -61,10 +61,10 @@ class OwnKeys:
 
     async def vacating(self, name: Name) -> None:
         """The name is about to lose its file."""
-        found = await found_at(self._backend, *name)
-        if found is None or not found.storage_class:
+        if self._backend.known_class(*name) == 0:
             return
-        if stat.S_ISREG(found.mode) and await self._has_own_key(name, found):
+        found = await found_at(self._backend, *name)
+        if found and stat.S_ISREG(found.mode) and await self._has_own_key(name, found):
             until_ns = self._backend.now_ns() + GAP_NS
             self._vacated.put(name, (found.storage_class, until_ns))
 

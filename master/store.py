@@ -101,10 +101,12 @@ class Store:
         return value
 
     def put(self, table: str, key: bytes, value: bytes) -> None:
-        self._change(table, key, value, len(value))
+        self._active.setdefault(table, {})[key] = value
+        self._active_bytes += len(key) + len(value) + _ENTRY_OVERHEAD_BYTES
 
     def delete(self, table: str, key: bytes) -> None:
-        self._change(table, key, None, 0)
+        self._active.setdefault(table, {})[key] = None
+        self._active_bytes += len(key) + _ENTRY_OVERHEAD_BYTES
 
     def scan(self, table: str, start: bytes = b"", end: bytes | None = None) -> Iterator[Pair]:
         """Yield the pairs with start <= key < end in key order, as they are at this call."""
@@ -135,13 +137,6 @@ class Store:
             if len(page) < length:
                 return
             start, length = page[-1][0] + b"\0", min(2 * length, _MAX_PAGE)
-
-    def _change(self, table: str, key: bytes, value: bytes | None, length: int) -> None:
-        changes = self._active.get(table)
-        if changes is None:
-            changes = self._active[table] = {}
-        changes[key] = value
-        self._active_bytes += len(key) + length + _ENTRY_OVERHEAD_BYTES
 
     def _overlaid(
         self, table: str, start: bytes, end: bytes | None

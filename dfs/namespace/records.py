@@ -68,11 +68,11 @@ def check_format(value: bytes, table: str) -> None:
 
 def fields_of(layout: struct.Struct, value: bytes, table: str) -> tuple[Any, ...]:
     """Return the fields after the format of a record with a fixed layout. Raises Failure(DISK)."""
+    if len(value) == layout.size and value[0] == FORMAT:
+        return layout.unpack(value)[1:]
     if value:
         check_format(value, table)
-    if len(value) != layout.size:
-        raise Failure(Code.DISK, f"table {table}: record of {len(value)} bytes, not {layout.size}")
-    return layout.unpack(value)[1:]
+    raise Failure(Code.DISK, f"table {table}: record of {len(value)} bytes, not {layout.size}")
 
 
 def key_number(key_bytes: bytes, at: int = 0) -> int:

@@ -45,10 +45,7 @@ class _Move:
     new_entry: DirectoryEntry | None
     target: Inode | None
     exchange: bool
-
-    @property
-    def crosses(self) -> bool:
-        return self.old_parent is not self.new_parent
+    crosses: bool  # it goes to another directory
 
 
 def rename(rows: Rows, operation: Rename) -> Done:
@@ -90,7 +87,15 @@ def _look_up(rows: Rows, operation: Rename) -> _Move:
     target = None if new_entry is None else rows.inode(new_entry.inode)
     check_expected(target, operation.expects)
     return _Move(
-        old_parent, old_entry, source, new_parent, operation.new_name, new_entry, target, exchange
+        old_parent,
+        old_entry,
+        source,
+        new_parent,
+        operation.new_name,
+        new_entry,
+        target,
+        exchange,
+        crosses=old_parent is not new_parent,
     )
 
 

@@ -132,10 +132,13 @@ class _ReplyBuilder:
             return
         if wanted.own:
             self._granter.want_along(wanted.inode)
+        if not (wanted.contents or wanted.location or wanted.listing):
+            self._follow(wanted.inode, own=wanted.own)
+            return
         record = Inode.decode(wanted.inode, row)
         if wanted.contents or wanted.location:
             self._add_rows(record, row, wanted.own, wanted, along=True)
-        elif not wanted.listing or not stat.S_ISDIR(record.mode):
+        elif not stat.S_ISDIR(record.mode):
             self._follow(wanted.inode, own=wanted.own)
         elif self._add_rows(record, row, wanted.own, wanted, along=True):
             self._list(record, True, wanted, wanted.after_cookie, wanted.listing)

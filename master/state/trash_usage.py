@@ -109,7 +109,7 @@ def _add(tables: Tables, at: bytes, names: int, load_bytes: int) -> None:
     share = share_of(tables, at)
     names, load_bytes = share.names + names, max(0, share.load_bytes + load_bytes)
     if names > 0:
-        tables.put(SETTINGS, at, Share(names, load_bytes).encode())
+        tables.put(SETTINGS, at, _SHARE.pack(FORMAT, names, load_bytes))
     else:
         tables.delete(SETTINGS, at)
 

@@ -10,6 +10,7 @@ from dataclasses import replace
 import pytest
 import trio
 
+from chunkserver.disk.format import DATA_OFFSET
 from dfs.client import classes, open_client
 from dfs.client.file.state import FileState
 from dfs.client.prefetch.prefetcher import UNUSED_S
@@ -189,6 +190,27 @@ def test_a_file_that_was_read_is_freed_without_the_garbage_collector(tmp_path) -
         play(tmp_path, main)
     finally:
         gc.enable()
+
+
+def test_a_read_finds_damage_in_a_pack_that_is_open(tmp_path, expected_logs) -> None:
+    expected_logs("block 0 is damaged", required=True)
+    expected_logs("damaged|checksum mismatch|resync")
+
+    async def main(s: Scene) -> None:
+        files = await fill(s, 1)
+        await pack(s)
+        async with s.mount() as client:
+            s.doors.asked.clear()
+            await check(client, files, files)
+        [server] = {server for server, one in s.doors.asked if isinstance(one, ReadChunks)}
+        media = s.world.disk(server)
+        [body] = [path for path in media.files("/disk-") if "/replicas/" in path]
+        media.flip_bit(body, DATA_OFFSET + 1000)
+        async with s.mount() as client:
+            await check(client, files, files)
+            assert not client.shared.meter.checksum_mismatches
+
+    play(tmp_path, main)
 
 
 def test_a_prefetch_recalls_no_owner(tmp_path) -> None:

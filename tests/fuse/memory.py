@@ -250,6 +250,9 @@ class MemoryClient:
     def known_attributes(self, inode: int) -> Attributes | None:
         return None
 
+    def known_class(self, directory: int, name: bytes) -> int | None:
+        return None
+
     def known_row(self, inode: int) -> Attributes | None:
         return None
 

@@ -443,6 +443,16 @@ class HeldRows:
         self._inodes.move_to_end(directory)
         return decode_entry(entry)[0] if entry else 0
 
+    def class_at(self, directory: int, name: bytes) -> int | None:
+        """The storage class of what has the name; 0 if nothing has; None if that is not known."""
+        entry = self.find_name(directory, name)
+        if not entry:
+            return None if entry is None else 0
+        number = decode_entry(entry)[0]
+        known = self._inodes.get(number, UNKNOWN)
+        row = known.shown or known.inode(number)
+        return None if row is None else row.storage_class
+
     def name_of(self, directory: int, inode: int) -> bytes | None:
         """A known name in the directory that leads to the inode."""
         names, start = self._inodes.get(directory, UNKNOWN).names, encode_entry(inode, 0)[:-8]
