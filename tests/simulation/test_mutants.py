@@ -9,13 +9,27 @@ import pytest
 
 from tests.conftest import EVEN_BUGS, ExpectedLogs
 from tests.simulation.mutants import CATALOGUE, Mutant
+from tests.simulation.mutants.kinds import DIRECTED
 from tests.simulation.runner import Job, Result, run_here
+from tests.simulation.taps import Taps
 
 AT_LEAST = 25
 
 
 def test_the_catalogue_is_as_large_as_was_promised() -> None:
     assert len(CATALOGUE) >= AT_LEAST
+
+
+def test_every_mutant_still_fits_the_source() -> None:
+    """A mutant names a method or a piece of text, which a refactoring may have changed."""
+    outdated = {}
+    for name, mutant in (CATALOGUE | DIRECTED).items():
+        try:
+            with Taps() as taps:
+                mutant.plant(taps)
+        except (AssertionError, AttributeError, KeyError) as error:
+            outdated[name] = repr(error)
+    assert not outdated
 
 
 @pytest.mark.long_except("freeze_no_chunks")

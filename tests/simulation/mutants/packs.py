@@ -365,7 +365,7 @@ def use_one_salt(taps: Taps) -> None:
 @directed("a_key_is_used_once_all_servers_have_it_and_hides_the_hooks")
 def use_a_key_that_a_server_lacks(taps: Taps) -> None:
     """P12: chunks are packed with a key that a server could not read them with."""
-    taps.edit(Packer._turn_to_pack, "self._jobs.placing.lacking_key(one)", "[]")
+    taps.edit(Packer._turn_to_pack, "self._jobs.placing.lacking_key(storage_class)", "[]")
 
 
 @directed("a_key_is_used_once_all_servers_have_it_and_hides_the_hooks")
