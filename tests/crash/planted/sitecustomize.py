@@ -64,7 +64,7 @@ def master_answers_early() -> None:
 
     async def flush(self: Any, core: Any) -> None:
         now = self._env.clock.monotonic()
-        if self._flush_wanted or core is None or now - flushed_at[0] > FLUSH_S:
+        if self._flusher.is_wanted or core is None or now - flushed_at[0] > FLUSH_S:
             flushed_at[0] = now
             await honest(self, core)
         elif core.journal.dirty:
