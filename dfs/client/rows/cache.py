@@ -230,6 +230,12 @@ class Known:
             return Inode.decode(number, self.row) if self.row else None
         return self.row
 
+    def decoded(self, number: int) -> Inode | None:
+        """Like `inode`, before a change, which looks at the row several times. It stays decoded."""
+        if self.row and isinstance(self.row, bytes):
+            self.row = Inode.decode(number, self.row)
+        return self.row if isinstance(self.row, Inode) else None
+
 
 UNKNOWN = Known()  # of an inode that is not here; only to be read
 
@@ -375,7 +381,7 @@ class HeldRows:
         if known.row is None:
             raise Missing(Wanted(number))
         self._inodes.move_to_end(number)
-        found = known.inode(number)
+        found = known.decoded(number)
         return None if found is None else replace(found)
 
     def next_directory(self, parent: int, name: bytes) -> int:
@@ -449,8 +455,7 @@ class HeldRows:
         if not entry:
             return None if entry is None else 0
         number = decode_entry(entry)[0]
-        known = self._inodes.get(number, UNKNOWN)
-        row = known.shown or known.inode(number)
+        row = self._inodes.get(number, UNKNOWN).decoded(number)
         return None if row is None else row.storage_class
 
     def name_of(self, directory: int, inode: int) -> bytes | None:
