@@ -158,8 +158,8 @@ def sizes_of(chosen: argparse.Namespace) -> Sizes:
     return replace(sizes, **{name: value for name, value in given.items() if value is not None})
 
 
-def compare(chosen: argparse.Namespace) -> tuple[Runs, Spent]:
-    """Set up what is to be measured, measure it, and take it down. Raises Refused."""
+def compare(chosen: argparse.Namespace) -> None:
+    """Set up the systems, measure them, print the results, and take them down. Raises Refused."""
     wanted = plan(chosen.workloads, chosen.only)
     for folder in chosen.folders or ():
         if not (folder and (REPOSITORY / folder).is_dir()):
@@ -193,19 +193,23 @@ def compare(chosen: argparse.Namespace) -> tuple[Runs, Spent]:
             kept[name] = Path(tempfile.mkdtemp(prefix="bench-", dir=one.first))
             if name not in known:  # the others are removed as a whole
                 up.callback(shutil.rmtree, kept[name])
-        return measure(systems, kept, wanted, sizes_of(chosen), runs)
+        found, spent = measure(systems, kept, wanted, sizes_of(chosen), runs)
+        report(chosen, found, spent)  # now, since taking down takes long and may fail
 
 
 def main() -> None:
     chosen = options()
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))  # and take all down
     try:
-        runs, spent = compare(chosen)
+        compare(chosen)
     except Refused as refused:
         print(f"peers.py: {refused}", file=sys.stderr)
         sys.exit(2)
+
+
+def report(chosen: argparse.Namespace, runs: Runs, spent: Spent) -> None:
     tables = table(runs, chosen.rtt_ms), processor_table(spent), loop_table(spent)
-    print(*filter(None, tables), sep="\n\n")
+    print(*filter(None, tables), sep="\n\n", flush=True)
     if chosen.json:
         found = {**summary(runs), "processor ms": processor_summary(spent)}
         found |= {"loop ms": loop_summary(spent), "hosts": chosen.hosts, "rtt ms": chosen.rtt_ms}

@@ -28,7 +28,7 @@ def aged(state: str, place: Place, sizes: Sizes) -> Results:
     if not top.exists():
         prepare(top, place, sizes)
     large, pictures, library = top / "large", top / "pictures", top / "library"
-    mib = large.stat().st_size // MIB
+    mib = large.stat().st_size // MIB if large.exists() else 0
     # What is done, and how many operations that is.
     readings: list[tuple[Callable[[], object], int]] = [
         (partial(read_blocks, large, range(mib), MIB), mib),
@@ -46,10 +46,15 @@ def aged(state: str, place: Place, sizes: Sizes) -> Results:
 
 
 def prepare(top: Path, place: Place, sizes: Sizes) -> None:
+    """Write the data of the wanted lines."""
     top.mkdir()
-    write_libraries(top / "large", sizes)
-    write_pictures(top / "pictures", sizes)
-    write_library(top / "library", sizes)
+    stream, at_random, in_order, shuffled, searched = map(place.wants, LINES[top.name])
+    if stream or at_random:
+        write_libraries(top / "large", sizes)
+    if in_order or shuffled:
+        write_pictures(top / "pictures", sizes)
+    if searched:
+        write_library(top / "library", sizes)
     place.remount()
     if top.name == "packed":
         place.pack(top)
