@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dfs.client import Client, OpenFile
-from dfs.layout import CONTENTS_MAX_BYTES
+from dfs.layout import BLOCK_BYTES, CONTENTS_MAX_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
@@ -97,3 +97,19 @@ def test_room_for_more_than_a_small_file_is_in_chunks(tmp_path: Path) -> None:
                 await file.close()
 
     simulate(tmp_path, scenario)
+
+
+def test_the_allocated_size_follows_writes_and_holes(tmp_path: Path) -> None:
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client("a", sync=False) as one, cluster.client("b", sync=False) as two:
+            await cluster.until_registered(one, 3)
+            file = await small_file(one, b"file")
+            for blocks in (2, 4):
+                await file.write(0, b"x" * blocks * BLOCK_BYTES)
+                assert (await two.attributes(file.inode)).allocated_bytes == blocks * BLOCK_BYTES
+            await file.write(0, b"y")
+            await file.clear(BLOCK_BYTES, BLOCK_BYTES, Clearing.HOLE, grows=False)
+            assert (await two.attributes(file.inode)).allocated_bytes == 3 * BLOCK_BYTES
+            await file.close()
+
+    simulate(tmp_path, scenario, masters=1)

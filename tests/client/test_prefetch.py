@@ -351,3 +351,20 @@ def test_a_first_read_that_a_writer_overtakes_caches_no_old_bytes(tmp_path, monk
         p.files[b"a"] = b"new" + p.files[b"a"][3:]
 
     sim_disk_cache.simulate(tmp_path, main)
+
+
+def test_a_packed_block_is_fetched_once_for_its_small_reads(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        [(name, data)] = (await fill(s, 1, 3 * MIB)).items()
+        await pack(s)
+        async with s.mount() as client:
+            inode = (await client.lookup(client.root_inode, name)).inode
+            file = await client.open_file(inode, ROOT, write=False)
+            await file.read(MIB // 2, 1)  # the client learns that the chunk is packed
+            s.doors.asked.clear()
+            for offset in (2 * MIB + 40_000, 2 * MIB + 20_000, 2 * MIB):
+                assert await file.read(offset, 100) == data[offset : offset + 100]
+            assert s.doors.count(ReadChunks) == 1
+            await file.close()
+
+    play(tmp_path, main, masters=1)

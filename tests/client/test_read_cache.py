@@ -99,3 +99,12 @@ def test_blocks_of_random_reads_stay_only_if_they_are_fetched_again() -> None:
         kept.add(slot, 100 * slot, memoryview(bytes(10)))
     assert cache.used_bytes == 10 * (RECENT + 1)
     assert cache.get(1, 0, 0, 10) is not None
+
+
+def test_a_slot_that_is_replaced_counts_once() -> None:
+    cache = ReadCache(1000)
+    cache.put(1, 0, 0, b"old")
+    cache.put(1, 0, 0, b"newer")
+    assert cache.used_bytes == 5
+    cache.put(1, 0, 0, bytes(1001))  # too large to be kept
+    assert cache.get(1, 0, 0, 3) is None

@@ -6,8 +6,10 @@ import gc
 import sys
 from pathlib import Path
 
+import trio
+
 from dfs.config import ChunkserverLimits, ClientLimits
-from dfs.messages.chunks import SyncChunk
+from dfs.messages.chunks import ReadChunk, SyncChunk
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from tests.client.scene import MIB, Scene, create, pattern, play
@@ -65,5 +67,41 @@ def test_data_that_was_sent_is_freed_without_the_garbage_collector(tmp_path: Pat
                 assert sys.getrefcount(data) == references
             finally:
                 gc.enable()
+
+    play(tmp_path, main, masters=1)
+
+
+def test_what_was_read_ahead_is_not_fetched_again(tmp_path: Path) -> None:
+    data = pattern(4 * MIB)
+    step = MIB // 4
+
+    async def main(s: Scene) -> None:
+        async with s.command() as writer, s.mount() as reader:
+            written = await create(writer)
+            await written.write(0, data)
+            await written.close()
+            file = await reader.open_file(written.inode, ROOT, write=False)
+            for offset in range(0, len(data), step):
+                assert await file.read(offset, step) == data[offset : offset + step]
+                await s.clock.sleep(0.1)  # the program is slower than the network
+            await file.close()
+        reads = [message for _, message in s.doors.asked if isinstance(message, ReadChunk)]
+        assert len(data) <= sum(read.length_bytes for read in reads) <= len(data) + MIB
+
+    play(tmp_path, main, masters=1)
+
+
+def test_an_append_during_a_truncation_leaves_no_hole(tmp_path: Path) -> None:
+    async def main(s: Scene) -> None:
+        async with s.mount() as client:
+            file = await create(client)
+            await file.write(0, b"old" * 10_000)  # the truncation has to wait until this is sent
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(client.perform, SetAttributes(file.inode, ROOT, size_bytes=3))
+                await s.clock.sleep(0.0001)
+                await file.append(b"new")
+            await file.sync()
+            await file.close()
+            assert await s.content(file) == b"oldnew"
 
     play(tmp_path, main, masters=1)

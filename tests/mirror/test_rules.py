@@ -20,6 +20,7 @@ from tests.simulation.violations import Violation
     "m3_a_forged_checksum_lands_nothing",
     "m4_a_mirror_refuses_all_changes",
     "m6_a_source_without_the_mirrors_mark_is_not_followed",
+    "m7_a_dump_from_before_the_mirror_keeps_its_chunks",
     "m8_a_mirror_compares_after_a_repair",
 )
 @pytest.mark.parametrize("name", SCENES)

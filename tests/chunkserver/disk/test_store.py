@@ -16,6 +16,7 @@ import trio
 from chunkserver.disk.chunk_queues import Turn
 from chunkserver.disk.format import DATA_OFFSET, SLOT_BYTES, SLOTS
 from chunkserver.disk.store import Store
+from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.runtime.real import RealEnv
@@ -230,5 +231,45 @@ def test_full_file_system_is_enospc_and_recovers(small_disk: Path) -> None:
             await put(store, 99, i * BLOCK_BYTES, b"e" * BLOCK_BYTES)
         await store.stop()
         env.disk.unlock_all()
+
+    trio.run(main)
+
+
+def test_a_damaged_block_is_quarantined_before_it_is_repaired(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+    data = b"x" * BLOCK_BYTES
+
+    async def main() -> None:
+        store = store_on(RealEnv("one"), tmp_path)
+        await store.start()
+        await put(store, 5, 0, data)
+        await store.sync(5, clean=True)
+        path = tmp_path / "replicas" / "0" / f"{5:016x}"
+        with path.open("r+b") as file:
+            os.pwrite(file.fileno(), b"rot", DATA_OFFSET)
+        await store.verify_blocks(store.find(5), blocks=0b1)
+        await store.overwrite(store.find(5), 0, memoryview(data), piece_checksums(data, 0))
+        assert await get(store, 5, 0, BLOCK_BYTES) == data
+
+    trio.run(main)
+    assert b"rot" + data[3:] in [path.read_bytes() for path in tmp_path.glob("quarantine/*")]
+
+
+def test_a_replica_that_is_deleted_from_a_failed_disk_is_closed(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    """An open file would keep the operator from unmounting that disk."""
+    expected_logs("Input/output error")
+
+    async def main() -> None:
+        store = store_on(RealEnv("one"), tmp_path)
+        await store.start()
+        await put(store, 5, 0, b"data")
+        store.directories[0].failure(OSError(errno.EIO, os.strerror(errno.EIO)))
+        assert store.open_count == 1
+        await store.delete(5)
+        assert store.open_count == 0
 
     trio.run(main)

@@ -45,6 +45,8 @@ def test_an_account_from_its_invitation_to_its_end(
     )
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"long enough now\nshort\n")))
     assert dfs.json("user", "set", "una", "--password-stdin")["has_password"]
+    dfs.ok("user", "set", "una", "--email", "una@example.org")
+    assert dfs("user", "invite", "una", "--mail") == Exit.USAGE  # there is no mail server
     dfs.ok("user", "disable", "una")
     assert any(
         row.startswith("una ") and row.endswith("disabled") for row in dfs.ok("user", "list")

@@ -5,12 +5,16 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+import trio
 
+from dfs.errors import Failure
 from dfs.gateway.search import embedded
 from dfs.gateway.search.engine import Document, Query
 from dfs.gateway.search.open_search import OpenSearch
+from dfs.gateway.search.purging import Purger
 from dfs.gateway.search.words import Term
 from dfs.http import json_client
+from dfs.runtime.real import RealEnv
 from tests.support.documents import words_on_disk
 from tests.waiting import until
 
@@ -66,3 +70,16 @@ def test_batches_fit_the_limit_of_opensearch(opensearch):
     new = [document(at, "東 " * size)._replace(stored="") for at, size in enumerate(sizes, 1)]
     engine.change([], [], new)
     assert len(hits(engine, "東")) == len(sizes)
+
+
+def test_a_purge_that_fails_is_reported(tmp_path, expected_logs):
+    expected_logs("removed text stays in the index", required=True)
+    engine = embedded.Embedded(str(tmp_path))
+    engine.open()
+    engine.change([], [], [document(1, SECRETS[0]), document(2, "other")])
+    engine.change([], [1], [])
+    (tmp_path / "meta.json").write_text("damaged")
+    purger = Purger(RealEnv("search"), engine)
+    with pytest.raises(Failure):
+        trio.run(purger.step)
+    assert "removed text stays" in purger.problem

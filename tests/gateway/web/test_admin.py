@@ -156,3 +156,25 @@ def test_usual_mistakes_let_no_stranger_in(tmp_path: Path) -> None:
         assert not (await accounts.by_name("cem")).invitation
 
     on_site(tmp_path, work)
+
+
+def test_the_buttons_for_servers_and_accounts_take_effect(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann = await browser(site, ANN)
+        for do, is_in_maintenance in (("maintenance", True), ("back", False)):
+            assert (await post(ann, "servers", do, server=1)).status == 303
+            page = (await ann.ask("GET", "/admin/servers")).data
+            assert (b"maintenance (" in page) == is_in_maintenance
+
+        accounts = site.gateways[0].parts.accounts
+        for do, is_enabled in (("disable", False), ("enable", True)):
+            assert (await post(ann, "people/bob", do, sure="yes", proof=PASSWORD)).status == 303
+            assert (await accounts.find(BOB.uid)).enabled == is_enabled
+
+        assert (await post(ann, "people/bob", "delete", sure="yes", proof=PASSWORD)).status == 303
+        assert await accounts.find(BOB.uid) is None
+        was_bob = await accounts.ever_called("bob")  # as the audit trail asks
+        assert was_bob(BOB.uid, 0)
+        assert not was_bob(BOB.uid, site.mount.now_ns() + 60 * 10**9)
+
+    on_site(tmp_path, work, masters=1)

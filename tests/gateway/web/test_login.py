@@ -28,6 +28,8 @@ def test_a_cookie_counts_only_from_our_pages_and_until_its_session_ends(tmp_path
         assert (await ann.ask("POST", "/login", form, sec_fetch_site="cross-site")).status == 403
         for wanted in ("//a.test", "/%5Ca.test", "http://a.test", "/%09/a.test", "/a%0D%0Ab:c"):
             assert (await ann.ask("POST", f"/login?next={wanted}", form)).headers["Location"] == "/"
+        too_early = await site.stranger().ask("GET", "/login/code?next=/account")
+        assert too_early.headers["Location"] == "/login?next=%2Faccount"
         cookie = (await ann.log_in(ANN)).headers["Set-Cookie"]
         assert re.match("__Host-dfs=[^;]+; Secure; HttpOnly; SameSite=Lax; Path=/;", cookie)
 

@@ -379,3 +379,15 @@ def test_a_new_login_confirms_actions_if_the_provider_tells_no_time(
             assert sum(bool(one.proven_ns) for one in (await sessions.all()).values()) == proven
 
     on_site(tmp_path, work)
+
+
+def test_userinfo_about_another_person_admits_nobody(tmp_path: Path, idp: Idp) -> None:
+    async def work(site: Site) -> None:
+        idp.described = {"userinfo_endpoint": f"{idp.url}/me"}
+        await add(site, idp, required=("staff",))
+        idp.answers["/me"] = 200, {"sub": "18", "groups": ["staff"]}
+        assert (await log_in(site, idp)).status == 502
+        idp.answers["/me"] = 200, {"sub": "17", "groups": ["staff"]}
+        assert (await log_in(site, idp)).status == 303
+
+    on_site(tmp_path, work, masters=1)

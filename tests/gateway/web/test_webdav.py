@@ -327,3 +327,14 @@ def test_pages_of_other_sites_may_use_all_methods(tmp_path):
         assert {*offered.split(", ")} <= {*allowed.split(", ")}
 
     on_site(tmp_path, work, masters=1)
+
+
+def test_a_folder_that_may_not_be_read_is_not_listed(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann = await site.user(ANN)
+        await site.folder(BOB, "/ann/closed", 0o711)
+        await site.put(BOB, "/ann/closed/secret", b"")
+        await expect(ann, 207, "PROPFIND", "/dav/closed", depth="0")
+        await expect(ann, 403, "PROPFIND", "/dav/closed", depth="1")
+
+    on_site(tmp_path, work, masters=1)

@@ -187,6 +187,21 @@ async def m7_the_chunks_of_the_newest_dump_stay(sites: Sites) -> None:
     await sites.until(lambda: not named & {at for at, _ in sites.a.tables.scan(CHUNKS)})
 
 
+@rule()
+async def m7_a_dump_from_before_the_mirror_keeps_its_chunks(sites: Sites) -> None:
+    async with sites.a.client() as client:
+        await write(client, b"file", content(1, 20_000))
+    assert await sites.a.cluster.leading()._dumps._make_one(dumps.ASKED)
+    [named] = [at for at, _ in sites.a.tables.scan(CHUNKS)]
+    await sites.b.follow()
+    for seed in range(2, 6):
+        await sites.until_current()
+        async with sites.a.client() as client:
+            await write(client, b"file", content(seed, 20_000))
+    await sites.clock.sleep(10)
+    assert sites.a.tables.get(CHUNKS, named) is not None
+
+
 @rule(ask_one_leader=edit(dump_holds._ask, "not failure.retryable", "True"))
 async def m7_a_dump_holds_its_marks_when_the_leader_changes(sites: Sites) -> None:
     refusals = [Failure(Code.NOT_LEADER, "it has lost its majority")] * 3
