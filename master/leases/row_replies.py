@@ -177,13 +177,7 @@ class _ReplyBuilder:
         if stat.S_ISLNK(record.mode):
             target = self._tables.get(SYMLINKS, key(inode)) or b""
             self._free_up_space(len(target))
-        xattrs: tuple[bytes, ...] | None = None
-        xattrs_bytes = record.xattr_names_bytes + record.xattr_values_bytes
-        asked = self._with_xattrs or (wanted is not None and wanted.xattrs)
-        along_bytes = min(XATTRS_ALONG_BYTES, ALONG_BYTES - self._bytes)
-        if asked or xattrs_bytes <= along_bytes:
-            self._free_up_space(xattrs_bytes)
-            xattrs = self._xattrs(inode) if record.xattr_names_bytes else ()
+        xattrs = self._xattrs(record, wanted) if record.xattr_names_bytes else ()
         contents: bytes | None = None
         if record.contents and wanted is not None and wanted.contents:
             contents = self._tables.get(CONTENTS, key(inode))
@@ -226,8 +220,14 @@ class _ReplyBuilder:
         if self._bytes > ANSWER_BYTES:
             raise Failure(Code.TOO_LARGE, "the rows asked for do not fit into one answer")
 
-    def _xattrs(self, inode: int) -> tuple[bytes, ...]:
-        pairs = self._tables.scan(XATTRS, *range_of(inode))
+    def _xattrs(self, record: Inode, wanted: Wanted | None) -> tuple[bytes, ...] | None:
+        """Return names and values. None if they are too large to come unasked."""
+        xattrs_bytes = record.xattr_names_bytes + record.xattr_values_bytes
+        asked = self._with_xattrs or (wanted is not None and wanted.xattrs)
+        if not asked and xattrs_bytes > min(XATTRS_ALONG_BYTES, ALONG_BYTES - self._bytes):
+            return None
+        self._free_up_space(xattrs_bytes)
+        pairs = self._tables.scan(XATTRS, *range_of(record.number))
         return tuple(part for k, value in pairs for part in (k[8:], value))
 
     def _follow(
