@@ -18,11 +18,11 @@ from html import escape
 from pathlib import Path
 from typing import Any
 
-from table import GLUSTERFS, MOOSEFS, Ratio, targets, times_as_fast
+from table import GLUSTERFS, MOOSEFS, Ratio, times_as_fast
 
 WIDTH, LEFT, RIGHT, TOP, ROW, BOTTOM = 920, 340, 850, 84, 20, 32  # pixels
 PAPER, STRIPE, GRID, INK = "#ffffff", "#f3f5f7", "#d0d7de", "#1f2328"
-FASTER, SLOWER, MUST, PEER = "#7db7e8", "#f2b56b", "#c4161c", "#6f42c1"
+FASTER, SLOWER, PEER = "#7db7e8", "#f2b56b", "#6f42c1"
 
 
 @dataclass(frozen=True)
@@ -31,11 +31,10 @@ class Line:
 
     what: str
     ours: Ratio
-    must: float | None
     glusterfs: float | None
 
     def figures(self) -> list[float]:
-        return [one for one in (self.ours.min, self.ours.max, self.must, self.glusterfs) if one]
+        return [one for one in (self.ours.min, self.ours.max, self.glusterfs) if one]
 
 
 @dataclass(frozen=True)
@@ -73,9 +72,8 @@ def lines_of(summary: dict[str, Any]) -> list[Line]:
 
 def line_of(what: str, found: dict[str, float], summary: dict[str, Any]) -> Line:
     ours = Ratio(found["median"], found["min"], found["max"])
-    must, _ = targets(MOOSEFS, summary.get("rtt ms", 0)).get(what, (None, None))
     peer = times_as_fast(what, [summary.get(GLUSTERFS, {})], [summary[MOOSEFS]])  # of the medians
-    return Line(what, ours, must, peer.median if peer else None)
+    return Line(what, ours, peer.median if peer else None)
 
 
 def axis_for(lines: list[Line]) -> Axis:
@@ -107,7 +105,6 @@ def legend(*, with_peer: bool) -> Iterator[str]:
         box(16, 28, y, 12, SLOWER) + box(28, 40, y, 12, FASTER) + text(48, y, "median of the runs")
     )
     yield spread(196, 220, y) + text(228, y, "least to greatest")
-    yield must_mark(372, y) + text(382, y, "the least that we accept")
     if with_peer:
         yield peer_mark(566, y) + text(578, y, "GlusterFS, times as fast as MooseFS")
 
@@ -126,8 +123,6 @@ def row(line: Line, axis: Axis, y: float) -> Iterator[str]:
     yield box(left, right, y, 12, FASTER if ours.median >= 1 else SLOWER)
     if ours.min < ours.max:
         yield spread(axis.x(ours.min), axis.x(ours.max), y)
-    if line.must:
-        yield must_mark(axis.x(line.must), y)
     if line.glusterfs:
         yield peer_mark(axis.x(line.glusterfs), y)
     yield text(WIDTH - 16, y, f"{ours.median:.2f}", "end")
@@ -140,10 +135,6 @@ def box(left: float, right: float, y: float, height: float, fill: str) -> str:
 def spread(left: float, right: float, y: float) -> str:
     path = f"M{left:g} {y - 3:g}v6M{left:g} {y:g}H{right:g}M{right:g} {y - 3:g}v6"
     return tag("path", d=path, stroke=INK, fill="none")
-
-
-def must_mark(x: float, y: float) -> str:
-    return box(x - 1.5, x + 1.5, y, ROW - 4, MUST)
 
 
 def peer_mark(x: float, y: float) -> str:

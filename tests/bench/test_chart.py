@@ -44,13 +44,8 @@ def test_glusterfs_is_compared_with_moosefs_in_rates_and_in_times() -> None:
     assert float(drawn(TIME)[chart.PEER]["cx"]) == chart.RIGHT
 
 
-def test_the_least_that_is_accepted_is_marked() -> None:
-    must, _ = table.TARGETS[RATE]
-    assert sum(ends(drawn(RATE)[chart.MUST])) / 2 == pytest.approx(chart.Axis(-2, 2).x(must))
-
-
-def test_a_line_without_a_target_and_without_glusterfs_has_no_marks() -> None:
-    assert not {chart.MUST, chart.PEER} & drawn(ODD).keys()
+def test_a_line_without_glusterfs_has_no_mark() -> None:
+    assert chart.PEER not in drawn(ODD)
 
 
 def test_the_spread_reaches_from_the_least_to_the_greatest_run() -> None:
