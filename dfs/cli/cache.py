@@ -53,10 +53,15 @@ def command() -> None:
 @cluster_options
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one object.")
 def status_command(target: Target, as_json: bool) -> int:
-    """Show how full the cache is, and how much was read from it since it was last emptied."""
-    settings = _settings(target)
-    with _cache_file(RealEnv("cli"), settings) as file:
-        header = (file.header() if file else None) or Header(settings.cache_dir_bytes)
+    """Show how full the cache is, and how much was read from it since it was last emptied.
+
+    It opens the cache as a mount would, and fails with the cause if that is not possible.
+    """
+    env, settings = RealEnv("cli"), _settings(target)
+    with _naming_errors(settings):
+        header = CacheFile(env.disk, settings.cache_dir).header()
+        is_disk_full = writing.spare_bytes(env.disk.space(settings.cache_dir)) < 0
+    header = header or Header(settings.cache_dir_bytes)
     used_bytes, read_bytes = writing.used_bytes(header), header.hit_bytes + header.miss_bytes
     share = f" ({100 * header.hit_bytes // read_bytes}% of what was read)" if read_bytes else ""
     rows = [
@@ -66,6 +71,8 @@ def status_command(target: Target, as_json: bool) -> int:
         ["misses", human_bytes(header.miss_bytes)],
         ["evicted", human_bytes(header.evicted_bytes)],
     ]
+    if is_disk_full:
+        rows.append(["note", "its disk has too little free space, so the cache cannot grow"])
     fields = {
         "directory": settings.cache_dir,
         "used_bytes": used_bytes,
@@ -73,6 +80,7 @@ def status_command(target: Target, as_json: bool) -> int:
         "hit_bytes": header.hit_bytes,
         "miss_bytes": header.miss_bytes,
         "evicted_bytes": header.evicted_bytes,
+        "disk_full": is_disk_full,
     }
     output.result(fields, output.table(rows), as_json)
     return Exit.OK
@@ -83,8 +91,10 @@ def status_command(target: Target, as_json: bool) -> int:
 def clear_command(target: Target) -> int:
     """Empty the cache, and free its disk space. Running mounts go on, and fill it again."""
     env, settings = RealEnv("cli"), _settings(target)
-    with _cache_file(env, settings) as file:
-        if file is not None:
+    directory = settings.cache_dir
+    with _naming_errors(settings):
+        if env.disk.exists(directory) and FILE_NAME in env.disk.list_directory(directory):
+            file = CacheFile(env.disk, directory)
             trio.run(_clear, env, file, settings.cache_dir_bytes, target.timeout_s)
     return Exit.OK
 
@@ -238,12 +248,10 @@ def _settings(target: Target) -> config.Client:
 
 
 @contextmanager
-def _cache_file(env: Env, settings: config.Client) -> Iterator[CacheFile | None]:
-    """Yield None if nobody has used the cache yet. Errors of the disk become Failure."""
-    directory = settings.cache_dir
+def _naming_errors(settings: config.Client) -> Iterator[None]:
+    """Turn errors of the disk into a Failure that names the directory."""
     try:
-        exists = env.disk.exists(directory) and FILE_NAME in env.disk.list_directory(directory)
-        yield CacheFile(env.disk, directory) if exists else None
+        yield
     except OSError as error:
-        text = f"cache_dir {directory}: {error.strerror or error}"
+        text = f"cache_dir {settings.cache_dir}: {error.strerror or error}"
         raise Failure(Code.ERRNO, text, errno=error.errno or errno.EIO) from None

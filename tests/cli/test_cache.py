@@ -31,9 +31,9 @@ def config(dfs: Dfs, cluster: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 
 def test_warm_status_and_clear_beside_a_running_client(dfs: Dfs, config: Path) -> None:
-    assert dfs.json("cache", "status")["used_bytes"] == 0
     assert dfs.ok("cache", "clear") == []
     assert not (config.parent / "cache").exists()
+    assert dfs.json("cache", "status")["used_bytes"] == 0
     dfs.ok("mkdir", ":/below")
     for name in (":/a", ":/below/b"):
         dfs.write(name, DATA)
@@ -66,6 +66,13 @@ def test_an_unusable_directory_fails_the_commands_and_no_read(
     for words in (("warm", ":"), ("status",), ("clear",)):
         until(lambda words=words: dfs("cache", *words) == 1 and "Not a directory" in dfs.err, 30)
     assert (dfs("cat", ":/a"), dfs.out) == (0, DATA)
+
+
+def test_status_names_a_directory_that_no_client_could_use(dfs: Dfs, config: Path) -> None:
+    (config.parent / "cache/other").mkdir(parents=True)
+    (config.parent / "cache").chmod(0o755)
+    assert dfs("cache", "status") == 1
+    assert "open to other users" in dfs.err
 
 
 def test_mistakes_in_the_configuration_are_named(dfs: Dfs, config: Path, cluster: Path) -> None:

@@ -233,6 +233,20 @@ async def test_a_file_that_gets_a_key_leaves_the_cache(s: Packs) -> None:
 
 
 @scenario()
+async def test_a_file_that_has_grown_and_got_a_key_leaves_the_cache(s: Packs) -> None:
+    s.put_key("secret")
+    secret = await s.create("secret", key="secret")
+    data = noise(7, 20_000)
+    await s.write(b"grows", data, sync=True)
+    await read_all(s)
+    assert is_in_cache(s, data[:100])
+    await s.set_class(secret.number, b"grows")
+    await s.overwrite(b"grows", len(data), b"more")
+    await read_all(s)
+    assert not is_in_cache(s, data[:100])
+
+
+@scenario()
 async def test_many_chunks_are_validated_at_once(s: Packs) -> None:
     for number in range(5):
         await s.write(b"%d" % number, noise(number, 20_000), sync=True)

@@ -154,10 +154,11 @@ class DiskCache:
         file, key = self.updater.file, formats.key_of(location)
         if file is None:
             return None
-        entries = await self._on_disk(partial(file.find, key, offset, offset + length_bytes))
-        if entries is None or self.accepts(location):
-            return entries
-        if len(self.updater.batch.erased) < ERASED_MAX:
+        stop = offset + length_bytes
+        if self.accepts(location):
+            return await self._on_disk(partial(file.find, key, offset, stop))
+        is_cached = await self._on_disk(partial(file.has_any, key, offset, stop))
+        if is_cached and len(self.updater.batch.erased) < ERASED_MAX:
             self.updater.batch.erased[key] = None
             self.updater.changed()
         return None

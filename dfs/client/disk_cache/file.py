@@ -61,6 +61,13 @@ class CacheFile:
             entries.append(entry)
         return entries
 
+    def has_any(self, key: bytes, start: int, stop: int, *, wait: bool) -> bool:
+        """Whether the index names any of the blocks with a chunk's bytes [start, stop)."""
+        first = start // BLOCK_BYTES
+        count = -(-stop // BLOCK_BYTES) - first
+        offset = self.layout.bucket_offset(key, first)
+        return key in self.bytes_at(offset, count * BUCKET_BYTES, wait=wait)
+
     def read(self, entries: list[Entry], buffer: memoryview, *, wait: bool) -> bool:
         """Read the blocks into the buffer, one after another. Returns whether all are intact."""
         done = 0
