@@ -152,6 +152,7 @@ class _Warming:
         self._session, self._progress, self._updater = session, progress, cache.updater
         self._slots = trio.Semaphore(session.settings.limits.parallel_files)
         self._with_key = self._read_bytes = 0
+        self._links = 0
         self.outcome = Outcome()
 
     async def run(self, starts: list[bytes]) -> None:
@@ -169,6 +170,8 @@ class _Warming:
                         if stat.S_ISREG(visited.attributes.mode):
                             await self._slots.acquire()
                             nursery.start_soon(self._warm, visited)
+                        elif stat.S_ISLNK(visited.attributes.mode):
+                            self._links += 1
         except* Failure as group:
             failure = first_failure(group)
         else:
@@ -181,6 +184,8 @@ class _Warming:
         if self._with_key:
             left_out = counted(self._with_key, "file")
             lines.append(f"{left_out} of classes with a key left out: see cache_dir_encrypted")
+        if self._links:
+            lines.append(f"{counted(self._links, 'symbolic link')} not followed")
         return lines
 
     async def _warm(self, visited: Visited) -> None:
@@ -254,4 +259,6 @@ def _naming_errors(settings: config.Client) -> Iterator[None]:
         yield
     except OSError as error:
         text = f"cache_dir {settings.cache_dir}: {error.strerror or error}"
+        if error.errno in (errno.ENOTDIR, errno.EROFS, errno.ENOSPC):
+            text += "; name a writable directory with free space"
         raise Failure(Code.ERRNO, text, errno=error.errno or errno.EIO) from None

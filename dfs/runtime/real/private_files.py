@@ -12,6 +12,7 @@ import errno
 import os
 import stat
 from contextlib import ExitStack
+from pathlib import Path
 
 from dfs.daemon.mountinfo import mount_table
 
@@ -21,6 +22,8 @@ _PRIVATE = 0o700
 def open_private(directory: str, name: str) -> int:
     """Return a descriptor for reading and writing. See `Disk.open_shared`."""
     if not os.path.lexists(directory):
+        existing = next(parent for parent in Path(directory).absolute().parents if parent.exists())
+        _check_file_system(existing.stat())
         os.makedirs(directory, _PRIVATE, exist_ok=True)
     folder = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
