@@ -90,6 +90,7 @@ from master.clients.reaper import Reaper
 from master.clients.requests import Clients
 from master.clients.sessions import LiveSessions
 from master.connections import check_connected
+from master.credentials.service import CredentialService
 from master.history.audit import AuditService
 from master.history.feed import FeedReader
 from master.history.snapshots.service import SnapshotService
@@ -143,6 +144,7 @@ class Leadership:
         self._names = NameIndex(shared, self.leases)
         self.feed = FeedReader(shared, self.leases, self._names.want)
         self.audit = AuditService(shared, self.leases, self._names.want)
+        self.credentials = CredentialService(shared, self.leases)
         self.search = SearchDirectory(shared, self.leases)
         parts = self.sessions, self.leases, self.chunkservers, self.resync
         taking = partial(Taking, shared, *parts)
@@ -210,6 +212,7 @@ class Leadership:
             **self.feed.handlers(),
             **self.audit.handlers(),
             **self.search.handlers(),
+            **self.credentials.handlers(),
             **self.snapshots.handlers(),
             **self.mirror.handlers(),
             **self.mirror.class_handlers(self.packs),

@@ -27,6 +27,7 @@ from master.backup.dumps import Dumps
 from master.backup.opening import open_store
 from master.check.audit import remove_copy
 from master.chunks.servers import Chunkservers
+from master.credentials.admission import MasterAdmission
 from master.leadership import Leadership
 from master.leases.dry_run import dry_run
 from master.metrics import MasterMetrics, reasons
@@ -54,6 +55,7 @@ class MasterServer:
         self.raft.dry_run = lambda command: dry_run(store, command, self.raft.clock.now_ns())
         self.leadership: Leadership | None = None
         self._shared = Shared(env, endpoint, config, self.raft, store)
+        self.admission = MasterAdmission(self._shared)
         self._dumps = Dumps(env, self.raft, store, config)
         self._dumps.around = partial(holding_marks, self._shared)
         of_leader = self._chunkservers, self._level_awaits, self._pack_status, self._services
@@ -121,7 +123,13 @@ class MasterServer:
         await remove_copy(shared)
         async with trio.open_nursery() as self._nursery:
             await self._nursery.start(self._monitor.run)
-            listening = partial(serve, shared.endpoint, shared.config.listen, self.handlers())
+            listening = partial(
+                serve,
+                shared.endpoint,
+                shared.config.listen,
+                self.handlers(),
+                admission=self.admission,
+            )
             address: str = await self._nursery.start(listening)
             await self._nursery.start(self.raft.run)
             self._nursery.start_soon(self._dumps.run)

@@ -9,6 +9,9 @@ A file that has hexadecimal keys and something else, such as a blank line, is al
 mistake. A process that starts takes it for a single key all the same, since a cluster may have run
 with it for years. A running process keeps the keys that it has.
 
+The file of a credential has one line: "dfs-credential-1", its name, and 64 hexadecimal digits, with
+a space between them. The whole line is the secret. A running process keeps its credential.
+
 Invariant: a keyring has at least one key. An unusable file changes nothing.
 """
 
@@ -29,6 +32,12 @@ log = logging.getLogger(__name__)
 KEY_MIN_BYTES = 16
 _LINE = re.compile(rb"[0-9A-Fa-f]{32,}")
 _FINGERPRINT_DIGITS = 8
+CREDENTIAL_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+CREDENTIAL_NAME_RULE = "a name has up to 64 letters and digits; after the first, also . _ and -"
+_CREDENTIAL_MAGIC = b"dfs-credential-"
+_CREDENTIAL = re.compile(
+    rb"%s1 (%s) [0-9a-f]{64}" % (_CREDENTIAL_MAGIC, CREDENTIAL_NAME.pattern.encode())
+)
 _BYTE_ORDER_MARKS = codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
 
 _Version = tuple[int, int, int]
@@ -82,6 +91,9 @@ class Keyring:
         """Return the keys of the changed file. Raises Failure(CONFIG) if it has a mistake."""
         content = _read(self._path)
         keys = _keys_in(content)
+        if keys != self.keys and (credential_name(keys[0]) or credential_name(self.first)):
+            text = f"key file {self._path}: a change of the credential needs a restart"
+            raise Failure(Code.CONFIG, text)
         if keys != self.keys and (mistake := _stray_line(content) or self._joined_line(keys)):
             raise Failure(Code.CONFIG, f"key file {self._path}: {mistake}")
         return keys
@@ -95,6 +107,17 @@ class Keyring:
         return ""
 
 
+def credential_line(name: str, random_bytes: bytes) -> bytes:
+    """Return the contents of a credential's file."""
+    return _CREDENTIAL_MAGIC + f"1 {name} {random_bytes.hex()}".encode()
+
+
+def credential_name(key: bytes) -> str:
+    """Return the name of the credential whose secret this is; "" for a cluster key."""
+    found = _CREDENTIAL.fullmatch(key)
+    return found[1].decode() if found else ""
+
+
 def read_keys(path: str) -> tuple[bytes, ...]:
     """Return the keys in a file, each once. Raises Failure(CONFIG)."""
     return _keys_in(_read(path))
@@ -104,6 +127,9 @@ def _read(path: str) -> bytes:
     content = text_file.read(path, "key file")
     if len(content.strip()) < KEY_MIN_BYTES:
         raise Failure(Code.CONFIG, f"key file {path}: expected at least {KEY_MIN_BYTES} bytes")
+    if _CREDENTIAL_MAGIC in content and not credential_name(content.strip()):
+        text = "its credential is damaged, or of a newer release: copy the file again, as it is"
+        raise Failure(Code.CONFIG, f"key file {path}: {text}")
     return content
 
 
@@ -115,6 +141,8 @@ def _keys_in(content: bytes) -> tuple[bytes, ...]:
 
 def _stray_line(content: bytes) -> str:
     """Name the first line that is no key, in a file that has hexadecimal keys; otherwise ""."""
+    if credential_name(content.strip()):
+        return ""
     if not _LINE.search(content.replace(b"\0", b"")):  # UTF-16 has a NUL in each digit
         return ""
     skipped = content[: len(content) - len(content.lstrip())].count(b"\n")

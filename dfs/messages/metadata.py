@@ -8,6 +8,7 @@ answers `NOT_LEADER` with the leader's address. Errors of reads are RPC errors (
 from __future__ import annotations
 
 from dfs.messages.common import Attributes, Done, Refused
+from dfs.messages.credentials import Credential
 from dfs.messages.locks import FileLocks
 from dfs.messages.operations import Operation
 from dfs.rpc.codec import Message
@@ -30,6 +31,7 @@ class SessionOpened(Message, tag=61):
     ttl_s: float  # the session may be ended after this long without a RegisterOpens
     root_inode: int
     cluster: str
+    credential: Credential | None = None  # with which it was opened; None: the cluster key
 
 
 class CloseSession(Message, tag=63):

@@ -24,6 +24,9 @@ the same way that it offers no certificate. Without TLS, an attacker in the midd
 change everything.
 
 A node may accept several keys. The connection uses the first key of the dialer.
+
+A dialer with a credential names it in its HELLO. The macs are then made with the credential's
+shared key, and the dialer signs its own (`dfs.rpc.credential_proofs`).
 """
 
 from __future__ import annotations
@@ -35,8 +38,10 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from dfs.config.key_file import credential_name
 from dfs.errors import Code, Failure
-from dfs.rpc import codec
+from dfs.rpc import codec, credential_proofs
+from dfs.rpc.admission import WRONG, refused
 from dfs.rpc.codec import Message
 from dfs.rpc.frame import VERSION
 from dfs.rpc.identity import Identity
@@ -61,6 +66,7 @@ class Hello(Message, tag=201):
     address: str
     max_in_flight: int
     encrypt: bool = False
+    credential: str = ""
 
 
 class Challenge(Message, tag=202):
@@ -79,6 +85,7 @@ class Challenge(Message, tag=202):
 
 class Proof(Message, tag=203):
     mac: bytes
+    signature: bytes = b""
 
 
 class Dialer:
@@ -99,7 +106,17 @@ class Dialer:
         self.key = key
         self.certificate = b""  # the acceptor's fingerprint; proven once `check` has returned
         self._nonce = nonce
-        hello = Hello(nonce, identity.role, identity.id, identity.address, max_in_flight, encrypt)
+        self._credential = credential_name(key)
+        self._mac_key = credential_proofs.shared_key(key) if self._credential else key
+        hello = Hello(
+            nonce,
+            identity.role,
+            identity.id,
+            identity.address,
+            max_in_flight,
+            encrypt,
+            self._credential,
+        )
         self.hello = codec.encode(hello)
         self._encrypt = encrypt
         self._challenge = b""
@@ -115,16 +132,20 @@ class Dialer:
         if said.certificate and not self._encrypt:
             raise unproven("it offers a certificate that nobody has asked for")
         self._challenge, self.certificate = challenge, said.certificate
-        proof = Proof(_mac(self.key, b"dialer", self.hello, challenge))
-        return codec.encode(proof), _identity(said), said.max_in_flight
+        return self._proof(b"dialer"), _identity(said), said.max_in_flight
 
     def check(self, proof: bytes) -> None:
         """Verify the acceptor's PROOF header. Raises Failure(UNAUTHENTICATED)."""
-        _verify(proof, _mac(self.key, b"acceptor", self.hello, self._challenge))
+        _verify(proof, _mac(self._mac_key, b"acceptor", self.hello, self._challenge))
 
     def inside(self) -> bytes:
         """Return the PROOF header to send inside TLS, after comparing the certificate."""
-        return codec.encode(Proof(_mac(self.key, _INSIDE, self.hello, self._challenge)))
+        return self._proof(_INSIDE)
+
+    def _proof(self, direction: bytes) -> bytes:
+        mac = _mac(self._mac_key, direction, self.hello, self._challenge)
+        signature = credential_proofs.sign(self.key, mac) if self._credential else b""
+        return codec.encode(Proof(mac, signature))
 
 
 class Acceptor:
@@ -135,6 +156,8 @@ class Acceptor:
     ) -> None:
         self.key = b""  # the key that the dialer has proven
         self.encrypts = False
+        self.credential = ""  # the name that the dialer has sent; see `expect`
+        self._public_key = b""
         self._keys = keys
         self._nonce = nonce
         self._said = Challenge(nonce, identity.role, identity.id, identity.address, max_in_flight)
@@ -151,11 +174,19 @@ class Acceptor:
         said = _decode(Hello, hello)
         if said.nonce == self._nonce:
             raise unproven("it sent this side's own nonce back")
+        if said.credential:
+            self.credential = said.credential
+            self._keys = ()
         if said.encrypt:
             self._said = msgspec.structs.replace(self._said, certificate=certificate())
         self.encrypts = bool(self._said.certificate)
         self._hello, self._challenge = hello, codec.encode(self._said)
         return self._challenge, _identity(said), said.max_in_flight
+
+    def expect(self, shared_key: bytes, public_key: bytes) -> None:
+        """Take the keys of the credential that the dialer has named. Without them it is refused."""
+        self._keys = (shared_key,)
+        self._public_key = public_key
 
     def accept(self, proof: bytes) -> bytes:
         """Verify the dialer's PROOF header and return this side's.
@@ -165,13 +196,24 @@ class Acceptor:
         said = _decode(Proof, proof).mac
         for key in self._keys:
             if hmac.compare_digest(said, _mac(key, b"dialer", self._hello, self._challenge)):
+                self._check_signature(proof)
                 self.key = key
                 return codec.encode(Proof(_mac(key, b"acceptor", self._hello, self._challenge)))
+        if self.credential:
+            raise refused(self.credential, WRONG)
         raise unproven("it has another cluster key")
 
     def admit(self, proof: bytes) -> None:
         """Verify the PROOF header that the dialer sent inside TLS."""
         _verify(proof, _mac(self.key, _INSIDE, self._hello, self._challenge))
+        self._check_signature(proof)
+
+    def _check_signature(self, proof: bytes) -> None:
+        if not self.credential:
+            return
+        said = _decode(Proof, proof)
+        if not credential_proofs.is_signed(self._public_key, said.mac, said.signature):
+            raise refused(self.credential, WRONG)
 
 
 def _mac(key: bytes, direction: bytes, hello: bytes, challenge: bytes) -> bytes:

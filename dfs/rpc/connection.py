@@ -22,6 +22,7 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.rpc import codec, frame
+from dfs.rpc.admission import Admission
 from dfs.rpc.calls import Call, Calls, Received
 from dfs.rpc.codec import Message
 from dfs.rpc.endpoint import Endpoint, Identity
@@ -54,6 +55,7 @@ class Connection:
         handlers: Handlers,
         *,
         dialled: bool = False,
+        admission: Admission | None = None,
     ) -> None:
         limits, stream, inbox = endpoint.limits, introduction.stream, introduction.inbox
         self.peer: Identity = introduction.identity
@@ -61,6 +63,8 @@ class Connection:
         self.begun_at = endpoint.env.clock.boottime()
         self.address = stream.peer
         self.key = introduction.key
+        self.credential = introduction.credential  # of the peer; None: it has the cluster key
+        self._admission = None if self.credential is None else admission
         self.is_encrypted = isinstance(stream, EncryptedStream)
         self.is_worn = False  # new calls should use another connection
         self._dialled = dialled
@@ -71,7 +75,7 @@ class Connection:
         self._heard_first = inbox.receives
         self._outbox = Outbox(stream, limits.max_queued_bytes, endpoint.env.clock.monotonic)
         self._calls = Calls(min(limits.max_in_flight, introduction.max_in_flight))
-        self._service = Service(self, endpoint, handlers)
+        self._service = Service(self, endpoint, handlers, self._admission)
         self._frame_limits = FrameLimits(limits.max_header_bytes, limits.max_payload_bytes)
         self._clock = endpoint.env.clock
         self._meter = endpoint.meter
@@ -361,6 +365,8 @@ class Connection:
 
     def _check_key(self) -> None:
         """End a connection whose key was removed, and a replaced one that nobody uses any more."""
+        if self.credential is not None:
+            return
         keyring = self._endpoint.keyring
         keyring.refresh()
         if self.key not in keyring.keys:

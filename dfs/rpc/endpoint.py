@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from dfs.config import Rpc
-from dfs.config.key_file import Keyring
+from dfs.config.key_file import Keyring, credential_name
 from dfs.rpc.buffers import BufferPool
 from dfs.rpc.identity import Identity as Identity
 from dfs.rpc.meter import Meter
@@ -53,4 +53,5 @@ class Endpoint:
 
     def encrypts(self, stream: Stream) -> bool:
         """Whether this node, which has made the connection, wants it encrypted."""
-        return self.encrypt and (self.limits.encrypt_loopback or not stream.is_loopback)
+        is_wanted = self.encrypt or bool(credential_name(self.keyring.first))
+        return is_wanted and (self.limits.encrypt_loopback or not stream.is_loopback)

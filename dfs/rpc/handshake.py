@@ -10,10 +10,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
-from dfs.config.key_file import oddity
+from dfs.config.key_file import credential_name, oddity
 from dfs.errors import Code, Failure
 from dfs.rpc import codec, frame
+from dfs.rpc.admission import UNENCRYPTED, Admission, refused
 from dfs.rpc.auth import HEADER_MAX_BYTES, NONCE_BYTES, Acceptor, Dialer, unproven
 from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.frame import FrameLimits, Kind
@@ -21,6 +23,9 @@ from dfs.rpc.inbox import Inbox
 from dfs.rpc.problem import Problem, to_problem
 from dfs.rpc.tls_contexts import EncryptedStream, fingerprint_of
 from dfs.runtime.network import Stream, send_all
+
+if TYPE_CHECKING:
+    from dfs.messages.credentials import Credential, CredentialRecord
 
 log = logging.getLogger(__name__)
 
@@ -36,6 +41,7 @@ class Introduction:
     key: bytes = field(repr=False)  # the key that both sides have proven
     stream: Stream  # the TLS stream, or the original one
     inbox: Inbox
+    credential: Credential | None = None  # that the peer has proven, in place of the cluster key
 
 
 async def greet(endpoint: Endpoint, stream: Stream, inbox: Inbox) -> Introduction:
@@ -78,6 +84,7 @@ async def admit(
     stream: Stream,
     inbox: Inbox,
     check: Callable[[Identity], None] = _anybody,
+    admission: Admission | None = None,
 ) -> Introduction:
     """Do the acceptor's part. A refused peer gets a REJECT. Raises like `greet`.
 
@@ -92,9 +99,15 @@ async def admit(
         hello = await _receive(inbox, Kind.HELLO)
         challenge, identity, max_in_flight = acceptor.challenge(hello, endpoint.encryption.offer)
         await _send(stream, Kind.CHALLENGE, challenge)
-        proof = acceptor.accept(await _receive(inbox, Kind.PROOF))
+        peer_proof = await _receive(inbox, Kind.PROOF)
+        record = await _named_credential(acceptor, admission)
+        proof = acceptor.accept(peer_proof)
+        if record is not None:
+            _check_usable(record, is_private=acceptor.encrypts or stream.is_loopback)
+            identity = Identity("client", 0, "")  # whatever it claims to be
     except Failure as failure:
-        _reject(stream, failure)
+        if not failure.retryable:
+            _reject(stream, failure)
         raise
     check(identity)
     await _send(stream, Kind.PROOF, proof)
@@ -102,7 +115,27 @@ async def admit(
         stream = await _encrypted(endpoint, stream, inbox, accepts=True)
         inbox = Inbox(stream, inbox.capacity_bytes)
         acceptor.admit(await _receive(inbox, Kind.PROOF))
-    return Introduction(identity, max_in_flight, acceptor.key, stream, inbox)
+    credential = None if record is None else record.credential
+    return Introduction(identity, max_in_flight, acceptor.key, stream, inbox, credential)
+
+
+async def _named_credential(
+    acceptor: Acceptor, admission: Admission | None
+) -> CredentialRecord | None:
+    """Look up the credential that the peer has named, and give the acceptor its keys."""
+    if not acceptor.credential or admission is None:
+        return None
+    record = await admission.find(acceptor.credential)
+    if record is not None:
+        acceptor.expect(record.verifier.shared_key, record.verifier.public_key)
+    return record
+
+
+def _check_usable(record: CredentialRecord, *, is_private: bool) -> None:
+    if not record.is_active:
+        raise refused(record.credential.name, record.state)
+    if not is_private:
+        raise refused(record.credential.name, UNENCRYPTED)
 
 
 async def _encrypted(
@@ -121,7 +154,7 @@ async def _send(stream: Stream, kind: Kind, header: bytes) -> None:
 
 def _reject(stream: Stream, failure: Failure) -> None:
     """Send the peer a REJECT, without waiting for it to read that."""
-    code = Failure(failure.code, "refused")  # only the code: an unproven peer gets no details
+    code = Failure(failure.code, "refused", detail=failure.detail)  # a stranger gets no message
     header = codec.encode(to_problem(code))
     stream.send_nowait([frame.pack(Kind.REJECT, 0, len(header), 0) + header])
 
@@ -146,6 +179,8 @@ async def _receive(inbox: Inbox, expected: Kind, proven: bytes = b"") -> bytes:
 def _rejected(header: bytes, key: bytes) -> Failure:
     problem = codec.decode_as(Problem, header)
     if problem.code == Code.UNAUTHENTICATED:
+        if name := credential_name(key):
+            return refused(name, problem.detail)
         text = "the peer does not accept this side's cluster key"
         if odd := oddity(key):
             text += f"; there are {odd} in it, and every byte counts: copy the key file as it is"

@@ -16,6 +16,7 @@ from typing import NoReturn
 import trio
 
 from dfs.errors import Code, Failure
+from dfs.rpc.admission import Admission
 from dfs.rpc.connection import Connection
 from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.handshake import Introduction, admit, greet
@@ -86,7 +87,7 @@ async def _greet(endpoint: Endpoint, address: str, stream: Stream, inbox: Inbox)
             return await greet(endpoint, stream, inbox)
         except Failure as failure:
             text = f"{address}: {failure.message}"
-            raise Failure(Code.UNAUTHENTICATED, text) from None
+            raise Failure(Code.UNAUTHENTICATED, text, detail=failure.detail) from None
         except (OSError, EOFError) as error:
             text = f"{address} ended the connection during the handshake: {error}"
             raise Failure(Code.CONNECTION_LOST, text) from None
@@ -102,6 +103,7 @@ async def serve(
     on_connect: OnConnection = lambda _: None,
     on_disconnect: OnConnection = lambda _: None,
     task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
+    admission: Admission | None = None,
 ) -> NoReturn:
     """Accept connections until cancelled. `task_status` gets the address that was bound.
 
@@ -111,7 +113,8 @@ async def serve(
     with closing(await endpoint.env.network.listen(listen_address)) as listener:
         if not listener.is_loopback:  # made now, since it is slow and peers would wait
             await endpoint.env.run_blocking(endpoint.encryption.offer)
-        await _Server(endpoint, handlers, on_connect, on_disconnect).run(listener, task_status)
+        server = _Server(endpoint, handlers, on_connect, on_disconnect, admission)
+        await server.run(listener, task_status)
 
 
 class _Server:
@@ -128,7 +131,9 @@ class _Server:
         handlers: Handlers,
         on_connect: OnConnection,
         on_disconnect: OnConnection,
+        admission: Admission | None,
     ) -> None:
+        self._admission = admission
         self._endpoint = endpoint
         self._name = endpoint.env.name
         self._handlers = handlers
@@ -180,7 +185,9 @@ class _Server:
         try:
             with scope:
                 introduction = await self._prove(stream, inbox)
-                return Connection(self._endpoint, introduction, self._handlers)
+                return Connection(
+                    self._endpoint, introduction, self._handlers, admission=self._admission
+                )
         except Failure as failure:
             why = failure.message
         except (OSError, EOFError) as error:
@@ -209,5 +216,5 @@ class _Server:
         Raises Failure, OSError, EOFError.
         """
         with self._endpoint.env.clock.move_on_after(self._endpoint.limits.handshake_timeout_s):
-            return await admit(self._endpoint, stream, inbox, self._check_space)
+            return await admit(self._endpoint, stream, inbox, self._check_space, self._admission)
         raise Failure(Code.TIMEOUT, "it did not complete the handshake in time")

@@ -28,6 +28,7 @@ from dfs.runtime.clock import Clock
 from dfs.runtime.network import Buffer
 
 if TYPE_CHECKING:
+    from dfs.rpc.admission import Admission
     from dfs.rpc.connection import Connection
 
 log = logging.getLogger(__name__)
@@ -95,7 +96,14 @@ async def at_work(clock: Clock, request: Request, work: Awaitable[T]) -> T:
 class Service:
     """The handlers of one connection, and their running tasks."""
 
-    def __init__(self, connection: Connection, endpoint: Endpoint, handlers: Handlers) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        endpoint: Endpoint,
+        handlers: Handlers,
+        admission: Admission | None = None,
+    ) -> None:
+        self._admission = admission  # set if the connection is limited
         self._connection = connection
         self._handlers = handlers
         self._endpoint = endpoint
@@ -131,6 +139,8 @@ class Service:
             handler = self._handlers.get(type(message))
             if handler is None:
                 raise _not_taken(self._name, message)
+            if self._admission is not None:
+                handler = partial(self._admission.answer, handler)
             result = handler(Request(message, payload, self._connection, request_id))
             if hasattr(result, "__await__"):
                 self._start(request_id, message, result, buffer, kind, began)

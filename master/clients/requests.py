@@ -94,14 +94,16 @@ class Clients:
         # The session is entered before it is committed, so that it expires if the client gives up.
         self._sessions.begin(session, self._now(), message.release)
         self._leases.begin(session)
-        begun = self._raft.submit(BeginSession(session, message.client))
+        credential = request.connection.credential
+        begun = self._raft.submit(BeginSession(session, message.client, credential))
         self._raft.submit(NoteSilence(session, True))  # both commands are in one entry of the log
         answer = await begun.wait()
         if isinstance(answer, Refused):
             raise Failure(Code.UNAVAILABLE, f"session not opened: {answer.message}")
         log.info("%s: session %#x opened for %s", self._env.name, session, message.client)
         self._sessions.connected(session, request.connection.closed)
-        return SessionOpened(session, self._limits.session_ttl_s, ROOT_INODE, self._cluster)
+        root = credential.volume if credential and credential.volume else ROOT_INODE
+        return SessionOpened(session, self._limits.session_ttl_s, root, self._cluster, credential)
 
     async def _close_session(self, request: Request) -> Done:
         message: CloseSession = request.message

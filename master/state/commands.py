@@ -11,6 +11,7 @@ The commands that change the membership of the masters are in `master.raft`.
 from __future__ import annotations
 
 from dfs.messages.common import Credentials
+from dfs.messages.credentials import Credential
 from dfs.messages.metadata import Numbered
 from dfs.messages.snapshots import SetAccess, SetSchedule
 from dfs.rpc.codec import Message
@@ -44,6 +45,7 @@ class BeginSession(Message, tag=222):
 
     session: int
     client: str
+    credential: Credential | None = None  # from level 11 on
 
 
 class EndSession(Message, tag=223):

@@ -16,6 +16,7 @@ from dfs.messages import operations as ops
 from dfs.messages.audit import AuditMoved, AuditSettings, RecordEvents
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Credentials, Done, Refused
+from dfs.messages.credentials import CreateCredential
 from dfs.messages.identities import AssignIdentity, ExpectCopyMove, PassIdentity
 from dfs.messages.metadata import Answer, Numbered, Submitted
 from dfs.messages.mirror import PinVersion, StageExtent, StageRows
@@ -36,6 +37,7 @@ from master.state import (
     chunks,
     clock_jumps,
     copy_moves,
+    credentials,
     deferred_sizes,
     effects,
     feed,
@@ -269,6 +271,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     mirror_commands.SweepStaged: staging.sweep_staged,
     mirror_commands.BeginLanding: landing.begin_landing,
     mirror_commands.LandRows: landing.land_rows,
+    CreateCredential: credentials.create_credential,
     PinVersion: pins.pin_version,
 }
 # What has to be true of a mirror before some commands. Operations are refused one by one.

@@ -26,6 +26,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
                   "names …"      see `master.state.name_index`
                   "identity …"   see `master.state.identities.records`
                   "note …"       see `master.state.expiring_notes`
+                  "credential …", "limited session …"   see `master.state.credentials`
                   "feed …"       see `master.state.feed`
                   "snap …"       see `master.state.snapshots` and `master.state.past`
                   "writable from"   see `master.state.recovery`

@@ -22,7 +22,7 @@ from dfs.namespace.refusals import as_answer
 from dfs.rpc.codec import decode, encode
 from dfs.upgrade.levels import AT_REST, SPEED
 from master import tables as names
-from master.state import quota_use
+from master.state import credentials, quota_use
 from master.state.commands import ApplyOperations, BeginSession, EndSession, NoteSilence
 from master.state.records import Orphan, OrphanKind, SessionRecord
 from master.state.transaction import Transaction
@@ -46,6 +46,8 @@ def begin_session(transaction: Transaction, command: BeginSession) -> Done:
     left_over = next(transaction.tables.scan(names.ANSWERS, start, end), None)
     if left_over is not None or transaction.find_session(number) is not None:
         raise Failure(Code.UNAVAILABLE, f"session {number:#x} is in use")
+    if command.credential is not None:
+        credentials.begin_session(transaction.tables, number, command.credential)
     client = command.client[:CLIENT_MAX_CHARACTERS]
     transaction.put_session(SessionRecord(number, 1, 1, 1, transaction.now_ns, client))
     transaction.counters.sessions += 1
@@ -62,6 +64,7 @@ def end_session(transaction: Transaction, command: EndSession) -> Done:
         rest = Orphan(OrphanKind.ANSWERS, session.number, session.purged_below, session.top)
         transaction.add_orphan(transaction.take_number(), rest)
     quota_use.end_session(transaction, session.number)
+    credentials.end_session(transaction.tables, session.number)
     transaction.forget_session(session.number)
     transaction.counters.sessions -= 1
     return Done()

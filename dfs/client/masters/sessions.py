@@ -36,6 +36,7 @@ from dfs.config import ClientLimits, Rpc
 from dfs.errors import REPORT_AGAIN, Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes, Done, Refused
+from dfs.messages.credentials import Credential
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import (
     Answer,
@@ -120,6 +121,7 @@ class Sessions:
             env, limits, leader, leases, nursery, lambda: self.lose(self.current)
         )
         self.root_inode = ROOT_INODE
+        self.credential: Credential | None = None  # known once a session was opened with one
         self._loss = Loss()
         self.current = self._begin()
         self._waiting: deque[_Pending] = deque()
@@ -437,6 +439,7 @@ class Sessions:
         if self.other_cluster:
             log.warning("%s: %s", self._env.name, self.other_cluster)
         self.current.number, self.root_inode = opened.session, opened.root_inode
+        self.credential = opened.credential
         master, extra = connection.peer.address, _extra(self.current)
         log.info("%s: session %#x with %s", self._env.name, self.id, master, extra=extra)
         try:

@@ -1,0 +1,41 @@
+"""What a server provides to accept *limited* connections, which are made with a credential.
+
+A server without an `Admission` accepts only the cluster key. This module also has the sentences
+for a refused credential. The handshake sends only their keys, since a REJECT is not authenticated.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Protocol
+
+from dfs.errors import Code, Failure
+
+if TYPE_CHECKING:
+    from dfs.messages.credentials import CredentialRecord
+    from dfs.rpc.service import Handler, Request
+
+WRONG = "wrong"
+UNENCRYPTED = "unencrypted"
+_REASONS = {
+    WRONG: "is unknown to this cluster, or has another secret there: see `dfs credential list`",
+    UNENCRYPTED: "needs an encrypted connection: set `encrypt_loopback = true` under [rpc]",
+    "revoked": "was revoked: ask the cluster's administrator for a new one",
+    "suspended": "is suspended since a recovery: an administrator must run `dfs credential resume`",
+}
+
+
+class Admission(Protocol):
+    """Decides about the limited connections of one server."""
+
+    async def find(self, name: str) -> CredentialRecord | None:
+        """Return the credential that an unproven peer names. May raise a retryable Failure."""
+
+    def answer(self, handler: Handler, request: Request) -> Any:
+        """Pass a request of a limited connection to its handler, or raise Failure."""
+
+
+def refused(name: str, reason: str) -> Failure:
+    """Return the error for a credential. `reason` is its state, or a constant of this module."""
+    reason = str(reason) if reason in _REASONS else WRONG
+    text = f"the credential {name!r} {_REASONS[reason]}"
+    return Failure(Code.UNAUTHENTICATED, text, detail=reason)

@@ -1,0 +1,1 @@
+"""Credentials at masters: who is admitted, tokens for chunks, revocation, and load."""

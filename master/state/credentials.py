@@ -1,0 +1,130 @@
+"""The credentials, and the sessions that belong to them. From level 11 on.
+
+Records in `settings`, each the byte of its format, 1, and an encoded message:
+
+    "credential ", name              a `CredentialRecord`
+    "limited session ", # session    the `Credential` with which the session was opened
+
+A revoked credential keeps its record, so that its clients learn why they are refused.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterator
+
+from dfs.config.key_file import CREDENTIAL_NAME, CREDENTIAL_NAME_RULE
+from dfs.errors import Code, Failure
+from dfs.messages.common import Done
+from dfs.messages.credentials import (
+    CreateCredential,
+    Credential,
+    CredentialRecord,
+    CredentialState,
+    Role,
+)
+from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key, key_number
+from dfs.namespace.tables import Readable
+from dfs.rpc.admission import refused
+from dfs.rpc.codec import decode_as, encode
+from dfs.upgrade.levels import LEVELS, TENANTS
+from master.state.transaction import Transaction
+from master.tables import SETTINGS, Tables
+
+BY_NAME = b"credential "
+BY_SESSION = b"limited session "
+
+
+def find(tables: Readable, name: str) -> CredentialRecord | None:
+    if not CREDENTIAL_NAME.fullmatch(name):
+        return None
+    stored = tables.get(SETTINGS, BY_NAME + name.encode())
+    return None if stored is None else decode_as(CredentialRecord, decode_blob(stored))
+
+
+def records(tables: Readable) -> Iterator[CredentialRecord]:
+    """Yield all credentials in the order of their names, including revoked ones."""
+    for _, stored in tables.scan(SETTINGS, BY_NAME, BY_NAME + b"\xff"):
+        yield decode_as(CredentialRecord, decode_blob(stored))
+
+
+def of_volume(tables: Readable, volume: int) -> list[Credential]:
+    """Return the credentials of a volume that are not revoked. This reads all credentials."""
+    return [
+        record.credential
+        for record in records(tables)
+        if record.credential.volume == volume and record.state is not CredentialState.REVOKED
+    ]
+
+
+def must_be_active(tables: Readable, credential: Credential) -> CredentialRecord:
+    """Return the credential's record. Raises UNAUTHENTICATED."""
+    record = find(tables, credential.name)
+    if record is None or record.credential != credential:
+        raise refused(credential.name, CredentialState.REVOKED)
+    if record.state is not CredentialState.ACTIVE:
+        raise refused(credential.name, record.state)
+    return record
+
+
+def put(tables: Tables, record: CredentialRecord) -> None:
+    tables.put(SETTINGS, BY_NAME + record.credential.name.encode(), encode_blob(encode(record)))
+
+
+def create_credential(transaction: Transaction, command: CreateCredential) -> Done:
+    """See `CreateCredential`."""
+    credential = command.credential
+    must_have_level(transaction.level)
+    if not CREDENTIAL_NAME.fullmatch(credential.name):
+        raise Failure(Code.CONFIG, f"{credential.name!r}: {CREDENTIAL_NAME_RULE}")
+    existing = find(transaction.tables, credential.name)
+    if existing is not None and existing.credential == credential:
+        return Done()
+    if existing is not None and existing.state is not CredentialState.REVOKED:
+        text = f"the credential {credential.name!r} exists: revoke it, or choose another name"
+        raise Failure(Code.ERRNO, text, errno=errno.EEXIST)
+    if credential.role is Role.VOLUME:
+        _check_volume(transaction, credential.volume)
+    record = CredentialRecord(
+        credential, command.verifier, command.limits, changed_ns=transaction.now_ns
+    )
+    put(transaction.tables, record)
+    return Done()
+
+
+def must_have_level(level: int) -> None:
+    if level < TENANTS:
+        text = f"there are no credentials until all servers run dfs {LEVELS[TENANTS].release}"
+        raise Failure(Code.CONFIG, f"{text} or newer: see `dfs status`")
+
+
+def _check_volume(transaction: Transaction, volume: int) -> None:
+    if transaction.rows().inode(volume).quota != volume:
+        raise Failure(Code.CONFIG, "the directory is no volume: see `dfs volume create`")
+
+
+# -- sessions
+
+
+def of_session(tables: Readable, session: int) -> Credential | None:
+    """Return the credential of a session. None: it has the cluster key, or does not exist."""
+    if not 0 < session < NUMBER_END:
+        return None
+    stored = tables.get(SETTINGS, BY_SESSION + key(session))
+    return None if stored is None else decode_as(Credential, decode_blob(stored))
+
+
+def sessions(tables: Readable) -> Iterator[tuple[int, Credential]]:
+    """Yield all limited sessions."""
+    for at, stored in tables.scan(SETTINGS, BY_SESSION, BY_SESSION + b"\xff"):
+        yield key_number(at[len(BY_SESSION) :]), decode_as(Credential, decode_blob(stored))
+
+
+def begin_session(tables: Tables, session: int, credential: Credential) -> None:
+    """Raises UNAUTHENTICATED if a revocation came first in the log."""
+    must_be_active(tables, credential)
+    tables.put(SETTINGS, BY_SESSION + key(session), encode_blob(encode(credential)))
+
+
+def end_session(tables: Tables, session: int) -> None:
+    tables.delete(SETTINGS, BY_SESSION + key(session))
