@@ -32,6 +32,7 @@ from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 
 SESSIONS_REMEMBERED = 65_536
+LIMITED_REMEMBERED = 4096  # sessions of one credential
 
 
 class Fence:
@@ -47,6 +48,8 @@ class Fence:
         self.returned_at: Callable[[], float] = lambda: -math.inf
         self._ended: dict[int, None] = {}
         self._newest: dict[int | Identity, float] = {}  # sender -> when its newest connection began
+        # The same for each credential, whose clients could name any session.
+        self._newest_limited: dict[str, dict[int | Identity, float]] = {}
         self._shut_out: dict[int, float] = {}  # server -> its connections until then do not count
         self._admitted: dict[int, int] = {}  # session -> number of its changes in progress
         self._drained = Broadcast()  # a session has no more changes in progress
@@ -89,16 +92,20 @@ class Fence:
         return self.confirmed_at() + self._patience_s - self._env.clock.boottime()
 
     def _refuse_overtaken(self, sender: int | Identity, connection: Connection) -> None:
-        newest = self._newest.get(sender, -math.inf)
+        known, most = self._newest, SESSIONS_REMEMBERED
+        if connection.credential is not None:
+            known = self._newest_limited.setdefault(connection.credential.name, {})
+            most = LIMITED_REMEMBERED
+        newest = known.get(sender, -math.inf)
         if connection.begun_at < newest:
             connection.close()
             text = f"{self._env.name} takes nothing from a connection that its sender has replaced"
             raise Failure(Code.UNAVAILABLE, text)
         if connection.begun_at > newest:
-            self._newest.pop(sender, None)
-            self._newest[sender] = connection.begun_at
-            if len(self._newest) > SESSIONS_REMEMBERED:
-                del self._newest[next(iter(self._newest))]
+            known.pop(sender, None)
+            known[sender] = connection.begun_at
+            if len(known) > most:
+                del known[next(iter(known))]
 
     def leave(self, session: int) -> None:
         """The change is finished."""

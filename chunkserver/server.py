@@ -12,6 +12,7 @@ from typing import Any
 
 import trio
 
+from chunkserver.admission import ChunkserverAdmission
 from chunkserver.advertised_address import own_address
 from chunkserver.batched_reads import BatchedReads
 from chunkserver.checksum_tables import read_tables
@@ -39,6 +40,7 @@ from dfs.metrics.rpc import Rpc
 from dfs.rpc import Endpoint, Handlers, Identity, Pool, serve
 from dfs.rpc.codec import Message
 from dfs.rpc.key_report import key_handlers
+from dfs.rpc.load_report import load_handlers
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -86,7 +88,10 @@ class ChunkServer:
             about = self.store, Pool(self._endpoint, nursery), self._address, self._ask_leader
             packs = self.metrics.packs = PackService(self._env, self._config, *about)
             await packs.storage.load()
-            address = await self._listen(nursery, self._handlers(data_path, member, scrub, packs))
+            admission = ChunkserverAdmission(self._endpoint, data_path.fence, self._ask_leader)
+            handlers = self._handlers(data_path, member, scrub, packs)
+            address = await self._listen(nursery, handlers, admission)
+            sync_replicas = partial(sync_frozen, self.store, data_path.fence)
             source = ResyncSource(self._env, self._config, self.store, member, pool, self._address)
             copier = Copier(self._env, self._config, self.store, member, pool)
             control = ControlConnection(
@@ -99,7 +104,7 @@ class ChunkServer:
                     SettleChunk: source.handle,
                     FenceFresh: member.fence_fresh,
                     FetchReplica: copier.handle,
-                    SyncFrozen: partial(sync_frozen, self.store, data_path.fence),
+                    SyncFrozen: partial(admission.freezing, sync_replicas),
                     **data_path.fence.handlers(),
                     **packs.orders(copier),
                 },
@@ -120,6 +125,7 @@ class ChunkServer:
             nursery.start_soon(scrub.run)
             nursery.start_soon(moving.run)
             nursery.start_soon(packs.run)
+            nursery.start_soon(admission.run)
             log.info("%s: serving on %s", self._env.name, address)
             task_status.started(address)
             await stop.wait()
@@ -139,6 +145,7 @@ class ChunkServer:
             **LocalReads(self._env, self.store).handlers(),
             **BatchedReads(self._env, self._config.rpc, self.store, data_path, packs).handlers(),
             **key_handlers(self._endpoint),
+            **load_handlers(self._endpoint),
             ReadTables: partial(read_tables, member, packs),
         }
         return packs.around(handlers)
@@ -148,8 +155,12 @@ class ChunkServer:
             raise Failure(Code.UNAVAILABLE, f"{self._env.name} is starting")
         return await self.metrics.control.ask(message)
 
-    async def _listen(self, nursery: trio.Nursery, handlers: Handlers) -> str:
-        listening = partial(serve, self._endpoint, self._config.listen, handlers)
+    async def _listen(
+        self, nursery: trio.Nursery, handlers: Handlers, admission: ChunkserverAdmission
+    ) -> str:
+        listening = partial(
+            serve, self._endpoint, self._config.listen, handlers, admission=admission
+        )
         try:
             address: str = await nursery.start(listening)
         except OSError as error:

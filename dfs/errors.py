@@ -41,6 +41,8 @@ class Code(enum.IntEnum):
 LEADS = "leads"  # as `detail`: the peer is the leader, so do not ask other masters
 LANDING = "landing"  # as `detail`: a mirror applies a round, which may take minutes but ends
 REPORT_AGAIN = "report again"  # as `detail`: a new leader takes the next report of leases
+THROTTLED = "throttled"  # as `detail`: a rate limit has refused it, so repeat it without end
+INSUFFICIENT = "insufficient"  # as `detail`: the role of the credential does not allow it
 
 RETRYABLE = frozenset(
     {

@@ -244,6 +244,10 @@ class Leadership:
         with self._scope:
             async with trio.open_nursery() as nursery:
                 pool = Pool(self._endpoint, nursery)
+                with ignoring(
+                    Code.DISK, Code.BAD_MESSAGE
+                ):  # a damaged record must not end a leader
+                    self.credentials.end_revoked()
                 nursery.start_soon(self.leases.run)
                 size_recovery = self.leases.size_recovery
                 nursery.start_soon(size_recovery.run, self.resync, self.leases.until_reported)

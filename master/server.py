@@ -17,11 +17,13 @@ from dfs.config import Master
 from dfs.config.key_file import Keyring
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus
+from dfs.messages.metadata import Submit, SubmitDone
 from dfs.messages.search import SearchStatus
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.rpc import Endpoint, Handler, Handlers, Identity, Request, serve
 from dfs.rpc.key_report import key_handlers
+from dfs.rpc.load_report import load_handlers
 from dfs.runtime import Env
 from master.backup.dumps import Dumps
 from master.backup.opening import open_store
@@ -93,12 +95,15 @@ class MasterServer:
             **self._dumps.handlers(),
             **self._operators.handlers(),
             **key_handlers(self._shared.endpoint),
+            **load_handlers(self._shared.endpoint),
         }
         return _Answers(own, self._ask_leadership)
 
     def _ask_leadership(self, request: Request) -> Any:
         if self.leadership is None:
             raise self.raft.no_lease()
+        if type(request.message) in (Submit, SubmitDone):
+            _count_operations(request)
         return self.leadership.answer(request)
 
     def _leadership_changed(self, leads: bool) -> None:
@@ -139,6 +144,14 @@ class MasterServer:
             await self.raft.stop()
             self._nursery.cancel_scope.cancel()
         shared.store.close()
+
+
+def _count_operations(request: Request) -> None:
+    """For `dfs top`, a batch counts as its operations."""
+    requests = request.connection.load.requests
+    requests[type(request.message)] -= 1
+    for numbered in request.message.operations:
+        requests[type(numbered.operation)] += 1
 
 
 class _Answers(Mapping[type, Handler]):

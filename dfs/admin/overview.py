@@ -48,7 +48,8 @@ async def look(session: Operator) -> Overview:
         if status.leader == status.master:
             return Overview(status, repair)
         # Any master answers that request with its own view. Only the leader answers this one:
-        await session.client.attributes(session.client.root_inode)
+        if session.client.shared.sessions.credential is None:  # a role has `_repair` for it
+            await session.client.attributes(session.client.root_inode)
     raise Failure(Code.UNAVAILABLE, "the leader changes too often to be asked; try again")
 
 

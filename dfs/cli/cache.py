@@ -28,9 +28,9 @@ from dfs.cli.target import CommandSession, Target, cluster_options, default_conf
 from dfs.client.disk_cache import writing
 from dfs.client.disk_cache.file import CacheFile
 from dfs.client.disk_cache.format import FILE_NAME, Header
+from dfs.client.snapshots import has_level
 from dfs.client.tree import naming, require
 from dfs.errors import Code, Failure, first_failure
-from dfs.messages.cluster import GetClusterStatus
 from dfs.namespace.storage_classes import key_of
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
@@ -146,7 +146,7 @@ class _Warming:
 
     async def run(self, starts: list[bytes]) -> None:
         """Raises Failure if the cache cannot take the files."""
-        if (await self._session.client.cluster_call(GetClusterStatus())).level < SPEED:
+        if not await has_level(self._session.client, SPEED):
             text = f"nothing is cached until all servers run dfs {LEVELS[SPEED].release} or newer"
             raise Failure(Code.CONFIG, f"{text}: see `dfs status`")
         self._updater.warming_since_ms = self._session.env.clock.wall_ns() // 10**6

@@ -518,7 +518,9 @@ async def open_client(
     `limits.close_timeout_s`, but their errors are only logged: close files before.
     """
     keyring = Keyring.load(config.key_file)
-    endpoint = Endpoint(env, keyring, Identity("client", 0, ""), config.rpc, config.encrypt)
+    endpoint = Endpoint(
+        env, keyring, Identity("client", 0, ""), config.rpc, config.encrypt, description
+    )
     try:
         async with trio.open_nursery() as nursery:
             client = Client(env, config, endpoint, nursery, description)

@@ -39,6 +39,7 @@ from dfs.runtime import Env
 
 T = TypeVar("T")
 
+BUFFERED_S = 0.25  # under a rate limit, a client buffers the allowance of so much time
 IDLE_BUFFERS = 8  # for reads; a stream frees one for each that it takes
 
 
@@ -114,6 +115,7 @@ class Shared:
         self.places = ChunkPreallocator(env, leader, limits, nursery, sessions)
         self.write_batches = WriteBatches(env, limits, self.pool, sessions, nursery)
         self.dirty_budget = ByteBudget(limits.dirty_bytes, files.send_all)
+        sessions.on_rate_limits = self._fit_buffers
         self.stalls = Stalls(env, lambda: self.dirty_budget.taken_bytes)
         self.cache = ReadCache(limits.cache_bytes)
         self.buffers = BufferPool(min(rpc.buffer_pool_bytes, IDLE_BUFFERS * limits.packet_bytes))
@@ -122,6 +124,14 @@ class Shared:
         if config.cache_dir:
             tables = TableFetcher(self.pool, self.servers, limits.read_timeout_s)
             self.disk_cache = DiskCache(env, config, nursery, tables, self.buffers)
+
+    def _fit_buffers(self) -> None:
+        """Buffer no more than the credential may send soon: recalls and snapshots wait for it."""
+        rates = self.sessions.rate_limits
+        most_bytes = int(BUFFERED_S * rates.bytes_per_s) or self.limits.dirty_bytes
+        self.dirty_budget.limit_bytes = min(most_bytes, self.limits.dirty_bytes)
+        most_changes = int(BUFFERED_S * rates.requests_per_s) or self.limits.behind_changes
+        self.sessions.commits.most_changes = min(most_changes, self.limits.behind_changes)
 
     def backoff(self) -> Backoff:
         """Return the waits of a new series of attempts, which ends after `limits.retry_for_s`."""

@@ -52,3 +52,4 @@ class ChunksUsed(Message, tag=1143):
     """A notice: programs have read these chunks, which were fetched `ahead`."""
 
     handles: tuple[int, ...]
+    reads: tuple[ReadChunk, ...] = ()  # from a client with a credential: the token of each chunk

@@ -15,6 +15,8 @@ new version and serve nobody. It compares their checksum tables with its own and
 that differ (`SettleBlocks`). Then it lets them serve the new version (`EndSettling`), itself last.
 Every step may be repeated.
 
+A client with a credential adds the `token` of the chunk's location (`dfs.chunk.tokens`).
+
 Errors: STALE_VERSION, NO_REPLICA, CORRUPT, DISK (errno EIO, ENOSPC, EROFS; `detail` is the address
 of the server concerned), CHAIN_BROKEN (`detail` is the address of the server that failed).
 """
@@ -58,6 +60,7 @@ class WriteChunk(Message, tag=110):
     note: int = 0
     end_bytes: int = 0
     runs: tuple[int, ...] = ()
+    token: bytes = b""
 
 
 class ChunkChanged(Message, tag=129):
@@ -89,6 +92,7 @@ class ClearBlocks(Message, tag=130):
     chain: tuple[str, ...]
     create: bool = False
     session: int = 0
+    token: bytes = b""
 
 
 class GetDataMap(Message, tag=131):
@@ -97,6 +101,7 @@ class GetDataMap(Message, tag=131):
     handle: int
     version: int
     recipe: tuple[int, int] | None = None  # of a packed chunk (`metadata.ChunkLocation`)
+    token: bytes = b""
 
 
 class DataMap(Message, tag=132):
@@ -111,6 +116,7 @@ class SyncChunk(Message, tag=111):
     handle: int
     version: int
     chain: tuple[str, ...]
+    token: bytes = b""
 
 
 class CutChunk(Message, tag=112):
@@ -129,6 +135,7 @@ class CutChunk(Message, tag=112):
     chain: tuple[str, ...]
     create: bool = False
     session: int = 0
+    token: bytes = b""
 
 
 class FenceSession(Message, tag=126):
@@ -148,6 +155,7 @@ class ReadChunk(Message, tag=113):
     offset: int
     length_bytes: int
     recipe: tuple[int, int] | None = None  # of a packed chunk (`metadata.ChunkLocation`)
+    token: bytes = b""
 
 
 class ChunkData(Message, tag=114):
@@ -274,6 +282,7 @@ class ReadTable(Message, tag=125):
     handle: int
     version: int
     recipe: tuple[int, int] | None = None  # of a packed chunk (`metadata.ChunkLocation`)
+    token: bytes = b""
 
 
 class ReadTables(Message, tag=1100):
@@ -345,6 +354,7 @@ class CheckBlocks(Message, tag=128):
     version: int
     offset: int
     length_bytes: int
+    token: bytes = b""
 
 
 # -- clients on the same machine

@@ -10,6 +10,10 @@ import enum
 from dfs.messages.common import Credentials
 from dfs.rpc.codec import Message
 
+ADMISSION_S = 6.0  # for how long a chunkserver relies on an answer to `GetAdmissions`
+REQUESTS_PER_S_MIN = 10
+BYTES_PER_S_MIN = 1 << 20  # with less, a client could not send its last packet for a snapshot
+
 
 class Role(enum.StrEnum):
     """Which requests a credential may send (`dfs.messages.roles`)."""
@@ -49,10 +53,11 @@ class Verifier(Message, tag=1201):
 
 
 class RateLimits(Message, tag=1202):
-    """Limits for all clients of a credential together; 0: none."""
+    """Limits for all clients of a credential together. A rate of 0 is no limit."""
 
     requests_per_s: int = 0
     bytes_per_s: int = 0
+    connections: int = 256  # to each server
 
 
 class CredentialRecord(Message, tag=1203):
@@ -78,3 +83,67 @@ class CreateCredential(Message, tag=1204):
     credential: Credential
     verifier: Verifier
     limits: RateLimits = RateLimits()
+
+
+class RevokeCredential(Message, tag=1205):
+    """A request, and a command of the log. The leader answers Done once no server accepts it."""
+
+    name: str
+
+
+class ResumeCredential(Message, tag=1206):
+    """A request, and a command of the log: make a suspended credential active. Answers Done."""
+
+    name: str
+
+
+class LimitCredential(Message, tag=1207):
+    """A request, and a command of the log: replace the limits. Answers Done."""
+
+    name: str
+    limits: RateLimits
+
+
+class ListCredentials(Message, tag=1208):
+    """Answers `CredentialList`."""
+
+
+class CredentialList(Message, tag=1209):
+    """All credentials, and the number of sessions by name."""
+
+    records: tuple[CredentialRecord, ...]
+    sessions: dict[str, int]
+
+
+class GetAdmissions(Message, tag=1210):
+    """A chunkserver asks for credentials, and reports their bytes since it last did so."""
+
+    server: int
+    used_bytes: dict[str, int]
+
+
+class Admitted(Message, tag=1211):
+    """`bytes_per_s` is this server's share of the limit; 0: there is none."""
+
+    record: CredentialRecord
+    bytes_per_s: int
+
+
+class Admissions(Message, tag=1212):
+    """The credentials that exist, in any state. Chunks below `frontier` are frozen."""
+
+    admitted: tuple[Admitted, ...]
+    founding: int
+    frontier: int
+
+
+class CopyCredentials(Message, tag=1213):
+    """To a mirror's leader: all volume credentials of the source. Answers Done."""
+
+    records: tuple[CredentialRecord, ...]
+
+
+class FollowCredential(Message, tag=1214):
+    """A command of a mirror's log: store a record of the source."""
+
+    record: CredentialRecord

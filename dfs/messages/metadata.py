@@ -8,7 +8,7 @@ answers `NOT_LEADER` with the leader's address. Errors of reads are RPC errors (
 from __future__ import annotations
 
 from dfs.messages.common import Attributes, Done, Refused
-from dfs.messages.credentials import Credential
+from dfs.messages.credentials import Credential, RateLimits
 from dfs.messages.locks import FileLocks
 from dfs.messages.operations import Operation
 from dfs.rpc.codec import Message
@@ -95,6 +95,7 @@ class Registered(Message, tag=62):
     serves_until_ns: int = 0
     promotions: int = 0  # as in `mirror.Site`
     audits: int = 0  # 1: the audit trail is on; 2: it wants reads, too
+    limits: RateLimits | None = None  # of the credential
 
 
 class ReportAccess(Message, tag=75):
@@ -257,6 +258,7 @@ class ChunkLocation(Message, tag=85):
     recipe: tuple[int, int] | None = None
     founding: int = 0
     has_key: bool = False
+    token: bytes = b""  # only in answers to a credential (`dfs.chunk.tokens`)
 
 
 class Borrowed(Message, tag=490):
@@ -311,6 +313,7 @@ class ChunksTaken(Message, tag=72):
     first_handle: int
     wanted: int
     chains: tuple[tuple[Replica, ...], ...]
+    tokens: tuple[bytes, ...] = ()  # for a credential: one for each chunk
 
 
 class MoveAway(Message, tag=80):

@@ -17,6 +17,7 @@ class FirstData(Message, tag=1120):
     version: int
     length_bytes: int
     checksums: bytes
+    token: bytes = b""
 
 
 class CreateChunks(Message, tag=1121):

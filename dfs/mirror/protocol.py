@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from dfs.messages.audit import AuditSettings
 from dfs.messages.classes import StorageClass
+from dfs.messages.credentials import CredentialRecord
 from dfs.messages.mirror import Depth, Role
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import Release
@@ -28,6 +29,7 @@ class Hello(Message, tag=651):
 
     release: Release
     lists: bool = False
+    credentials: bool = False
 
 
 class Greeting(Message, tag=652):
@@ -47,6 +49,7 @@ class Greeting(Message, tag=652):
     is_paused: bool = False
     has_copy: bool = True
     lost_chunks: int = 0
+    credentials: tuple[CredentialRecord, ...] = ()  # those of volumes, if they were asked for
 
 
 class GetHashes(Message, tag=653):

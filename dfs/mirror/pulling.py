@@ -24,6 +24,7 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.audit import AuditSettings, AuditStatus, GetAudit
 from dfs.messages.classes import Classes, ListClasses
 from dfs.messages.common import Done
+from dfs.messages.credentials import CopyCredentials
 from dfs.messages.mirror import (
     MARK_GONE,
     PRESENT,
@@ -59,7 +60,7 @@ from dfs.mirror.space import SpaceKeeper
 from dfs.namespace import site_rows
 from dfs.namespace.records import decode_contents, key
 from dfs.namespace.tables import CONTENTS, EXTENTS
-from dfs.upgrade.levels import IDENTITY, OURS
+from dfs.upgrade.levels import IDENTITY, OURS, TENANTS
 
 log = logging.getLogger(__name__)
 
@@ -67,6 +68,7 @@ RECEIVED_MAX = 5000  # snapshots; further ones are skipped (M5)
 VERIFY_EVERY_S, VERIFY_LOST_EVERY_S = 7 * 86_400, 3600  # the second while chunks are lost
 VERIFY_FOR_S = 20.0  # between two rounds
 LIST_EVERY_S = 60.0  # the source's snapshots
+CREDENTIALS_EVERY_S = 5.0  # and before each round
 STAGED_BYTES = 128 << 10  # in one command of the log
 NS = 10**9
 
@@ -79,6 +81,7 @@ class Puller:
         self._source_level = 0
         self._clock, self._leader = shared.env.clock, shared.leader
         self._listed_at = -math.inf
+        self._copied_at = -math.inf
         self.transfer: Transfer | None = None
         self.problem = ""  # of the verification
 
@@ -116,6 +119,15 @@ class Puller:
         if (await self._leader.call(GetAudit(), AuditStatus)).settings != wanted:
             await self._leader.ask(lambda: wanted, AuditStatus, may_last=True)
 
+    async def _copy_credentials(self) -> None:
+        """Take over the credentials of volumes, so that their clients can move to this site."""
+        if self._shared.sessions.level < TENANTS:
+            return
+        source = await self._link.ask(Hello(OURS, credentials=True), Greeting)
+        if source.site == (await self._leader.call(GetMirror(), MirrorStatus)).site.other:
+            await self._leader.ask(lambda: CopyCredentials(source.credentials), Done, may_last=True)
+        self._copied_at = self._clock.monotonic()
+
     async def _ask_for_mark(self, status: MirrorStatus) -> None:
         site, base = status.site, status.site.landed.token if status.site.landed else 0
         question = NextMark(site.id, base, status.must_compare, status.received < RECEIVED_MAX)
@@ -125,6 +137,8 @@ class Puller:
                 base = 0
             round = Round(site.rounds + 1, offer.mark, base, status.now_ns)
             await self._begin(BeginRound(round, offer.source, offer.promotions))
+        if self._clock.monotonic() >= self._copied_at + CREDENTIALS_EVERY_S:
+            await self._copy_credentials()
         if status.received and self._clock.monotonic() >= self._listed_at + LIST_EVERY_S:
             self._listed_at, there = self._clock.monotonic(), (await self._lists()).snapshots
             await self._leader.call(NoteCurrent(question.base, 0, there), Done)
@@ -136,6 +150,7 @@ class Puller:
             await self._leader.ask(lambda: message, MirrorStatus, may_last=True)
 
     async def _transfer(self, round: Round) -> None:
+        await self._copy_credentials()
         classes = await self._classes()
         self.transfer = Transfer(
             self._shared, self._link, classes, round, self._space, self._source_level

@@ -16,6 +16,7 @@ from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK
 from dfs.messages.audit import AuditStatus, GetAudit
 from dfs.messages.classes import Classes, ListClasses
+from dfs.messages.credentials import CredentialList, ListCredentials
 from dfs.messages.mirror import (
     PRESENT,
     GetMirror,
@@ -45,7 +46,7 @@ from dfs.mirror.reading import Hasher, StoredChunk, rows_between
 from dfs.namespace import site_rows
 from dfs.rpc import Handlers, Reply, Request
 from dfs.rpc.codec import Message
-from dfs.upgrade.levels import OFFICE, OURS
+from dfs.upgrade.levels import OFFICE, OURS, TENANTS
 
 RANGE_WORK, PAGE_WORK = 32, 4096  # see `Hasher`
 
@@ -81,6 +82,11 @@ class Serving:
                 has_copy=site.landed is not None,
                 lost_chunks=site.lost_chunks,
             )
+        # `level` may be a heartbeat behind, and the mirror revokes what the answer lacks.
+        if hello.credentials and await snapshots.has_level(self._client, TENANTS):
+            records = (await self._leader.call(ListCredentials(), CredentialList)).records
+            of_volumes = tuple(record for record in records if record.credential.volume)
+            greeting = replace(greeting, credentials=of_volumes)
         return await self._with_lists(greeting) if hello.lists else greeting
 
     async def _with_lists(self, greeting: Greeting) -> Greeting:

@@ -11,15 +11,22 @@ from typing import TYPE_CHECKING, Any, Protocol
 from dfs.errors import Code, Failure
 
 if TYPE_CHECKING:
-    from dfs.messages.credentials import CredentialRecord
+    from dfs.messages.credentials import Credential, CredentialRecord
+    from dfs.rpc.endpoint import Endpoint, Inbound
     from dfs.rpc.service import Handler, Request
 
 WRONG = "wrong"
 UNENCRYPTED = "unencrypted"
+REVOKED = "revoked"
+CROWDED = "crowded"
+UNCONFIRMED = "unconfirmed"
+LIMITED_PART = 0.75  # of a server's connections; the rest is kept for the cluster key
 _REASONS = {
+    CROWDED: "has too many connections: see `dfs credential limit --connections`",
+    UNCONFIRMED: "cannot be confirmed, since this server reaches no leader: see `dfs status`",
     WRONG: "is unknown to this cluster, or has another secret there: see `dfs credential list`",
     UNENCRYPTED: "needs an encrypted connection: set `encrypt_loopback = true` under [rpc]",
-    "revoked": "was revoked: ask the cluster's administrator for a new one",
+    REVOKED: "was revoked: ask the cluster's administrator for a new one",
     "suspended": "is suspended since a recovery: an administrator must run `dfs credential resume`",
 }
 
@@ -38,4 +45,17 @@ def refused(name: str, reason: str) -> Failure:
     """Return the error for a credential. `reason` is its state, or a constant of this module."""
     reason = str(reason) if reason in _REASONS else WRONG
     text = f"the credential {name!r} {_REASONS[reason]}"
-    return Failure(Code.UNAUTHENTICATED, text, detail=reason)
+    code = Code.OVERLOADED if reason in (CROWDED, UNCONFIRMED) else Code.UNAUTHENTICATED
+    return Failure(code, text, detail=reason)
+
+
+def limited_connections(endpoint: Endpoint) -> list[tuple[Inbound, Credential]]:
+    return [(one, one.credential) for one in endpoint.inbound if one.credential is not None]
+
+
+def check_connections(endpoint: Endpoint, record: CredentialRecord) -> None:
+    """Raise OVERLOADED if the credential may not have another connection."""
+    numbers = [credential.number for _, credential in limited_connections(endpoint)]
+    is_full = len(numbers) >= LIMITED_PART * endpoint.limits.max_connections
+    if is_full or numbers.count(record.credential.number) >= record.limits.connections:
+        raise refused(record.credential.name, CROWDED)

@@ -39,7 +39,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from dfs.config.key_file import credential_name
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, printable
 from dfs.rpc import codec, credential_proofs
 from dfs.rpc.admission import WRONG, refused
 from dfs.rpc.codec import Message
@@ -50,6 +50,7 @@ NONCE_BYTES = 32
 HEADER_MAX_BYTES = 1024  # of any handshake frame; they have no payload
 _ROLE_MAX_CHARS = 32
 _ADDRESS_MAX_CHARS = 300
+_DESCRIPTION_MAX_CHARS = 120
 _LABEL = b"dfs rpc handshake, proof of the "
 _INSIDE = b"dialer, inside"
 
@@ -67,6 +68,7 @@ class Hello(Message, tag=201):
     max_in_flight: int
     encrypt: bool = False
     credential: str = ""
+    description: str = ""  # of a client
 
 
 class Challenge(Message, tag=202):
@@ -102,6 +104,7 @@ class Dialer:
         max_in_flight: int,
         *,
         encrypt: bool = False,
+        description: str = "",
     ) -> None:
         self.key = key
         self.certificate = b""  # the acceptor's fingerprint; proven once `check` has returned
@@ -116,6 +119,7 @@ class Dialer:
             max_in_flight,
             encrypt,
             self._credential,
+            printable(description)[:_DESCRIPTION_MAX_CHARS],
         )
         self.hello = codec.encode(hello)
         self._encrypt = encrypt
@@ -158,6 +162,7 @@ class Acceptor:
         self.encrypts = False
         self.credential = ""  # the name that the dialer has sent; see `expect`
         self._public_key = b""
+        self.description = ""
         self._keys = keys
         self._nonce = nonce
         self._said = Challenge(nonce, identity.role, identity.id, identity.address, max_in_flight)
@@ -174,6 +179,7 @@ class Acceptor:
         said = _decode(Hello, hello)
         if said.nonce == self._nonce:
             raise unproven("it sent this side's own nonce back")
+        self.description = said.description[:_DESCRIPTION_MAX_CHARS]
         if said.credential:
             self.credential = said.credential
             self._keys = ()

@@ -29,6 +29,7 @@ from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.frame import PREFIX_BYTES, FrameLimits, Kind, Prefix
 from dfs.rpc.handshake import Introduction
 from dfs.rpc.liveness import Liveness, Verdict
+from dfs.rpc.load import Load
 from dfs.rpc.outbox import Outbox, Outgoing
 from dfs.rpc.problem import Problem, to_failure, to_problem
 from dfs.rpc.service import NOTICE_ID, Handlers, Service
@@ -64,6 +65,8 @@ class Connection:
         self.address = stream.peer
         self.key = introduction.key
         self.credential = introduction.credential  # of the peer; None: it has the cluster key
+        self.description = introduction.description
+        self.load = Load()  # a server replaces it by that of the client
         self._admission = None if self.credential is None else admission
         self.is_encrypted = isinstance(stream, EncryptedStream)
         self.is_worn = False  # new calls should use another connection

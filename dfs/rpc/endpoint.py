@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from dfs.config import Rpc
 from dfs.config.key_file import Keyring, credential_name
+from dfs.errors import Code, Failure
 from dfs.rpc.buffers import BufferPool
 from dfs.rpc.identity import Identity as Identity
 from dfs.rpc.meter import Meter
 from dfs.rpc.tls_contexts import Encryption
 from dfs.runtime.env import Env
 from dfs.runtime.network import Stream
+
+if TYPE_CHECKING:
+    from dfs.messages.credentials import Credential
 
 
 class Inbound(Protocol):
@@ -22,6 +26,9 @@ class Inbound(Protocol):
     address: str
     key: bytes
     is_encrypted: bool
+    credential: Credential | None
+
+    def close(self) -> None: ...
 
 
 @dataclass(frozen=True)
@@ -37,6 +44,7 @@ class Endpoint:
     identity: Identity
     limits: Rpc
     encrypt: bool = True
+    description: str = ""  # of a client, for `dfs top`
     keyring: Keyring = field(init=False, repr=False, compare=False)
     encryption: Encryption = field(init=False, repr=False, compare=False)
     inbound: dict[Inbound, None] = field(init=False, repr=False, compare=False)
@@ -45,6 +53,9 @@ class Endpoint:
 
     def __post_init__(self) -> None:
         keyring = self.key if isinstance(self.key, Keyring) else Keyring((self.key,))
+        if credential_name(keyring.first) and self.identity.role not in ("client", "cli"):
+            text = f"the key file has a credential, and a {self.identity.role} needs a cluster key"
+            raise Failure(Code.CONFIG, text)
         object.__setattr__(self, "keyring", keyring)
         object.__setattr__(self, "encryption", Encryption())
         object.__setattr__(self, "inbound", {})

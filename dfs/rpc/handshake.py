@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from dfs.config.key_file import credential_name, oddity
 from dfs.errors import Code, Failure
 from dfs.rpc import codec, frame
-from dfs.rpc.admission import UNENCRYPTED, Admission, refused
+from dfs.rpc.admission import UNENCRYPTED, Admission, check_connections, refused
 from dfs.rpc.auth import HEADER_MAX_BYTES, NONCE_BYTES, Acceptor, Dialer, unproven
 from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.frame import FrameLimits, Kind
@@ -42,6 +42,7 @@ class Introduction:
     stream: Stream  # the TLS stream, or the original one
     inbox: Inbox
     credential: Credential | None = None  # that the peer has proven, in place of the cluster key
+    description: str = ""  # that a client gives of itself
 
 
 async def greet(endpoint: Endpoint, stream: Stream, inbox: Inbox) -> Introduction:
@@ -53,6 +54,7 @@ async def greet(endpoint: Endpoint, stream: Stream, inbox: Inbox) -> Introductio
         endpoint.env.random.token(NONCE_BYTES),
         endpoint.limits.max_in_flight,
         encrypt=endpoint.encrypts(stream),
+        description=endpoint.description,
     )
     await _send(stream, Kind.HELLO, dialer.hello)
     proof, identity, max_in_flight = dialer.answer(await _receive(inbox, Kind.CHALLENGE))
@@ -104,10 +106,10 @@ async def admit(
         proof = acceptor.accept(peer_proof)
         if record is not None:
             _check_usable(record, is_private=acceptor.encrypts or stream.is_loopback)
+            check_connections(endpoint, record)
             identity = Identity("client", 0, "")  # whatever it claims to be
     except Failure as failure:
-        if not failure.retryable:
-            _reject(stream, failure)
+        _reject(stream, failure)
         raise
     check(identity)
     await _send(stream, Kind.PROOF, proof)
@@ -115,8 +117,12 @@ async def admit(
         stream = await _encrypted(endpoint, stream, inbox, accepts=True)
         inbox = Inbox(stream, inbox.capacity_bytes)
         acceptor.admit(await _receive(inbox, Kind.PROOF))
+        if record is not None:  # others may have connected meanwhile
+            check_connections(endpoint, record)
     credential = None if record is None else record.credential
-    return Introduction(identity, max_in_flight, acceptor.key, stream, inbox, credential)
+    return Introduction(
+        identity, max_in_flight, acceptor.key, stream, inbox, credential, acceptor.description
+    )
 
 
 async def _named_credential(
@@ -178,9 +184,9 @@ async def _receive(inbox: Inbox, expected: Kind, proven: bytes = b"") -> bytes:
 
 def _rejected(header: bytes, key: bytes) -> Failure:
     problem = codec.decode_as(Problem, header)
+    if name := credential_name(key):
+        return refused(name, problem.detail)
     if problem.code == Code.UNAUTHENTICATED:
-        if name := credential_name(key):
-            return refused(name, problem.detail)
         text = "the peer does not accept this side's cluster key"
         if odd := oddity(key):
             text += f"; there are {odd} in it, and every byte counts: copy the key file as it is"

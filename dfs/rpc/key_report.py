@@ -48,5 +48,6 @@ def key_handlers(endpoint: Endpoint) -> dict[type, Callable[[Any], Any]]:
 
 def _proven(connection: Inbound) -> ProvenKey:
     peer = connection.peer
-    key = fingerprint(connection.key)
+    credential = connection.credential
+    key = f"credential {credential.name}" if credential else fingerprint(connection.key)
     return ProvenKey(peer.role, peer.id, connection.address, key, connection.is_encrypted)

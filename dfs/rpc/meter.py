@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dfs.errors import Code
 from dfs.metrics.instruments import Timings
+from dfs.rpc.load import Loads
 
 
 class Kind(Timings):
@@ -35,6 +36,7 @@ class Meter:
     def __init__(self) -> None:
         self.calls = Kinds()
         self.requests = Kinds()
+        self.loads = Loads()
         self.failed_calls = dict.fromkeys(Code, 0)
         self.refusals = dict.fromkeys(Code, 0)
         self.strangers = 0  # connections of peers that could not prove the key

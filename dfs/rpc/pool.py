@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 
 import trio
 
-from dfs.errors import Code, Failure
+from dfs.errors import THROTTLED, Code, Failure
 from dfs.rpc.buffers import BufferPool
 from dfs.rpc.calls import Received, copy_of
 from dfs.rpc.codec import Message
@@ -100,16 +100,18 @@ class Pool:
             patience_s = timeout_s if silence_s is None else min(timeout_s, silence_s)
             connection = await self.get_within(address, patience_s)
             timeout_s -= self._endpoint.env.clock.monotonic() - begun
-        heard = connection.heard
-        try:
-            call = await connection.begin(
-                message, payload, timeout_s=timeout_s, silence_s=silence_s, into=into
-            )
-            return await connection.answer(call)
-        except Failure as failure:
-            if silence_s is not None and failure.code is Code.TIMEOUT:
-                self._leave_silent(address, connection, heard)
-            raise
+        while True:
+            heard = connection.heard
+            try:
+                call = await connection.begin(
+                    message, payload, timeout_s=timeout_s, silence_s=silence_s, into=into
+                )
+                return await connection.answer(call)
+            except Failure as failure:
+                if silence_s is not None and failure.code is Code.TIMEOUT:
+                    self._leave_silent(address, connection, heard)
+                if failure.detail != THROTTLED:  # the server has waited before it said so
+                    raise
 
     @contextmanager
     def doubting(self, address: str) -> Iterator[None]:

@@ -21,6 +21,7 @@ from dfs.rpc.connection import Connection
 from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.handshake import Introduction, admit, greet
 from dfs.rpc.inbox import Inbox
+from dfs.rpc.load import ClientName
 from dfs.rpc.service import Handlers
 from dfs.runtime.network import Listener, Stream
 
@@ -87,7 +88,8 @@ async def _greet(endpoint: Endpoint, address: str, stream: Stream, inbox: Inbox)
             return await greet(endpoint, stream, inbox)
         except Failure as failure:
             text = f"{address}: {failure.message}"
-            raise Failure(Code.UNAUTHENTICATED, text, detail=failure.detail) from None
+            code = Code.OVERLOADED if failure.code is Code.OVERLOADED else Code.UNAUTHENTICATED
+            raise Failure(code, text, detail=failure.detail) from None
         except (OSError, EOFError) as error:
             text = f"{address} ended the connection during the handshake: {error}"
             raise Failure(Code.CONNECTION_LOST, text) from None
@@ -115,6 +117,16 @@ async def serve(
             await endpoint.env.run_blocking(endpoint.encryption.offer)
         server = _Server(endpoint, handlers, on_connect, on_disconnect, admission)
         await server.run(listener, task_status)
+
+
+def _client_name(connection: Connection) -> ClientName | None:
+    if connection.peer.role != "client":
+        return None
+    host = connection.address.rpartition(":")[0]
+    credential = connection.credential
+    if credential is None:
+        return ClientName(host, connection.description, credential="", volume=0)
+    return ClientName(host, connection.description, credential.name, credential.volume)
 
 
 class _Server:
@@ -170,12 +182,18 @@ class _Server:
     async def _attend(self, connection: Connection) -> None:
         self._open += 1
         self._endpoint.inbound[connection] = None
+        loads = self._endpoint.meter.loads
+        client = _client_name(connection)
+        if client is not None:
+            connection.load = loads.connect(client, self._endpoint.env.clock.wall_ns())
         try:
             self._on_connect(connection)
             await connection.run()
         finally:
             self._open -= 1
             del self._endpoint.inbound[connection]
+            if client is not None:
+                loads.disconnect(client)
             self._on_disconnect(connection)
 
     async def _admit(self, stream: Stream, scope: trio.CancelScope) -> Connection | None:

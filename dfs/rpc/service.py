@@ -133,7 +133,10 @@ class Service:
             self._refuse(request_id, Failure(Code.OVERLOADED, text), buffer)
             return
         kind, began = self._requests[type(message)], self._monotonic()
+        load = self._connection.load
+        load.requests[type(message)] += 1
         if payload:
+            load.received_bytes += len(payload)
             kind.received_bytes += len(payload)
         try:
             handler = self._handlers.get(type(message))
@@ -238,7 +241,9 @@ class Service:
             return
         reply = result if type(result) is Reply else Reply(result)
         if reply.payload:
-            kind.sent_bytes += sum(map(len, reply.payload))
+            sent_bytes = sum(map(len, reply.payload))
+            kind.sent_bytes += sent_bytes
+            self._connection.load.sent_bytes += sent_bytes
         on_sent = reply.on_sent
         if buffer is not None:  # the reply's payload may be in the request's buffer
             on_sent = partial(self._sent, on_sent, buffer)

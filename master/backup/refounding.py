@@ -46,6 +46,7 @@ from master.raft.journal import StoreJournal
 from master.raft.membership import applied_index, founding
 from master.raft.snapshots import remove_store
 from master.state import StateMachine, queries, recovery
+from master.state.credential_commands import suspend_all
 from master.state.founding import renew_id
 from master.state.level import level_of
 from master.state.recovery import Recovering
@@ -206,6 +207,7 @@ async def _refound(
     batch = _raft_tables(env, config, store, header, now_ns)
     if level_of(store) >= SPEED:
         renew_id(batch, env.random)
+    suspend_all(store, batch, now_ns)
     store.write_now(batch)
     return queries.counts(store)
 

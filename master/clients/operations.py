@@ -33,6 +33,7 @@ from dfs.messages.metadata import (
 from dfs.messages.operations import (
     GROWING,
     AllocateChunks,
+    CloneChunks,
     Create,
     DropReplicas,
     Operation,
@@ -48,6 +49,7 @@ from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.clients.sessions import LiveSessions
 from master.connections import required
+from master.credentials.clones import CloneSealer
 from master.history.trash_limits import FREE_LEAST
 from master.leases.gate import Gate, Sender, answers_of
 from master.leases.leases import Leases
@@ -78,6 +80,7 @@ class Operations:
         self._limits, self._meter, self._sessions = shared.limits, shared.meter, sessions
         self._chunkservers, self._resync, self._repair = chunkservers, resync, repair
         self._disk_space = DiskSpace(shared)
+        self._clones = CloneSealer(shared, resync)
         # Whether full masters get space soon.
         self.frees_space: Callable[[], bool] = required(lambda: False)
         self.on_class_set: Callable[[], None] = required(lambda: None)
@@ -222,6 +225,10 @@ class Operations:
             changed += self._follow_up(sender.session, numbered, answer)
         if changed:
             await self._resync.until_resynced(changed, self._limits.raise_timeout_s)
+        for numbered in operations:
+            is_done = isinstance(answers[numbered.sequence], Attributes)
+            if is_done and isinstance(numbered.operation, CloneChunks):
+                await self._clones.seal(numbered.operation)
         return answers
 
     def _filled_in(self, numbered: Numbered) -> Numbered:

@@ -1,24 +1,111 @@
-"""The leader's answers about credentials."""
+"""The leader's answers about credentials: to administrators, chunkservers and a mirror's link.
+
+A revocation is committed first. From then on masters refuse the credential, and no chunkserver gets
+another lease for it. It is answered when the last such lease has expired. A new leader assumes that
+its predecessor gave one at the last moment, and drops the sessions that are left.
+"""
 
 from __future__ import annotations
 
-from dfs.messages.credentials import CreateCredential
+from collections import Counter, defaultdict
+
+from dfs.messages.common import Done
+from dfs.messages.credentials import (
+    ADMISSION_S,
+    Admissions,
+    Admitted,
+    CopyCredentials,
+    CreateCredential,
+    CredentialList,
+    GetAdmissions,
+    LimitCredential,
+    ListCredentials,
+    ResumeCredential,
+    RevokeCredential,
+)
 from dfs.rpc import Handlers, Request
+from dfs.rpc.admission import limited_connections
+from dfs.rpc.service import at_work
+from master.credentials.byte_shares import ByteShares
 from master.history.snapshots.taking import commit
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import credentials
+from master.state import credential_commands, credentials, founding, snapshots
 from master.state.level import level_of
+
+MARGIN_S = 0.5  # for clocks that run at different rates, and for requests in progress
 
 
 class CredentialService:
+    """The handlers of one leadership."""
+
     def __init__(self, shared: Shared, leases: Leases) -> None:
         self._tables = shared.tables
+        self._clock = shared.env.clock
+        self._endpoint = shared.endpoint
         self._leases = leases
+        self._began_at = self._clock.boottime()
+        self._used_at: dict[str, float] = {}  # when a server or a session last got a lease
+        self._shares = defaultdict[str, ByteShares](ByteShares)
 
     def handlers(self) -> Handlers:
-        return {CreateCredential: self._commit}
+        return {
+            CreateCredential: self._commit,
+            LimitCredential: self._commit,
+            ResumeCredential: self._commit,
+            RevokeCredential: self._revoke,
+            ListCredentials: self._list,
+            CopyCredentials: self._copy,
+            GetAdmissions: self._admissions,
+        }
 
     async def _commit(self, request: Request) -> object:
         credentials.must_have_level(level_of(self._tables))
         return await commit(self._leases, request.message)
+
+    def _list(self, _: Request) -> CredentialList:
+        sessions = Counter(credential.name for _, credential in credentials.sessions(self._tables))
+        return CredentialList(tuple(credentials.records(self._tables)), dict(sessions))
+
+    async def _revoke(self, request: Request) -> Done:
+        await self._commit(request)
+        self.end_revoked()
+        used_at = self._used_at.get(request.message.name, self._began_at)
+        left_s = used_at + ADMISSION_S + MARGIN_S - self._clock.boottime()
+        await at_work(self._clock, request, self._clock.sleep(max(0.0, left_s)))
+        return Done()
+
+    def end_revoked(self) -> None:
+        """Close the connections and drop the sessions of credentials that are not active."""
+        for connection, credential in limited_connections(self._endpoint):
+            if not credentials.is_active(self._tables, credential):
+                connection.close()
+        for session, credential in list(credentials.sessions(self._tables)):
+            if not credentials.is_active(self._tables, credential):
+                self._used_at[credential.name] = self._clock.boottime()
+                self._leases.drop(session)
+
+    async def _copy(self, request: Request) -> Done:
+        credentials.must_have_level(level_of(self._tables))
+        for command in credential_commands.to_follow(self._tables, request.message.records):
+            await commit(self._leases, command)
+            request.is_at_work()
+        self.end_revoked()
+        return Done()
+
+    def _admissions(self, request: Request) -> Admissions:
+        asked: GetAdmissions = request.message
+        now = self._clock.boottime()
+        admitted = []
+        for name, used_bytes in asked.used_bytes.items():
+            record = credentials.find(self._tables, name)
+            if record is None:
+                continue
+            if record.is_active:
+                self._used_at[name] = now
+            shares = self._shares[name]
+            shares.report(asked.server, used_bytes, now)
+            share = shares.share(asked.server, record.limits.bytes_per_s, now)
+            admitted.append(Admitted(record, share))
+        frontier = snapshots.catalog(self._tables).frontier
+        return Admissions(tuple(admitted), founding.id_of(self._tables), frontier)

@@ -22,7 +22,15 @@ from dfs.namespace.refusals import check_regular, refusal
 from dfs.namespace.rows import Rows
 from dfs.upgrade.levels import AT_REST
 from master import tables as names
-from master.state import chunkmap, deferred_sizes, effects, references, replicas, snapshots
+from master.state import (
+    chunkmap,
+    credentials,
+    deferred_sizes,
+    effects,
+    references,
+    replicas,
+    snapshots,
+)
 from master.state.records import Base, Chunk, is_possible_map
 from master.state.transaction import Transaction
 
@@ -237,6 +245,8 @@ def _note_taken(transaction: Transaction, handle: int, blocks: int) -> None:
 def _note_written(transaction: Transaction, handle: int) -> None:
     """A frozen chunk stays as snapshots have it. Its writer knows that the data is lost."""
     chunk = chunkmap.find_chunk(transaction.tables, handle)
+    if chunk and chunk.shared and credentials.of_session(transaction.tables, transaction.sender):
+        return  # an old write token must not fill the holes of a clone
     if (
         chunk is not None
         and chunk.fresh

@@ -17,10 +17,13 @@ from dfs.config.key_file import CREDENTIAL_NAME, CREDENTIAL_NAME_RULE
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.credentials import (
+    BYTES_PER_S_MIN,
+    REQUESTS_PER_S_MIN,
     CreateCredential,
     Credential,
     CredentialRecord,
     CredentialState,
+    RateLimits,
     Role,
 )
 from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key, key_number
@@ -28,11 +31,14 @@ from dfs.namespace.tables import Readable
 from dfs.rpc.admission import refused
 from dfs.rpc.codec import decode_as, encode
 from dfs.upgrade.levels import LEVELS, TENANTS
+from master.state.mirror.records import must_be_writable
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
 
 BY_NAME = b"credential "
 BY_SESSION = b"limited session "
+RECORDS_MAX = 4096  # all of them fit into one message
+GROUPS_MAX = 64
 
 
 def find(tables: Readable, name: str) -> CredentialRecord | None:
@@ -57,6 +63,11 @@ def of_volume(tables: Readable, volume: int) -> list[Credential]:
     ]
 
 
+def is_active(tables: Readable, credential: Credential) -> bool:
+    record = find(tables, credential.name)
+    return record is not None and record.credential == credential and record.is_active
+
+
 def must_be_active(tables: Readable, credential: Credential) -> CredentialRecord:
     """Return the credential's record. Raises UNAUTHENTICATED."""
     record = find(tables, credential.name)
@@ -68,7 +79,32 @@ def must_be_active(tables: Readable, credential: Credential) -> CredentialRecord
 
 
 def put(tables: Tables, record: CredentialRecord) -> None:
-    tables.put(SETTINGS, BY_NAME + record.credential.name.encode(), encode_blob(encode(record)))
+    tables.put(SETTINGS, *stored_form(record))
+
+
+def stored_form(record: CredentialRecord) -> tuple[bytes, bytes]:
+    return BY_NAME + record.credential.name.encode(), encode_blob(encode(record))
+
+
+def make_space(tables: Tables, name: str) -> None:
+    """If there are too many records for a new name, drop the one that was revoked first."""
+    others = [record for record in records(tables) if record.credential.name != name]
+    if len(others) < RECORDS_MAX:
+        return
+    revoked = [record for record in others if record.state is CredentialState.REVOKED]
+    if not revoked:
+        raise Failure(Code.CONFIG, f"there are {RECORDS_MAX} credentials already: revoke one")
+    oldest = min(revoked, key=lambda record: record.changed_ns)
+    tables.delete(SETTINGS, BY_NAME + oldest.credential.name.encode())
+
+
+def check_limits(limits: RateLimits) -> None:
+    if limits.requests_per_s and limits.requests_per_s < REQUESTS_PER_S_MIN:
+        raise Failure(Code.CONFIG, f"the lowest limit is {REQUESTS_PER_S_MIN} requests a second")
+    if limits.bytes_per_s and limits.bytes_per_s < BYTES_PER_S_MIN:
+        raise Failure(Code.CONFIG, f"the lowest limit is {BYTES_PER_S_MIN >> 20} MiB a second")
+    if limits.connections < 1:
+        raise Failure(Code.CONFIG, "a credential needs at least one connection")
 
 
 def create_credential(transaction: Transaction, command: CreateCredential) -> Done:
@@ -83,11 +119,16 @@ def create_credential(transaction: Transaction, command: CreateCredential) -> Do
     if existing is not None and existing.state is not CredentialState.REVOKED:
         text = f"the credential {credential.name!r} exists: revoke it, or choose another name"
         raise Failure(Code.ERRNO, text, errno=errno.EEXIST)
+    check_limits(command.limits)
+    if credential.user is not None and len(credential.user.groups) > GROUPS_MAX:
+        raise Failure(Code.CONFIG, f"the user of a credential has at most {GROUPS_MAX} groups")
     if credential.role is Role.VOLUME:
+        must_be_writable(transaction.tables)  # a mirror gets them from its source
         _check_volume(transaction, credential.volume)
     record = CredentialRecord(
         credential, command.verifier, command.limits, changed_ns=transaction.now_ns
     )
+    make_space(transaction.tables, credential.name)
     put(transaction.tables, record)
     return Done()
 
@@ -118,6 +159,10 @@ def sessions(tables: Readable) -> Iterator[tuple[int, Credential]]:
     """Yield all limited sessions."""
     for at, stored in tables.scan(SETTINGS, BY_SESSION, BY_SESSION + b"\xff"):
         yield key_number(at[len(BY_SESSION) :]), decode_as(Credential, decode_blob(stored))
+
+
+def count_sessions(tables: Readable, credential: Credential) -> int:
+    return sum(other.number == credential.number for _, other in sessions(tables))
 
 
 def begin_session(tables: Tables, session: int, credential: Credential) -> None:

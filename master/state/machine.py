@@ -16,7 +16,13 @@ from dfs.messages import operations as ops
 from dfs.messages.audit import AuditMoved, AuditSettings, RecordEvents
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Credentials, Done, Refused
-from dfs.messages.credentials import CreateCredential
+from dfs.messages.credentials import (
+    CreateCredential,
+    FollowCredential,
+    LimitCredential,
+    ResumeCredential,
+    RevokeCredential,
+)
 from dfs.messages.identities import AssignIdentity, ExpectCopyMove, PassIdentity
 from dfs.messages.metadata import Answer, Numbered, Submitted
 from dfs.messages.mirror import PinVersion, StageExtent, StageRows
@@ -37,6 +43,7 @@ from master.state import (
     chunks,
     clock_jumps,
     copy_moves,
+    credential_commands,
     credentials,
     deferred_sizes,
     effects,
@@ -272,6 +279,10 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     mirror_commands.BeginLanding: landing.begin_landing,
     mirror_commands.LandRows: landing.land_rows,
     CreateCredential: credentials.create_credential,
+    RevokeCredential: credential_commands.revoke_credential,
+    ResumeCredential: credential_commands.resume_credential,
+    LimitCredential: credential_commands.limit_credential,
+    FollowCredential: credential_commands.follow_credential,
     PinVersion: pins.pin_version,
 }
 # What has to be true of a mirror before some commands. Operations are refused one by one.

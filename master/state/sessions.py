@@ -20,7 +20,7 @@ from dfs.messages.metadata import Answer, ChunkMap, Numbered, Submitted
 from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key2, range_of
 from dfs.namespace.refusals import as_answer
 from dfs.rpc.codec import decode, encode
-from dfs.upgrade.levels import AT_REST, SPEED
+from dfs.upgrade.levels import AT_REST, SPEED, TENANTS
 from master import tables as names
 from master.state import credentials, quota_use
 from master.state.commands import ApplyOperations, BeginSession, EndSession, NoteSilence
@@ -35,6 +35,7 @@ CLIENT_MAX_CHARACTERS = 512
 Perform = Callable[[Numbered], Answer]
 OLD_LOCATION_ITEMS = 11  # of a `ChunkLocation` below level 4: its wire id and ten fields
 LOCATION_ITEMS_AT_REST = 13  # the same from level 4 to level 9
+LOCATION_ITEMS_SPEED = 15  # at level 10
 
 
 def begin_session(transaction: Transaction, command: BeginSession) -> Done:
@@ -154,9 +155,10 @@ def _purge(transaction: Transaction, session: SessionRecord, below: int, limit: 
 
 def _encoded(transaction: Transaction, answer: Answer) -> bytes:
     """Return the answer as all masters of this level store it."""
-    if type(answer) is ChunkMap and AT_REST <= transaction.level < SPEED:
+    if type(answer) is ChunkMap and AT_REST <= transaction.level < TENANTS:
+        count = LOCATION_ITEMS_AT_REST if transaction.level < SPEED else LOCATION_ITEMS_SPEED
         *head, locations = msgspec.msgpack.decode(encode(answer))
-        return msgspec.msgpack.encode([*head, list(map(_location_at_rest, locations))])
+        return msgspec.msgpack.encode([*head, [_shortened(items, count) for items in locations]])
     if type(answer) not in (ChunkMap, Attributes) or transaction.level >= AT_REST:
         return encode(answer)
     *head, last = msgspec.msgpack.decode(encode(answer))
@@ -165,11 +167,11 @@ def _encoded(transaction: Transaction, answer: Answer) -> bytes:
     return msgspec.msgpack.encode([*head, [fields[:OLD_LOCATION_ITEMS] for fields in last]])
 
 
-def _location_at_rest(items: list[Any]) -> list[Any]:
-    """Return a decoded `ChunkLocation` and its bases without the fields of level 10."""
+def _shortened(items: list[Any], count: int) -> list[Any]:
+    """Return a decoded `ChunkLocation` and its bases with only the first `count` items."""
     *head, bases, recipe = items[:LOCATION_ITEMS_AT_REST]
-    bases = [[wire_id, blocks, _location_at_rest(base)] for wire_id, blocks, base in bases]
-    return [*head, bases, recipe]
+    bases = [[wire_id, blocks, _shortened(base, count)] for wire_id, blocks, base in bases]
+    return [*head, bases, recipe, *items[LOCATION_ITEMS_AT_REST:count]]
 
 
 def _delete_answers(transaction: Transaction, session: int, first: int, end: int) -> None:

@@ -1,19 +1,162 @@
 """Who gets a connection with a credential, and what it may send."""
 
+import errno
+
+import pytest
+
+from dfs.config.key_file import Keyring, credential_line
+from dfs.errors import Failure
+from dfs.messages.audit import Event, RecordEvents
+from dfs.messages.chunks import FindReplica, ListReplicas
+from dfs.messages.cluster import GetClusterStatus, ServerMode, SetServerMode
+from dfs.messages.credentials import (
+    CreateCredential,
+    Credential,
+    GetAdmissions,
+    ListCredentials,
+    RateLimits,
+    Role,
+    Verifier,
+)
+from dfs.messages.locks import InheritLocks
+from dfs.messages.metadata import CloseSession, GetChunks, OpenSession, RegisterOpens
+from dfs.messages.recovery import FindDump
+from dfs.messages.scrubbing import GetScrubStatus
+from dfs.messages.snapshots import RemoveSnapshot
+from dfs.rpc import Endpoint, credential_proofs
+from dfs.rpc.admission import limited_connections
+from dfs.upgrade.levels import OURS, TENANTS
+from master import upgrade
 from master.state import credentials
-from tests.support.scenarios import read_file, simulate, write_file
-from tests.support.sim_credentials import limited_client, make_credential, make_volume
+from tests.credentials.tenant import play, refusal, send
+from tests.simulation.world.network import SimStream
+from tests.support.scenarios import simulate
+from tests.support.sim_credentials import limited_client
+from tests.support.sim_snapshots import take
+
+SERVER = "chunkserver-1:7000"
+
+
+def test_neither_a_wrong_secret_nor_a_dump_opens_anything(tmp_path, expected_logs, monkeypatch):
+    expected_logs("refused rogue")
+
+    async def scenario(t):
+        stored = credentials.find(t.cluster.leading().tables, "build").verifier
+        for address in ("", SERVER):
+            for name in ("build", "nobody"):
+                wrong = credential_line(name, bytes(32))
+                await refusal(t.dial(address, secret=wrong), f"'{name}' is unknown")
+                with monkeypatch.context() as patch:
+                    patch.setattr(credential_proofs, "shared_key", lambda _: stored.shared_key)
+                    await refusal(t.dial(address, secret=wrong), "is unknown")
+
+    play(tmp_path, scenario)
+
+
+def test_between_machines_a_credential_needs_tls(tmp_path, expected_logs, monkeypatch):
+    expected_logs("refused rogue")
+
+    async def scenario(t):
+        with monkeypatch.context() as patch:
+            patch.setattr(SimStream, "is_loopback", False)
+            connection = await t.dial()
+            assert connection.is_encrypted
+            assert (await send(connection, OpenSession("a", OURS))).credential == t.credential
+            patch.setattr(Endpoint, "encrypts", lambda *_: False)
+            await refusal(t.dial(), "needs an encrypted connection")
+
+    play(tmp_path, scenario)
+
+
+def test_each_role_gets_only_its_requests_whatever_it_claims_to_be(tmp_path):
+    async def scenario(t):
+        await t.another("watch", role=Role.MONITOR)
+        await t.another("ops", role=Role.OPERATOR)
+        for name in ("build", "watch", "ops"):
+            master, server = await t.dial(name=name), await t.dial(SERVER, name)
+            forged = RecordEvents(b"12345678", "web", (Event(7, "download"),))
+            for message in (
+                FindDump("", True),
+                ListCredentials(),
+                RemoveSnapshot(1),
+                GetAdmissions(1, {}),
+                forged,
+            ):
+                failure = await refusal(send(master, message), f"'{name}' has the role")
+                assert failure.errno == errno.EACCES
+            for message in (ListReplicas(0, 10), FindReplica(1, 1, 0)):
+                await refusal(send(server, message), "needs the cluster key")
+        inbound = limited_connections(t.cluster.leading()._shared.endpoint)
+        assert {connection.peer.role for connection, _ in inbound} == {"client"}
+        await refusal(t.client.cluster_call(GetClusterStatus()), "needs the role monitor")
+        back = SetServerMode(1, ServerMode.IN_SERVICE)
+        async with limited_client(t.cluster, "watch") as monitor:
+            assert len((await monitor.cluster_call(GetClusterStatus())).servers) == 3
+            assert (await send(await t.dial(SERVER, "watch"), GetScrubStatus())).server == 1
+            await refusal(monitor.cluster_call(back), "needs the role operator")
+            for message in (GetChunks(1, 0, 1), RegisterOpens(monitor.session, (1,))):
+                await refusal(monitor.cluster_call(message), "needs the role volume")
+        async with limited_client(t.cluster, "ops") as operator:
+            await operator.cluster_call(back)
+            assert (await take(operator, b"nightly")).name == b"nightly"
+
+    play(tmp_path, scenario)
 
 
 def test_a_session_belongs_to_its_credential(tmp_path):
+    async def scenario(t):
+        await t.another("other")
+        master = await t.dial(name="other")
+        own = (await send(master, OpenSession("other", OURS))).session
+        for session in (t.admin.session, t.client.session):
+            for message in (
+                CloseSession(session),
+                RegisterOpens(session, ()),
+                InheritLocks(own, session, ()),
+            ):
+                await refusal(send(master, message), f"{session:#x} is not known")
+        await send(master, CloseSession(own))
+        tables = t.cluster.leading().tables
+        assert list(credentials.sessions(tables)) == [(t.client.session, t.credential)]
+
+    play(tmp_path, scenario)
+
+
+def test_connections_and_sessions_are_bounded(tmp_path, expected_logs):
+    expected_logs("too many connections")
+
+    async def scenario(t):
+        await t.another("few", limits=RateLimits(connections=1))
+        for address in (SERVER, ""):
+            connection = await t.dial(address, "few")
+            assert (await refusal(t.dial(address, "few"), "too many connections")).retryable
+        for _ in range(2):
+            await send(connection, OpenSession("few", OURS))
+        await refusal(send(connection, OpenSession("few", OURS)), "has 2 sessions")
+
+    play(tmp_path, scenario)
+
+
+def test_there_are_no_credentials_below_their_level(tmp_path, monkeypatch):
+    monkeypatch.setattr(upgrade, "HIGHEST", TENANTS - 1)
+
     async def scenario(cluster):
         async with cluster.client() as admin:
-            volume = await make_volume(admin, b"acme")
-            made = await make_credential(cluster, admin, "build", volume)
-            async with limited_client(cluster, "build") as client:
-                assert client.root_inode == volume
-                assert credentials.of_session(cluster.leading().tables, client.session) == made
-                await write_file(client, b"a", b"small")
-                assert await read_file(client, b"a") == b"small"
+            await cluster.world.clock.sleep(3)
+            create = CreateCredential(Credential("watch", 1, Role.MONITOR), Verifier())
+            await refusal(admin.cluster_call(create), "until all servers run dfs 0.12.0")
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
+
+
+def test_a_process_keeps_its_credential_and_refuses_a_damaged_one(tmp_path, expected_logs):
+    expected_logs("needs a restart", required=True)
+    path, line = tmp_path / "key", credential_line("build", bytes(32))
+    path.write_bytes(line + b"\r\n")
+    keyring = Keyring.load(str(path))
+    path.write_bytes(credential_line("another", bytes(32)))
+    keyring.refresh()
+    assert keyring.keys == (line,)
+    path.write_bytes(line[:-5])
+    with pytest.raises(Failure, match="its credential is damaged"):
+        Keyring.load(str(path))

@@ -130,12 +130,14 @@ class Copies:
         async with aclosing(pieces):
             async for at, data in pieces:
                 about = target.handle, 1, generation, at, piece_checksums(data, at), chain[1:]
-                message = WriteChunk(*about, create=not blocks, session=self._session.number)
+                message = WriteChunk(
+                    *about, create=not blocks, session=self._session.number, token=target.token
+                )
                 answer = await self._call(source, target, message, data)
                 assert isinstance(answer, ChunkChanged)
                 blocks = answer.blocks
         if blocks:
-            await self._call(source, target, SyncChunk(target.handle, 1, chain[1:]))
+            await self._call(source, target, SyncChunk(target.handle, 1, chain[1:], target.token))
         return blocks
 
     async def bases(self, location: ChunkLocation, with_data: int) -> dict[int, int]:
@@ -159,7 +161,7 @@ class Copies:
         A snapshot lets writers go on before it has synced its chunks, and no later fsync looks at
         a base. A chunk that cannot be synced at once is copied, which needs only one replica.
         """
-        question = ReadTable(location.handle, location.version, location.recipe)
+        question = ReadTable(location.handle, location.version, location.recipe, location.token)
         table = await ask_any(self._shared, location, question)
         if table is None or (location.recipe is None and not await self._sync(location)):
             return 0
@@ -173,7 +175,7 @@ class Copies:
         try:
             await shared.pool.call(
                 chain[0],
-                SyncChunk(location.handle, location.version, chain[1:]),
+                SyncChunk(location.handle, location.version, chain[1:], location.token),
                 timeout_s=shared.limits.slow_timeout_s,
                 silence_s=shared.limits.data_timeout_s,
             )

@@ -94,6 +94,7 @@ class FanOut:
             shared.hard
             and shared.sessions.level >= FAN_OUT
             and shared.leases.valid()
+            and not shared.sessions.rate_limits.bytes_per_s  # a refusal would cost a resync
             and not self._session.is_over
             and shared.env.clock.monotonic() >= self._paused_until
         )
@@ -115,7 +116,13 @@ class FanOut:
         limits, calls = self._shared.limits, []
         failed: Failed = []
         about = location.handle, location.version, location.generation
-        message = WriteChunk(*about, chain=(), session=self._session.number, **fields_of(packets))
+        message = WriteChunk(
+            *about,
+            chain=(),
+            session=self._session.number,
+            token=location.token,
+            **fields_of(packets),
+        )
         payload = [buffer for packet in packets for buffer in packet.buffers]
         slow_s, silent_s = limits.slow_timeout_s, limits.data_timeout_s
         for replica, connection in links:

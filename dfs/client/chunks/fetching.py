@@ -38,7 +38,7 @@ class ChunkFetcher:
         salt = location.handle if is_packed else self._locations.inode + location.index
         replicas = self._shared.servers.order(location.replicas, salt, is_packed=is_packed)
         message = ReadChunk(
-            location.handle, location.version, offset, length_bytes, location.recipe
+            location.handle, location.version, offset, length_bytes, location.recipe, location.token
         )
         failures: list[Failure] = []
         for replica in replicas:
@@ -114,4 +114,6 @@ async def report_damage(shared: Shared, replica: Replica, read: ReadChunk) -> No
         text = "%s: cannot report damage to %s: %s"
         log.info(text, shared.env.name, replica.address, error.message)
         return
-    connection.notify(CheckBlocks(read.handle, read.version, read.offset, read.length_bytes))
+    connection.notify(
+        CheckBlocks(read.handle, read.version, read.offset, read.length_bytes, read.token)
+    )

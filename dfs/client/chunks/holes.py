@@ -52,7 +52,9 @@ async def stored_blocks(shared: Shared, chunk: ChunkLocation) -> int | None:
     """Return the blocks for which the chunk itself stores data; None if no replica answers."""
     if chunk.fresh:
         return 0
-    received = await ask_any(shared, chunk, GetDataMap(chunk.handle, chunk.version, chunk.recipe))
+    received = await ask_any(
+        shared, chunk, GetDataMap(chunk.handle, chunk.version, chunk.recipe, chunk.token)
+    )
     return None if received is None else bitmaps.decode(received.message.blocks)
 
 

@@ -105,6 +105,8 @@ class LocalReplicas:
     @property
     def usable(self) -> bool:
         """Whether servers may be asked."""
+        if self._sessions.credential is not None:
+            return False
         return self._limits.local_replicas > 0 and self._sessions.level >= FROM_LEVEL
 
     @property

@@ -283,7 +283,9 @@ class ChunkLocations:
         )
         if not await self._shared.local.allocate(operation, others):
             return None
-        location = ChunkLocation(index, reserved.handle, 1, 0, reserved.replicas, fresh=True)
+        location = ChunkLocation(
+            index, reserved.handle, 1, 0, reserved.replicas, fresh=True, token=reserved.token
+        )
         self._known[index] = location
         return location
 

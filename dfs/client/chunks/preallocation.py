@@ -86,7 +86,10 @@ class ChunkPreallocator:
                 lambda: TakeChunks(session.number, count, avoid), ChunksTaken
             )
         until = self._env.clock.monotonic() + self._limits.place_s
+        tokens = taken.tokens or (b"",) * len(taken.chains)
         return [
-            PreallocatedChunk(taken.first_handle + number, chain, taken.wanted, until)
+            PreallocatedChunk(
+                taken.first_handle + number, chain, taken.wanted, until, tokens[number]
+            )
             for number, chain in enumerate(taken.chains)
         ]

@@ -63,7 +63,7 @@ async def block_table(
 
 async def _stored(shared: Shared, chunk: ChunkLocation, blocks: int) -> dict[int, int]:
     """Return the stored checksums of those of the `blocks` that are whole and sound."""
-    question = ReadTable(chunk.handle, chunk.version, chunk.recipe)
+    question = ReadTable(chunk.handle, chunk.version, chunk.recipe, chunk.token)
     received = await ask_any(shared, chunk, question) if blocks else None
     if received is None:
         return {}

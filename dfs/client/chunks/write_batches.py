@@ -170,4 +170,6 @@ class WriteBatches:
 
 def _described(write: _Write) -> FirstData:
     location, packet = write.location, write.packet
-    return FirstData(location.handle, location.version, packet.length_bytes, packet.checksums())
+    return FirstData(
+        location.handle, location.version, packet.length_bytes, packet.checksums(), location.token
+    )

@@ -33,7 +33,7 @@ from typing import Any
 
 import trio
 
-from dfs.chunk import bitmaps
+from dfs.chunk import bitmaps, tokens
 from dfs.chunk.checksums import piece_checksums
 from dfs.client.chunks.copy_on_write import FULL_FOR_S, Copies
 from dfs.client.chunks.first_writes import PIECE_BYTES, Change, FirstWrites, split_block
@@ -42,7 +42,7 @@ from dfs.client.chunks.packet import Packet, fields_of
 from dfs.client.chunks.probes import SILENT, find_silent, probe
 from dfs.client.chunks.reader import ChunkReader
 from dfs.client.shared import Shared
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, os_failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import (
     ChunkChanged,
@@ -251,6 +251,11 @@ class ChunkWriter:
         find = self._locations.for_write if request.allocates else self._locations.for_read
         while True:
             location = await find(request.index)
+            if location is not None and _lacks_token(location, request):
+                await self._locations.refetch(location)
+                location = await find(request.index)
+                if location is not None and _lacks_token(location, request):
+                    raise os_failure(errno.EACCES, f"inode {self._locations.inode}")
             if location is None or not request.changes:
                 return location
             if not location.shared:
@@ -282,7 +287,8 @@ class ChunkWriter:
                 await self._until_valid()
                 self._must_go_on()
                 await self._probe_suspects(location)
-                if location.cut_bytes is not None and not location.shared:
+                is_writable = not location.shared and not tokens.is_read_only(location.token)
+                if location.cut_bytes is not None and is_writable:
                     location = await self._truncate(location, request.change)
                     if request.changes:
                         return False  # the masters have to know of the truncation first
@@ -314,6 +320,7 @@ class ChunkWriter:
             "chain": _chain(location)[1:],
             "create": self._locations.is_fresh(location),
             "session": self._session.number,
+            "token": location.token,
         }
 
     async def _call(
@@ -555,6 +562,11 @@ class ChunkWriter:
         return Failure(last.code, text, errno=reason)
 
 
+def _lacks_token(location: ChunkLocation, request: _Request) -> bool:
+    """Whether the request changes replicas, and the leader has only allowed reading them."""
+    return request.changes and not location.shared and tokens.is_read_only(location.token)
+
+
 def _chain(location: ChunkLocation) -> tuple[str, ...]:
     """Return the addresses to write along. Raises Failure when one is not known."""
     chain = tuple(replica.address for replica in location.replicas)
@@ -567,7 +579,7 @@ def _chain(location: ChunkLocation) -> tuple[str, ...]:
 
 
 def _sync_of(location: ChunkLocation) -> SyncChunk:
-    return SyncChunk(location.handle, location.version, _chain(location)[1:])
+    return SyncChunk(location.handle, location.version, _chain(location)[1:], location.token)
 
 
 def _check_syncs(location: ChunkLocation, request: _Request) -> None:

@@ -61,7 +61,9 @@ class TableFetcher:
         return tables
 
     async def _ask(self, replica: Replica, chunks: list[ChunkLocation]) -> tuple[bytes, ...]:
-        wanted = tuple(ReadTable(chunk.handle, chunk.version, chunk.recipe) for chunk in chunks)
+        wanted = tuple(
+            ReadTable(chunk.handle, chunk.version, chunk.recipe, chunk.token) for chunk in chunks
+        )
         try:
             received = await self._pool.call(
                 replica.address, ReadTables(wanted), timeout_s=self._timeout_s

@@ -69,6 +69,7 @@ class CommitQueue:
     ) -> None:
         self._env, self._limits, self._sender, self._on_over = env, limits, sender, on_over
         self._loss = loss
+        self.most_changes = limits.behind_changes  # fewer under a rate limit
         self._waiting: deque[_Change] = deque()
         self._bytes = 0
         self.added = self.done = 0  # changes, since the session began
@@ -111,7 +112,7 @@ class CommitQueue:
     def is_full(self) -> bool:
         """Whether so much is waiting that no more may be added before `wait_for_space` returns."""
         limits = self._limits
-        return len(self._waiting) > limits.behind_changes or self._bytes > limits.behind_bytes
+        return len(self._waiting) > self.most_changes or self._bytes > limits.behind_bytes
 
     async def wait_for_space(self) -> None:
         """Return when so little is waiting that more may be added."""

@@ -24,9 +24,10 @@ import trio
 
 from dfs.client.meter import ClientMeter
 from dfs.config import Client
-from dfs.errors import LANDING, LEADS, Code, Failure
+from dfs.errors import LANDING, LEADS, THROTTLED, Code, Failure
 from dfs.messages.cluster import GetMasters, Masters
 from dfs.rpc import Connection, Pool
+from dfs.rpc.admission import CROWDED, REVOKED
 from dfs.rpc.codec import Message
 from dfs.rpc.master_addresses import KnownMasters
 from dfs.rpc.retry import Backoff, retry
@@ -167,6 +168,9 @@ class Leader:
         async def recover(failure: Failure) -> None:
             if self._is_final(failure, attempts):
                 raise failure
+            if failure.detail == THROTTLED:  # the leader has waited before it said so
+                backoff.extend()
+                return
             self._note_failure(failure)
             if _is_postponed(failure):
                 self._log_postponed(failure, attempts)
@@ -192,6 +196,8 @@ class Leader:
         if failure.code is not Code.UNAUTHENTICATED:
             attempts.strangers.clear()
             return not failure.retryable
+        if failure.detail == REVOKED:
+            return True
         attempts.strangers.add(attempts.address)
         asked = attempts.strangers if self._has_met_one else attempts.asked
         return asked.issuperset(self._masters.all)
@@ -274,6 +280,8 @@ class Leader:
 
 def _is_postponed(failure: Failure) -> bool:
     """Whether the leader itself has answered that it cannot serve the request now."""
+    if failure.detail == CROWDED:  # any master may say so
+        return False
     return failure.code is Code.OVERLOADED or failure.detail == LEADS
 
 

@@ -108,6 +108,7 @@ class PreallocatedChunk:
     replicas: tuple[Replica, ...]
     wanted: int
     until: float  # monotonic
+    token: bytes = b""
 
 
 @dataclass(slots=True)

@@ -36,7 +36,7 @@ from dfs.config import ClientLimits, Rpc
 from dfs.errors import REPORT_AGAIN, Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes, Done, Refused
-from dfs.messages.credentials import Credential
+from dfs.messages.credentials import Credential, RateLimits
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import (
     Answer,
@@ -64,6 +64,7 @@ from dfs.messages.operations import (
     TakeRoom,
 )
 from dfs.rpc import Connection
+from dfs.rpc.admission import REVOKED
 from dfs.rpc.codec import encode
 from dfs.rpc.retry import Backoff
 from dfs.rpc.wrong_cluster import difference
@@ -137,6 +138,8 @@ class Sessions:
         self.patience_s = math.inf  # of callers, while the masters commit nothing
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
         self.leader_passes_sizes = False
+        self.rate_limits = RateLimits()  # of the credential
+        self.on_rate_limits: Callable[[], None] = lambda: None
         self.other_cluster = ""  # one line, if the configuration names another one
 
     @property
@@ -482,6 +485,9 @@ class Sessions:
             text = f"session {session.number:#x} has lost its file locks"
             raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
         self.level = max(self.level, registered.level)
+        if registered.limits is not None:
+            self.rate_limits = registered.limits
+            self.on_rate_limits()
         self.leader_passes_sizes = registered.passes_sizes
         self.use_report_s, self.audits = registered.use_report_s, registered.audits
         self.serves_until_ns, self.promotions = registered.serves_until_ns, registered.promotions
@@ -528,6 +534,10 @@ class Sessions:
         except Failure as failure:
             if failure.code is Code.NO_SESSION:
                 self.lose(session)
+            elif failure.detail == REVOKED:
+                if session.number:
+                    log.error("%s: %s", self._env.name, failure.message)
+                self.lose(session)  # programs must not wait for writes that can never succeed
             else:
                 log.warning("%s: session not kept alive: %s", self._env.name, failure.message)
 

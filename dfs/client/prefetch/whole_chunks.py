@@ -17,7 +17,7 @@ from dfs.client.chunks.batched_reads import read_chunks
 from dfs.client.chunks.fetching import report_damage
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
-from dfs.messages.batched_reads import ChunksUsed, ReadChunks
+from dfs.messages.batched_reads import READS_MAX, ChunksUsed, ReadChunks
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.metadata import ChunkLocation, Replica
 
@@ -34,7 +34,9 @@ class Chunk:
 
     def read(self) -> ReadChunk:
         location = self.location
-        return ReadChunk(location.handle, location.version, 0, self.size_bytes, location.recipe)
+        return ReadChunk(
+            location.handle, location.version, 0, self.size_bytes, location.recipe, location.token
+        )
 
 
 def is_plain(location: ChunkLocation, size_bytes: int) -> bool:
@@ -99,12 +101,22 @@ async def _ask(shared: Shared, server: Replica, chunks: Sequence[Chunk], ahead: 
 
 async def report_use(shared: Shared, chunks: Sequence[ChunkLocation]) -> None:
     """Tell servers that prefetched chunks were read, so that busy ones stay unpacked."""
-    handles: dict[Replica, list[int]] = {}
+    by_server: dict[Replica, list[ChunkLocation]] = {}
     for chunk in chunks:
         # As for packed chunks, all clients choose the same server.
         for server in shared.servers.order(chunk.replicas, chunk.handle, is_packed=True)[:1]:
-            handles.setdefault(server, []).append(chunk.handle)
-    for server, used in handles.items():
+            by_server.setdefault(server, []).append(chunk)
+    for server, used in by_server.items():
         with suppress(Failure):
             connection = await shared.pool.get_within(server.address, shared.limits.read_timeout_s)
-            connection.notify(ChunksUsed(tuple(used)))
+            for first in range(0, len(used), READS_MAX):
+                connection.notify(_use_of(used[first : first + READS_MAX]))
+
+
+def _use_of(chunks: Sequence[ChunkLocation]) -> ChunksUsed:
+    reads = (
+        ReadChunk(one.handle, one.version, 0, 0, one.recipe, one.token)
+        for one in chunks
+        if one.token
+    )
+    return ChunksUsed(tuple(one.handle for one in chunks), tuple(reads))

@@ -1,0 +1,86 @@
+"""Rate limits slow a credential's clients down together, and cause no errors."""
+
+import trio
+
+from dfs.errors import THROTTLED, Failure
+from dfs.messages.common import ROOT
+from dfs.messages.credentials import LimitCredential, RateLimits
+from dfs.messages.metadata import StatFs
+from dfs.messages.operations import MakeDirectory
+from tests.credentials.tenant import play, refusal, send
+from tests.support.scenarios import content, read_file, write_file
+from tests.support.sim_credentials import limited_client
+from tests.support.sim_snapshots import take
+
+MIB = 1 << 20
+
+
+def test_clients_share_the_requests_of_their_credential(tmp_path):
+    async def make_many(client, name):
+        top = await client.perform(MakeDirectory(client.root_inode, name, 0o755, ROOT))
+        for number in range(150):
+            await client.perform(MakeDirectory(top.inode, b"%d" % number, 0o755, ROOT))
+        await client.commit()
+
+    async def scenario(t):
+        began = t.clock.monotonic()
+        async with (
+            limited_client(t.cluster, "build", "second") as second,
+            trio.open_nursery() as both,
+        ):
+            both.start_soon(make_many, t.client, b"a")
+            both.start_soon(make_many, second, b"b")
+            await t.clock.sleep(1)
+            await take(t.admin, b"meanwhile")
+        assert 300 / 50 - 1 < t.clock.monotonic() - began < 300 / 50 + 3
+        await refusal(t.admin.cluster_call(LimitCredential("build", RateLimits(1))), "lowest limit")
+        await t.admin.cluster_call(LimitCredential("build", RateLimits()))
+        began = t.clock.monotonic()
+        await make_many(t.client, b"c")
+        assert t.clock.monotonic() - began < 1
+
+    play(tmp_path, scenario, limits=RateLimits(requests_per_s=50))
+
+
+def test_a_burst_beyond_the_limit_is_refused(tmp_path):
+    async def scenario(t):
+        master, refused = await t.dial(), []
+
+        async def ask():
+            try:
+                await send(master, StatFs(t.credential.volume))
+            except Failure as failure:
+                refused.append(failure.detail)
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(200):
+                nursery.start_soon(ask)
+        assert set(refused) == {THROTTLED}
+        assert 175 <= len(refused) < 190
+
+    play(tmp_path, scenario, limits=RateLimits(requests_per_s=20))
+
+
+def test_the_limit_on_bytes_holds_for_all_servers_together(tmp_path):
+    data = content(1, 2 * MIB)
+    names = [b"%d" % number for number in range(6)]
+
+    async def check(client, name):
+        assert await read_file(client, name) == data
+
+    async def scenario(t):
+        began = t.clock.monotonic()
+        async with trio.open_nursery() as nursery:
+            for name in names:
+                nursery.start_soon(write_file, t.client, name, data)
+            await t.clock.sleep(3)
+            await take(t.admin, b"meanwhile")
+        async with (
+            limited_client(t.cluster, "build", "reader") as reader,
+            trio.open_nursery() as nursery,
+        ):
+            for name in names:
+                nursery.start_soon(check, reader, name)
+        assert 18 < t.clock.monotonic() - began < 36  # for 24 MiB
+
+    play(tmp_path, scenario, limits=RateLimits(bytes_per_s=MIB))
