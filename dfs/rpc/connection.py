@@ -67,7 +67,7 @@ class Connection:
         self.credential = introduction.credential  # of the peer; None: it has the cluster key
         self.description = introduction.description
         self.load = Load()  # a server replaces it by that of the client
-        self._admission = None if self.credential is None else admission
+        self.admission = None if self.credential is None else admission
         self.is_encrypted = isinstance(stream, EncryptedStream)
         self.is_worn = False  # new calls should use another connection
         self._dialled = dialled
@@ -78,7 +78,7 @@ class Connection:
         self._heard_first = inbox.receives
         self._outbox = Outbox(stream, limits.max_queued_bytes, endpoint.env.clock.monotonic)
         self._calls = Calls(min(limits.max_in_flight, introduction.max_in_flight))
-        self._service = Service(self, endpoint, handlers, self._admission)
+        self._service = Service(self, endpoint, handlers)
         self._frame_limits = FrameLimits(limits.max_header_bytes, limits.max_payload_bytes)
         self._clock = endpoint.env.clock
         self._meter = endpoint.meter

@@ -28,7 +28,6 @@ from dfs.runtime.clock import Clock
 from dfs.runtime.network import Buffer
 
 if TYPE_CHECKING:
-    from dfs.rpc.admission import Admission
     from dfs.rpc.connection import Connection
 
 log = logging.getLogger(__name__)
@@ -96,14 +95,8 @@ async def at_work(clock: Clock, request: Request, work: Awaitable[T]) -> T:
 class Service:
     """The handlers of one connection, and their running tasks."""
 
-    def __init__(
-        self,
-        connection: Connection,
-        endpoint: Endpoint,
-        handlers: Handlers,
-        admission: Admission | None = None,
-    ) -> None:
-        self._admission = admission  # set if the connection is limited
+    def __init__(self, connection: Connection, endpoint: Endpoint, handlers: Handlers) -> None:
+        self._admission = connection.admission  # set if the connection is limited
         self._connection = connection
         self._handlers = handlers
         self._endpoint = endpoint
