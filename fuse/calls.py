@@ -206,7 +206,8 @@ def put_back(request: bytes) -> None:
 
 def set_root(inode: int) -> None:
     """Have requests about the mount's root name this inode."""
-    _compiled.set_root(inode)
+    if _calls is not None:
+        _calls.set_root(inode)
 
 
 def first_request() -> int:

@@ -21,7 +21,7 @@ import math
 import os
 import sys
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -40,9 +40,10 @@ from dfs.namespace import snapshot_inodes
 from dfs.runtime import Env
 from fuse import mountpoints, systemd, waiter
 from fuse.backend import Backend
-from fuse.calls import Calls, never_block
+from fuse.calls import Calls, never_block, set_root
 from fuse.invalidation import MountedKernel
 from fuse.kernel_cache import KernelCache
+from fuse.mapped_users import MappedOperations
 from fuse.memory import trim_when_idle
 from fuse.metrics import FuseMeter
 from fuse.operations import Operations
@@ -109,13 +110,28 @@ async def run(
         # the directory below it.
         prepare_mountpoint(place.mountpoint)
         client.snapshots_name = place.snapshots
-        mounting = Mounting(env, client, config.mount, place, hurry)
+        operations: Callable[..., Operations] = Operations
+        if client.rights is not None or client.root_inode != place.root:
+            place = _for_volume(place, client)
+            operations = MappedOperations
+        mounting = Mounting(env, client, config.mount, place, hurry, operations)
         client.shared.leases.caches = mounting.kernel_cache
         async with trio.open_nursery() as nursery:
             await nursery.start(_monitor(env, config, client, mounting).run)
             known = None if client.shared.sessions.id else client.known
             await mounting.serve(stop, on_ready, known)
             nursery.cancel_scope.cancel()
+
+
+def _for_volume(place: MountOptions, client: Client) -> MountOptions:
+    """Have the mount show the volume of the client's credential."""
+    credential = client.shared.sessions.credential  # unknown until a master has answered
+    if credential is not None and not credential.volume:
+        text = f"the credential {credential.name!r} opens no volume: mount with one that does"
+        raise Failure(Code.CONFIG, text)
+    set_root(client.root_inode)
+    added = {"ro"} if credential is not None and credential.read_only else set()
+    return replace(place, root=client.root_inode, kernel_options=place.kernel_options | added)
 
 
 def _monitor(env: Env, config: configuration.Client, client: Client, mounting: Mounting) -> Monitor:
@@ -311,6 +327,9 @@ class Mounting:
             about = f"cannot mount at {self._place.mountpoint}: {error}"
             raise Failure(Code.ERRNO, about, errno=errno.EPERM) from None
         lacking = self._calls.lacking()
+        if lacking and self._place.root != pyfuse3.ROOT_INODE:
+            pyfuse3.close()
+            raise Failure(Code.CONFIG, f"this installation cannot mount a volume: {lacking}")
         if lacking and self._place.local_locks:
             log.warning("locks, fallocate, holes and flags are the kernel's own: %s", lacking)
         elif lacking:

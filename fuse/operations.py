@@ -567,7 +567,7 @@ class Operations(pyfuse3.Operations):
         """The list of snapshots, if a look-up of its name has found no entry."""
         if failure.errno != errno.ENOENT:
             return None
-        return await listing_at(self._backend, directory, name, self._snapshots)
+        return await listing_at(self._backend, directory, name, self._snapshots, self.root.inode)
 
     @killable
     async def _attributes(self, inode: int) -> Attributes:

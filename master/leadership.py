@@ -23,6 +23,8 @@ are:
     audit         moves the records of the audit trail into files
     search        knows which search processes run
     snapshots     takes and removes them, as asked or scheduled
+    access        confines credentials to their volumes
+    usage         counts who fills the cluster
     mirror        serves a second site, or follows one
     recovery      rebuilds the chunk map after a loss of all masters
     checking      runs `dfs fsck`
@@ -71,6 +73,8 @@ from dfs.messages.metadata import CloseInode, GetChunks, OpenInode, RegisterOpen
 from dfs.messages.names import GetNames
 from dfs.messages.snapshots import GetParents, ListTouched, ReadEntries
 from dfs.rpc import Handlers, Pool, Request
+from master.access.service import VolumeAccess
+from master.access.volumes import VolumeService
 from master.check.service import CheckService
 from master.chunks.deletions import Deletions
 from master.chunks.disaster_recovery import Recovery
@@ -112,6 +116,7 @@ from master.state import queries
 from master.state.mirror.records import must_be_whole
 from master.timekeeping import Timekeeping
 from master.upgrade import Upgrade
+from master.usage.service import UsageService
 
 # Accepted without a lease: these messages are true whoever leads.
 _LEASE_FREE = (Heartbeat, CloseInode)
@@ -156,6 +161,18 @@ class Leadership:
         self.packs = PackService(shared, self.chunkservers, self.resync, self.repair)
         self.idleness = Idleness(shared, self.leases)
         self._connect_packs()
+        self.usage = UsageService(shared, self.leases, self.chunkservers)
+        self.access = VolumeAccess(
+            shared,
+            self.sessions,
+            self.leases,
+            self.chunkservers,
+            lock_table=self.lock_table,
+            trash=self.trash,
+            retention=self.usage.retention,
+            want_names=self._names.want,
+        )
+        self.locks.limited_locks = self.access.returned_locks
         self.checking = CheckService(shared, self.chunkservers, self.leases, self.answer)
         self.checking.rewrite = self.packs.upkeep.rewrite
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)
@@ -192,6 +209,7 @@ class Leadership:
         operations = self._operations = Operations(
             shared, self.sessions, self.leases, self.chunkservers, self.resync, self.repair
         )
+        operations.limited = self.access.checked
         operations.on_class_set = self.packs.wake
         operations.frees_space = self.trash.limits.frees_space_for_names
         return {
@@ -218,6 +236,8 @@ class Leadership:
             **self.mirror.class_handlers(self.packs),
             **self._timekeeping.handlers(),
             **AccessTimes(shared, self.leases).handlers(),
+            **self.usage.handlers(),
+            **VolumeService(shared, self.leases, self.access.space).handlers(),
             **QuotaOverview(shared).handlers(),
             **LocksOverview(shared, self.locks, self.lock_table).handlers(),
             **Overview(shared, self.sessions, self.leases).handlers(),
@@ -237,6 +257,9 @@ class Leadership:
         if handler is None:
             text = f"{self._env.name} does not take {message.__name__}"
             raise Failure(Code.BAD_MESSAGE, text)
+        credential = request.connection.credential
+        if credential is not None:
+            return self.access.answer(credential, handler, request)
         return handler(request)
 
     async def run(self) -> None:
@@ -264,6 +287,9 @@ class Leadership:
                 nursery.start_soon(self.audit.job.run)
                 nursery.start_soon(self.snapshots.run)
                 nursery.start_soon(self.mirror.run)
+                nursery.start_soon(self.access.run)
+                nursery.start_soon(self.usage.job.run)
+                nursery.start_soon(self.usage.retention.job.run)
                 nursery.start_soon(self.upgrade.run)
                 nursery.start_soon(self._timekeeping.run)
                 nursery.start_soon(self._drain.run, pool)

@@ -15,9 +15,9 @@ def new_number(random: Random) -> int:
     return int.from_bytes(random.token(8)) >> 1 or 1
 
 
-def new_secret(random: Random, name: str) -> bytes:
+def new_secret(random: Random, name: str, volume: int = 0) -> bytes:
     """Return the line of a new credential's key file."""
-    return credential_line(name, random.token(credential_proofs.KEY_BYTES))
+    return credential_line(name, random.token(credential_proofs.KEY_BYTES), volume)
 
 
 def verifier_of(secret: bytes) -> Verifier:

@@ -23,7 +23,7 @@ ASK_S = 1.0
 _CHANGING = re.compile(
     r"(s3 \w+|web share|user( provider)?|node|disk|clock|session|quota|snapshot|mirror|class|scrub"
     r"|master|meta|audit|search|web mail) (?!list|status|run|diff|export|show|find|check|dumps)\w+"
-    r"|web links|trash (empty|keep)"
+    r"|volume (create|remove)|web links|trash (empty|keep)"
 )
 _SECRET = ("secret", "password", "token")
 _SECRET_IN_URL = re.compile(r"(?<=://)[^/\s]*(?=@)|(?<=\?)\S+")

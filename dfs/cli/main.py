@@ -74,6 +74,8 @@ SECTIONS: dict[str, dict[str, str]] = {
         "session": "Clients: list, drop one that does not answer.",
         "lease": "What clients hold, and what they fight over.",
         "quota": "Limit what directories may have.",
+        "volume": "Directories that a client can be limited to: create, list, remove.",
+        "usage": "Who fills the cluster, and when it will be full.",
         "snapshot": "The whole file system at one moment: create, list, diff, schedule.",
         "mirror": "A read-only copy at a second site: run, follow, status, promote.",
         "class": "Storage classes: deduplicate, compress, code and encrypt data at rest.",

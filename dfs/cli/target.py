@@ -133,6 +133,7 @@ async def _on_cluster(
     caller = acting_user()
     description = f"dfs command line, pid {os.getpid()}"
     async with open_client(env, settings, description, sync=False) as client:
+        caller = client.act_for(caller)
         tree = Tree(client, caller)
         if client.shared.sessions.other_cluster:
             remark(f"warning: {client.shared.sessions.other_cluster}")

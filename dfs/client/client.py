@@ -23,11 +23,12 @@ from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.open_file import OpenFile
 from dfs.client.files import Files
 from dfs.client.masters.session import ClientSession, expired
+from dfs.client.rights import ClientRights
 from dfs.client.rows.reader import by_halves
 from dfs.client.snapshot_names import link_target
-from dfs.config.key_file import Keyring
+from dfs.config.key_file import Keyring, credential_volume
 from dfs.errors import Code, Failure, ignoring
-from dfs.layout import CONTENTS_MAX_BYTES
+from dfs.layout import CONTENTS_MAX_BYTES, ROOT_INODE
 from dfs.messages.chunks import InspectReplica, ReplicaInfo
 from dfs.messages.common import Attributes, Credentials, Done
 from dfs.messages.identities import ExpectCopyMove
@@ -77,6 +78,15 @@ class Client(Files):
     def session(self) -> int:
         """The session's id; changes when an expired session had to be replaced."""
         return self.shared.sessions.id
+
+    @property
+    def rights(self) -> ClientRights | None:
+        """The limits of this client's credential; None with the cluster key."""
+        return self.shared.leases.rights
+
+    def act_for(self, caller: Credentials) -> Credentials:
+        """Have this client work for one user. Returns as whom its credential lets that user act."""
+        return caller if self.rights is None else self.rights.act_for(caller)
 
     def now_ns(self) -> int:
         """The cluster's time, as this client gives it to changes. It rises with each call."""
@@ -286,7 +296,7 @@ class Client(Files):
 
     async def expect_copy_move(self, rename: Rename) -> None:
         """Tell the masters that copying and removing will take the place of this rename."""
-        if self.shared.sessions.level < IDENTITY:
+        if self.shared.sessions.level < IDENTITY or self.rights is not None:
             return
         uid = rename.caller.uid if rename.caller.actor is None else rename.caller.actor
         with ignoring(Code.ERRNO):
@@ -389,6 +399,8 @@ class Client(Files):
         question = partial(queries.attributes, inode=inode)
         ask = partial(self.shared.rows.ask, question, Wanted(inode))
         row = self.shared.leases.attributes(inode) or await ask()
+        if write and self.rights is not None:
+            self.rights.check_write(inode, row)
         session = self.shared.sessions.current
         if await self.shared.sessions.open_inode(inode):  # it may have changed since
             with self._closing_after_failure(session, inode):
@@ -455,6 +467,8 @@ class Client(Files):
         """
         await self.commit()
         ask, message = self.shared.leader.ask, origin.stamped(message)
+        if self.rights is not None:
+            message = self.rights.mapped(message)
         return await ask(lambda: message, object, retry_for_s=retry_for_s, may_last=may_last)
 
     async def known(self) -> None:
@@ -526,6 +540,7 @@ async def open_client(
             client = Client(env, config, endpoint, nursery, description)
             shared = client.shared
             shared.hard, shared.sync = hard, sync and not writes_behind
+            shared.sessions.root_inode = credential_volume(keyring.first) or ROOT_INODE
             shared.leader.waits_for_landings = hard
             shared.sessions.follows_sizes = follows_sizes
             if not hard:  # one attempt to reach a master may take longer than `retry_for_s`

@@ -35,11 +35,13 @@ class Inodes(Protocol):
 
 
 async def listing_at(
-    inodes: Inodes, directory: int, name: bytes, first: bytes
+    inodes: Inodes, directory: int, name: bytes, first: bytes, root: int = ROOT_INODE
 ) -> Attributes | None:
     """Return the list of snapshots that a name without an entry leads to; `first` usually does."""
-    is_second = name == SECOND_NAME and directory == ROOT_INODE and bool(first)
-    leads_on = name == first or (is_second and await _is_taken(inodes, first))
+    is_second = name == SECOND_NAME and directory == root and bool(first)
+    leads_on = name == first or (is_second and await _is_taken(inodes, first, root))
+    if leads_on and directory == root != ROOT_INODE:  # the leader shows a volume its own list
+        return await inodes.attributes(snapshot_inodes.SNAPSHOTS)
     return await listing_in(inodes, directory) if leads_on else None
 
 
@@ -55,10 +57,10 @@ async def listing_in(inodes: Inodes, directory: int) -> Attributes | None:
     return None
 
 
-async def _is_taken(inodes: Inodes, name: bytes) -> bool:
+async def _is_taken(inodes: Inodes, name: bytes, root: int) -> bool:
     """Whether the root has a real entry of that name."""
     with ignoring(errno.ENOENT):
-        await inodes.lookup(ROOT_INODE, name)
+        await inodes.lookup(root, name)
         return True
     return False
 
@@ -69,7 +71,8 @@ async def link_target(client: Client, link: int, snapshot: bytes) -> bytes:
     It goes up from the directory as getcwd(3) does. Raises ENOENT and ENAMETOOLONG.
     """
     at, up, down = snapshot_inodes.present_of(link), b"../", b""
-    top = SECOND_NAME if await _is_taken(client, client.snapshots_name) else client.snapshots_name
+    is_taken = await _is_taken(client, client.snapshots_name, client.root_inode)
+    top = SECOND_NAME if is_taken else client.snapshots_name
     while True:
         target = up + top + b"/" + snapshot + down
         if len(target) >= PATH_MAX_BYTES:

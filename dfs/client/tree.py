@@ -140,7 +140,7 @@ class Tree:
         if name not in (first, SECOND_NAME):
             return await self._client.lookup(parent, name)
         real = await _or_none(self._client.lookup(parent, name))
-        found = real or await listing_at(self._client, parent, name, first)
+        found = real or await listing_at(self._client, parent, name, first, self._client.root_inode)
         if found is None:
             raise os_failure(errno.ENOENT)
         return found

@@ -10,7 +10,9 @@ mistake. A process that starts takes it for a single key all the same, since a c
 with it for years. A running process keeps the keys that it has.
 
 The file of a credential has one line: "dfs-credential-1", its name, and 64 hexadecimal digits, with
-a space between them. The whole line is the secret. A running process keeps its credential.
+a space between them. That of a volume ends with the volume's inode number, which a mount needs
+before any master answers.
+The whole line is the secret. A running process keeps its credential.
 
 Invariant: a keyring has at least one key. An unusable file changes nothing.
 """
@@ -36,7 +38,8 @@ CREDENTIAL_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 CREDENTIAL_NAME_RULE = "a name has up to 64 letters and digits; after the first, also . _ and -"
 _CREDENTIAL_MAGIC = b"dfs-credential-"
 _CREDENTIAL = re.compile(
-    rb"%s1 (%s) [0-9a-f]{64}" % (_CREDENTIAL_MAGIC, CREDENTIAL_NAME.pattern.encode())
+    rb"%s1 (%s) [0-9a-f]{64}(?: ([0-9]{1,18}))?"
+    % (_CREDENTIAL_MAGIC, CREDENTIAL_NAME.pattern.encode())
 )
 _BYTE_ORDER_MARKS = codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
 
@@ -107,9 +110,16 @@ class Keyring:
         return ""
 
 
-def credential_line(name: str, random_bytes: bytes) -> bytes:
+def credential_line(name: str, random_bytes: bytes, volume: int = 0) -> bytes:
     """Return the contents of a credential's file."""
-    return _CREDENTIAL_MAGIC + f"1 {name} {random_bytes.hex()}".encode()
+    line = _CREDENTIAL_MAGIC + f"1 {name} {random_bytes.hex()}".encode()
+    return line + b" %d" % volume if volume else line
+
+
+def credential_volume(key: bytes) -> int:
+    """Return the inode of the volume that this secret opens; 0 for any other key."""
+    found = _CREDENTIAL.fullmatch(key)
+    return int(found[2] or 0) if found else 0
 
 
 def credential_name(key: bytes) -> str:

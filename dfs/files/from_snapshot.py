@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from dfs.client.tree import require
 from dfs.errors import os_failure
 from dfs.files.content import Version
-from dfs.files.encrypted import RECORD
+from dfs.files.encrypted import RECORD, record_if_encrypted
 from dfs.files.identities import IdentityFinder
 from dfs.files.replacing import FinalName, NewFile
 from dfs.files.user_files import Files, attribute_of
@@ -96,6 +96,8 @@ async def _take_attributes(
         await files.perform(SetAttributes(inode, ROOT, mtime_ns=frozen.mtime_ns))
     own = await attribute_of(client, frozen.inode, RECORD, ROOT) or b""
     present = b"" if old is None else await attribute_of(client, old.inode, RECORD, ROOT) or b""
+    if client.rights is not None and not await record_if_encrypted(files, frozen, None):
+        return  # a credential writes no records, and only ciphertext cannot do without one
     if own or present:
         then = replace(frozen, inode=present_of(frozen.inode))
         record = records(own, then, present, await client.attributes(inode))

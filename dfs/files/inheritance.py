@@ -33,9 +33,13 @@ async def take_after(
 
     If the old file is another user's and may not be written, the new one is the writer's, with the
     same permissions. It keeps the group if the writer is in it. Another group gets no more than all
-    others.
+    others. The same happens if the client's credential cannot give it the old owner and group.
     """
-    if not may(old, files.caller, WRITE) and old.uid != files.caller.uid:
+    is_others = old.uid != files.caller.uid
+    rights = files.client.rights
+    needs_root = is_others or not (old.gid == new.gid or in_group(files.caller, old.gid))
+    lacks_root = needs_root and rights is not None and rights.limits_users
+    if lacks_root or (is_others and not may(old, files.caller, WRITE)):
         gid = old.gid if in_group(files.caller, old.gid) else new.gid
         mode = old.mode & 0o777 if gid == old.gid else for_another_group(old.mode & 0o777)
         await files.perform(SetAttributes(new.inode, ROOT, mode=mode, gid=gid))

@@ -63,7 +63,7 @@ async def remove_if_left(root: Files, directory: int, entry: Listed, judge: Judg
 
 
 async def _lives(client: Client, session: int) -> bool:
-    if session == client.session:
+    if session == client.session or client.rights is not None:  # a credential cannot list sessions
         return True
     found: Sessions = await client.cluster_call(GetSessions(session - 1))
     return bool(found.sessions) and found.sessions[0].session == session

@@ -169,6 +169,8 @@ class NewFile:
     async def take_class(self, storage_class: int) -> None:
         """Give the file that storage class, if it has another one."""
         client, inode = self.files.client, self.attributes.inode
+        if client.rights is not None and key_of(storage_class) in (0, key_of(self._storage_class)):
+            return  # a credential sets no classes, which is an error only if a key would be lost
         if storage_class != self._storage_class:
             await set_class(client, inode, storage_class, ROOT)
             self._storage_class = storage_class

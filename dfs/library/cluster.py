@@ -55,6 +55,7 @@ async def open_cluster(path: str, timeout_s: float | None) -> AsyncIterator[Clus
         settings = dataclasses.replace(settings, limits=limits)
     description = f"Python library, pid {os.getpid()}"
     async with open_client(env, settings, description, sync=False) as client:
+        caller = client.act_for(caller)
         tree = Tree(client, caller)
         yield ClusterBackend(Access(env, client, tree, caller, current_umask(), settings))
 

@@ -51,6 +51,9 @@ _INODE = struct.Struct(">B4I2Q4q5Q2IBQIQI2H")  # followed by the two ACLs
 _U32, _MODE_AT, _LINKS_AT = struct.Struct(">I"), 1, 5
 _SIZE_AT = struct.calcsize(">B4IQ")
 _QUOTA_AT = struct.calcsize(">B4I2Q4q5Q2IBQI")
+_USE = struct.Struct(
+    ">5xI16xQ80xBQ4xQ"
+)  # nlink, size_bytes, contents, blocks and quota of `_INODE`
 _ENTRY = struct.Struct(">BQQ")
 _INDEXED = struct.Struct(">BQ")
 _CONTENTS = struct.Struct(">BQ")
@@ -195,6 +198,14 @@ class Inode(msgspec.Struct, gc=False):
         """The `quota` of an encoded inode. Much faster than decoding it."""
         quota: int = _u64.unpack_from(value, _QUOTA_AT)[0]
         return quota
+
+    @staticmethod
+    def use_of(value: bytes) -> tuple[int, int]:
+        """The quota against which an encoded inode counts, and with how many bytes; or zeros."""
+        links, size_bytes, contents, blocks, quota = _USE.unpack_from(value)
+        if not links or not quota:
+            return 0, 0
+        return quota, _allocated_bytes(size_bytes, blocks, contents) if blocks or contents else 0
 
     @staticmethod
     def attributes_of(number: int, value: bytes) -> Attributes:

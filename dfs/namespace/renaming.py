@@ -112,7 +112,7 @@ def _contains(rows: Rows, tree: Inode, directory: Inode) -> bool:
         return False
     at: Inode | None = directory
     while at is not None and at is not tree:
-        at = None if at.number == ROOT_INODE else rows.find_inode(at.parent)
+        at = None if at.number in (ROOT_INODE, at.parent) else rows.find_inode(at.parent)
     return at is tree
 
 

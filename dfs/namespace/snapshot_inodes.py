@@ -57,10 +57,11 @@ def is_link(inode: int) -> bool:
     return inode >= HISTORY | LINK
 
 
-def listed_in(listing: int, slot: int) -> int:
+def listed_in(listing: int, slot: int, root: int = ROOT_INODE) -> int:
     """Return the inode that stands for the snapshot with that slot in a list of snapshots."""
-    place = in_slot(slot, present_of(listing))
-    return place if listing == SNAPSHOTS else place | LINK
+    if listing == SNAPSHOTS:
+        return in_slot(slot, root)
+    return in_slot(slot, present_of(listing)) | LINK
 
 
 def is_leased(inode: int) -> bool:

@@ -30,9 +30,9 @@ class DiskSpace:
             return False
         return self._has(self._limits.contents_reserve_bytes)
 
-    def has_for_names(self) -> bool:
-        """Whether there is space for more names and attributes."""
-        return self._has(self._limits.names_reserve_bytes)
+    def has_for_names(self, margin: float = 1.0) -> bool:
+        """Whether there is space for more names and attributes, beyond so many reserves."""
+        return self._has(int(margin * self._limits.names_reserve_bytes))
 
     def _has(self, reserve_bytes: int) -> bool:
         free_bytes = min(self._disk.space(self._data_dir).free_bytes, self._store.left_bytes())

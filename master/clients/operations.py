@@ -14,6 +14,7 @@ import msgspec
 
 from dfs.errors import Code, Failure, os_failure
 from dfs.messages.common import Attributes, Done, Refused
+from dfs.messages.credentials import Credential
 from dfs.messages.metadata import (
     CHUNKS_MAX,
     Answer,
@@ -50,6 +51,7 @@ from master.clients.disk_space import DiskSpace
 from master.clients.sessions import LiveSessions
 from master.connections import required
 from master.credentials.clones import CloneSealer
+from master.history.snapshots.taking import accepted
 from master.history.trash_limits import FREE_LEAST
 from master.leases.gate import Gate, Sender, answers_of
 from master.leases.leases import Leases
@@ -59,6 +61,7 @@ from master.state import queries, storage_classes
 from master.state.commands import NumbersTaken, TakeNumbers
 from master.state.mirror import records as mirror
 from master.state.replicas import next_version
+from master.state.reservations import ReserveChunks, ReserveInodes
 
 
 class Operations:
@@ -84,6 +87,8 @@ class Operations:
         # Whether full masters get space soon.
         self.frees_space: Callable[[], bool] = required(lambda: False)
         self.on_class_set: Callable[[], None] = required(lambda: None)
+        # Checks an operation of a session with a credential, which may be a repeated one.
+        self.limited: Callable[[Credential, int, Numbered, bool], Numbered]
 
     def handlers(self) -> Handlers:
         return {
@@ -140,7 +145,10 @@ class Operations:
         message: TakeInodes = request.message
         self._sessions.touch(message.session, self._leases.lease_clock.now())
         mirror.must_be_writable(self._tables)
-        taken = await self._raft.propose(TakeNumbers(message.count))
+        if request.connection.credential is None:
+            taken = await self._raft.propose(TakeNumbers(message.count))
+        else:
+            taken = await self._raft.propose(ReserveInodes(message.session, message.count))
         if not isinstance(taken, NumbersTaken):
             raise Failure(Code.BAD_MESSAGE, f"{message.count} inode numbers cannot be reserved")
         self._leases.note_taken(message.session, taken.first, message.count)
@@ -151,7 +159,11 @@ class Operations:
         self._sessions.touch(message.session, self._leases.lease_clock.now())
         count = max(1, min(message.count, CHUNKS_MAX))
         placed = self._chunkservers.place(count, message.avoid)
-        taken = await self._raft.propose(TakeNumbers(count, handles=True))
+        if request.connection.credential is None:
+            taken = await self._raft.propose(TakeNumbers(count, handles=True))
+        else:
+            command = ReserveChunks(message.session, self._limits.chunk_replicas, placed)
+            taken = accepted(await self._raft.propose(command))
         assert isinstance(taken, NumbersTaken), taken
         known = {server: address for server, address, _ in queries.servers(self._tables)}
         chains = tuple(tuple(Replica(s, known.get(s, "")) for s in chain) for chain in placed)
@@ -194,15 +206,23 @@ class Operations:
                 read_only.check(numbered.operation)
                 if is_mirror and not self._gate.is_repeated(sender.session, numbered.sequence):
                     raise mirror.read_only()
+                checked = self._permitted(sender, numbered)
                 if isinstance(numbered.operation, SetClass):  # older masters cannot decode it
                     storage_classes.must_exist(self._tables, numbered.operation.storage_class)
                 self._check_space(sender.session, numbered)
-                operations.append(self._filled_in(numbered))
+                operations.append(self._filled_in(checked))
             except Failure as error:
                 refused[numbered.sequence] = as_answer(error)
         answers = await self._commit(sender, operations) if operations else {}
         answers |= refused
         return Submitted(tuple(answers[n.sequence] for n in message.operations))
+
+    def _permitted(self, sender: Sender, numbered: Numbered) -> Numbered:
+        credential = sender.connection.credential
+        if credential is None:
+            return numbered
+        is_repeated = self._gate.is_repeated(sender.session, numbered.sequence)
+        return self.limited(credential, sender.session, numbered, is_repeated)
 
     def _check_space(self, session: int, numbered: Numbered) -> None:
         """Raise ENOSPC if the operation could fill the masters' disks.

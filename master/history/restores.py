@@ -9,6 +9,7 @@ First all clients invalidate the rows that will change, as for a repair by `dfs 
 
 from __future__ import annotations
 
+import copy
 import errno
 from collections import deque
 from collections.abc import Sequence
@@ -37,6 +38,7 @@ from master.state.commands import RestoreName
 from master.state.level import level_at_least
 from master.state.trash import TREES_LEVEL, Lost, Note, trees
 from master.state.trash.trees import PART_NS, Restored
+from master.tables import Tables
 
 
 class Restores:
@@ -47,6 +49,12 @@ class Restores:
 
     def handlers(self) -> Handlers:
         return {BringBack: self._bring_back, RestorePage: self._restore_page}
+
+    def seeing(self, tables: Tables) -> Restores:
+        """Return these handlers with another view of the records."""
+        other = copy.copy(self)
+        other._tables = tables
+        return other
 
     async def _bring_back(self, request: Request) -> BroughtBack:
         asked: BringBack = request.message

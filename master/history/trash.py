@@ -6,6 +6,7 @@ and `trash_limits` purges them when their time is over, or earlier.
 
 from __future__ import annotations
 
+import copy
 import errno
 from collections.abc import AsyncIterator, Callable, Container, Iterable, Sequence
 from functools import partial
@@ -49,6 +50,7 @@ from master.shared import Shared
 from master.state import trash, trash_usage
 from master.state.commands import ForgetLost, KeepLost, WakeKept
 from master.state.trash import Found, Lost, Note, records, trees
+from master.tables import Tables
 
 PAGE = 500  # names in an answer
 AT_ONCE = 256  # names that are purged together
@@ -78,6 +80,13 @@ class Trash:
             GetKeep: self._get_keep,
             **self.restores.handlers(),
         }
+
+    def seeing(self, tables: Tables) -> Trash:
+        """Return this service with another view of the records."""
+        other = copy.copy(self)
+        other._tables = tables
+        other.restores = self.restores.seeing(tables)
+        return other
 
     # -- looking
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from dfs.errors import Code, Failure
 from dfs.messages.operations import (
+    CREATING,
     AllocateChunks,
     CloneChunks,
     CommitWrite,
@@ -27,16 +28,18 @@ from dfs.messages.operations import (
     SetAttributes,
     SetClass,
     SetContents,
+    SetXattr,
     Unlink,
     named,
 )
+from dfs.namespace.records import decode_entry, key
 from dfs.rpc.codec import encode
 from dfs.runtime.write_ahead_log import Overlay, in_order, merged
-from master.state import feed, snapshots, trash
+from master.state import feed, quota_use, reservations, snapshots, trash, volumes
 from master.state.commands import ApplyOperations, CommandBatch
 from master.state.machine import StateMachine
 from master.state.transaction import Transaction
-from master.tables import QUOTAS, Tables
+from master.tables import DENTRIES, QUOTAS, Tables
 
 OF_CHUNKS = (AllocateChunks, CloneChunks, CommitWrite, DropReplicas, ReplaceChunk, SetClass)
 COPYING = (Create, MakeDirectory, SetContents, SetAttributes, AllocateChunks, CommitWrite)
@@ -114,7 +117,7 @@ def _without_new_small_files(tables: Tables, command: ApplyOperations) -> ApplyO
 
 
 def _is_plain(tables: Tables, command: ApplyOperations) -> bool:
-    """Whether the operations concern neither chunks, quotas, versions nor snapshots.
+    """Whether the operations concern neither chunks, the limits of quotas, versions nor snapshots.
 
     If the feed is on, they also have to be new small files. Raises if the tables needed for that
     cannot be read.
@@ -129,10 +132,35 @@ def _is_plain(tables: Tables, command: ApplyOperations) -> bool:
     least_inode = catalog.next_inode if catalog.newest else 0  # lower ones are in a snapshot
     if least_inode and any(inode < least_inode for one in operations for inode in named(one)):
         return False
-    if next(tables.scan(QUOTAS), None) is not None:
+    if next(tables.scan(QUOTAS), None) is not None and not _are_quotas_plain(tables, command):
         return False
     unlinks = [one for one in operations if isinstance(one, Unlink)]
     return not unlinks or trash.are_first_losses(tables, unlinks, least_inode)
+
+
+def _are_quotas_plain(tables: Tables, command: ApplyOperations) -> bool:
+    """Whether the operations only count against quotas. Reads all records that this needs."""
+    inodes: dict[int, None] = {}
+    created = {numbered.number for numbered in command.operations}
+    for numbered in command.operations:
+        operation = numbered.operation
+        if isinstance(operation, CREATING):
+            inodes[operation.parent] = None
+        elif isinstance(operation, (SetContents, SetAttributes, SetXattr)):
+            inodes[operation.inode] = None
+        elif isinstance(operation, Unlink):
+            entry = tables.get(DENTRIES, key(operation.parent) + operation.name)
+            inodes[operation.parent] = None
+            inodes[0 if entry is None else decode_entry(entry)[0]] = None
+        else:
+            return False
+    transaction = Transaction(Scratch(tables), 0)
+    reservations.inode_ranges(tables, command.session)
+    for tag in dict.fromkeys(volumes.tag_of(tables, one) for one in inodes if one not in created):
+        quota_use.reservation_of(transaction, command.session, tag)
+        list(quota_use.chain(tables, tag))
+        list(volumes.tags_from(tables, tag))
+    return True
 
 
 def _concerns_chunks_or_trash(operation: Operation) -> bool:

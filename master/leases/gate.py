@@ -39,7 +39,7 @@ from master.leases.postponed import RequestRecalls
 from master.leases.speculative_state import SpeculativeState, Touched, touched
 from master.raft.proposals import Waiter
 from master.shared import Shared
-from master.state import queries
+from master.state import credentials, queries
 from master.state.commands import ApplyOperations
 
 log = logging.getLogger(__name__)
@@ -193,7 +193,7 @@ class Gate:
             dry_run(self._tables, command, self._raft.clock.now_ns())
         except Failure as failure:
             refused = Waiter()
-            refused.answer(Submitted((self._refusal(failure),) * len(operations)))
+            refused.answer(Submitted((self._refusal(failure, session),) * len(operations)))
             return refused
         created = [n.number for n in operations if n.number and self._is_new(n)]
         enter = partial(self._leases.enter_created, session, created)
@@ -288,7 +288,7 @@ class Gate:
             )
             dry_run(self._tables, self._command(sender, [change]), now_ns)
         except Failure as failure:
-            self._refuse(change, self._refusal(failure))
+            self._refuse(change, self._refusal(failure, sender.session))
             return
         change.touched = touched(operation, change.changes)
         new = change.touched.keys() - change.busy
@@ -304,14 +304,16 @@ class Gate:
         self._leases.release(change.busy)
         change.busy.clear()
 
-    def _refusal(self, failure: Failure) -> Refused:
+    def _refusal(self, failure: Failure, session: int) -> Refused:
         """The answer if this master cannot read a row that an operation needs.
 
         The other masters may be able to read it. So this master exits if they have a majority
         without it. Otherwise the operation is refused. In the log it would end every master that
         has the same damaged row, and again at each start.
+
+        A limited session never ends a master: its operation may be the cause.
         """
-        if self._raft.is_dispensable():
+        if self._raft.is_dispensable() and credentials.of_session(self._tables, session) is None:
             self._env.fatal(f"this master cannot read its own state: {failure.message}")
         log.error("%s: refused, for the state cannot be read: %s", self._env.name, failure.message)
         return as_answer(os_failure(errno.EIO, "the masters' state is damaged"))

@@ -17,7 +17,7 @@ from array import array
 from bisect import bisect_right
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from sys import byteorder
 from typing import Any, NoReturn
 
@@ -26,6 +26,7 @@ import trio
 from dfs.errors import Code, Failure, first_failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
+from dfs.messages.credentials import Credential
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import RegisterOpens
 from dfs.messages.rows import Changing, GetRows, Recall, Recalled, ReturnLeases, Rows
@@ -111,6 +112,16 @@ class Leases:
         self.on_held_up: Callable[[int, Collection[int]], None] = required(lambda _, __: None)
         # Drops the numbers that the gate has reserved.
         self.forget_numbers: Callable[[], None] = required(lambda: None)
+        # The rules for sessions with a credential: see `master.access`.
+        self.limited_rows: Callable[
+            [Credential, Request, dict[int, None], Scans], tuple[Rows, LeaseGranter]
+        ]
+        self.limited_opens: Callable[[Credential, int, Iterable[int]], Iterable[int]]
+        self.overrule: Callable[[int, Iterable[int]], bool] = required(lambda _, __: False)
+        self.awaiting: Callable[[int, Hashable], AbstractContextManager[None]] = required(
+            lambda _, __: nullcontext()
+        )
+        self.slow_volumes: dict[int, None] = {}  # their new sessions wait for a snapshot
 
     def handlers(self) -> Handlers:
         return {GetRows: self._get_rows, ReturnLeases: self._return_leases}
@@ -133,6 +144,9 @@ class Leases:
             mirror.must_be_whole(self._tables)
             if any(one.own and not one.along for one in message.wanted):
                 raise mirror.read_only()
+        if (credential := request.connection.credential) is not None:
+            rows, granter = self.limited_rows(credential, request, missed, scans)
+            return Rows(rows.inodes, self._used_only_by(message)), granter
         granter = LeaseGranter(self, message.session, request.connection, missed)
         tables = showing(self._tables, max((one.inode for one in message.wanted), default=0), scans)
         rows = row_replies.reply_with_rows(tables, message.wanted, self._limits, granter)
@@ -337,9 +351,17 @@ class Leases:
             if inode in self.size_recovery:
                 self.size_recovery.give_back(inode)
             if not self.table.may_hold(session, inode, own=own):
-                others = ", ".join(f"{other:#x}" for other in self.table.holders(inode))
-                self.distrust(session, f"inode {inode}, which it claims, is held by {others}")
+                self._settle_claim(session, inode)
             self.table.grant(session, inode, own=own)
+
+    def _settle_claim(self, session: int, inode: int) -> None:
+        """Take the inode from its holders if they are trusted less. Otherwise end the session."""
+        holders = sorted(self.table.holders(inode))
+        if not self.overrule(session, holders):
+            others = ", ".join(f"{other:#x}" for other in holders)
+            self.distrust(session, f"inode {inode}, which it claims, is held by {others}")
+        for holder in holders:
+            self.table.take_back(holder, (inode,))
 
     def owns(self, session: int, inode: int) -> bool:
         """Whether the session owns the inode: only its client caches rows of it, and may change
@@ -650,7 +672,8 @@ class Leases:
 
         try:
             self.overdue.ask(session, inodes, self._now())
-            await self.until_confirmed(session, ask)
+            with self.awaiting(session, tuple(inodes[:1])):
+                await self.until_confirmed(session, ask)
             self.overdue.resolve(session, inodes)
         finally:  # the request may have given up; that counts, too
             self._meter.recalls.observe(self._env.clock.monotonic() - began)
@@ -710,7 +733,10 @@ class Leases:
         self.table.disown(session, (rows.inode for rows in changing))
         wholly = (rows.inode for rows in changing if rows.wholly)
         self.table.take_back(session, (*answer.returned, *wholly))
-        for inode in answer.opens:
+        opens: Iterable[int] = answer.opens
+        if connection.credential is not None:
+            opens = self.limited_opens(connection.credential, session, opens)
+        for inode in opens:
             self._sessions.open(session, inode)
         return True
 

@@ -41,10 +41,15 @@ class SizeRelay:
         """Return whether any of the mounts wants the next size, too."""
         answers: list[SizeTaken] = []
         ask = partial(_ask, message.size, answers)
+
+        async def tell(session: int) -> None:
+            with self._leases.awaiting(session, ("size", message.size.inode)):
+                await self._leases.until_confirmed(session, ask)
+
         try:
             async with trio.open_nursery() as nursery:
                 for session in self._sessions.following(message.size.inode, message.session):
-                    nursery.start_soon(self._leases.until_confirmed, session, ask)
+                    nursery.start_soon(tell, session)
         except* Failure as group:
             failure = first_failure(group)
         else:

@@ -12,12 +12,13 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import Awaitable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 
 import trio
 
 from dfs.errors import Code, Failure, os_failure
 from dfs.messages.common import Done
+from dfs.messages.credentials import Credential
 from dfs.messages.locks import (
     ChangeLocks,
     FileLocks,
@@ -52,6 +53,8 @@ class LockService:
         self._sessions, self._leases, self._table = sessions, leases, table
         # How often sessions take from each other the right to keep locks.
         self._fights = Contention(shared.limits.fought_over_s)
+        # Returns what counts of the answer of a session with a credential.
+        self.limited_locks: Callable[[Credential, int, LocksReturned], LocksReturned]
         leases.has_locks = table.has_any
         leases.on_introduced, leases.on_ended = self._introduced, self._ended
 
@@ -186,6 +189,10 @@ class LockService:
 
         async def ask(connection: Connection, timeout_s: float) -> bool:
             def arrived(answer: LocksReturned) -> None:
+                if connection.credential is not None:
+                    if not isinstance(answer, LocksReturned):
+                        return
+                    answer = self.limited_locks(connection.credential, holder, answer)
                 if answer.number < file.newest.get(holder, 0):
                     return  # the session has reported more meanwhile, or got more
                 if self._leases.holders.connection(holder) is connection:
@@ -203,7 +210,8 @@ class LockService:
 
         if file.delegate == holder:
             self._fights.note_loss(inode, self._now())
-        await self._leases.until_confirmed(holder, ask)
+        with self._leases.awaiting(holder, ("locks", inode)):
+            await self._leases.until_confirmed(holder, ask)
 
     async def ask_delegates(self, limit: int) -> None:
         """Have the sessions that keep locks report them, for at most `limit` files."""
@@ -224,7 +232,9 @@ class LockService:
             file = self._table.file(one.inode)
             wrong = file.delegate or any(self._is_taken(file, lock) for lock in one.held)
             if wrong or (one.kept and file.is_held_by_others(session)):
-                self._leases.distrust(session, f"locks of inode {one.inode} are held by others")
+                if not self._leases.overrule(session, filter(None, (file.delegate, *file.held))):
+                    self._leases.distrust(session, f"locks of inode {one.inode} are held by others")
+                file.held.clear()
             file.update(session, one.held, ())
             file.delegate = session if one.kept else 0
             self._table.tidy(one.inode)

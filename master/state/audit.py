@@ -44,7 +44,7 @@ from dfs.namespace.records import FORMAT, NUMBER_END, key, key_number
 from dfs.namespace.tables import DENTRIES
 from dfs.rpc import codec
 from dfs.upgrade.levels import IDENTITY, OFFICE, SPEED
-from master.state import copy_moves, name_index, storage_classes
+from master.state import copy_moves, credentials, name_index, storage_classes
 from master.state.commands import RestoreName
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
@@ -106,7 +106,10 @@ class Recorder:
         if not state.settings.is_on:
             return None
         client = transaction.find_session(session) if session else None
-        return cls(transaction, state, client.client if client else via)
+        via = client.client if client else via
+        if credential := credentials.of_session(transaction.tables, session):
+            via = f"credential {credential.name}: {via}"  # the rest is the client's own word
+        return cls(transaction, state, via)
 
     def close(self) -> None:
         if (self._last, self._lost) != self._counts:

@@ -31,6 +31,7 @@ from dfs.namespace.tables import Readable
 from dfs.rpc.admission import refused
 from dfs.rpc.codec import decode_as, encode
 from dfs.upgrade.levels import LEVELS, TENANTS
+from master.state import volumes
 from master.state.mirror.records import must_be_writable
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
@@ -140,7 +141,7 @@ def must_have_level(level: int) -> None:
 
 
 def _check_volume(transaction: Transaction, volume: int) -> None:
-    if transaction.rows().inode(volume).quota != volume:
+    if not volumes.is_ready(transaction.tables, volume):
         raise Failure(Code.CONFIG, "the directory is no volume: see `dfs volume create`")
 
 

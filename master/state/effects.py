@@ -28,7 +28,7 @@ from dfs.namespace.records import Extent, Inode, key_number
 from dfs.namespace.rows import Changes, Rows, write
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
 from master import tables as names
-from master.state import feed, name_index, quota_use, snapshots, trash
+from master.state import feed, name_index, quota_use, snapshots, trash, volumes
 from master.state.commands import SweepPast
 from master.state.identities import records as identities
 from master.state.identities import succession
@@ -107,6 +107,7 @@ def _follow_inodes(transaction: Transaction, changed: Mapping[bytes, bytes | Non
         elif had is not None and not (had and has):  # it was an orphan, or is gone now
             counters.inodes -= has is None
             transaction.tables.delete(names.ORPHANS, inode_key)
+            volumes.forget(transaction.tables, inode_key, is_gone=has is None)
 
 
 def _follow_extents(

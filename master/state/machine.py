@@ -28,6 +28,8 @@ from dfs.messages.metadata import Answer, Numbered, Submitted
 from dfs.messages.mirror import PinVersion, StageExtent, StageRows
 from dfs.messages.search import ExpectSearch
 from dfs.messages.snapshots import SetAccess, SetSchedule
+from dfs.messages.usage import SpaceSample
+from dfs.messages.volumes import SetVolume
 from dfs.namespace.cloning import is_from_snapshot
 from dfs.namespace.operations import RULES
 from dfs.namespace.records import TIME_MAX_NS
@@ -58,18 +60,22 @@ from master.state import (
     pack_commands,
     pack_recovery,
     packing,
+    quota_use,
     quotas,
     recovery,
     registry,
     repair,
     replicas,
+    reservations,
     restoring,
     search,
     sessions,
     snapshots,
+    space_samples,
     storage_classes,
     trash,
     unreadable_packs,
+    volume_borders,
 )
 from master.state.commands import (
     AdjustCounts,
@@ -108,6 +114,7 @@ from master.state.commands import (
     TakeSnapshot,
     WakeKept,
 )
+from master.state.confinement import Confinement
 from master.state.identities.commands import assign_identity, pass_identity
 from master.state.mirror import commands as mirror_commands
 from master.state.mirror import landing, pins, staging
@@ -139,6 +146,8 @@ def _perform(
         transaction.days.clear()
     if isinstance(operation, ops.SetAttributes) and operation.size_bytes == 0:
         transaction.empties = operation.inode
+    if transaction.quota_growth and not quota_use.is_deferring(transaction):
+        quota_use.settle(transaction)
     try:
         if is_mirror:
             raise mirror.read_only()
@@ -147,11 +156,15 @@ def _perform(
         if isinstance(operation, ops.TakeRoom):
             return quotas.reserve_quota(transaction, operation)
         rows = numbers.rows_for(transaction, numbered)
+        if type(operation) is ops.CloneChunks:
+            volume_borders.check_clone(transaction.tables, operation)
         if is_from_snapshot(operation):
             rows = Rows(view.View(transaction.tables), rows.now_ns)
         if type(operation) in _BEYOND_ROWS:
             return _BEYOND_ROWS[type(operation)](transaction, rows, operation)
         answer = RULES[type(operation)](rows, operation)
+        if transaction.check_rows is not None:
+            transaction.check_rows(rows)
         if not transaction.is_answered:
             quotas.check(transaction, rows)
     except Failure as failure:
@@ -178,12 +191,21 @@ def _restore_name(transaction: Transaction, command: RestoreName) -> object:
 
 def _apply_operations(transaction: Transaction, command: ApplyOperations) -> Submitted:
     recorder = audit.Recorder.of(transaction, command.session)
+    credential = credentials.of_session(transaction.tables, command.session)
+    confinement = credential and Confinement(transaction, command.session, credential)
     try:
         perform = partial(_perform, transaction, command, mirror.is_mirror(transaction.tables))
+        if confinement is not None:
+            perform = partial(confinement.perform, perform)
+            transaction.check_rows = confinement.check_rows
         if recorder is not None:
             perform = partial(_recorded, recorder, perform)
         return sessions.apply_operations(transaction, command, perform)
     finally:
+        quota_use.settle(transaction)
+        if confinement is not None:
+            confinement.close()
+            transaction.check_rows = None
         if recorder is not None:
             recorder.close()
         transaction.sender, transaction.is_answered, transaction.empties = 0, False, 0
@@ -210,6 +232,10 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     EndSession: sessions.end_session,
     NoteSilence: sessions.note_silence,
     TakeNumbers: numbers.take_numbers,
+    reservations.ReserveInodes: reservations.reserve_inodes,
+    reservations.ReserveChunks: reservations.reserve_chunks,
+    SetVolume: volume_borders.set_volume,
+    SpaceSample: space_samples.add_sample,
     ReapOrphans: orphans.reap_orphans,
     SetServer: registry.set_server,
     NoteEpochs: registry.note_epochs,

@@ -80,6 +80,8 @@ class AsOf:
         self._tables, self.number = tables, number
 
     def get(self, table: str, key: bytes) -> bytes | None:
+        if table not in _CODES:  # it has no history
+            return None
         for _, value in _records(self._tables, table, key, self.number):
             return value
         return self._tables.get(table, key)

@@ -8,6 +8,9 @@ A change counts against the directory's quota and all quotas above it, in the sa
 rows change. Operations that a client has already answered by itself use up its session's
 reservation.
 
+While a command applies a run of answered operations that only add, their growth is summed up in the
+transaction. `settle` writes it before anything else reads a quota. The records come out the same.
+
 A quota is removed with the last inode that counts against it, which is the directory itself.
 """
 
@@ -20,17 +23,26 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from dfs.messages.metadata import FsInfo
-from dfs.messages.operations import QuotaState
+from dfs.messages.operations import (
+    CREATING,
+    AllocateChunks,
+    CommitWrite,
+    QuotaState,
+    SetAttributes,
+    SetContents,
+)
 from dfs.namespace import quotas
 from dfs.namespace.quotas import Use
 from dfs.namespace.records import FORMAT, Inode, check_format, key, key2, key_number, range_of
 from dfs.namespace.rows import Rows
+from dfs.upgrade.levels import TENANTS
 from master import tables as names
 from master.state.transaction import Transaction
 from master.tables import Tables
 
 _QUOTA = struct.Struct(">BBQ2Q2q2Q")
 _RESERVATION = struct.Struct(">B2Q")
+_DEFERRING = frozenset((*CREATING, AllocateChunks, CommitWrite, SetAttributes, SetContents))
 
 
 @dataclass(slots=True)
@@ -105,11 +117,36 @@ def follow(
     transaction: Transaction, number: int, before: bytes | None, after: bytes | None
 ) -> None:
     """Update the quotas for an inode whose row is about to change."""
+    old_quota, old_bytes = (0, 0) if before is None else Inode.use_of(before)
+    quota, size_bytes = (0, 0) if after is None else Inode.use_of(after)
+    if (old_quota, old_bytes) == (quota, size_bytes):
+        return
+    grows = old_quota in (0, quota) and size_bytes >= old_bytes
+    if grows and is_deferring(transaction):
+        growth = transaction.quota_growth.setdefault(quota, [0, 0])
+        growth[0] += not old_quota
+        growth[1] += size_bytes - old_bytes
+        return
+    settle(transaction)
     old = None if before is None else Inode.decode(number, before)
     new = None if after is None else Inode.decode(number, after)
     for use in quotas.uses(old, new):
+        files, size = _spend(transaction, use) if transaction.is_answered else (0, 0)
+        add(transaction, use, -files, -size)
+
+
+def is_deferring(transaction: Transaction) -> bool:
+    """Whether the present operation can do without exact records of quotas."""
+    return transaction.is_answered and type(transaction.operation) in _DEFERRING
+
+
+def settle(transaction: Transaction) -> None:
+    """Write the growth that answered operations have summed up."""
+    for quota, growth in transaction.quota_growth.items():
+        use = Use(quota, *growth)
         files, size = _spend(transaction, use)
         add(transaction, use, -files, -size)
+    transaction.quota_growth.clear()
 
 
 def concerns(row: bytes | None) -> bool:
@@ -134,6 +171,9 @@ def add(transaction: Transaction, use: Use, promised_files: int, promised_bytes:
 
 def follow_move(transaction: Transaction, rows: Rows, directory: Inode) -> None:
     """Count the use of a directory with a quota against the quota above it, after it has moved."""
+    if transaction.level >= TENANTS and is_deferring(transaction):
+        return  # such an operation moves nothing
+    settle(transaction)
     quota = find(transaction.tables, directory.number)
     parent = rows.find_inode(directory.parent)
     if quota is None or parent is None or quota.above == parent.quota:
@@ -176,11 +216,11 @@ def give_back(
 
 
 def _spend(transaction: Transaction, use: Use) -> tuple[int, int]:
-    """Take the use from the reservation, if the client has answered the operation by itself.
+    """Take the use from the reservation of the client that has answered the operation by itself.
 
     Returns the files and bytes taken.
     """
-    if not transaction.is_answered or (use.files <= 0 and use.bytes <= 0):
+    if use.files <= 0 and use.bytes <= 0:
         return 0, 0
     files, size = reservation_of(transaction, transaction.sender, use.quota)
     spent = min(files, max(0, use.files)), min(size, max(0, use.bytes))

@@ -21,11 +21,12 @@ from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import INODES
 from master import tables as names
-from master.state import effects, quota_use
+from master.state import effects, quota_use, volumes
 from master.state.quota_use import Quota
 from master.state.transaction import Transaction
 from master.tables import Tables
 
+ESTIMATE_ERROR_BYTES = 4 << 20  # writes to chunks may use more than their client has reserved
 MORE_OF_FREE = 8  # beyond its need, a session gets at most 1/8 of the free quota
 
 
@@ -43,6 +44,22 @@ def check(transaction: Transaction, rows: Rows) -> None:
     for use in wanted.values():
         if use.files > 0 or use.bytes > 0:
             _remaining(transaction.tables, use)
+
+
+def check_answered(transaction: Transaction, use: Use) -> None:
+    """Raise EDQUOT if an answered operation fits neither its reservation nor the quota."""
+    files, size = quota_use.reservation_of(transaction, transaction.sender, use.quota)
+    spent_files, spent_bytes = transaction.quota_growth.get(use.quota, (0, 0))
+    lacks_files = use.files > 0 and spent_files + use.files > files
+    lacks_bytes = use.bytes > 0 and spent_bytes + use.bytes > size
+    if not (lacks_files or lacks_bytes):
+        return
+    quota_use.settle(transaction)
+    for quota in quota_use.chain(transaction.tables, use.quota):
+        files_used = quota.files_used + use.files
+        bytes_used = quota.bytes_used + use.bytes - ESTIMATE_ERROR_BYTES
+        _left(quota.directory, quota.files_max, files_used, quota.promised_files, grows=lacks_files)
+        _left(quota.directory, quota.bytes_max, bytes_used, quota.promised_bytes, grows=lacks_bytes)
 
 
 def _remaining(tables: Tables, use: Use) -> Use:
@@ -99,6 +116,8 @@ def set_quota(transaction: Transaction, rows: Rows, operation: SetQuota) -> Done
     if not all(0 <= n < NUMBER_END for n in limits) or operation.state not in list(QuotaState):
         raise refusal(errno.EINVAL, f"quota of inode {operation.inode}")
     before = rows.inode(operation.inode).quota
+    if operation.state == QuotaState.REMOVING:
+        volumes.must_not_be_volume(transaction.tables, operation.inode)
     done = quotas.set_quota(rows, operation)
     quota = quota_use.find(transaction.tables, operation.inode)
     if quota is None and operation.state == QuotaState.REMOVING:

@@ -58,7 +58,16 @@ from dfs.namespace.tables import Readable
 from dfs.runtime import WriteBatch
 from dfs.upgrade.levels import AT_REST
 from master import tables as names
-from master.state import chunkmap, deferred_sizes, leftovers, past, records, references, snapshots
+from master.state import (
+    chunkmap,
+    deferred_sizes,
+    leftovers,
+    past,
+    records,
+    references,
+    reservations,
+    snapshots,
+)
 from master.state.commands import Adoption, AdoptReplicas, EndRecovery
 from master.state.digest import Pair
 from master.state.leftovers import Search
@@ -238,6 +247,8 @@ def _without_sessions(tables: Tables) -> Iterator[WriteBatch]:
     for table in (names.SESSIONS, names.ANSWERS, names.ROOMS):
         for page in _pages(tables, table):
             yield WriteBatch({table: dict.fromkeys(k for k, _ in page)})
+    for page in _pages(tables, names.SETTINGS, reservations.PREFIX, reservations.PREFIX + b"\xff"):
+        yield WriteBatch({names.SETTINGS: dict.fromkeys(k for k, _ in page)})
     yield from _rewritten(tables, names.QUOTAS, lambda k, v: without_promises(key_number(k), v))
     for page in _pages(tables, names.ORPHANS):
         answers = [k for k, v in page if Orphan.decode(v).kind == OrphanKind.ANSWERS]

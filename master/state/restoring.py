@@ -28,7 +28,7 @@ from dfs.namespace.records import NUMBER_END, Inode, key, key_number, range_of
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import CONTENTS, EXTENTS
-from master.state import effects, inode_classes, quota_use, quotas, trash
+from master.state import effects, inode_classes, quota_use, quotas, trash, volumes
 from master.state.commands import RestoreName
 from master.state.level import level_at_least
 from master.state.quota_use import Quota
@@ -57,7 +57,12 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
         file = rows.inode(existing.inode)
         if lost.how == How.EMPTIED and file.extents + inode.extents <= IN_PLACE_MAX:
             return _restore_contents(transaction, command, lost, file, inode)
-    _give_name(rows, command, directory, existing, inode, is_free_to_link=has_trees)
+    is_same_volume = volumes.nearest(tables, inode.quota) == volumes.nearest(
+        tables, directory.quota
+    )
+    _give_name(
+        rows, command, directory, existing, inode, is_free_to_link=has_trees and is_same_volume
+    )
     quotas.check(transaction, rows)
     if command.directory_ns:
         directory.mtime_ns = command.directory_ns

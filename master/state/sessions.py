@@ -17,12 +17,12 @@ import msgspec
 from dfs.errors import RETRYABLE, Code, Failure
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.metadata import Answer, ChunkMap, Numbered, Submitted
-from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key2, range_of
+from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key2, key_number, range_of
 from dfs.namespace.refusals import as_answer
 from dfs.rpc.codec import decode, encode
 from dfs.upgrade.levels import AT_REST, SPEED, TENANTS
 from master import tables as names
-from master.state import credentials, quota_use
+from master.state import credentials, quota_use, reservations
 from master.state.commands import ApplyOperations, BeginSession, EndSession, NoteSilence
 from master.state.records import Orphan, OrphanKind, SessionRecord
 from master.state.transaction import Transaction
@@ -64,6 +64,7 @@ def end_session(transaction: Transaction, command: EndSession) -> Done:
     if session.purged_below < session.top:
         rest = Orphan(OrphanKind.ANSWERS, session.number, session.purged_below, session.top)
         transaction.add_orphan(transaction.take_number(), rest)
+    reservations.end_session(transaction.tables, session.number)
     quota_use.end_session(transaction, session.number)
     credentials.end_session(transaction.tables, session.number)
     transaction.forget_session(session.number)
@@ -87,6 +88,7 @@ def reap_answers(transaction: Transaction, orphan: Orphan, limit: int) -> tuple[
 
     The orphan's second number advances to the first sequence left.
     """
+    orphan.second = _first_stored(transaction, orphan.first, orphan.second, orphan.third)
     end = min(orphan.second + limit, orphan.third)
     cost = end - orphan.second
     _delete_answers(transaction, orphan.first, orphan.second, end)
@@ -147,10 +149,20 @@ def _outside(session: SessionRecord, sequence: int) -> Refused:
 def _purge(transaction: Transaction, session: SessionRecord, below: int, limit: int) -> None:
     """Delete up to `limit` stored answers with sequences below `below`."""
     below = min(below, session.top)
+    session.purged_below = _first_stored(transaction, session.number, session.purged_below, below)
     end = min(below, session.purged_below + limit)
     if end > session.purged_below:
         _delete_answers(transaction, session.number, session.purged_below, end)
         session.purged_below = end
+
+
+def _first_stored(transaction: Transaction, session: int, first: int, end: int) -> int:
+    """Skip sequence numbers without answers. A client can leave out more than could be counted."""
+    if end - first <= WINDOW or transaction.level < TENANTS:
+        return first
+    for at, _ in transaction.tables.scan(names.ANSWERS, key2(session, first), key2(session, end)):
+        return key_number(at, 8)
+    return end
 
 
 def _encoded(transaction: Transaction, answer: Answer) -> bytes:

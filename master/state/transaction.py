@@ -10,7 +10,7 @@ Invariant: a command refuses before its first change. There is no roll-back.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from dfs.chunk.redundancy import Redundancy
 from dfs.layout import ROOT_INODE
@@ -31,6 +31,7 @@ class Transaction:
         "_replica_sets",
         "_sessions",
         "called_ns",
+        "check_rows",
         "clock_ns",
         "counters",
         "days",
@@ -40,6 +41,7 @@ class Transaction:
         "level",
         "now_ns",
         "operation",
+        "quota_growth",
         "sender",
         "tables",
         "uid",
@@ -59,6 +61,10 @@ class Transaction:
         self.level = level_of(tables)
         # `trash.days_of` by directory, during a run of unlinks, which cannot change it
         self.days: dict[int, int] = {}
+        # Refuses what the operation of a limited session has changed (`confinement`).
+        self.check_rows: Callable[[Rows], None] | None = None
+        # quota -> files and bytes that are not in its record yet (`quota_use.settle`)
+        self.quota_growth: dict[int, list[int]] = {}
         self._sessions: dict[int, SessionRecord | None] = {}
         self._changed_sessions: dict[int, SessionRecord] = {}
         self._replica_sets: dict[bytes, int] = {}

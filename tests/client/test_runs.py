@@ -117,12 +117,16 @@ async def none_for_a_small_file(s: Scene, client: Client, file: OpenFile) -> Non
     assert not offer(small, ONE)
 
 
-@finds((ChangingFile._simple_range, "or row.quota ", ""))
-async def none_under_a_quota(s: Scene, client: Client, file: OpenFile) -> None:
-    await client.perform(SetQuota(client.root_inode, 0, MIB, 1, ROOT))
+@finds((ChangingFile._run_limits, "if row.quota:", "if False:"))
+async def only_within_reserved_quota(s: Scene, client: Client, file: OpenFile) -> None:
+    await client.perform(SetQuota(client.root_inode, 0, MIB // 2, 1, ROOT))
     counted = await create(client, b"counted")
     await counted.write(0, pattern(SIZE))
-    assert not offer(counted, ONE)
+    appends = [(SIZE + at, bytes(4096)) for at in range(0, MIB // 4, 4096)]
+    taken = offer(counted, *appends)
+    assert 0 < taken < len(appends)
+    _, reserved = client.shared.sessions.current.reserved[counted.inode]
+    assert reserved >= SIZE + taken * 4096
 
 
 @finds((ChangingFile._simple_range, "or row.flags ", ""))

@@ -14,6 +14,7 @@ from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.credentials import CreateCredential, Credential, RateLimits, Role
 from dfs.messages.operations import MakeDirectory, QuotaState, SetQuota
+from dfs.messages.volumes import SetVolume, VolumeStep
 from dfs.upgrade.levels import TENANTS
 from tests.simulation.cluster import SimCluster
 
@@ -28,6 +29,8 @@ async def make_volume(admin: Client, name: bytes, mode: int = 0o777) -> int:
     await until_level(admin)
     made = await admin.perform(MakeDirectory(admin.root_inode, name, mode, ROOT))
     await admin.perform(SetQuota(made.inode, 0, 0, QuotaState.IN_FORCE, ROOT))
+    for step in (VolumeStep.BEGIN, VolumeStep.FINISH):
+        await admin.cluster_call(SetVolume(made.inode, step))
     return made.inode
 
 
@@ -45,7 +48,7 @@ async def make_credential(
     await until_level(admin)
     random = admin.shared.env.random
     credential = Credential(name, new_number(random), role, volume, **rights)
-    secret = new_secret(random, name)
+    secret = new_secret(random, name, volume)
     await admin.cluster_call(
         CreateCredential(credential, verifier_of(secret), limits or RateLimits())
     )

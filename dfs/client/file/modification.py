@@ -68,10 +68,13 @@ class ChangingFile(KnownFile):
             if self._writes.is_clean:
                 return self._write_small_at_once(offset, data, caller)
             slot, stop = self._shared.grid.slot_at(offset), offset + len(data)
-            start_max, stop_max = self._simple_range(self._look_at_once())
-            if offset > start_max or not offset < stop <= stop_max:
+            row = self._look_at_once()
+            start_max, stop_max = self._simple_range(row)
+            if row is None or offset > start_max or not offset < stop <= stop_max:
                 return False
             if stop > self._shared.grid.bounds(slot)[1]:
+                return False
+            if row.quota and not self._reserve_at_once(row, offset, len(data)):
                 return False
             if not self._writes.put_at_once(slot, offset, data, caller):
                 return False
@@ -83,7 +86,7 @@ class ChangingFile(KnownFile):
 
     def _write_small_at_once(self, offset: int, data: Buffer, caller: Credentials) -> bool:
         row = self._look_at_once()
-        if row is None or row.flags or row.quota or not len(data):
+        if row is None or row.flags or not len(data):
             return False
         if self._writing_small.locked() or self._writes.expected:
             return False
@@ -113,6 +116,9 @@ class ChangingFile(KnownFile):
                     self._reader.written(slot, start, stop)
             if parts:
                 self._writes.put_answered(parts, caller, shared.leases.now_ns(written_s))
+                if self.quota and (row := shared.leases.held.record(self.inode)):
+                    grows = _in_stat_blocks(max(0, self._writes.end - row.size_bytes))
+                    shared.quotas.reserve_at_once(self.inode, self.quota, grows)
             return True
         finally:
             shared.leases.end_write(self.inode)
@@ -125,17 +131,26 @@ class ChangingFile(KnownFile):
         start_max, stop_max = self._simple_range(row)
         if not stop_max:
             return None
+        if row.quota:
+            # Only without holes does the file's end say how much quota a run needs.
+            if row.allocated_bytes < row.size_bytes or self._blocks_touched:
+                return None
+            available = shared.quotas.available(self.inode, row.quota)
+            start_max = max(row.size_bytes, self._writes.end)
+            stop_max = min(stop_max, row.size_bytes + available - available % BLOCK_BYTES_OF_STAT)
+            if stop_max < start_max:
+                return None
         until_s = shared.env.clock.boottime() + min(RUN_S, shared.leases.left_s())
         return RunLimits(start_max, stop_max, shared.dirty_budget.free_bytes, until_s)
 
     def _simple_range(self, row: Attributes | None) -> tuple[int, int]:
         """Return where a simple write begins and ends at the latest; zeros if none is simple.
 
-        It goes to chunks, and needs no quota reservation and no check for a gap. Nor does it give
-        the file a size that has to be announced.
+        It goes to chunks, and needs no check for a gap. Nor does it give the file a size that
+        has to be announced.
         """
         end = self._writes.end
-        if row is None or not end or row.flags or row.quota or self._writing_small.locked():
+        if row is None or not end or row.flags or self._writing_small.locked():
             return 0, 0
         size = max(row.size_bytes, end)
         start_max = FILE_MAX_BYTES if self._tail_is_clean else size
@@ -216,7 +231,20 @@ class ChangingFile(KnownFile):
 
     async def _reserve(self, offset: int, length_bytes: int) -> None:
         """Reserve quota for what a write may need. Raises EDQUOT."""
-        row, stop = await self._look(), offset + length_bytes
+        needed = self._quota_needed(await self._look(), offset, length_bytes)
+        await self._shared.quotas.reserve(self.inode, self.quota, needed)
+
+    def _reserve_at_once(self, row: Attributes, offset: int, length_bytes: int) -> bool:
+        blocks_touched = self._blocks_touched
+        needed = self._quota_needed(row, offset, length_bytes)
+        if self._shared.quotas.reserve_at_once(self.inode, row.quota, needed):
+            return True
+        self._blocks_touched = blocks_touched  # `_reserve` counts this write again
+        return False
+
+    def _quota_needed(self, row: Attributes, offset: int, length_bytes: int) -> int:
+        """Count a write, and return what all uncommitted ones may need."""
+        stop = offset + length_bytes
         if self._writes.is_clean:
             self._blocks_touched = 0
         if row.allocated_bytes < row.size_bytes or offset > max(row.size_bytes, self._writes.end):
@@ -224,9 +252,7 @@ class ChangingFile(KnownFile):
             self._blocks_touched += -(-stop // BLOCK_BYTES) - offset // BLOCK_BYTES
         grows = max(0, max(self._writes.end, stop) - row.size_bytes)
         needed = min(grows, self._writes.pending_bytes + length_bytes)
-        needed = max(needed, self._blocks_touched * BLOCK_BYTES)
-        needed += -needed % BLOCK_BYTES_OF_STAT
-        await self._shared.quotas.reserve(self.inode, self.quota, needed)
+        return _in_stat_blocks(max(needed, self._blocks_touched * BLOCK_BYTES))
 
     async def _move_to_chunks(self, small: bytes, offset: int, caller: Credentials) -> None:
         """Write a small file's bytes to chunks. The next write begins at `offset`."""
@@ -467,3 +493,8 @@ class ChangingFile(KnownFile):
         """Return the first block behind which no space can be freed, as far as is known."""
         has_more = (await self._look()).allocated_bytes > size
         return -(-max(size, ALLOCATED_END_BYTES * has_more) // BLOCK_BYTES)
+
+
+def _in_stat_blocks(size_bytes: int) -> int:
+    """Round up as quotas do."""
+    return size_bytes + -size_bytes % BLOCK_BYTES_OF_STAT

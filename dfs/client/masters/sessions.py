@@ -29,6 +29,7 @@ from dfs.client.masters.commit_queue import CommitQueue, Loss
 from dfs.client.masters.leader import Attempts, Leader
 from dfs.client.masters.session import ClientSession, expired
 from dfs.client.meter import ClientMeter
+from dfs.client.rights import ClientRights
 from dfs.client.rows.dependent_caches import Attempt
 from dfs.client.rows.leases import Leases
 from dfs.client.snapshot_pause import Pause
@@ -234,6 +235,8 @@ class Sessions:
         operation that belongs to a `session` is not sent in a later one: that raises NO_SESSION.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
+        if self._leases.rights is not None:
+            operation = self._leases.rights.checked(operation)
         began = self._env.clock.monotonic()
         attempt = self._leases.caches.attempt(operation)
         if attempt is not None and attempt.conflicts():
@@ -443,6 +446,8 @@ class Sessions:
             log.warning("%s: %s", self._env.name, self.other_cluster)
         self.current.number, self.root_inode = opened.session, opened.root_inode
         self.credential = opened.credential
+        if opened.credential is not None and self._leases.rights is None:
+            self._leases.rights = ClientRights(opened.credential)
         master, extra = connection.peer.address, _extra(self.current)
         log.info("%s: session %#x with %s", self._env.name, self.id, master, extra=extra)
         try:

@@ -25,6 +25,7 @@ import trio
 
 from dfs.client.masters.session import ClientSession
 from dfs.client.meter import ClientMeter
+from dfs.client.rights import ClientRights
 from dfs.client.rows.cache import HeldRows
 from dfs.client.rows.dependent_caches import Caches, NoCaches
 from dfs.client.rows.inode_state import NO_STATE, NONE, OWNED, RELEASING, Grant, InodeStates
@@ -85,6 +86,7 @@ class Leases:
         self._confirmed = Broadcast()  # a heartbeat was answered, or the session is lost
         self.session: ClientSession  # the current one, which `Sessions` sets
         self._share = 0  # how many leases the leader lets this client keep; 0 for no such limit
+        self.rights: ClientRights | None = None  # of a credential, from its first session on
         self.small_files = False  # whether the masters store the bytes of small files
         self.full = False  # whether the masters have no space for more names
         # How far the leader's clock is ahead of this machine's boottime. The wall clock is no use:

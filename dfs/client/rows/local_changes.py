@@ -119,6 +119,8 @@ class LocalChanges:
         kind = _KINDS.get(type(operation))
         if kind is None or (type(operation) is AllocateChunks and not operation.first_handle):
             return None
+        if self._leases.rights is not None:
+            operation = self._leases.rights.checked(operation)
         if self._leases.session.commits.is_full:
             await self._leases.session.commits.wait_for_space()
         wanted: dict[int, Wanted] = {}
@@ -158,6 +160,8 @@ class LocalChanges:
         leases = self._leases
         if session.is_over or session.commits.is_full or leases.is_paused or leases.full:
             return False
+        if leases.rights is not None:
+            operation = leases.rights.mapped(operation)
         return isinstance(self._try(operation, _KINDS[SetContents], None), Done)
 
     def _raise_refusal(self, operation: Operation, kind: _Kind, fetched: HeldRows) -> None:

@@ -138,17 +138,28 @@ class QuotaReservations:
 
     async def reserve(self, inode: int, quota: int, size_bytes: int) -> None:
         """Reserve so much in total for uncommitted data of the file. Raises EDQUOT."""
-        while True:
-            session = self._sessions.current
-            of, had = session.reserved.get(inode, (quota, 0))
-            if of != quota:
-                self.release(inode)
-            elif session.reservations[quota].bytes + had >= size_bytes:
-                session.reservations[quota].bytes += had - size_bytes
-                session.reserved[inode] = quota, size_bytes
-                return
-            else:
-                await self.take(Use(quota, 0, size_bytes - had))
+        while not self.reserve_at_once(inode, quota, size_bytes):
+            _, had = self._sessions.current.reserved.get(inode, (quota, 0))
+            await self.take(Use(quota, 0, size_bytes - had))
+
+    def reserve_at_once(self, inode: int, quota: int, size_bytes: int) -> bool:
+        """Like `reserve`. False if the masters would have to be asked."""
+        available = self.available(inode, quota)
+        if available < size_bytes:
+            return False
+        session = self._sessions.current
+        session.reservations[quota].bytes = available - size_bytes
+        session.reserved[inode] = quota, size_bytes
+        return True
+
+    def available(self, inode: int, quota: int) -> int:
+        """Return how much `reserve_at_once` can reserve for the file in total."""
+        session = self._sessions.current
+        of, had = session.reserved.get(inode, (quota, 0))
+        if of != quota:
+            self.release(inode)
+            had = 0
+        return session.reservations[quota].bytes + had
 
     def release(self, inode: int) -> None:
         """All data of the file is committed, or lost: release what is still reserved."""

@@ -24,6 +24,7 @@ from dfs.config import Rpc
 from dfs.errors import Code, Failure, os_failure
 from dfs.messages.rows import GetRows, Rows, Wanted
 from dfs.namespace import snapshot_inodes
+from dfs.namespace.queries import inode_record
 from dfs.rpc import Connection
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
@@ -133,6 +134,8 @@ class RowReader:
             rows = await self.fetch((Wanted(inode, own=True),))
             if any(fetched.inode == inode and not fetched.row for fetched in rows.inodes):
                 raise os_failure(errno.ENOENT, f"inode {inode}")
+            if self._leases.rights is not None:
+                self._leases.rights.check_write(inode, inode_record(_rows_of(rows), inode))
 
     async def fetch(self, wanted: Iterable[Wanted]) -> Rows:
         """The leader's rows, with all changes that were made here. Leased ones are held, too.

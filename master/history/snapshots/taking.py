@@ -23,6 +23,9 @@ of all clients:
 
 The snapshot is hidden until then. A leader drops hidden ones that it is not working on.
 
+A session with a credential cannot prevent a snapshot. It is waited for until it is ended for its
+delay (`master.access.stalls`). If it is slow, so are all sessions of its volume, and new ones wait.
+
 Clients of an older release cannot pause, so no snapshot is taken while one is there. One that was
 silent meanwhile loses its session when it returns (`admit_old_client`).
 """
@@ -41,13 +44,14 @@ from dfs.errors import Code, Failure, first_failure
 from dfs.messages.common import Refused
 from dfs.messages.snapshots import Frozen, HandOver, Resume, Snapshot, SyncFrozen
 from dfs.rpc import Connection
+from master.access.stalls import STALL_S
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, LiveServer
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
 from master.leases.size_recovery import STUCK_S
 from master.shared import Shared
-from master.state import queries, snapshots
+from master.state import credentials, queries, snapshots
 from master.state.commands import DropSnapshot, TakeSnapshot
 from master.tables import Tables
 
@@ -116,6 +120,12 @@ class Taking:
 
         `patience_s`: how long a silent client is waited for.
         """
+        try:
+            return await self._attempts(command, patience_s)
+        finally:
+            self._leases.slow_volumes = {}
+
+    async def _attempts(self, command: TakeSnapshot, patience_s: float) -> Snapshot:
         why = ""
         for _ in range(ATTEMPTS):
             await self._hand_over(patience_s)
@@ -145,12 +155,27 @@ class Taking:
         with self._env.clock.move_on_after(self._limits.hand_over_s) as scope:
             await _for_each(partial(self._ask_or_end, left, pauses=False), left)
             await self._leases.until_reported()
-        if scope.cancelled_caught:
+        if scope.cancelled_caught and not await self._outwait(left, pauses=False):
             raise busy(self._lacking(left))
         with self._env.clock.move_on_after(STUCK_S + self._limits.pause_s):
             await self._until(self._ends_are_known)
         gone = (name for one, name in names.items() if not self._leases.holders.may_hold(one))
         self.silent = tuple(dict.fromkeys((*self.silent, *gone)))
+
+    async def _outwait(self, left: dict[int, None], *, pauses: bool) -> bool:
+        """If only limited sessions are left, ask them until they are ended. True: none is left."""
+        if not left or not all(credentials.of_session(self._tables, one) for one in left):
+            return False
+        with self._env.clock.move_on_after(STALL_S + self._limits.hand_over_s):
+            await _for_each(partial(self._ask_or_end, left, pauses=pauses), left)
+        return not left
+
+    def _slow_down_volumes(self) -> None:
+        """Otherwise a tenant could delay each attempt with another session."""
+        slow_volumes = self._leases.slow_volumes
+        for session, credential in credentials.sessions(self._tables):
+            if credential.volume in slow_volumes:
+                self._slow[session] = None
 
     def _ends_are_known(self) -> bool:
         """Whether the sizes of dead clients' files are committed, except those that are stuck."""
@@ -169,7 +194,14 @@ class Taking:
         del left[session]
 
     async def _ask_or_end(self, left: dict[int, None], session: int, *, pauses: bool) -> None:
-        await self._leases.until_confirmed(session, partial(self._ask, session, pauses))
+        credential = credentials.of_session(self._tables, session)
+        try:
+            with self._leases.awaiting(session, ("snapshot", pauses)):
+                await self._leases.until_confirmed(session, partial(self._ask, session, pauses))
+        except trio.Cancelled:
+            if credential is not None:
+                self._leases.slow_volumes[credential.volume] = None
+            raise
         del left[session]
 
     async def _ask(
@@ -210,6 +242,7 @@ class Taking:
 
     async def _pause_slow(self) -> None:
         """Return when the slow clients pause. The others write meanwhile. Raises EBUSY."""
+        self._slow_down_volumes()
         left = dict.fromkeys(filter(self._leases.holders.may_hold, self._slow))
         if not left:
             return
@@ -217,7 +250,7 @@ class Taking:
         self._leases.pausing_first = dict(left)
         with self._env.clock.move_on_after(self._limits.hand_over_s):
             await _for_each(partial(self._ask_or_end, left, pauses=True), left)
-        if left:
+        if left and not await self._outwait(left, pauses=True):
             raise busy(self._lacking(left))
 
     async def _pause_all(self, left: dict[int, None]) -> None:

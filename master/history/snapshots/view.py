@@ -16,7 +16,7 @@ from __future__ import annotations
 import stat
 from collections.abc import Iterator
 from functools import partial
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from dfs.layout import ROOT_INODE
 from dfs.namespace import queries, records, snapshot_inodes
@@ -33,11 +33,21 @@ from dfs.namespace.tables import (
 from master.history.snapshots.scans import Scans
 from master.state import snapshots
 from master.state.level import level_at_least
-from master.state.past import AsOf, Pair
+from master.state.past import AsOf, Pair, is_named
 from master.state.snapshots import Record
 
 CAPABILITY = b"security.capability"
 _FIRST_KEY = key(snapshot_inodes.HISTORY)
+
+
+class Subtree(NamedTuple):
+    """The directory that is shown as the root of each snapshot with a number above `after`."""
+
+    top: int = ROOT_INODE
+    after: int = 0
+
+
+WHOLE = Subtree()
 
 
 def showing(tables: Readable, inode: int, scans: Scans | None = None) -> Readable:
@@ -61,8 +71,13 @@ class View:
     """
 
     def __init__(
-        self, tables: Readable, present: Readable | None = None, scans: Scans | None = None
+        self,
+        tables: Readable,
+        present: Readable | None = None,
+        scans: Scans | None = None,
+        subtree: Subtree = WHOLE,
     ) -> None:
+        self._subtree = subtree
         self._tables, self._present, self._scans = tables, present or tables, scans
         self._parts: dict[int, _Part | None] = {}  # by the bits above `INODE_BITS`
 
@@ -83,25 +98,34 @@ class View:
     def _part(self, inode: int) -> _Part | None:
         kind = inode >> snapshot_inodes.INODE_BITS
         if kind not in self._parts:
-            self._parts[kind] = _part(self._tables, inode, self._scans)
+            self._parts[kind] = _part(self._tables, inode, self._scans, self._subtree)
         return self._parts[kind]
 
 
-def _part(tables: Readable, inode: int, scans: Scans | None) -> _Part | None:
+def _part(tables: Readable, inode: int, scans: Scans | None, subtree: Subtree) -> _Part | None:
     if inode >= records.NUMBER_END or not level_at_least(tables, snapshots.LEVEL):
         return None
     if not snapshot_inodes.slot_of(inode):
-        return None if snapshot_inodes.is_link(inode) else _Lists(tables)
+        return None if snapshot_inodes.is_link(inode) else _Lists(tables, subtree)
     record = snapshots.by_slot(tables, snapshot_inodes.slot_of(inode))
-    if record is None or not record.shown:
+    if record is None or not _is_shown(tables, record, subtree):
         return None
-    return _Links(record) if snapshot_inodes.is_link(inode) else _Snapshot(tables, record, scans)
+    if snapshot_inodes.is_link(inode):
+        return _Links(record)
+    return _Snapshot(tables, record, scans, subtree.top)
+
+
+def _is_shown(tables: Readable, record: Record, subtree: Subtree) -> bool:
+    if not record.shown or record.number <= subtree.after:
+        return False
+    return subtree.top == ROOT_INODE or is_named(AsOf(tables, record.number), subtree.top)
 
 
 class _Snapshot:
     """The inodes of one snapshot."""
 
-    def __init__(self, tables: Readable, record: Record, scans: Scans | None) -> None:
+    def __init__(self, tables: Readable, record: Record, scans: Scans | None, top: int) -> None:
+        self._top = top
         self._rows, self._record = AsOf(tables, record.number), record
         self._scan = self._rows.scan if scans is None else partial(scans.scan, self._rows)
         self._first = snapshot_inodes.in_slot(record.slot, 0)
@@ -137,7 +161,7 @@ class _Snapshot:
         if not stat.S_ISDIR(row.mode):
             bits = row.mode & (stat.S_ISUID | stat.S_ISGID)
             row.mode, row.rdev = row.mode & ~bits, bits if stat.S_ISREG(row.mode) else row.rdev
-        elif row.number == self._first + ROOT_INODE:
+        elif row.number == self._first + self._top:
             row.parent = snapshot_inodes.SNAPSHOTS
         else:
             row.parent += self._first
@@ -165,30 +189,44 @@ class _Links:
 class _Lists:
     """The directories that list the snapshots. Hidden snapshots change none of their rows."""
 
-    def __init__(self, tables: Readable) -> None:
+    def __init__(self, tables: Readable, subtree: Subtree) -> None:
         self._tables = tables
+        self._subtree = subtree
 
     def get(self, table: str, inode: int, rest: bytes) -> bytes | None:
         if table == INODES:
             return self._inode(inode).encode() if snapshot_inodes.present_of(inode) else None
         record = snapshots.by_name(self._tables, rest) if table == DENTRIES else None
-        return None if record is None or not record.shown else _entry(inode, record)[1]
+        if record is None or not _is_shown(self._tables, record, self._subtree):
+            return None
+        return _entry(inode, record, self._subtree.top)[1]
 
     def scan(self, table: str, inode: int, start: bytes, end: bytes) -> Iterator[Pair]:
         if table not in (DENTRIES, DIRINDEX):
             return iter(())
         row_of = _entry if table == DENTRIES else _indexed
-        rows = (row_of(inode, record) for record in snapshots.up_to(self._tables) if record.shown)
+        rows = (row_of(inode, record, self._subtree.top) for record in self._shown())
         return iter(sorted(row for row in rows if start <= row[0] < end))
+
+    def _shown(self) -> Iterator[Record]:
+        every = snapshots.up_to(self._tables)
+        return (record for record in every if _is_shown(self._tables, record, self._subtree))
+
+    def _count(self) -> int:
+        if self._subtree == WHOLE:
+            return snapshots.count_shown(self._tables)
+        return sum(1 for _ in self._shown())
 
     def _inode(self, inode: int) -> Inode:
         catalog = snapshots.catalog(self._tables)
         born_ns = queries.inode_record(self._tables, ROOT_INODE).btime_ns
         mode = 0o500 if catalog.root_only else 0o555
         row = records.new_directory(inode, mode, 0, 0, born_ns, snapshot_inodes.present_of(inode))
+        if inode == snapshot_inodes.SNAPSHOTS:
+            row.parent = self._subtree.top
         for record in snapshots.up_to(self._tables):
             if record.shown:
-                row.entries = snapshots.count_shown(self._tables)
+                row.entries = self._count()
                 row.next_cookie = _cookie(record) + 1
                 # NFS clients read a directory again only if its time has changed.
                 row.atime_ns = row.mtime_ns = row.ctime_ns = record.taken_ns + row.entries
@@ -201,11 +239,11 @@ def _cookie(record: Record) -> int:
     return FIRST_COOKIE + record.number
 
 
-def _entry(listing: int, record: Record) -> Pair:
-    listed = snapshot_inodes.listed_in(listing, record.slot)
+def _entry(listing: int, record: Record, top: int) -> Pair:
+    listed = snapshot_inodes.listed_in(listing, record.slot, top)
     return key(listing) + record.name, records.encode_entry(listed, _cookie(record))
 
 
-def _indexed(listing: int, record: Record) -> Pair:
-    listed = snapshot_inodes.listed_in(listing, record.slot)
+def _indexed(listing: int, record: Record, top: int) -> Pair:
+    listed = snapshot_inodes.listed_in(listing, record.slot, top)
     return key2(listing, _cookie(record)), records.encode_index(listed, record.name)

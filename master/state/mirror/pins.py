@@ -20,7 +20,7 @@ from dfs.namespace.records import key, range_of
 from dfs.namespace.refusals import check_regular, refusal
 from dfs.namespace.snapshot_inodes import INODE_END
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
-from master.state import effects
+from master.state import effects, volumes
 from master.state.mirror import records
 from master.state.transaction import Transaction
 
@@ -56,4 +56,5 @@ def pin_version(transaction: Transaction, command: PinVersion) -> Pinned:
     next_inode = counters.next_inode
     effects.carry_out(transaction, rows, has_trash=False)
     counters.next_inode = next_inode
+    volumes.note_kept(transaction, number, file.quota)
     return Pinned(number, file.attributes())

@@ -26,7 +26,7 @@ from dfs.namespace.records import ID_END, Inode, decode_entry, key, key2, key_nu
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS
 from dfs.upgrade.levels import IDENTITY
-from master.state import copy_moves, name_ages, quota_use, trash_usage
+from master.state import copy_moves, name_ages, quota_use, trash_usage, volumes
 from master.state.identities import records as identities
 from master.state.level import level_at_least
 from master.state.name_ages import GAP_NS, Age
@@ -333,6 +333,7 @@ def _new_version(transaction: Transaction, changes: Changes, before: Inode) -> I
     for old, value in tables.scan(XATTRS, *range_of(file)):
         changes.setdefault(XATTRS, {})[key(number) + old[8:]] = value
     kept = Inode.decode(number, before.encode())
+    volumes.note_kept(transaction, number, before.quota)
     kept.nlink = kept.quota = kept.clones = kept.extents = kept.blocks = 0
     return kept
 

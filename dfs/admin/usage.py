@@ -1,0 +1,93 @@
+"""Who fills the cluster, and when it will be full: for `dfs usage` and the administrators' page."""
+
+from __future__ import annotations
+
+import statistics
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from dfs.admin.formatting import counted, human_bytes
+from dfs.admin.volumes import must_have_level
+from dfs.errors import quoted
+from dfs.messages.usage import AGES_DAYS, GetUsage, SpaceSample, UsageGroup, UsageProgress
+
+if TYPE_CHECKING:
+    from dfs.client import Client
+
+DAY_NS = 86_400 * 10**9
+TREND_DAYS = 14  # whole weeks, so that weekends do not tilt the line
+TREND_DAYS_MIN = 0.25
+HORIZON_DAYS = 3650
+
+
+class Forecast(NamedTuple):
+    """A straight line through the recent samples. `days_left` is None beyond the horizon."""
+
+    bytes_per_day: int
+    days_left: float | None
+
+
+async def progress(client: Client, since_ns: int) -> UsageProgress:
+    """Return the newest count. If it is older than that, the leader begins another."""
+    await must_have_level(client, "usage reports")
+    answer: UsageProgress = await client.cluster_call(GetUsage(since_ns))
+    return answer
+
+
+async def fresh(client: Client, on_progress: Callable[[UsageProgress], None]) -> UsageProgress:
+    """Return a count that has begun after this call."""
+    since_ns = client.now_ns()
+    while True:
+        answer = await progress(client, since_ns)
+        if answer.count is not None and answer.count.began_ns >= since_ns:
+            return answer
+        since_ns = min(since_ns, answer.samples[-1].at_ns)  # a new leader's clock may be behind
+        on_progress(answer)
+
+
+def forecast(samples: Sequence[SpaceSample]) -> Forecast | None:
+    """Return None if the samples cover too short a time."""
+    now = samples[-1]
+    recent = [one for one in samples if one.at_ns >= now.at_ns - TREND_DAYS * DAY_NS]
+    days = [(one.at_ns - now.at_ns) / DAY_NS for one in recent]
+    if -days[0] < TREND_DAYS_MIN:
+        return None
+    slope = round(statistics.linear_regression(days, [one.used_bytes for one in recent]).slope)
+    free_bytes = now.total_bytes - now.used_bytes
+    return Forecast(slope, free_bytes / slope if slope * HORIZON_DAYS > free_bytes else None)
+
+
+def outlook(samples: Sequence[SpaceSample]) -> str:
+    """Return the used space and the forecast in words."""
+    now, trend = samples[-1], forecast(samples)
+    used = f"{human_bytes(now.used_bytes)} of {human_bytes(now.total_bytes)} are used."
+    if trend is None:
+        return f"{used} A forecast needs samples of {24 * TREND_DAYS_MIN:.0f} hours."
+    if trend.days_left is None:
+        return f"{used} At the recent rate the disks do not fill up."
+    when = (
+        f"in {counted(round(trend.days_left), 'day')}" if trend.days_left >= 1 else "within a day"
+    )
+    return f"{used} At {human_bytes(trend.bytes_per_day)} a day the disks are full {when}."
+
+
+def volume_label(group: UsageGroup) -> str:
+    if not group.key:
+        return "(outside of volumes)"
+    return quoted(group.name) if group.name else f"inode {group.key}"
+
+
+def owner_label(group: UsageGroup) -> str:
+    return f"uid {group.key}" if group.key >= 0 else "(all others)"
+
+
+def class_label(group: UsageGroup) -> str:
+    return group.name.decode() or f"class {group.key}"
+
+
+def age_label(group: UsageGroup) -> str:
+    if group.key == len(AGES_DAYS):
+        return f"over {AGES_DAYS[-1]} days"
+    if group.key == 0:
+        return f"up to {counted(AGES_DAYS[0], 'day')}"
+    return f"{AGES_DAYS[group.key - 1]} to {AGES_DAYS[group.key]} days"

@@ -1,0 +1,61 @@
+"""Who fills the cluster: `dfs usage`. From level 11 on. Wire ids 1270 to 1279.
+
+Bytes are those of files, as `du` counts them: before replication, compression and deduplication.
+"""
+
+from __future__ import annotations
+
+from dfs.rpc.codec import Message
+
+AGES_DAYS = (1, 7, 30, 90, 365)  # the upper ends of the age groups; the last group has none
+
+
+class GetUsage(Message, tag=1270):
+    """Answers `UsageProgress`. It starts a count unless one has begun at `since_ns` or later."""
+
+    since_ns: int = 0
+
+
+class UsageGroup(Message, tag=1271):
+    """The inodes of one volume, owner, storage class or age group.
+
+    `key` is the volume's inode (0: outside of all), the uid (-1: all further owners), the class's
+    number, or the place in `AGES_DAYS`. Only volumes have the last two fields.
+    """
+
+    key: int
+    name: bytes
+    files: int
+    size_bytes: int
+    trash_bytes: int = 0
+    snapshot_bytes: int = 0
+
+
+class UsageCount(Message, tag=1272):
+    """The result of a walk through all inodes, which began at `began_ns`."""
+
+    began_ns: int
+    volumes: tuple[UsageGroup, ...]
+    owners: tuple[UsageGroup, ...]
+    classes: tuple[UsageGroup, ...]
+    ages: tuple[UsageGroup, ...]
+
+
+class SpaceSample(Message, tag=1273):
+    """The chunkservers' space at one time, as in `FsInfo`. It is also a command of the log."""
+
+    at_ns: int
+    total_bytes: int
+    used_bytes: int
+
+
+class UsageProgress(Message, tag=1274):
+    """`count` is the newest finished one. The running one has seen `counted` of `inodes`.
+
+    `samples` are hourly, the oldest first. The last one is of now.
+    """
+
+    count: UsageCount | None
+    counted: int
+    inodes: int
+    samples: tuple[SpaceSample, ...]

@@ -1,0 +1,69 @@
+"""Checks reads on a mount whose credential maps users.
+
+The kernel checks callers before they are mapped, so root passes. The leader only knows what any user of the
+credential may do. So the mount checks a mapped caller again at each look-up, and when a
+file or directory is opened. The client checks changes itself.
+"""
+
+from __future__ import annotations
+
+import errno
+from typing import Any
+
+import pyfuse3
+from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT
+from pyfuse3 import RequestContext as Ctx
+
+from dfs.client import Client
+from dfs.namespace import rights
+from dfs.namespace.permissions import EXECUTE, READ, may
+from fuse import callers
+from fuse.errors import handler, refusal
+from fuse.killed_callers import killable
+from fuse.operations import Operations
+
+FOR_EXECUTION = 0x20  # FMODE_EXEC among the flags of an open
+
+
+class MappedOperations(Operations):
+    def __init__(self, client: Client, *arguments: Any, **options: Any) -> None:
+        super().__init__(client, *arguments, **options)
+        self._sessions = client.shared.sessions
+
+    @handler
+    async def lookup(
+        self, parent_inode: InodeT, name: FileNameT, ctx: Ctx
+    ) -> pyfuse3.EntryAttributes:
+        if name != b"." and self._is_mapped(ctx):
+            await self._must_permit(parent_inode, ctx, EXECUTE)
+        return await super().lookup(parent_inode, name, ctx)
+
+    @handler
+    async def open(self, inode: InodeT, flags: FlagT, ctx: Ctx) -> pyfuse3.FileInfo:
+        if self._is_mapped(ctx):
+            want = EXECUTE if flags & FOR_EXECUTION else callers.wanted_by(flags)
+            await self._must_permit(inode, ctx, want)
+        return await super().open(inode, flags, ctx)
+
+    @handler
+    async def opendir(self, inode: InodeT, ctx: Ctx) -> FileHandleT:
+        if self._is_mapped(ctx):
+            await self._must_permit(inode, ctx, READ)
+        return await super().opendir(inode, ctx)
+
+    def _is_mapped(self, ctx: Ctx) -> bool:
+        credential = self._sessions.credential
+        if credential is None or not rights.limits_users(credential):
+            return False
+        acting = rights.mapped(credential, callers.caller_of(ctx))
+        return (acting.uid, acting.gid) != (ctx.uid, ctx.gid)
+
+    @killable
+    async def _must_permit(self, inode: int, ctx: Ctx, want: int) -> None:
+        credential = self._sessions.credential
+        assert credential is not None
+        found = self._backend.known_attributes(inode) or await self._attributes_or_last(inode)
+        if may(found, rights.mapped(credential, callers.caller_of(ctx)), want):
+            return
+        if not may(found, rights.mapped(credential, callers.full_caller_of(ctx)), want):
+            raise refusal(errno.EACCES)

@@ -1,0 +1,110 @@
+"""Shows a credential the trash and the snapshots of its volume, from the volume's creation on.
+
+A trash record can follow a file or directory into the volume. So it is shown only if the inode that
+it keeps was in the volume itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from msgspec.structs import replace
+
+from dfs.messages.snapshots import Snapshots
+from dfs.messages.trash import BringBack, FindLosses, Kept, ListLost, Losses, RestorePage
+from dfs.namespace import rights
+from dfs.namespace.records import NUMBER_END
+from dfs.namespace.snapshot_inodes import in_slot, slot_of
+from dfs.rpc import Handler, Request
+from master.access.scope import Scope
+from master.history.trash import Trash
+from master.leases.dry_run import Scratch
+from master.state import volumes
+from master.state.trash import NAMES, Lost, records
+from master.tables import SETTINGS, Tables
+
+
+class VolumeTrash(Scratch):
+    """The state, for reading, without the trash records that are closed to a credential."""
+
+    def __init__(self, tables: Tables, scope: Scope) -> None:
+        super().__init__(tables)
+        self._scope = scope
+        volume = volumes.find(tables, scope.volume)
+        self._first_id = NUMBER_END if volume is None else volume.first_lost_id
+
+    def scan(
+        self, table: str, start: bytes = b"", end: bytes | None = None
+    ) -> Iterator[tuple[bytes, bytes]]:
+        found = self._tables.scan(table, start, end)
+        if table != SETTINGS or not start.startswith(NAMES):
+            return found
+        return (pair for pair in found if self._is_open(*pair))
+
+    def _is_open(self, at: bytes, value: bytes) -> bool:
+        if records.id_of(at) < self._first_id:
+            return False
+        lost = Lost.decode(value)
+        return bool(lost.note) or self._scope.contains(lost.inode)
+
+
+class HistoryRules:
+    def __init__(self, tables: Tables, trash: Trash) -> None:
+        self._tables = tables
+        self._trash = trash
+
+    def look(self, scope: Scope, _: Handler, request: Request) -> Any:
+        """`ListLost`, `ListEmptied` and `ShowLost`."""
+        message = request.message
+        others = (message.below, message.place) if isinstance(message, ListLost) else ()
+        self._check(scope, request, message.directory, *filter(None, others))
+        return self._answer(scope, request)
+
+    def restore(self, scope: Scope, _: Handler, request: Request) -> Any:
+        message: BringBack | RestorePage = request.message
+        rights.check_writable(scope.credential)
+        if isinstance(message, BringBack):
+            ends = [message.directory, message.to_directory, message.below or message.directory]
+        else:
+            ends = [message.step.directory, message.step.source or message.step.directory]
+        self._check(scope, request, *ends)
+        origin = (message.caller.uid, f"credential {scope.credential.name}")  # for the audit trail
+        request.message = replace(message, caller=replace(message.caller, origin=origin))
+        return self._answer(scope, request)
+
+    def _check(self, scope: Scope, request: Request, *inodes: int) -> None:
+        scope.check_caller(request.message.caller)
+        for inode in inodes:
+            scope.require(inode)
+
+    def _answer(self, scope: Scope, request: Request) -> Any:
+        trash = self._trash.seeing(VolumeTrash(self._tables, scope))
+        return trash.handlers()[type(request.message)](request)
+
+
+def find_losses(scope: Scope, handler: Handler, request: Request) -> Losses:
+    message: FindLosses = request.message
+    scope.require(message.top)
+    found: Losses = handler(request)
+    return replace(found, directories=tuple(filter(scope.reaches, found.directories)))
+
+
+def get_keep(scope: Scope, handler: Handler, request: Request) -> Kept:
+    scope.require(request.message.directory)
+    kept: Kept = handler(request)
+    return replace(kept, names=0)  # that is the count of the whole cluster
+
+
+def list_snapshots(scope: Scope, handler: Handler, request: Request) -> Snapshots:
+    """Return the next page that has snapshots of the volume, each with the volume as its root."""
+    while True:
+        page: Snapshots = handler(request)
+        moved = (
+            replace(one, root=in_slot(slot_of(one.root), scope.volume), cursor=None)
+            for one in page.snapshots
+        )
+        shown = tuple(one for one in moved if scope.contains(one.root))
+        if shown or page.ends:
+            return replace(page, snapshots=shown)
+        request.message = replace(request.message, before=page.snapshots[-1].number)

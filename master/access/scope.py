@@ -1,0 +1,165 @@
+"""Which inodes a credential reaches, and what it may do with them.
+
+An inode outside of the volume does not exist for it. If it cannot act as root, it must also be
+able to search a path to the inode, or a guessed number would bypass a closed directory. That path
+may begin at any inode that it owns.
+
+The index of names gives the directories of a file. It has neither snapshots nor unlinked files, so
+the leader remembers which files it has shown to a credential.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import Callable
+
+from dfs.errors import Code, Failure
+from dfs.lru import LruCache
+from dfs.messages.common import Credentials
+from dfs.messages.credentials import Credential
+from dfs.namespace import rights
+from dfs.namespace.permissions import EXECUTE
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import Inode, key
+from dfs.namespace.refusals import refusal
+from dfs.namespace.snapshot_inodes import SNAPSHOTS, is_history, is_link, is_listing, present_of
+from dfs.namespace.tables import INODES, Readable
+from master.history.snapshots.scans import Scans
+from master.history.snapshots.view import Subtree, View
+from master.state import name_index, reservations, snapshots, trash, volume_borders, volumes
+
+NAMES_TRIED = 64  # of a file with many links
+SHOWN_MAX = 100_000  # files that are remembered for one credential
+
+
+def may_write(tables: Readable, credential: Credential, number: int) -> bool:
+    """Whether the credential may change the data of an inode that it reaches."""
+    inode = find_inode(tables, number)
+    if inode is None or not volumes.covers(tables, credential.volume, inode.quota):
+        return False
+    return rights.may_write(credential, inode)
+
+
+class Scope:
+    """One credential's part of the namespace. `want_names` has the index of names built."""
+
+    def __init__(
+        self, tables: Readable, credential: Credential, want_names: Callable[[], None]
+    ) -> None:
+        self.tables = tables
+        self.credential = credential
+        self.volume = credential.volume
+        self.limits_users = rights.limits_users(credential)
+        self._shown = LruCache[int, int](most_entries=SHOWN_MAX)  # inode -> its `_version`
+        if self.limits_users:
+            want_names()
+
+    def subtree(self) -> Subtree:
+        volume = volumes.find(self.tables, self.volume)
+        if volume is None:
+            raise refusal(errno.ENOENT, f"the volume of the credential {self.credential.name!r}")
+        return Subtree(self.volume, volume.after_snapshot)
+
+    def view(self, inode: int, scans: Scans | None = None) -> Readable:
+        """Return tables that have the inode, with the volume as the root of snapshots."""
+        if not is_history(inode):
+            return self.tables
+        return View(self.tables, scans=scans, subtree=self.subtree())
+
+    def contains(self, inode: int) -> bool:
+        return self.volume > 0 and volume_borders.contains(self.tables, self.volume, inode)
+
+    def is_uncommitted(self, session: int, inode: int) -> bool:
+        """Whether the session may have created an inode of that number, which is not here yet."""
+        ranges = reservations.inode_ranges(self.tables, session)
+        is_reserved = reservations.after_use(ranges, inode) is not None
+        return is_reserved and self.tables.get(INODES, key(inode)) is None
+
+    def require(self, number: int) -> Inode:
+        """Return an inode that the credential reaches. Raises ENOENT, EACCES and OVERLOADED."""
+        inode = find_inode(self.view(number), number) if self.contains(number) else None
+        if inode is None:
+            raise refusal(errno.ENOENT, f"inode {number}")
+        if self.limits_users and not self._has_path(inode):
+            raise refusal(errno.EACCES, f"inode {number}")
+        return inode
+
+    def require_data(self, number: int) -> Inode:
+        """Like `require`, for a file that the credential may open."""
+        inode = self.require(number)
+        if not rights.may_read_data(self.credential, inode):
+            raise refusal(errno.EACCES, f"inode {number}")
+        return inode
+
+    def reaches(self, number: int) -> bool:
+        if not self.limits_users:
+            return self.contains(number)
+        try:
+            self.require(number)
+        except Failure as failure:
+            if failure.code is not Code.ERRNO:
+                raise
+            return False
+        return True
+
+    def may_write(self, number: int) -> bool:
+        return may_write(self.tables, self.credential, number)
+
+    def check_caller(self, caller: Credentials) -> None:
+        if rights.mapped(self.credential, caller) != caller:
+            raise rights.insufficient(self.credential, f"act as user {caller.uid}:{caller.gid}")
+
+    def note_shown(self, inode: Inode) -> None:
+        """Remember a file that the credential has reached by its name."""
+        if not stat.S_ISDIR(inode.mode) and not rights.can_be_owner(self.credential, inode):
+            self._shown.put(inode.number, _version(inode))
+
+    def _has_path(self, inode: Inode) -> bool:
+        number = inode.number
+        if is_link(number) or is_listing(number):
+            # The `..` of a list shows the directory in which it stands.
+            return number == SNAPSHOTS or self.reaches(present_of(number))
+        tables = self.view(number)
+        if is_history(number) and snapshots.catalog(self.tables).root_only:
+            return False
+        if present_of(number) == self.volume or rights.can_be_owner(self.credential, inode):
+            return True
+        if stat.S_ISDIR(inode.mode):
+            return self._can_search(tables, inode.parent)
+        if (is_history(number) or not inode.nlink) and self._shown.get(number) == _version(inode):
+            return True
+        return any(self._can_search(tables, directory) for directory in self._directories(inode))
+
+    def _directories(self, file: Inode) -> list[int]:
+        """Return directories that have, or have lost, a name of the file."""
+        if is_history(file.number):
+            return []
+        if not name_index.is_whole(self.tables):
+            raise Failure(Code.OVERLOADED, "the index of names is being made")
+        names_of = name_index.names_of if file.nlink else trash.lost_names
+        found = []
+        for holder, name in names_of(self.tables, file.number, NAMES_TRIED):
+            if name:
+                found.append(holder)
+            elif holder < file.number and (emptied := find_inode(self.tables, holder)):
+                found += self._directories(emptied)  # this has that file's earlier contents
+        return [directory for directory in found if self.contains(directory)]
+
+    def _can_search(self, tables: Readable, number: int) -> bool:
+        """Whether the credential can search the directory, and all that lead to it."""
+        passed: set[int] = set()
+        while number not in passed:
+            passed.add(number)
+            directory = find_inode(tables, number)
+            if directory is None or not rights.permits(self.credential, directory, EXECUTE):
+                return False
+            if present_of(number) == self.volume or rights.can_be_owner(self.credential, directory):
+                return True
+            number = directory.parent
+        return False
+
+
+def _version(inode: Inode) -> int:
+    """Tells apart the snapshots that have had the same slot."""
+    return inode.clones if is_history(inode.number) else 0

@@ -1,0 +1,60 @@
+"""Answers administrators who make, remove and list volumes."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from itertools import islice
+
+from dfs.messages.credentials import CredentialState
+from dfs.messages.volumes import GetVolumes, SetVolume, Volumes, VolumeStatus
+from dfs.rpc import Handlers, Request
+from master.access.space import SpaceGuard
+from master.history.snapshots.taking import commit
+from master.leases.leases import Leases
+from master.leases.overview import paths_found_soon
+from master.shared import Shared
+from master.state import credentials, quota_use, volumes
+from master.state.level import level_of
+
+PAGE_VOLUMES = 500
+
+
+class VolumeService:
+    def __init__(self, shared: Shared, leases: Leases, space: SpaceGuard) -> None:
+        self._tables = shared.tables
+        self._leases = leases
+        self._space = space
+
+    def handlers(self) -> Handlers:
+        return {SetVolume: self._set, GetVolumes: self._list}
+
+    async def _set(self, request: Request) -> object:
+        credentials.must_have_level(level_of(self._tables))
+        return await commit(self._leases, request.message)
+
+    def _list(self, request: Request) -> Volumes:
+        message: GetVolumes = request.message
+        found = list(islice(volumes.listed(self._tables, max(0, message.after)), PAGE_VOLUMES))
+        paths = paths_found_soon(self._tables, [volume.inode for volume in found])
+        names = defaultdict[int, list[str]](list)
+        for record in credentials.records(self._tables):
+            if record.state is not CredentialState.REVOKED:
+                names[record.credential.volume].append(record.credential.name)
+        listed = []
+        for volume in found:
+            # A directory in the trash has no quota.
+            quota = quota_use.find(self._tables, volume.inode) or quota_use.Quota(volume.inode)
+            status = VolumeStatus(
+                inode=volume.inode,
+                path=paths.of_inode(volume.inode),
+                is_ready=volume.is_ready,
+                bytes_used=quota.bytes_used,
+                bytes_max=quota.bytes_max,
+                files_used=quota.files_used,
+                files_max=quota.files_max,
+                retained_max=volume.retained_limit(quota.bytes_max),
+                credentials=tuple(names[volume.inode]),
+                blocked=self._space.why_blocked(volume.inode),
+            )
+            listed.append(status)
+        return Volumes(tuple(listed), len(found) < PAGE_VOLUMES)

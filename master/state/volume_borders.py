@@ -1,0 +1,78 @@
+"""Makes and removes volumes, and keeps other data from being shared into them."""
+
+from __future__ import annotations
+
+import errno
+
+from msgspec.structs import replace
+
+from dfs.errors import Code, Failure
+from dfs.messages.common import Done
+from dfs.messages.operations import CloneChunks, QuotaState
+from dfs.messages.volumes import SetVolume, Volume, VolumeStep
+from dfs.namespace import snapshot_inodes
+from dfs.namespace.records import key
+from dfs.namespace.refusals import refusal
+from dfs.namespace.tables import Readable
+from master.state import credentials, quota_use, snapshots, volumes
+from master.state.mirror.records import must_be_writable
+from master.state.past import AsOf, is_named
+from master.state.transaction import Transaction
+from master.tables import SETTINGS, Tables
+
+
+def set_volume(transaction: Transaction, command: SetVolume) -> Done:
+    """See `SetVolume`."""
+    tables = transaction.tables
+    must_be_writable(tables)
+    directory = transaction.rows().inode(command.inode).number
+    if command.step is VolumeStep.REMOVE:
+        return _remove(tables, directory)
+    quota = quota_use.find(tables, directory)
+    existing = volumes.find(tables, directory)
+    was_removed = existing is None and command.step is VolumeStep.FINISH
+    if quota is None or quota.state != QuotaState.IN_FORCE or was_removed:
+        text = "the directory's quota has changed meanwhile: run `dfs volume create` again"
+        raise Failure(Code.CONFIG, text)
+    volume = existing or Volume(directory)
+    if command.retained_max is not None:
+        volume = replace(volume, retained_max=max(0, command.retained_max))
+    if command.step is VolumeStep.FINISH:
+        volume = volumes.made_ready(transaction, volume, snapshots.catalog(tables).last)
+    volumes.put(tables, volume)
+    return Done()
+
+
+def _remove(tables: Tables, directory: int) -> Done:
+    if names := [one.name for one in credentials.of_volume(tables, directory)]:
+        text = f"the volume has credentials: revoke {', '.join(names)} first"
+        raise Failure(Code.CONFIG, text, errno=errno.EBUSY)
+    tables.delete(SETTINGS, volumes.VOLUMES + key(directory))
+    return Done()
+
+
+def contains(tables: Readable, volume: int, inode: int) -> bool:
+    """Whether an inode of the present, the trash or a snapshot belongs to the volume."""
+    if not snapshot_inodes.is_history(inode):
+        return volumes.covers(tables, volume, volumes.tag_of(tables, inode))
+    if inode == snapshot_inodes.SNAPSHOTS:
+        return True
+    number = snapshot_inodes.present_of(inode)
+    if snapshot_inodes.is_listing(inode) or snapshot_inodes.is_link(inode):
+        return contains(tables, volume, number)
+    snapshot = snapshots.by_slot(tables, snapshot_inodes.slot_of(inode))
+    record = volumes.find(tables, volume)
+    if snapshot is None or record is None or snapshot.number <= record.after_snapshot:
+        return False
+    then = AsOf(tables, snapshot.number)
+    return is_named(then, number) and volumes.covers(then, volume, volumes.tag_of(then, number))
+
+
+def check_clone(tables: Readable, operation: CloneChunks) -> None:
+    """Raise EOPNOTSUPP for a clone into a volume from outside, so that the client copies.
+
+    A token opens a whole chunk, and the source's chunks may still hold bytes that were removed.
+    """
+    volume = volumes.nearest(tables, volumes.tag_of(tables, operation.target))
+    if volume and not contains(tables, volume, operation.inode):
+        raise refusal(errno.EOPNOTSUPP, f"clone of inode {operation.inode} into a volume")

@@ -1,0 +1,165 @@
+"""Counts the bytes that only the trash and snapshots hold, by volume.
+
+A chunk counts once, and only if no file with a name refers to it. One that both hold counts for the
+snapshots. Blocks that an overlay borrows count for their base, unless the present file still uses
+them. Unlinked files that are open count as trash: no quota covers them either.
+
+Counters in the state would cost every write. So the leader walks through the history again and
+again while volumes have credentials, and a limit takes effect after the next walk.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import Counter, defaultdict
+from dataclasses import dataclass
+from functools import cache, partial
+
+from dfs.errors import Failure
+from dfs.layout import BLOCK_BYTES
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import NUMBER_END, Extent, key_number, range_of
+from dfs.namespace.tables import CONTENTS, EXTENTS
+from master.periodic import LeaderJob
+from master.shared import Shared
+from master.state import credentials, past, volumes
+from master.state.chunkmap import find_chunk
+from master.tables import ORPHANS, SETTINGS
+from master.usage.walking import walk
+
+FEW_EXTENTS = 8
+PAUSE_S = 10.0  # between two walks, at least
+PAUSE_TIMES = 10  # as long as the last walk took
+
+
+@dataclass(slots=True)
+class Retained:
+    trash_files: int = 0
+    trash_bytes: int = 0
+    trash_small_bytes: int = 0  # the part of `trash_bytes` that the masters store
+    snapshot_bytes: int = 0
+
+    @property
+    def total_bytes(self) -> int:
+        return self.trash_bytes + self.snapshot_bytes
+
+    def add(self, other: Retained) -> None:
+        self.trash_files += other.trash_files
+        self.trash_bytes += other.trash_bytes
+        self.trash_small_bytes += other.trash_small_bytes
+        self.snapshot_bytes += other.snapshot_bytes
+
+
+class Retention:
+    """The newest count of one leadership, and the job that renews it."""
+
+    def __init__(self, shared: Shared) -> None:
+        self._shared = shared
+        self._with_inner: dict[int, Retained] = {}
+        self._took_s = 0.0
+        self.job = LeaderJob(
+            shared.env,
+            "retention",
+            self._count_if_needed,
+            lambda: max(PAUSE_S, PAUSE_TIMES * self._took_s),
+            expected=(Failure, struct.error),
+        )
+
+    def of(self, volume: int) -> Retained:
+        """Return what is retained of the volume and of those inside of it."""
+        return self._with_inner.get(volume) or Retained()
+
+    async def _count_if_needed(self) -> None:
+        active = (
+            one.credential for one in credentials.records(self._shared.tables) if one.is_active
+        )
+        if any(one.volume and not one.read_only for one in active):
+            await self.count()
+        else:
+            self._with_inner = {}
+
+    async def count(self) -> dict[int, Retained]:
+        """Return what is retained by innermost volume. 0 stands for all that is outside."""
+        clock = self._shared.env.clock
+        began = clock.monotonic()
+        found = await _Count(self._shared).run()
+        self._took_s = clock.monotonic() - began
+        with_inner = defaultdict[int, Retained](Retained)
+        for volume, retained in found.items():
+            for tag in volumes.tags_from(self._shared.tables, volume):
+                with_inner[tag].add(retained)
+        self._with_inner = with_inner
+        return found
+
+
+class _Count:
+    """One walk."""
+
+    def __init__(self, shared: Shared) -> None:
+        self._shared = shared
+        self._tables = shared.tables
+        self._found = defaultdict[int, Retained](Retained)
+        self._references = Counter[int]()  # seen so far, of chunks that have more
+        self._large: list[tuple[int, Retained]] = []  # files that need a walk of their own
+        self._nearest = cache(partial(volumes.nearest, shared.tables))
+
+    async def run(self) -> dict[int, Retained]:
+        await walk(self._shared, ORPHANS, self._visit_orphan)
+        for inode, retained in self._large:
+            await walk(self._shared, EXTENTS, partial(self._visit_kept, retained), *range_of(inode))
+        for table in (EXTENTS, CONTENTS):
+            await walk(self._shared, SETTINGS, self._visit_past, *past.range_of_table(table))
+        return dict(self._found)
+
+    def _visit_orphan(self, at: bytes, _: bytes) -> None:
+        inode = find_inode(self._tables, key_number(at) % NUMBER_END)
+        if inode is None:
+            return
+        retained = self._found[self._nearest(volumes.tag_of(self._tables, inode.number))]
+        retained.trash_files += 1
+        if inode.contents:
+            retained.trash_bytes += inode.allocated_bytes
+            retained.trash_small_bytes += inode.allocated_bytes
+        if inode.extents > FEW_EXTENTS:
+            self._large.append((inode.number, retained))
+        elif inode.extents:
+            for pair in self._tables.scan(EXTENTS, *range_of(inode.number)):
+                self._visit_kept(retained, *pair)
+
+    def _visit_kept(self, retained: Retained, _: bytes, value: bytes) -> None:
+        retained.trash_bytes += self._own_blocks(Extent.decode(value)) * BLOCK_BYTES
+
+    def _visit_past(self, at: bytes, stored: bytes) -> None:
+        value = past.value_of(stored)
+        if value is None:
+            return
+        old = past.Old.decode(at[len(past.PAST) :])
+        size_bytes = len(value)
+        if old.table == EXTENTS:
+            extent = Extent.decode(value)
+            blocks = self._own_blocks(extent) - self._still_borrowed(old.row_key, extent.handle)
+            size_bytes = blocks * BLOCK_BYTES
+        if size_bytes > 0:
+            then = past.AsOf(self._tables, old.number)
+            tags = volumes.tags_from(then, volumes.tag_of(then, key_number(old.row_key)))
+            volume = next((tag for tag in tags if self._nearest(tag) == tag), 0)
+            self._found[volume].snapshot_bytes += size_bytes
+
+    def _own_blocks(self, extent: Extent) -> int:
+        """Return the blocks that the chunk stores, if this is the last reference to it; else 0."""
+        chunk = find_chunk(self._tables, extent.handle)
+        seen = self._references.pop(extent.handle, 0) + 1
+        if chunk is None:
+            return 0
+        if seen < chunk.references:
+            self._references[extent.handle] = seen
+            return 0
+        return max(0, extent.blocks - chunk.borrowed.bit_count())
+
+    def _still_borrowed(self, extent_key: bytes, handle: int) -> int:
+        """Return how many of a chunk's blocks the present file borrows in its place."""
+        stored = self._tables.get(EXTENTS, extent_key)
+        if stored is None or not past.is_named(self._tables, key_number(extent_key)):
+            return 0
+        overlay = find_chunk(self._tables, Extent.decode(stored).handle)
+        return 0 if overlay is None else dict(overlay.bases).get(handle, 0).bit_count()
