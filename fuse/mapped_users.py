@@ -1,7 +1,7 @@
 """Checks reads on a mount whose credential maps users.
 
-The kernel checks callers before they are mapped, so root passes. The leader only knows what any user of the
-credential may do. So the mount checks a mapped caller again at each look-up, and when a
+The kernel checks callers before they are mapped, so root passes. The leader only knows what any
+user of the credential may do. So the mount checks a mapped caller again at each look-up, and when a
 file or directory is opened. The client checks changes itself.
 """
 

@@ -53,6 +53,12 @@ class ChangeRules:
         if isinstance(operation, ops.DropReplicas) and not self._is_own_chunk(scope, operation):
             # The chunk may just have been replaced. No other one must be resynced for it.
             return replace(numbered, operation=replace(operation, handle=0))
+        if (
+            is_repeated
+            and type(operation) is ops.CloneChunks
+            and not scope.may_write(operation.target)
+        ):
+            return replace(numbered, operation=replace(operation, count=0))  # nothing is sealed
         return numbered
 
     def _check_content(self, scope: Scope, operation: ops.Operation, latest_ns: int) -> None:

@@ -175,7 +175,7 @@ _classify(metadata.MoveAway, handle=HANDLE, servers=SERVERS)
 # -- sessions, leases and locks
 
 _LOCK = _classify(locks.Lock, "exclusive", kind=SMALL, owner=int, start=int, end=int, pid=int)
-_FILE_LOCKS = _many(_classify(locks.FileLocks, "kept", inode=INODE, held=_many(_LOCK)))
+_FILE_LOCKS = _many(_classify(locks.FileLocks, "kept", inode=INODE, held=_many(_LOCK)), 65536)
 _classify(
     locks.ChangeLocks,
     "waits asks keeps",

@@ -10,6 +10,7 @@ import errno
 import struct
 from collections import Counter
 from collections.abc import Iterable
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -21,7 +22,7 @@ from dfs.messages.metadata import Registered, RegisterOpens, TakeInodes
 from dfs.namespace import rights
 from dfs.namespace.records import NUMBER_END
 from dfs.rpc import Handler, Request
-from master.access.scope import Scope
+from master.access.scope import Scope, selected
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
 from master.locks.table import LockedFile, LockTable
@@ -78,35 +79,32 @@ class HoldingRules:
         request.message = replace(message, count=min(message.count, INODES_AT_ONCE))
         return handler(request)
 
-    def filter_report(self, scope: Scope, request: Request) -> None:
+    async def filter_report(self, scope: Scope, request: Request) -> None:
         """Remove from a heartbeat what its session may not hold."""
         message: RegisterOpens = request.message
         session = message.session
-        request.message = replace(message, inodes=self.opens(scope, session, message.inodes))
+        opens = await selected(partial(self.may_have_open, scope, session), message.inodes)
+        request.message = replace(message, inodes=opens)
         if not message.introduces:
             return
         known = (*self._sessions_of(scope.credential), session)
         self._reporters[scope.credential.number] = dict.fromkeys(filter(self._sessions.find, known))
         count = len(request.payload) // 8
         others = self._lease_count(scope.credential) - len(self._leases.table.held_by(session))
-        if count + others > 2 * self._limits.max_leases + INODES_AT_ONCE:
+        if count + others > self._limits.max_leases + 4 * INODES_AT_ONCE:
             self._leases.distrust(session, f"it reports {count} leases")
-        owned, cached = list[int](), list[int]()
-        for place, inode in enumerate(struct.unpack_from(f">{count}Q", request.payload)):
-            if place < message.owned and self._may_own(scope, session, inode):
-                owned.append(inode)
-            elif self._may_hold(scope, session, inode):
-                cached.append(inode)
-        held = owned + cached
+        reported = struct.unpack_from(f">{count}Q", request.payload)
+        cached = await selected(partial(self._may_hold, scope, session), reported)
+        claimed = reported[: message.owned]
+        owned = dict.fromkeys(await selected(partial(self._may_own, scope, session), claimed))
+        held = owned | dict.fromkeys(cached)
         request.payload = memoryview(struct.pack(f">{len(held)}Q", *held))
         locks = self._reported_locks(scope, session, message.locks)
         request.message = replace(request.message, owned=len(owned), locks=locks)
 
-    def opens(self, scope: Scope, session: int, inodes: Iterable[int]) -> tuple[int, ...]:
-        """Return those of the inodes that the session may have open."""
+    def may_have_open(self, scope: Scope, session: int, inode: int) -> bool:
         live = self._sessions.find(session)
-        known = {} if live is None else live.opens
-        return tuple(one for one in inodes if one in known or self._may_hold(scope, session, one))
+        return live is not None and (inode in live.opens or self._may_hold(scope, session, inode))
 
     def _may_hold(self, scope: Scope, session: int, inode: int) -> bool:
         if not 0 < inode < NUMBER_END:

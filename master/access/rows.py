@@ -20,6 +20,7 @@ from dfs.errors import Failure
 from dfs.messages.rows import GetRows, InodeRows, Rows, Wanted
 from dfs.namespace import rights, xattrs
 from dfs.namespace.permissions import EXECUTE, READ
+from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, key, key_number
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import INODES, Readable
@@ -30,7 +31,7 @@ from master.leases import row_replies
 from master.leases.grants import LeaseGranter, LeaseSource
 from master.state import credentials
 
-LISTED_MAX = 65536  # names that one request may ask for, besides those of its first directory
+LISTED_MAX = 8192  # after so many names, the rest of a request is left out
 
 
 class VolumeRows:
@@ -119,7 +120,12 @@ def _permitted(scope: Scope, wanted: tuple[Wanted, ...], limits: MasterLimits) -
     for place, one in enumerate(wanted):
         if listed > LISTED_MAX:
             return
-        listed += min(one.listing, limits.max_directory_page) + one.neighbours * limits.neighbours
+        listed += len(one.names) + one.neighbours * limits.neighbours
+        if one.listing and scope.contains(one.inode):
+            directory = find_inode(scope.view(one.inode), one.inode)
+            listed += min(
+                one.listing, limits.max_directory_page, directory.entries if directory else 0
+            )
         try:
             yield _for_user(scope, one) if scope.limits_users else one
         except Failure as failure:

@@ -12,7 +12,9 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+
+import trio
 
 from dfs.errors import Code, Failure
 from dfs.lru import LruCache
@@ -29,6 +31,7 @@ from master.history.snapshots.scans import Scans
 from master.history.snapshots.view import Subtree, View
 from master.state import name_index, reservations, snapshots, trash, volume_borders, volumes
 
+CHECKED_AT_ONCE = 1024
 NAMES_TRIED = 64  # of a file with many links
 SHOWN_MAX = 100_000  # files that are remembered for one credential
 
@@ -39,6 +42,16 @@ def may_write(tables: Readable, credential: Credential, number: int) -> bool:
     if inode is None or not volumes.covers(tables, credential.volume, inode.quota):
         return False
     return rights.may_write(credential, inode)
+
+
+async def selected(is_wanted: Callable[[int], bool], inodes: Sequence[int]) -> tuple[int, ...]:
+    """Filter inodes. The leader serves others meanwhile if they are many."""
+    found: list[int] = []
+    for first in range(0, len(inodes), CHECKED_AT_ONCE):
+        if first:
+            await trio.lowlevel.checkpoint()
+        found += filter(is_wanted, inodes[first : first + CHECKED_AT_ONCE])
+    return tuple(found)
 
 
 class Scope:

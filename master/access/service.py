@@ -8,7 +8,10 @@ request belong to the credential.
 from __future__ import annotations
 
 import struct
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
+from contextlib import closing
+from functools import partial
+from itertools import islice
 from typing import Any
 
 import trio
@@ -30,7 +33,7 @@ from dfs.upgrade.levels import TENANTS
 from master.access import fields, history, rows
 from master.access.changes import CLOCK_ERROR_NS, ChangeRules
 from master.access.holdings import CACHED_SHARE, HoldingRules
-from master.access.scope import Scope
+from master.access.scope import Scope, selected
 from master.access.space import SpaceGuard
 from master.access.stalls import LOOK_S, Stalls
 from master.chunks.servers import Chunkservers
@@ -47,6 +50,7 @@ from master.usage.retention import Retention
 
 Rule = Callable[[Scope, Handler, Request], Any]
 SCOPES_MAX = 10_000
+RECALLED_OPENS_MAX = 16_384  # more than one recall has
 # Monitors and operators have sessions, too. Their scope is empty.
 _OF_ALL_ROLES = (metadata.OpenSession, metadata.RegisterOpens)
 
@@ -158,7 +162,8 @@ class VolumeAccess:
         return self._holdings.returned_locks(self.scope(credential), session, answer)
 
     def _opens(self, credential: Credential, session: int, inodes: Iterable[int]) -> Iterable[int]:
-        return self._holdings.opens(self.scope(credential), session, inodes)
+        may_have_open = partial(self._holdings.may_have_open, self.scope(credential), session)
+        return filter(may_have_open, islice(inodes, RECALLED_OPENS_MAX))
 
     def _rows(
         self, credential: Credential, request: Request, missed: dict[int, None], scans: Scans
@@ -179,17 +184,20 @@ class VolumeAccess:
     def _register(self, scope: Scope, handler: Handler, request: Request) -> Any:
         message: metadata.RegisterOpens = request.message
         _check_release(request)
+        self._sessions.touch(message.session, self._leases.lease_clock.now())
         is_new = not self._leases.holders.may_hold(message.session)
         if message.introduces and is_new and scope.volume in self._leases.slow_volumes:
-            self._sessions.touch(message.session, self._leases.lease_clock.now())
             raise Failure(Code.OVERLOADED, "a snapshot is being taken; ask again")
-        self._holdings.filter_report(scope, request)
-        return self._registered(scope, message, handler(request))
+        # The handler decides at once whether a report is current, and reads it only when awaited.
+        return self._registered(scope, request, handler(request))
 
     async def _registered(
-        self, scope: Scope, message: metadata.RegisterOpens, work: Awaitable[metadata.Registered]
+        self, scope: Scope, request: Request, work: Coroutine[Any, Any, metadata.Registered]
     ) -> metadata.Registered:
-        answer = self._holdings.with_lease_share(scope.credential, await work)
+        message: metadata.RegisterOpens = request.message
+        with closing(work):
+            await self._holdings.filter_report(scope, request)
+            answer = self._holdings.with_lease_share(scope.credential, await work)
         if message.introduces and scope.limits_users:
             self._unproven[message.session] = None
         return replace(answer, full=True) if self.space.why_blocked(scope.volume) else answer
@@ -214,16 +222,17 @@ class VolumeAccess:
             found = replace(found, inodes_used=quota.files_used)
         return replace(found, available_bytes=0) if self.space.why_blocked(scope.volume) else found
 
-    def _report_access(self, scope: Scope, handler: Handler, request: Request) -> Any:
+    async def _report_access(self, scope: Scope, handler: Handler, request: Request) -> Any:
         message: metadata.ReportAccess = request.message
         latest_ns = self._shared.raft.clock.now_ns() + CLOCK_ERROR_NS
+        inside = frozenset(await selected(scope.contains, message.accesses[::3]))
         accesses: list[int] = []
         for at in range(0, len(message.accesses) - 2, 3):
             inode, atime_ns, ctime_ns = message.accesses[at : at + 3]
-            if atime_ns <= latest_ns and scope.contains(inode):
+            if atime_ns <= latest_ns and inode in inside:
                 accesses += (inode, atime_ns, ctime_ns)
         request.message = replace(message, accesses=tuple(accesses))
-        return handler(request)
+        return await handler(request)
 
     def _announce(self, scope: Scope, handler: Handler, request: Request) -> Any:
         """The write has succeeded by now, so a right that was lost since is no error."""
@@ -262,7 +271,7 @@ async def _pin(scope: Scope, handler: Handler, request: Request) -> Pinned:
     return pinned
 
 
-def _report_use(scope: Scope, handler: Handler, request: Request) -> Any:
+async def _report_use(scope: Scope, handler: Handler, request: Request) -> Any:
     message: ReportUse = request.message
-    request.message = replace(message, inodes=tuple(filter(scope.contains, message.inodes)))
-    return handler(request)
+    request.message = replace(message, inodes=await selected(scope.contains, message.inodes))
+    return await handler(request)

@@ -18,9 +18,9 @@ from dfs.messages.credentials import Credential
 from dfs.messages.metadata import ChunkLocation, ChunkMap, ChunksTaken, Submit, Submitted
 from dfs.messages.rows import InodeRows, Rows
 from dfs.namespace import extents
-from dfs.namespace.queries import find_inode
+from master.access import scope
 from master.shared import Shared
-from master.state import founding, trash
+from master.state import founding
 
 FIRST_VERSION = 1
 
@@ -65,9 +65,7 @@ class TokenIssuer:
         return replace(chunk_map, chunks=tuple(chunks))
 
     def _may_write(self, inode: int) -> bool:
-        if self._credential.read_only or find_inode(self._tables, inode) is None:
-            return False
-        return not trash.is_kept(self._tables, inode)
+        return scope.may_write(self._tables, self._credential, inode)
 
     def _is_own_chunk(self, inode: int, chunk: ChunkLocation) -> bool:
         """A repeated operation gets its stored answer, which may be about another file."""

@@ -27,7 +27,7 @@ from dfs.messages.credentials import (
 )
 from dfs.namespace.records import key
 from dfs.runtime.disk import WriteBatch
-from master.state import credentials
+from master.state import credentials, volume_borders
 from master.state.mirror import records as mirror
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
@@ -106,6 +106,7 @@ def follow_credential(transaction: Transaction, command: FollowCredential) -> Do
         credentials.check_limits(command.record.limits)
         credentials.make_space(transaction.tables, command.record.credential.name)
         credentials.put(transaction.tables, command.record)
+        volume_borders.adopt(transaction, command.record.credential.volume)
     return Done()
 
 

@@ -38,9 +38,27 @@ def set_volume(transaction: Transaction, command: SetVolume) -> Done:
     if command.retained_max is not None:
         volume = replace(volume, retained_max=max(0, command.retained_max))
     if command.step is VolumeStep.FINISH:
-        volume = volumes.made_ready(transaction, volume, snapshots.catalog(tables).last)
+        volume = _made_ready(transaction, volume)
     volumes.put(tables, volume)
     return Done()
+
+
+def adopt(transaction: Transaction, directory: int) -> None:
+    """Make a directory of a mirror a volume, as it is at the source. Its history begins now."""
+    if 0 < directory < snapshot_inodes.INODE_END:
+        volume = volumes.find(transaction.tables, directory) or Volume(directory)
+        volumes.put(transaction.tables, _made_ready(transaction, volume))
+
+
+def _made_ready(transaction: Transaction, volume: Volume) -> Volume:
+    if volume.is_ready:
+        return volume
+    return replace(
+        volume,
+        is_ready=True,
+        after_snapshot=snapshots.catalog(transaction.tables).last,
+        first_lost_id=transaction.counters.next_inode,
+    )
 
 
 def _remove(tables: Tables, directory: int) -> Done:

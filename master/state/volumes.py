@@ -15,8 +15,6 @@ from __future__ import annotations
 import errno
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
 from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.volumes import Volume
@@ -52,14 +50,6 @@ def listed(tables: Readable, after: int = 0) -> Iterator[Volume]:
 
 def put(tables: Tables, volume: Volume) -> None:
     tables.put(SETTINGS, VOLUMES + key(volume.inode), encode_blob(encode(volume)))
-
-
-def made_ready(transaction: Transaction, volume: Volume, last_snapshot: int) -> Volume:
-    """Return the volume with a history that begins now, unless it has one."""
-    if volume.is_ready:
-        return volume
-    first_lost_id = transaction.counters.next_inode
-    return replace(volume, is_ready=True, after_snapshot=last_snapshot, first_lost_id=first_lost_id)
 
 
 def must_not_be_volume(tables: Readable, directory: int) -> None:

@@ -47,10 +47,10 @@ class Doors:
         self.fault = lambda node, message: failure if isinstance(message, kinds) else None
 
     def _begin(self, original: Any, service: Service, *arguments: Any) -> None:
-        connection, endpoint, handlers = arguments
+        connection, endpoint, handlers, *admission = arguments
         if endpoint.identity.role != "client":
             handlers = self._watched(endpoint.env.name, handlers)
-        original(service, connection, endpoint, handlers)
+        original(service, connection, endpoint, handlers, *admission)
 
     def _watched(self, node: str, handlers: Handlers) -> Any:
         def get(kind: type) -> Handler | None:

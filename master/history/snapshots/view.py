@@ -16,7 +16,7 @@ from __future__ import annotations
 import stat
 from collections.abc import Iterator
 from functools import partial
-from typing import NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dfs.layout import ROOT_INODE
 from dfs.namespace import queries, records, snapshot_inodes
@@ -30,11 +30,13 @@ from dfs.namespace.tables import (
     XATTRS,
     Readable,
 )
-from master.history.snapshots.scans import Scans
 from master.state import snapshots
 from master.state.level import level_at_least
 from master.state.past import AsOf, Pair, is_named
 from master.state.snapshots import Record
+
+if TYPE_CHECKING:
+    from master.history.snapshots.scans import Scans
 
 CAPABILITY = b"security.capability"
 _FIRST_KEY = key(snapshot_inodes.HISTORY)

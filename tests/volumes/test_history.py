@@ -1,0 +1,127 @@
+"""A credential has the trash and snapshots of its volume, and can change neither."""
+
+from dfs.admin import quota_trees, volumes
+from dfs.client import snapshots
+from dfs.client.paging import entries_of
+from dfs.client.restore import Restore
+from dfs.client.trash import TrashCan
+from dfs.client.tree import Tree
+from dfs.layout import ROOT_INODE
+from dfs.messages import operations as ops
+from dfs.messages.common import ROOT
+from dfs.messages.metadata import GetChunks
+from dfs.messages.rows import Wanted
+from dfs.messages.trash import BringBack, ListLost, RestorePage, RestoreStep, ShowLost
+from dfs.namespace.snapshot_inodes import in_slot, slot_of
+from master.access import history
+from master.history.snapshots import view
+from master.state import trash, volume_borders
+from master.state.confinement import Confinement
+from master.tables import SETTINGS
+from tests.support.sim_snapshots import take
+from tests.volumes.rig import LARGE, Rig, case, discard, get, mkdir, outcome, put
+
+
+async def listing(client, path: bytes) -> list[bytes]:
+    found = await Tree(client, ROOT).find(path)
+    return [entry.name async for entry in entries_of(client, found.inode)]
+
+
+@case(
+    (view._is_shown, " or record.number <= subtree.after", ""),
+    (volume_borders.contains, " or snapshot.number <= record.after_snapshot", ""),
+    (
+        volume_borders.contains,
+        "covers(then, volume, volumes.tag_of(then, number))",
+        "covers(tables, volume, volumes.tag_of(tables, number))",
+    ),
+)
+async def test_snapshots_show_what_was_in_the_volume_at_their_time(rig: Rig):
+    admin = rig.client
+    late = await mkdir(admin, ROOT_INODE, b"late")
+    await quota_trees.set_quota(rig, b"/late", 0, 0)
+    file = await put(admin, await mkdir(admin, late, b"sub"), b"file", LARGE)
+    await quota_trees.set_quota(rig, b"/late/sub", 0, 0)
+    before = await take(admin, b"before")
+    await volumes.create(rig, b"/late")
+    after = await take(admin, b"after")
+    await quota_trees.remove_quota(rig, b"/late/sub")
+    await discard(admin, rig.theirs, b"secret")
+    await Restore(admin, ROOT).path(b"/theirs/secret", to=await rig.tree.place(b"/late/given"))
+    raw = await rig.raw(late)
+    for snapshot, inode in ((before, file), (after, rig.secret), (after, ROOT_INODE)):
+        then = in_slot(slot_of(snapshot.root), inode)
+        assert not await raw.rows(Wanted(then))
+        assert await outcome(raw.ask(GetChunks(then, 0, 1))) == "ENOENT"
+    client = await rig.honest(late)
+    assert [one.name for one in (await snapshots.listed(client)).snapshots] == [b"after"]
+    assert await listing(client, b"/sub/.snapshots") == [b"after"]
+    assert await listing(client, b"/.snapshots") == [b"after"]
+    for path in (
+        b"/.snapshots/after/sub/file",
+        b"/sub/.snapshots/after/file",
+        b"/.snapshots/after/../../given",
+    ):
+        assert await get(client, path) == LARGE
+    await take(admin, b"next")
+    assert await listing(client, b"/.snapshots") == [b"after", b"next"]
+    frozen = in_slot(slot_of(after.root), file)
+    assert await outcome(raw.submit(ops.SetAttributes(frozen, ROOT, size_bytes=0))) == "EROFS"
+    copy = await put(client, late, b"copy", b"")
+    await raw.submit(ops.CloneChunks(frozen, copy, 0, 0, 1, len(LARGE), ROOT))
+    assert await get(client, b"/copy") == LARGE
+
+
+@case(
+    (history.VolumeTrash._is_open, "self._scope.contains(lost.inode)", "True"),
+    (history.HistoryRules._check, "scope.require(inode)", "pass"),
+)
+async def test_what_was_lost_elsewhere_stays_closed_when_its_directory_moves_in(rig: Rig):
+    admin, raw = rig.client, await rig.raw()
+    folder = await mkdir(admin, rig.theirs, b"folder")
+    await put(admin, folder, b"private")
+    await discard(admin, folder, b"private")
+    [lost] = (await admin.cluster_call(ListLost(folder, ROOT))).lost
+    assert await outcome(raw.ask(ListLost(folder, ROOT))) == "ENOENT"
+    await admin.perform(ops.RemoveDirectory(rig.theirs, b"folder", ROOT, keep=ops.Keep.ALONE))
+    await Restore(admin, ROOT).path(b"/theirs/folder", to=await rig.tree.place(b"/ours/folder"))
+    assert (await raw.ask(ListLost(folder, ROOT))).lost == ()
+    assert await outcome(raw.ask(ShowLost(folder, b"private", lost.id, ROOT))) == "ENOENT"
+    assert (
+        await outcome(raw.ask(BringBack(folder, b"private", lost.id, folder, b"a", ROOT)))
+        == "ENOENT"
+    )
+    assert (await raw.ask(RestorePage(RestoreStep(folder), ROOT, since_ns=1))).names == 0
+
+
+@case((history.VolumeTrash._is_open, "< self._first_id", "< 0"))
+async def test_the_trash_from_before_the_volume_stays_closed(rig: Rig):
+    await volumes.remove(rig, b"/theirs")
+    await discard(rig.client, rig.theirs, b"secret")
+    await volumes.create(rig, b"/theirs")
+    raw = await rig.raw(rig.theirs)
+    assert (await raw.ask(ListLost(rig.theirs, ROOT))).lost == ()
+
+
+@case((Confinement._must_be_inside, "if not volumes", "if False and volumes"))
+async def test_its_own_trash_can_be_read_and_restored_but_not_changed(rig: Rig):
+    client, raw = await rig.honest(), await rig.raw()
+    folder = await mkdir(client, rig.ours, b"folder")
+    file = await put(client, folder, b"file", LARGE)
+    await client.perform(ops.Unlink(folder, b"file", ROOT, keep=ops.Keep.WITH_DIRECTORY))
+    await client.perform(ops.RemoveDirectory(rig.ours, b"folder", ROOT, keep=ops.Keep.ALONE))
+    while not (trash.is_kept(rig.tables, file) and trash.is_kept(rig.tables, folder)):
+        await rig.clock.sleep(0.5)
+    [lost] = (await raw.ask(ListLost(folder, ROOT))).lost
+    await raw.ask(ShowLost(folder, b"file", lost.id, ROOT))
+    assert (await raw.ask(GetChunks(file, 0, 1))).chunks
+    assert not await raw.own(file)
+    assert await outcome(raw.submit(ops.SetAttributes(file, ROOT, size_bytes=1))) == "ENOENT"
+    assert (
+        await outcome(raw.ask(BringBack(folder, b"file", lost.id, rig.theirs, b"a", ROOT)))
+        == "ENOENT"
+    )
+    assert await outcome(TrashCan(client, ROOT).empty(b"/")) == "EACCES"
+    await Restore(client, ROOT).path(b"/folder")
+    assert await get(client, b"/folder/file") == LARGE
+    assert not list(rig.tables.scan(SETTINGS, b"volume k", b"volume l"))

@@ -1,0 +1,195 @@
+"""Read-only credentials, root squash, and credentials of one user."""
+
+from msgspec.structs import replace
+
+from dfs.chunk.checksums import checksum
+from dfs.client import snapshots
+from dfs.client.rights import ClientRights
+from dfs.client.tree import Tree
+from dfs.messages import operations as ops
+from dfs.messages.common import ROOT, Credentials
+from dfs.messages.locks import ChangeLocks, Lock, LockKind
+from dfs.messages.metadata import GetChunks, ReportAccess, TakeChunks, TakeInodes
+from dfs.messages.rows import Wanted
+from dfs.messages.trash import RestorePage, RestoreStep
+from dfs.namespace import rights
+from dfs.namespace.queries import inode_record
+from dfs.namespace.snapshot_inodes import in_slot, listing_of, slot_of
+from master.access import rows, service
+from master.access.changes import ChangeRules
+from master.access.holdings import HoldingRules
+from master.access.scope import Scope
+from master.state.confinement import Confinement
+from tests.support.sim_snapshots import take
+from tests.support.sim_trash import ALICE, BOB
+from tests.volumes.rig import LARGE, Rig, case, discard, get, mkdir, outcome, put
+
+ENDED = "is in error|it is ended"
+
+
+@case((ClientRights.checked, "self.mapped(operation)", "operation"))
+async def test_a_client_maps_its_callers_before_it_answers(rig: Rig):
+    for limits, caller, uid in (
+        ({"root_squash": True}, ROOT, rights.NOBODY),
+        ({"root_squash": True}, BOB, BOB.uid),
+        ({"user": ALICE}, BOB, ALICE.uid),
+    ):
+        client = await rig.honest(**limits)
+        for data in (b"small", b"answered here", LARGE):
+            name = b"%d-%d" % (uid, len(data))
+            assert await outcome(put(client, rig.ours, name, data, 0o444, caller)) == "ok"
+            assert (await rig.tree.find(b"/ours/" + name)).uid == uid
+            assert await get(rig.client, b"/ours/" + name) == data
+
+
+@case(
+    (ChangeRules._check_content, "scope.check_caller(caller)", "pass"),
+    (ChangeRules._checked_answered, "not earliest_ns <= numbered.at_ns <= latest_ns", "False"),
+    logs=ENDED,
+)
+async def test_a_false_caller_or_time_ends_the_session(rig: Rig):
+    raw = await rig.raw(root_squash=True)
+    for caller in (
+        ROOT,
+        Credentials(5, 0),
+        Credentials(5, 5, (0,)),
+        replace(BOB, actor=7),
+        replace(BOB, origin=(7, "")),
+    ):
+        assert await outcome(raw.submit(ops.MakeDirectory(rig.ours, b"a", 0, caller))) == "EPERM"
+    file = await put(rig.client, rig.ours, b"file", caller=BOB)
+    for caller, at_ns in ((ROOT, 0), (BOB, 1), (BOB, 2**62)):
+        await raw.open()
+        assert await raw.own(file)
+        change = ops.SetAttributes(file, caller, mode=0)
+        assert await outcome(raw.done(change, at_ns=at_ns)) == "NO_SESSION"
+    assert inode_record(rig.tables, file).mode & 0o777 == 0o644
+
+
+@case((ChangeRules._check_content, "rights.check_operation(scope.credential, operation)", "pass"))
+async def test_root_of_a_volume_changes_no_limits_and_no_records_of_gateways(rig: Rig):
+    raw = await rig.raw()
+    for operation in (
+        ops.SetXattr(rig.ours, b"trusted.s3", b"{}", 0, ROOT),
+        ops.RemoveXattr(rig.ours, b"trusted.dfs.volume", ROOT),
+        ops.SetQuota(rig.ours, 0, 0, 0, ROOT),
+        ops.InheritQuota(rig.ours, 0, 9),
+        ops.SetClass(rig.ours, 0, ROOT),
+    ):
+        assert await outcome(raw.submit(operation)) == "EPERM"
+    await raw.submit(ops.SetXattr(rig.ours, b"trusted.overlay.opaque", b"y", 0, ROOT))
+
+
+@case(
+    (rights.check_writable, "if credential.read_only", "if False"),
+    (rights.may_write, "if credential.read_only", "if False"),
+)
+async def test_a_read_only_credential_only_reads_and_reports_use(rig: Rig):
+    raw, file = await rig.raw(rig.theirs, read_only=True), rig.secret
+    assert not await raw.own(file)
+    await raw.report(owned=[file])
+    assert not rig.leases.table.owner(file)
+    assert await outcome(raw.submit(ops.Unlink(rig.theirs, b"secret", ROOT))) == "EROFS"
+    for message in (
+        TakeInodes(raw.number, 1),
+        TakeChunks(raw.number, 1),
+        RestorePage(RestoreStep(rig.theirs), ROOT, since_ns=1),
+        ChangeLocks(raw.number, file, 2, held=(Lock(LockKind.RANGE, 1, True),)),
+    ):
+        assert await outcome(raw.ask(message)) == "EROFS"
+    row = inode_record(rig.tables, file)
+    await raw.ask(ReportAccess(raw.number, (file, row.atime_ns + 1, row.ctime_ns)))
+    assert inode_record(rig.tables, file).atime_ns == row.atime_ns + 1
+    client = await rig.honest(rig.theirs, read_only=True)
+    assert await get(client, b"/secret") == LARGE
+    await client.locking.take(file, Lock(LockKind.RANGE, 1, False), waits=False)
+    assert (
+        await outcome(client.locking.take(file, Lock(LockKind.RANGE, 1, True), waits=False))
+        == "EROFS"
+    )
+    assert await outcome(client.open_file(file, ROOT, write=True)) == "EROFS"
+    assert await outcome(put(client, rig.theirs, b"new")) == "EROFS"
+
+
+@case(
+    (Scope.require_data, "if not rights", "if False and rights"),
+    (rows._without_secrets, "rows if may_read else", "rows if True else"),
+    (rows._is_shown, "return may_read", "return True"),
+    (rows._for_user, "replace(wanted, neighbours=False)", "wanted"),
+    (Confinement._must_write, "if not rights", "if False and rights"),
+)
+async def test_the_leader_checks_what_a_kernel_would(rig: Rig):
+    admin = rig.client
+    folder = await mkdir(admin, rig.ours, b"unlisted", 0o711)
+    small = await put(admin, folder, b"small", b"private", 0o640)
+    large = await put(admin, folder, b"large", LARGE, 0o640)
+    public = await put(admin, folder, b"public", b"public")
+    await admin.perform(ops.SetXattr(large, b"user.note", b"private", 0, ROOT))
+    for limits in ({"user": ALICE}, {"root_squash": True}):
+        raw = await rig.raw(**limits)
+        assert await outcome(raw.rows(Wanted(small, contents=True))) == "EACCES"
+        assert list(
+            await raw.rows(Wanted(public, contents=True), Wanted(small, contents=True))
+        ) == [public]
+        assert await outcome(raw.rows(Wanted(folder, listing=9))) == "EACCES"
+        found = await raw.rows(Wanted(folder, (b"large",), neighbours=True, location=True))
+        assert sorted(found) == sorted((folder, large))
+        assert (found[large].location, found[large].xattrs) == (None, ())
+        assert await outcome(raw.ask(GetChunks(large, 0, 1))) == "EACCES"
+        assert not await raw.own(public)
+        mine = await put(admin, rig.ours, b"mine", b"", caller=ALICE)
+        for operation in (
+            ops.SetContents(public, b"x", 1, checksum(b"x"), ALICE),
+            ops.SetAttributes(public, ALICE, size_bytes=0, through_handle=True),
+            ops.CommitWrite(public, 9, ALICE),
+            ops.AllocateChunks(large, 0, 1),
+            ops.CloneChunks(large, mine, 0, 0, 1, len(LARGE), ALICE),
+        ):
+            assert await outcome(raw.submit(operation)) == "EACCES", operation
+
+
+@case(
+    (Scope.require, "self.limits_users and", "False and"),
+    (HoldingRules._may_own, " and scope.reaches(inode)", ""),
+)
+async def test_a_guessed_number_does_not_bypass_a_closed_directory(rig: Rig):
+    async with rig.cluster.client("gone") as gone:
+        folder = await mkdir(gone, await mkdir(gone, rig.ours, b"closed", 0o700), b"open")
+        file = await put(gone, folder, b"file", LARGE, 0o666)
+    slot = slot_of((await take(rig.client, b"one")).root)
+    raw = await rig.raw(user=ALICE)
+    for inode in (folder, file, in_slot(slot, folder), in_slot(slot, file), listing_of(folder)):
+        assert await outcome(raw.rows(Wanted(inode))) == "EACCES"
+    assert await outcome(raw.submit(ops.Unlink(folder, b"file", ALICE))) == "EACCES"
+    await raw.report(owned=[file])
+    assert not rig.leases.table.owner(file)
+    await rig.client.perform(ops.MakeLink(file, rig.ours, b"link", ROOT))
+    await rig.client.commit()
+    assert await raw.own(file)
+
+
+@case((service.VolumeAccess._registered, "and scope.limits_users", "and False"), masters=3)
+async def test_a_user_reads_the_files_of_others_in_snapshots_across_a_failover(rig: Rig):
+    await put(rig.client, rig.ours, b"file", b"old")
+    await take(rig.client, b"one")
+    client = await rig.honest(user=ALICE)
+    await Tree(client, ALICE).find(b"/.snapshots/one/file")
+    await rig.fail_over()
+    await rig.clock.sleep(4)
+    assert await outcome(get(client, b"/.snapshots/one/file")) == "ok"
+    await snapshots.set_access(rig.client, root_only=True)
+    other = await rig.honest(user=ALICE)
+    assert await outcome(get(other, b"/.snapshots/one/file")) == "EACCES"
+
+
+@case()
+async def test_a_writer_who_loses_the_permission_keeps_the_session_and_earlier_writes(rig: Rig):
+    client = await rig.honest(rig.theirs, user=ALICE)
+    file = await client.open_file(rig.secret, ALICE, write=True)
+    await file.write(0, b"accepted")
+    await rig.client.perform(ops.SetAttributes(rig.secret, ROOT, mode=0o644))
+    assert await outcome(file.write(0, b"refused")) == "EACCES"
+    await file.sync()
+    await file.close()
+    assert await get(client, b"/secret") == b"accepted" + LARGE[8:]
+    await discard(client, rig.theirs, b"secret")
