@@ -48,6 +48,7 @@ nav:
       - operate/admin.md
       - operate/audit.md
       - operate/security.md
+      - operate/tenants.md
       - operate/encrypted-disks.md
       - operate/storage-classes.md
       - operate/monitoring.md
@@ -82,6 +83,7 @@ nav:
       - internals/packs.md
       - internals/disk-cache.md
       - internals/mirror.md
+      - internals/credentials.md
       - internals/drive.md
       - internals/raft.md
       - internals/simulation.md

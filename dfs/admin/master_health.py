@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from dfs.admin.findings import STALLED_S, Finding, State
 from dfs.admin.formatting import counted, duration, human_bytes
-from dfs.client.masters.direct_queries import Answer, is_member, named_leader
+from dfs.client.masters.direct_queries import Answer, credential_refusal, is_member, named_leader
 from dfs.errors import Code
 from dfs.messages.cluster import ClusterStatus, MasterDisk
 from dfs.messages.trash import Eviction
@@ -27,6 +27,8 @@ AWAITED_MAX = 6  # nodes named in a sentence
 
 def without_leader(answers: Sequence[Answer], view: ClusterStatus | None) -> Finding:
     """Return why no leader has answered. The cluster is unavailable unless it may be working."""
+    if refusal := credential_refusal(answers):
+        return Finding(State.DEGRADED, "KEY_REFUSED", refusal.message)
     if view is None and any(answer.code is Code.UNAUTHENTICATED for answer in answers):
         text = "masters run, but with another key than the one in this machine's key file"
         return Finding(State.DEGRADED, "KEY_REFUSED", text)

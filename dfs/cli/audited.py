@@ -24,6 +24,7 @@ _CHANGING = re.compile(
     r"(s3 \w+|web share|user( provider)?|node|disk|clock|session|quota|snapshot|mirror|class|scrub"
     r"|master|meta|audit|search|web mail) (?!list|status|run|diff|export|show|find|check|dumps)\w+"
     r"|volume (create|remove)|web links|trash (empty|keep)"
+    r"|credential (?!list)\w+"
 )
 _SECRET = ("secret", "password", "token")
 _SECRET_IN_URL = re.compile(r"(?<=://)[^/\s]*(?=@)|(?<=\?)\S+")

@@ -68,6 +68,7 @@ SECTIONS: dict[str, dict[str, str]] = {
     },
     "For operators": {
         "status": "Is the data safe, why not, and what is being done about it.",
+        "top": "The busiest clients, volumes and kinds of requests, live.",
         "node": "Chunkservers: list, drain, maintenance, back, remove.",
         "disk": "Their disks: list, drain, back, accept.",
         "clock": "The cluster's time: set it back after the clocks were ahead.",
@@ -80,6 +81,7 @@ SECTIONS: dict[str, dict[str, str]] = {
         "mirror": "A read-only copy at a second site: run, follow, status, promote.",
         "class": "Storage classes: deduplicate, compress, code and encrypt data at rest.",
         "audit": "Who did what to which path, when and from where.",
+        "credential": "Keys for one volume or one role: create, list, limit, revoke.",
         "key": "The cluster's keys: which process uses which.",
         "info": "Where a file's chunks are, and whether its replicas agree.",
         "fsck": "Check that all is sound and fully redundant; --repair fixes it.",

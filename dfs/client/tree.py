@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from dfs.client.paging import PAGE_ENTRIES as PAGE_ENTRIES
 from dfs.client.paging import entries_of
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
-from dfs.errors import Code, Failure, ignoring, os_failure, quoted
+from dfs.errors import INSUFFICIENT, Code, Failure, ignoring, os_failure, quoted
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.metadata import DirectoryEntry
@@ -47,7 +47,7 @@ def naming(path: bytes) -> Iterator[None]:
     try:
         yield
     except Failure as error:
-        if error.code is Code.ERRNO:
+        if error.code is Code.ERRNO and error.detail != INSUFFICIENT:
             raise os_failure(error.errno, quoted(path)) from None
         raise
 

@@ -1,4 +1,4 @@
-"""Credentials, which open one volume or give one role. From level 11 on. Wire ids 1200 to 1219.
+"""Credentials, which open one volume or give one role. From level 11 on. Wire ids 1200 to 1218.
 
 A `Credential` is what a machine may do. `common.Credentials` are the user of one operation.
 """

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Protocol
 
-from dfs.errors import Code, Failure
+from dfs.errors import INSUFFICIENT, Code, Failure
 
 if TYPE_CHECKING:
     from dfs.messages.credentials import Credential, CredentialRecord
@@ -47,6 +47,11 @@ def refused(name: str, reason: str) -> Failure:
     text = f"the credential {name!r} {_REASONS[reason]}"
     code = Code.OVERLOADED if reason in (CROWDED, UNCONFIRMED) else Code.UNAUTHENTICATED
     return Failure(code, text, detail=reason)
+
+
+def is_refusal(failure: Failure) -> bool:
+    """Whether the failure lies with the credential, so that waiting does not help."""
+    return not failure.retryable and failure.detail in (INSUFFICIENT, *_REASONS)
 
 
 def limited_connections(endpoint: Endpoint) -> list[tuple[Inbound, Credential]]:

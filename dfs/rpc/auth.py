@@ -1,6 +1,6 @@
 """Both sides prove that they have the cluster's key: the part of the handshake without I/O.
 
-Wire ids 201 to 203.
+Wire ids 201 to 203, and 1219.
 
     dialer                                   acceptor
       HELLO(nonce, identity)      ------->
@@ -87,7 +87,13 @@ class Challenge(Message, tag=202):
 
 class Proof(Message, tag=203):
     mac: bytes
-    signature: bytes = b""
+
+
+class SignedProof(Message, tag=1219):
+    """The PROOF of a dialer with a credential."""
+
+    mac: bytes
+    signature: bytes
 
 
 class Dialer:
@@ -140,7 +146,9 @@ class Dialer:
 
     def check(self, proof: bytes) -> None:
         """Verify the acceptor's PROOF header. Raises Failure(UNAUTHENTICATED)."""
-        _verify(proof, _mac(self._mac_key, b"acceptor", self.hello, self._challenge))
+        _verify(
+            _decode(Proof, proof).mac, _mac(self._mac_key, b"acceptor", self.hello, self._challenge)
+        )
 
     def inside(self) -> bytes:
         """Return the PROOF header to send inside TLS, after comparing the certificate."""
@@ -148,8 +156,9 @@ class Dialer:
 
     def _proof(self, direction: bytes) -> bytes:
         mac = _mac(self._mac_key, direction, self.hello, self._challenge)
-        signature = credential_proofs.sign(self.key, mac) if self._credential else b""
-        return codec.encode(Proof(mac, signature))
+        if self._credential:
+            return codec.encode(SignedProof(mac, credential_proofs.sign(self.key, mac)))
+        return codec.encode(Proof(mac))
 
 
 class Acceptor:
@@ -199,10 +208,9 @@ class Acceptor:
 
         Raises Failure(UNAUTHENTICATED).
         """
-        said = _decode(Proof, proof).mac
+        said = self._mac_in(proof)
         for key in self._keys:
             if hmac.compare_digest(said, _mac(key, b"dialer", self._hello, self._challenge)):
-                self._check_signature(proof)
                 self.key = key
                 return codec.encode(Proof(_mac(key, b"acceptor", self._hello, self._challenge)))
         if self.credential:
@@ -211,15 +219,16 @@ class Acceptor:
 
     def admit(self, proof: bytes) -> None:
         """Verify the PROOF header that the dialer sent inside TLS."""
-        _verify(proof, _mac(self.key, _INSIDE, self._hello, self._challenge))
-        self._check_signature(proof)
+        _verify(self._mac_in(proof), _mac(self.key, _INSIDE, self._hello, self._challenge))
 
-    def _check_signature(self, proof: bytes) -> None:
+    def _mac_in(self, proof: bytes) -> bytes:
+        """Return the mac of the dialer's PROOF header. That of a credential must be signed."""
         if not self.credential:
-            return
-        said = _decode(Proof, proof)
+            return _decode(Proof, proof).mac
+        said = _decode(SignedProof, proof)
         if not credential_proofs.is_signed(self._public_key, said.mac, said.signature):
             raise refused(self.credential, WRONG)
+        return said.mac
 
 
 def _mac(key: bytes, direction: bytes, hello: bytes, challenge: bytes) -> bytes:
@@ -229,8 +238,8 @@ def _mac(key: bytes, direction: bytes, hello: bytes, challenge: bytes) -> bytes:
     return mac.digest()
 
 
-def _verify(proof: bytes, expected: bytes) -> None:
-    if not hmac.compare_digest(_decode(Proof, proof).mac, expected):
+def _verify(mac: bytes, expected: bytes) -> None:
+    if not hmac.compare_digest(mac, expected):
         raise unproven("it has another cluster key")
 
 

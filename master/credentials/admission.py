@@ -7,6 +7,7 @@ Answers get their tokens on the way back.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -14,7 +15,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, printable
 from dfs.lru import LruCache
 from dfs.messages import roles
 from dfs.messages.audit import RecordEvents
@@ -35,9 +36,11 @@ from dfs.rpc.throttle import Throttle
 from master.credentials.tokens import TokenIssuer
 from master.shared import Shared
 from master.state import credentials, queries
+from master.state.sessions import CLIENT_MAX_CHARACTERS
 
 CATCH_UP_S = 0.3  # for which a follower waits for a credential that may be new
 SESSIONS_PER_CONNECTION = 2  # the session of a killed client stays until it expires
+_VERSION = re.compile(r"[!-~]{1,64}")  # a long one would break `dfs session list`
 SESSION_FIELDS = ("session", "predecessor")
 # These keep a session alive or release something, and rely on their order.
 _NEVER_THROTTLED = frozenset({RegisterOpens, ReturnLeases, CloseInode, CloseSession, GetMasters})
@@ -89,7 +92,13 @@ class MasterAdmission:
         message = request.message
         if not isinstance(message, DropSession):
             self._check_sessions(credential, message)
+        if isinstance(message, OpenSession | RegisterOpens) and not _VERSION.fullmatch(
+            message.release.version
+        ):
+            raise Failure(Code.BAD_MESSAGE, "the client's release is malformed")
         if isinstance(message, OpenSession):
+            client = printable(message.client[:CLIENT_MAX_CHARACTERS])  # it goes into the log
+            request.message = replace(message, client=client)
             return self._open_session(record, handler, request)
         if isinstance(message, RegisterOpens):
             holds_something = message.inodes or message.locks or request.payload

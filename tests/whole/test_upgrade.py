@@ -167,6 +167,40 @@ def test_mounts_that_know_packs_go_on_at_the_highest_level(
     the_earlier_release_refuses_the_data(cluster, earlier)
 
 
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_credentials_begin_with_the_last_server_beside_an_older_mount(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    admin, tenant = cluster.root / "client.toml", tmp_path / "tenant.toml"
+
+    def run(configuration: Path, *words: object) -> str:
+        cluster.source = None
+        done = cluster.dfs("--config", configuration, *words)
+        return done.stdout + done.stderr
+
+    cluster.source = source_of("2d3aa8b7", tmp_path / "earlier")
+    cluster.ok("up", "--masters", 3, "--chunkservers", 2, "--mount", cluster.mount)
+    (cluster.mount / "acme").mkdir()
+    (cluster.mount / "acme/old").write_text("old" * 30_000)
+    with Writer(cluster.mount / "acme/work") as writer:
+        for role, id in (("chunkserver", 1), ("master", 1), ("master", 2), ("master", 3)):
+            cluster.replace(role, id, None)
+        early = ("credential", "create", "early", "--role", "monitor", "--output", tmp_path / "key")
+        assert "until all servers run dfs 0.12.0" in run(admin, *early)
+        cluster.replace("chunkserver", 2, None)
+        cluster.until(lambda: has_risen(cluster))
+    writer.check_all()
+    run(admin, "volume", "create", "/acme")
+    create = ("credential", "create", "build", "--volume", "/acme", "--client-config", tenant)
+    assert "is created" in run(admin, *create)
+    assert run(tenant, "cat", "/old") == "old" * 30_000
+    (tmp_path / "new").write_text("new" * 30_000)
+    run(tenant, "put", tmp_path / "new", "/new")
+    assert (cluster.mount / "acme/new").read_text() == "new" * 30_000
+    cluster.until(lambda: masters_agree(cluster))
+
+
 async def token_of_device(cluster: Cluster, uid: int) -> str:
     env, settings = RealEnv("test"), config.load(config.Client, str(cluster.root / "client.toml"))
     async with open_client(env, settings, "test") as client:

@@ -18,7 +18,12 @@ from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.operators import status_screen
 from dfs.cli.target import Target, cluster_options
-from dfs.client.masters.direct_queries import Answer, ask_patiently, leader_among
+from dfs.client.masters.direct_queries import (
+    Answer,
+    ask_patiently,
+    credential_refusal,
+    leader_among,
+)
 from dfs.rpc.wrong_cluster import difference
 from dfs.runtime.real import RealEnv
 
@@ -70,6 +75,8 @@ def command(
     timeout_s = target.timeout_s if digest else min(ASK_TIMEOUT_S, target.timeout_s)
     env = RealEnv("cli")
     answers = trio.run(partial(ask_patiently, env, settings, timeout_s, digest=digest))
+    if not as_json and (refusal := credential_refusal(answers)):
+        raise refusal
     _point_out_other_names(settings.cluster, answers)
     health = judge(answers)
     if as_json:

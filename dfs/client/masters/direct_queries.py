@@ -8,7 +8,7 @@ the configuration does not name are asked where the others have them registered.
 from __future__ import annotations
 
 import os
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -26,6 +26,7 @@ from dfs.messages.cluster import (
     RepairStatus,
 )
 from dfs.rpc import Connection, Endpoint, Identity, connect
+from dfs.rpc.admission import is_refusal
 from dfs.rpc.wrong_cluster import check_master
 from dfs.runtime import Env
 
@@ -49,6 +50,7 @@ class Answer:
     repair: RepairStatus | None = None
     repair_problem: str = ""
     code: Code | None = None  # of `problem`
+    refuses_credential: bool = False  # as wrong, revoked, suspended or insufficient
 
     @property
     def leads(self) -> bool:
@@ -97,7 +99,13 @@ async def ask_all(
             status, repairs, problem = await converse(endpoint, address, talk)
             answers[address] = Answer(address, status, "", repairs, problem)
         except Failure as failure:
-            answers[address] = Answer(address, None, failure.message, code=failure.code)
+            answers[address] = Answer(
+                address,
+                None,
+                failure.message,
+                code=failure.code,
+                refuses_credential=is_refusal(failure),
+            )
 
     asked: list[str] = []
     addresses = list(dict.fromkeys(settings.masters))
@@ -198,8 +206,19 @@ async def cluster_view(env: Env, settings: config.Client, timeout_s: float) -> C
     return view
 
 
+def credential_refusal(answers: Sequence[Answer]) -> Failure | None:
+    """Return the error if no master has answered, and one has refused the credential."""
+    refusing = next((answer for answer in answers if answer.refuses_credential), None)
+    if refusing is None or best_answer(answers) is not None:
+        return None
+    return Failure(refusing.code or Code.UNAUTHENTICATED, refusing.problem)
+
+
 def no_master_answers(answers: Iterable[Answer]) -> Failure:
     """The error that says why."""
+    answers = list(answers)
+    if refusal := credential_refusal(answers):
+        return refusal
     problems = "; ".join(f"{answer.address}: {answer.problem}" for answer in answers)
     return Failure(Code.UNAVAILABLE, f"no master answers: {problems}")
 

@@ -15,6 +15,7 @@ from dfs.gateway.web.admin.charts import Sample, Samples, charts_of
 from dfs.gateway.web.admin.frame import TABS
 from dfs.gateway.web.routes import ROUTES
 from tests.gateway.web.site import ANN, BOB, Answer, Site, User, on_site
+from tests.support.sim_credentials import make_credential, make_volume
 
 PASSWORD = "a long password"
 
@@ -58,6 +59,23 @@ def test_only_an_administrators_browser_gets_in(tmp_path: Path, expected_logs) -
         await site.scene.clock.sleep(10)
         assert b"Your data is safe" not in (page := (await ann.ask("GET", "/admin")).data)
         assert b"Chunkserver 1" in page, page
+
+    on_site(tmp_path, work)
+
+
+def test_a_credential_is_listed_and_revoked(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, volume = await browser(site, ANN), await make_volume(site.mount, b"<acme>")
+        await make_credential(site.scene.cluster, site.mount, "build", volume, read_only=True)
+        assert b"for good?" in (await post(ann, "credentials", "revoke", name="build")).data
+        page = (await ann.ask("GET", "/admin/credentials")).data
+        assert b"/&lt;acme&gt;, read-only" in page
+        assert b">active<" in page
+        await post(ann, "credentials", "revoke", name="build", sure="yes", proof=PASSWORD)
+        assert b">revoked<" in (await ann.ask("GET", "/admin/credentials")).data
+        page = (await ann.ask("GET", "/admin/load")).data
+        assert b"RegisterOpens" in page
+        assert b"<rect" in page
 
     on_site(tmp_path, work)
 

@@ -30,6 +30,8 @@ TABS = {
     "": "Overview",
     "servers": "Servers",
     "clients": "Clients",
+    "load": "Load",
+    "credentials": "Credentials",
     "people": "People",
     "teams": "Team folders",
     "snapshots": "Snapshots",

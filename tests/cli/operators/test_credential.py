@@ -1,0 +1,77 @@
+"""`dfs credential` on a real cluster, and the commands of each role."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.cli.conftest import Dfs
+
+
+def created(dfs: Dfs, directory: Path, name: str, *options: str) -> tuple[str, Path]:
+    """Return the options with which commands use the new credential."""
+    config = directory / f"{name}.toml"
+    dfs.ok("credential", "create", name, "--client-config", config, *options)
+    return "--config", config
+
+
+def refused(dfs: Dfs, text: str, *words: object) -> None:
+    assert dfs(*words) != 0, words
+    assert text in dfs.err, words
+    assert dfs.err.count("\n") == 1, (words, dfs.err)
+
+
+def test_a_credential_from_its_creation_to_its_revocation(dfs: Dfs, tmp_path: Path) -> None:
+    dfs.ok("volume", "create", ":/acme")
+    tenant = created(dfs, tmp_path, "build", "--volume", ":/acme", "--bytes-per-s", "50MiB/s")
+    assert (tmp_path / "build.key").stat().st_mode & 0o777 == 0o600
+    (tmp_path / "data").write_text("x" * 100_000)
+    dfs.ok("put", tmp_path / "data", "/data", *tenant)
+    assert dfs.ok("cat", "/data", *tenant) == dfs.ok("cat", ":/acme/data") == ["x" * 100_000]
+    for words in ("status", "top", "credential list", "snapshot create", "quota list", "fsck"):
+        refused(dfs, "'build' has the role volume", *words.split(), *tenant)
+
+    dfs.ok("credential", "limit", "build", "--requests-per-s", 200)
+    (listed,) = (one for one in dfs.json("credential", "list") if one["name"] == "build")
+    assert listed["volume"] == dfs.path(":/acme")
+    assert (listed["requests_per_s"], listed["bytes_per_s"]) == (200, 50 << 20)
+    dfs.ok("credential", "revoke", "build")
+    assert any(line.split()[:2] == ["build", "revoked"] for line in dfs.ok("credential", "list"))
+    for word in ("ls", "status"):
+        refused(dfs, "'build' was revoked", word, *tenant)
+
+
+def test_mistakes_leave_no_files(dfs: Dfs, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    dfs.ok("credential", "create", "taken", "--role", "monitor")
+    secret = Path("taken.key").read_bytes()
+    for words, text in (
+        ("create taken --role monitor --output other.key", "'taken' exists"),
+        ("create new --role monitor --client-config taken.key", "taken.key exists"),
+        ("create new --role monitor --output missing/key", "No such file"),
+        ("create new --role monitor --bytes-per-s 5", "lowest limit"),
+        ("create new --volume :", "dfs volume create"),
+        ("create new --volume : --user ann", "write numbers"),
+        ("create ../new --role monitor", "letters and digits"),
+        ("create new", "either --volume or --role"),
+        ("revoke new", "no credential 'new'"),
+        ("resume", "names or --all"),
+    ):
+        refused(dfs, text, "credential", *words.split())
+    assert [path.read_bytes() for path in tmp_path.iterdir()] == [secret]
+
+
+def test_the_commands_of_monitors_and_operators(dfs: Dfs, tmp_path: Path) -> None:
+    monitor = created(dfs, tmp_path, "grafana", "--role", "monitor")
+    operator = created(dfs, tmp_path, "night-shift", "--role", "operator")
+    listings = [f"{noun} list" for noun in ("node", "disk", "session", "snapshot", "class")]
+    for words in ("status", "top --interval 0.1", "scrub status", "mirror status", *listings):
+        assert dfs(*words.split(), *monitor) == 0, (words, dfs.err)
+    for words in ("node maintenance 1", "node back 1", "scrub start", "snapshot create by-role"):
+        refused(dfs, "needs the role operator", *words.split(), *monitor)
+        assert dfs(*words.split(), *operator) == 0, (words, dfs.err)
+    for words in ("ls /", "snapshot remove by-role", "credential revoke grafana"):
+        refused(dfs, "'night-shift' has the role operator", *words.split(), *operator)
+    dfs.ok("snapshot", "remove", "by-role")
+    assert dfs.json("top", "--interval", 0.1, *monitor)["clients"][0]["requests"] > 0
