@@ -15,7 +15,7 @@ from dfs.namespace import extents
 from dfs.namespace.cloning import CHUNKS_AT_ONCE
 from master.chunks.resync import Resync
 from master.shared import Shared
-from master.state import credentials, queries, snapshots
+from master.state import credentials, queries, snapshots, volumes
 from master.state.records import Chunk
 
 REMEMBERED = 16 * CHUNKS_AT_ONCE
@@ -49,7 +49,13 @@ class CloneSealer:
             raise Failure(Code.OUTCOME_UNKNOWN, text)
 
     def _may_have_tokens(self, inode: int) -> bool:
-        return any(credentials.records(self._tables))
+        above = volumes.tags_from(self._tables, volumes.tag_of(self._tables, inode))
+        return any(
+            not credential.read_only
+            for volume in above
+            if volumes.is_ready(self._tables, volume)
+            for credential in credentials.of_volume(self._tables, volume)
+        )
 
     def _unfrozen(self, clone: CloneChunks) -> list[Chunk]:
         frontier = snapshots.catalog(self._tables).frontier

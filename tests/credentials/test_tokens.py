@@ -18,12 +18,13 @@ from dfs.messages.chunks import (
     SyncChunk,
     WriteChunk,
 )
-from dfs.messages.common import ROOT
+from dfs.messages.common import ROOT, Credentials
 from dfs.messages.metadata import GetChunks
 from dfs.messages.new_chunks import CreateChunks, FirstData
 from dfs.messages.operations import AllocateChunks, CloneChunks, CommitWrite, SetAttributes
 from tests.credentials.tenant import play, refusal, send
 from tests.support.scenarios import content, read_file, write_file
+from tests.support.sim_credentials import limited_client
 from tests.support.sim_snapshots import take
 
 DATA = content(1, 70_000)
@@ -116,11 +117,13 @@ def test_a_writer_can_neither_choose_servers_nor_pose_as_one(tmp_path):
     play(tmp_path, scenario)
 
 
-@pytest.mark.parametrize("rights", [{"read_only": True}])
+@pytest.mark.parametrize("rights", [{"read_only": True}, {"user": Credentials(7, 7)}])
 def test_who_may_only_read_gets_no_write_token(tmp_path, rights):
     async def scenario(t):
         inode, _ = await stored(t.client)
         await t.another("reader", **rights)
+        async with limited_client(t.cluster, "reader") as reader:
+            assert await read_file(reader, b"file") == DATA
         (chunk,) = (await send(await t.dial(name="reader"), GetChunks(inode, 0, 1))).chunks
         server = await t.dial(chunk.replicas[0].address, "reader")
         await send(server, reads_of(chunk)[0])
@@ -132,7 +135,7 @@ def test_who_may_only_read_gets_no_write_token(tmp_path, rights):
     play(tmp_path, scenario)
 
 
-def test_an_old_token_cannot_change_a_snapshot_even_after_a_restart(tmp_path, expected_logs):
+def test_an_old_token_cannot_change_a_snapshot_even_after_a_restart(tmp_path):
     async def scenario(t):
         _, chunk = await stored(t.client)
         address = chunk.replicas[0].address

@@ -51,6 +51,8 @@ def values(hint: Any) -> st.SearchStrategy[Any]:
     if hint in simple:
         return simple[hint]
     args = typing.get_args(hint)
+    if typing.get_origin(hint) is dict:
+        return st.dictionaries(*map(values, args), max_size=3)
     if typing.get_origin(hint) is tuple:
         if args[-1] is not Ellipsis:
             return st.tuples(*(values(arg) for arg in args))
@@ -90,6 +92,8 @@ def test_every_message_survives_the_wire(cls: type[Message]) -> None:
 def fits(value: object, hint: Any) -> bool:
     """Whether a field may hold the value, without any goodwill: True is no 1, and 1.0 neither."""
     args = typing.get_args(hint)
+    if typing.get_origin(hint) is dict:
+        return type(value) is dict and all(fits(pair, tuple[args]) for pair in value.items())
     if typing.get_origin(hint) is tuple:
         if type(value) is not tuple:
             return False

@@ -68,7 +68,12 @@ def test_the_commands_of_monitors_and_operators(dfs: Dfs, tmp_path: Path) -> Non
     listings = [f"{noun} list" for noun in ("node", "disk", "session", "snapshot", "class")]
     for words in ("status", "top --interval 0.1", "scrub status", "mirror status", *listings):
         assert dfs(*words.split(), *monitor) == 0, (words, dfs.err)
-    for words in ("node maintenance 1", "node back 1", "scrub start", "snapshot create by-role"):
+    for words in (
+        "node maintenance 1",
+        "node back 1",
+        "scrub start --server 1",
+        "snapshot create by-role",
+    ):
         refused(dfs, "needs the role operator", *words.split(), *monitor)
         assert dfs(*words.split(), *operator) == 0, (words, dfs.err)
     for words in ("ls /", "snapshot remove by-role", "credential revoke grafana"):
