@@ -449,6 +449,7 @@ class ClusterStatus(Message, tag=173):
     # From the leader, from release 0.10.0 on:
     fits_bytes: int | None = None  # of new files, with their copies
     spare_machines: int | None = None  # that may fail before a replicated chunk is unreadable
+    blocked_volumes: int = 0  # whose credentials cannot add data; from release 0.12.0 on
 
 
 class GetStateDigest(Message, tag=174):

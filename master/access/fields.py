@@ -22,6 +22,7 @@ from dfs.layout import NAME_MAX_BYTES
 from dfs.messages import locks, metadata, rows, sizes, trash
 from dfs.messages import operations as ops
 from dfs.messages.classes import ReportUse
+from dfs.messages.cluster import GetMasters
 from dfs.messages.common import Credentials
 from dfs.messages.mirror import PinVersion
 from dfs.messages.snapshots import ListSnapshots
@@ -75,7 +76,7 @@ CALLER = _classify(
 # -- operations
 
 _ENTRY = {"parent": INODE, "name": NAME, "caller": CALLER}
-_NEW = {**_ENTRY, "mode": SMALL, "umask": SMALL}
+_NEW = {**_ENTRY, "mode": SMALL, "umask": _up_to(0o7777)}  # more would clear the file type
 _REMOVAL = {**_ENTRY, "expects": EXPECTED, "keep": KEEP, "listed": SIGNED, "called_ns": MOMENT}
 _FILE = {"inode": INODE, "caller": CALLER}
 _CONTENTS = {"data": bytes, "checksum": int, "mtime_ns": SIGNED | None}
@@ -187,6 +188,7 @@ _classify(
     wanted=_LOCK | None,
 )
 _classify(locks.InheritLocks, session=SESSION, predecessor=SESSION, locks=_FILE_LOCKS)
+_classify(GetMasters)
 _classify(metadata.OpenSession, client=str, release=msgspec.Raw)
 _classify(metadata.CloseSession, session=SESSION)
 _classify(

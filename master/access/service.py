@@ -21,6 +21,7 @@ from dfs.errors import Code, Failure, ignoring
 from dfs.lru import LruCache
 from dfs.messages import locks, metadata, trash
 from dfs.messages.classes import ReportUse
+from dfs.messages.cluster import GetMasters
 from dfs.messages.credentials import Credential
 from dfs.messages.mirror import Pinned, PinVersion
 from dfs.messages.rows import Changing, GetRows, ReturnLeases, Rows
@@ -89,6 +90,7 @@ class VolumeAccess:
 
     def _made_rules(self) -> dict[type, Rule]:
         return {
+            GetMasters: _pass_on,
             metadata.OpenSession: _open_session,
             metadata.RegisterOpens: self._register,
             # These only give up what the session has.

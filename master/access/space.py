@@ -49,6 +49,9 @@ class SpaceGuard:
     def why_blocked(self, volume: int) -> str:
         return self._blocked[volume][1] if volume in self._blocked else ""
 
+    def blocked_count(self) -> int:
+        return len(self._blocked)
+
     def is_stopped(self, volume: int) -> bool:
         return volume in self._blocked and self._is_long_ago(self._blocked[volume][0])
 

@@ -38,6 +38,7 @@ from master.check.replicas import Row, Servers, compare, confirmed, same_moment
 from master.check.runner import LANE, CheckRunner, Slice
 from master.check.snapshot_paths import SnapshotPaths, find_scope
 from master.check.state import check_state
+from master.check.volumes import UncountedBlocks
 from master.chunks.servers import Chunkservers
 from master.raft.snapshots import remove_store
 from master.shared import Shared
@@ -70,6 +71,7 @@ class Audit:
         self._chunkservers, self._deep, self._inode = chunkservers, deep, inode
         self._driver = CheckRunner(shared.env, self._limits)
         self._asking = ReplicaQueries(shared.env, pool, self._limits)
+        self._uncounted = UncountedBlocks(shared, pool)
         self._suspects: list[int] = []
         self._lost_bases: list[Found] = []
         self._silent: dict[int, str] = {}  # servers that could not be asked, with the reasons
@@ -187,6 +189,8 @@ class Audit:
             if all(p.complete and p.next_handle() is None for p in sources.values()):
                 break
         await self._look_again(least=1)
+        for found in await self._uncounted.confirmed(addresses):
+            self.collector.add(found)
         for server, why in sorted(self._silent.items()):
             text = f"chunkserver {server} cannot be asked what it has: {why}"
             self.collector.add(Found(Kind.SILENT_SERVER, text, server=server))
@@ -254,7 +258,9 @@ class Audit:
             chunk = items.pop(MAP, None)
             listed = {s: item for s, item in items.items() if isinstance(item, ListedReplica)}
             assert chunk is None or isinstance(chunk, Chunk)
-            yield Row(handle, chunk, listed, asked, _doomed(copy, handle, listed), self._deep)
+            row = Row(handle, chunk, listed, asked, _doomed(copy, handle, listed), self._deep)
+            self._uncounted.note(copy, row)
+            yield row
 
     def _suspect(self, done: Slice) -> None:
         """Remember suspicious chunks. They may only be changing just now."""

@@ -82,6 +82,7 @@ class Kind(enum.StrEnum):
     PACK_RECORD = "pack-record"
     PACK_INDEX = "pack-index"
     NO_CLASS = "no-class"
+    VOLUME_BORDER = "volume-border"
 
     # Differences between the chunk map and the servers.
     LOST_CHUNK = "lost-chunk"
@@ -102,6 +103,7 @@ class Kind(enum.StrEnum):
     SILENT_SERVER = "silent-server"
     IN_FLUX = "in-flux"
     QUARANTINED = "quarantined"
+    UNCOUNTED_BLOCKS = "uncounted-blocks"
 
     # Problems of the check and of repairs.
     NOT_REPAIRED = NOT_MENDED = "not-mended"
@@ -129,6 +131,7 @@ _NOT_METADATA: Mapping[Kind, Severity] = MappingProxyType(
         Kind.IN_FLUX: Severity.UNCHECKED,
         Kind.NOT_REPAIRED: Severity.UNCHECKED,
         Kind.QUARANTINED: Severity.NOTE,
+        Kind.UNCOUNTED_BLOCKS: Severity.NOTE,
         Kind.EARLY_NOTE: Severity.NOTE,  # after the clocks were set back
     }
 )

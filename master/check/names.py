@@ -26,6 +26,7 @@ from master import tables as names
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.table_reader import NUMBER_BYTES, find_inode, is_directory
+from master.check.volumes import check_border
 from master.state.commands import AdjustInode, MendRecords, RecordChange
 from master.tables import Tables
 
@@ -107,6 +108,8 @@ class Names:
             return
         if is_directory(child) and child.parent != parent and len(self.misplaced) < self.most:
             self.misplaced[number] = Misplaced(parent, name, cookie)
+        if child.quota not in (directory.quota, number):
+            yield from check_border(self.tables, directory, name, child)
         yield from self._in_index(directory, name, number, cookie)
 
     def _dangling(self, parent: int, name: bytes, number: int, cookie: int) -> Found:

@@ -55,3 +55,4 @@ class Plan:
     sessions_end: bool = False  # clients may be away for longer than their leases last
     packing: Packing | None = None
     mirror: bool = False  # whether a second site follows the cluster
+    credential: str = ""  # clients work in a volume: as "root", as one "user", or "squashed"

@@ -43,6 +43,7 @@ class Profile:
     stall_max_s: float = math.inf  # if finite, Raft has its usual times
     shares_machines: bool = False  # whether there are two chunkservers on each
     caches_in: tuple[str, ...] = ()  # seeds run these profiles in turn, with disk caches
+    limited_in: tuple[tuple[str, str], ...] = ()  # the same, each with that `Plan.credential`
 
 
 PROFILES = {
@@ -111,6 +112,24 @@ PROFILES = {
             (*ALWAYS, *DISKS, "everything", "operations", "client deaths", "blackout", "packs"),
             focus=("packs",),
             seconds=40.0,
+        ),
+        Profile(
+            "tenants",
+            "other profiles in turn, with credentials; another tenant sends foreign numbers",
+            ("rogue",),
+            ("masters",),
+            seconds=30.0,
+            limited_in=(
+                ("namespace", "root"),
+                ("overlays", "user"),
+                ("locks", "squashed"),
+                ("trees", "root"),
+                ("clones", "squashed"),
+                ("orphans", "root"),
+                ("turns", "user"),
+                ("blocks", "user"),
+                ("sessions", "root"),
+            ),
         ),
         Profile(
             "disk-cache",
@@ -243,6 +262,17 @@ def draw(
     profile = PROFILES[profile_name]
     chance = random.Random(f"{profile.name}/{seed}")
     seconds = profile.seconds if seconds is None else seconds
+    if profile.limited_in:
+        other, credential = profile.limited_in[seed % len(profile.limited_in)]
+        plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)
+        strikes = (*plan.strikes, *_strikes(profile, seed, chance, seconds, faults)[:2])
+        return replace(
+            plan,
+            profile=profile.name,
+            workloads=(*plan.workloads, *profile.workloads),
+            strikes=tuple(sorted(strikes, key=lambda strike: strike.at_s)),
+            credential=credential,
+        )
     if profile.caches_in:
         other = profile.caches_in[seed % len(profile.caches_in)]
         plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)

@@ -21,6 +21,7 @@ from pathlib import Path
 import trio
 
 from dfs.client import Client, open_client
+from dfs.messages.common import Credentials
 from dfs.runtime import Env
 from tests.simulation import checks
 from tests.simulation.archivist import Archivist
@@ -37,11 +38,19 @@ from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 from tests.simulation.workloads import WORKLOADS, Workload
 from tests.simulation.world import World
+from tests.support.sim_credentials import (
+    limited_client,
+    limited_config,
+    make_credential,
+    make_volume,
+)
 
 START_S = 60.0  # bounds of the phases, in virtual time
 CLIENTS_END_S = 120.0  # after the faults; a call may be retried for a minute
 STRIKES_END_S = 150.0
 LIMIT_S = 1800.0
+TENANT = "tenant"
+RIGHTS = {"root": {}, "user": {"user": Credentials(1000, 1000)}, "squashed": {"root_squash": True}}
 CPU_MAX_S = 300.0  # per run; many times what the longest one needs
 
 
@@ -142,8 +151,14 @@ class _Run:
             await self._within(START_S, "all chunkservers register", registered)
             if self._archivist:
                 await self._archivist.prepare(observer)
-            for workload in self._workloads:
-                await workload.prepare(observer)
+            if stage.plan.credential:
+                volume = await make_volume(observer, TENANT.encode())
+                await make_credential(
+                    cluster, observer, TENANT, volume, **RIGHTS[stage.plan.credential]
+                )
+            async with self._like_clients(observer) as client:
+                for workload in self._workloads:
+                    await workload.prepare(client)
             if self._mirror:
                 await self._within(START_S, "the mirror starts", self._mirror.prepare)
             await self._storm()
@@ -153,6 +168,12 @@ class _Run:
         if self._archivist and self._archivist.dump:
             self._taps.remove()  # the monitors know nothing of a new foundation
             await self._archivist.recover()
+
+    def _like_clients(self, observer: Client) -> contextlib.AbstractAsyncContextManager[Client]:
+        """Return an observer that has the same root as the working clients."""
+        if not self._stage.plan.credential:
+            return contextlib.nullcontext(observer)
+        return limited_client(self._stage.cluster, TENANT, sync=True)
 
     async def _storm(self) -> None:
         """Let clients work while faults occur, until all clients have finished."""
@@ -178,6 +199,8 @@ class _Run:
         self._lives[name] += 1
         life = self._lives[name]
         config, knobs = self._stage.cluster.client_config(), self._stage.plan.knobs
+        if self._stage.plan.credential:
+            config = limited_config(self._stage.cluster, TENANT)
         hard = not knobs.sync and "objects" not in self._stage.plan.workloads  # gateways give up
         async with (
             open_client(env, config, name, sync=knobs.sync, hard=hard) as client,
@@ -226,8 +249,9 @@ class _Run:
     async def _quiet(self, observer: Client) -> None:
         cluster = self._stage.cluster
         await self._within(START_S, "the masters agree", cluster.until_agreed)
-        for workload in self._workloads:
-            await workload.check(observer)
+        async with self._like_clients(observer) as client:
+            for workload in self._workloads:
+                await workload.check(client)
         if self._mirror:
             await self._mirror.check(observer)
         await checks.check(self._stage, observer)

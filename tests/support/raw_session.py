@@ -55,6 +55,8 @@ class RawSession:
         return self.answers[type(request.message)]
 
     async def dial(self) -> None:
+        if hasattr(self, "connection"):
+            self.connection.close()
         address = f"{await self._cluster.until_leader()}:7000"
         self.connection = await connect(self._endpoint, address, self._nursery, self._handlers)
 

@@ -59,6 +59,7 @@ WARNINGS = (
     "dfs.client.disk_cache.updater",
     "dfs.mirror.process",
     "dfs.rpc.server",
+    "master.access.space",
     "master.chunks.reachability",
     "master.chunks.servers",
     "master.clients.reaper",
@@ -113,6 +114,8 @@ class LogMonitor:
         if record.levelno >= logging.ERROR:
             if record.name == "tests.simulation.world.env":
                 return any(why in record.getMessage() for why in ENDS)
+            if record.name == "master.leases.leases" and "rogue" in self._stage.plan.workloads:
+                return True  # `sessions` checks whose session is in error
             return bool(self._stage.plan.strikes) and record.name in ERRORS
         return record.name in WARNINGS
 

@@ -13,6 +13,7 @@ from typing import Any
 from dfs.upgrade.levels import Release
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
+from master.state import credentials
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 
@@ -59,7 +60,9 @@ class SessionMonitor:
     def _distrust(
         self, original: Callable[..., None], leases: Leases, session: int, why: str
     ) -> None:
-        self._stage.broken("sessions.claims", f"session {session:x}: {why}")
+        credential = credentials.of_session(leases._tables, session)
+        if credential is None or credential.name != "rogue":
+            self._stage.broken("sessions.claims", f"session {session:x}: {why}")
         original(leases, session, why)
 
     def _init(

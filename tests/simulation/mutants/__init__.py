@@ -25,6 +25,7 @@ from tests.simulation.mutants import (
     replicas,
     sessions,
     snapshots,
+    tenants,
     writing,
 )
 from tests.simulation.mutants.kinds import CATALOGUE, Mutant
@@ -50,5 +51,6 @@ __all__ = [
     "replicas",
     "sessions",
     "snapshots",
+    "tenants",
     "writing",
 ]

@@ -21,6 +21,7 @@ from tests.simulation.workloads.objects import Objects
 from tests.simulation.workloads.orphans import Orphans
 from tests.simulation.workloads.overlays import Overlays
 from tests.simulation.workloads.packs import Packs, Rereads
+from tests.simulation.workloads.rogue import Rogue
 from tests.simulation.workloads.sessions import Sessions
 from tests.simulation.workloads.snapshots import Snapshots
 from tests.simulation.workloads.teardown import Teardown
@@ -63,6 +64,7 @@ WORKLOADS: dict[str, type[Workload]] = {
     "overlays": Overlays,
     "packs": Packs,
     "rereads": Rereads,
+    "rogue": Rogue,
     "sessions": Sessions,
     "snapshots": Snapshots,
     "streams": Streams,
