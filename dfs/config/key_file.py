@@ -128,6 +128,14 @@ def credential_name(key: bytes) -> str:
     return found[1].decode() if found else ""
 
 
+def refuse_credential(path: str, who: str) -> None:
+    """Raise Failure(CONFIG) if the key file of a service has a credential."""
+    if credential_name(read_keys(path)[0]):
+        raise Failure(
+            Code.CONFIG, f"key file {path} has a credential, and {who} needs the cluster key"
+        )
+
+
 def read_keys(path: str) -> tuple[bytes, ...]:
     """Return the keys in a file, each once. Raises Failure(CONFIG)."""
     return _keys_in(_read(path))

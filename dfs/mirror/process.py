@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from dfs import config
 from dfs.client import Client, open_client
-from dfs.config.key_file import Keyring
+from dfs.config.key_file import Keyring, refuse_credential
 from dfs.errors import Code, Failure, printable
 from dfs.messages.mirror import GetMirror, LinkReport, MirrorStatus, Role
 from dfs.mirror.link import Link, check_release, endpoint_of
@@ -57,6 +57,7 @@ async def run(
     """Run until `stop` is set. `task_status` gets the address. Raises Failure."""
     endpoint = endpoint_of(env, wanted.key, settings.rpc)
     description = f"mirror link, pid {os.getpid()}, {wanted.listen}"
+    refuse_credential(settings.key_file, "the link to a mirror")
     async with open_client(env, settings, description) as client, trio.open_nursery() as nursery:
         try:
             listening = partial(serve, endpoint, wanted.listen, Serving(client).handlers())

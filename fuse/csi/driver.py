@@ -13,6 +13,7 @@ import trio
 
 from dfs import config
 from dfs.client import open_client
+from dfs.config.key_file import refuse_credential
 from dfs.errors import Code, Failure
 from dfs.runtime.real import RealEnv
 from fuse.csi import server
@@ -53,6 +54,7 @@ async def run(settings: config.Client, wanted: Wanted, stop: trio.Event) -> None
         about = f"{wanted.node_id} pid {os.getpid()} CSI driver"
         if claims:
             about = writers.labelled(about, wanted.node_id, claims)
+        refuse_credential(settings.key_file, "the CSI driver")
         async with open_client(env, settings, about, sync=False) as client:
             yield Volumes(client, wanted.root)
 

@@ -3,7 +3,9 @@
 import errno
 
 import pytest
+import trio
 
+from chunkserver.server import ChunkServer
 from dfs.config.key_file import Keyring, credential_line
 from dfs.errors import Failure
 from dfs.messages.audit import Event, RecordEvents
@@ -23,6 +25,7 @@ from dfs.messages.metadata import CloseSession, GetChunks, OpenSession, Register
 from dfs.messages.recovery import FindDump
 from dfs.messages.scrubbing import GetScrubStatus
 from dfs.messages.snapshots import RemoveSnapshot
+from dfs.mirror import process
 from dfs.rpc import Endpoint, credential_proofs
 from dfs.rpc.admission import limited_connections
 from dfs.upgrade.levels import OURS, TENANTS
@@ -31,7 +34,7 @@ from master.state import credentials
 from tests.credentials.tenant import play, refusal, send
 from tests.simulation.world.network import SimStream
 from tests.support.scenarios import simulate
-from tests.support.sim_credentials import limited_client
+from tests.support.sim_credentials import limited_client, limited_config
 from tests.support.sim_snapshots import take
 
 SERVER = "chunkserver-1:7000"
@@ -133,6 +136,17 @@ def test_connections_and_sessions_are_bounded(tmp_path, expected_logs):
         for _ in range(2):
             await send(connection, OpenSession("few", OURS))
         await refusal(send(connection, OpenSession("few", OURS)), "has 2 sessions")
+
+    play(tmp_path, scenario)
+
+
+def test_servers_and_services_do_not_start_with_a_credential(tmp_path):
+    async def scenario(t):
+        env, config = t.cluster.world.env("wrong"), limited_config(t.cluster, "build")
+        with pytest.raises(Failure, match="a chunkserver needs a cluster key"):
+            ChunkServer(env, t.cluster._chunkserver_config(1), Keyring.load(config.key_file))
+        wanted = process.Wanted("wrong:1", "other:1", b"the key of the link")
+        await refusal(process.run(env, config, wanted, trio.Event()), "needs the cluster key")
 
     play(tmp_path, scenario)
 

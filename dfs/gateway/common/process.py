@@ -11,6 +11,7 @@ import trio
 
 from dfs import config
 from dfs.client import Client, open_client
+from dfs.config.key_file import refuse_credential
 from dfs.gateway.common.metrics import Meter
 from dfs.gateway.common.mirror import unless_mirror
 from dfs.http.proxies import Proxies
@@ -56,6 +57,7 @@ async def serve(
     """Serve until `stop` is set. `task_status` gets the address. Raises Failure."""
     certificate = Certificate(*listening.certificate) if listening.certificate else None
     description = f"{kind} gateway, pid {os.getpid()}, {listening.listen}"
+    refuse_credential(settings.key_file, "a gateway")
     async with open_client(env, settings, description, sync=False) as client:
         service = make(client, certificate)
         service.server.budget.limit_bytes = settings.gateway.memory_bytes
