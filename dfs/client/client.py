@@ -11,7 +11,7 @@ import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, TypeVar, overload
 
 import trio
 from msgspec.structs import replace
@@ -457,19 +457,40 @@ class Client(Files):
         assert isinstance(received.message, ReplicaInfo)
         return received.message
 
+    @overload
+    async def cluster_call(
+        self,
+        message: Message,
+        answer: type[T],
+        *,
+        retry_for_s: float | None = None,
+        may_last: bool = False,
+    ) -> T: ...
+
+    @overload
     async def cluster_call(
         self, message: Message, *, retry_for_s: float | None = None, may_last: bool = False
+    ) -> Any: ...
+
+    async def cluster_call(
+        self,
+        message: Message,
+        answer: type[object] = object,
+        *,
+        retry_for_s: float | None = None,
+        may_last: bool = False,
     ) -> Any:
         """The leader's answer to any request, asked again until `retry_for_s` are over.
 
         What was changed here is committed first, so the answer takes it into account.
+        `answer` is the expected type; any other raises Failure BAD_MESSAGE.
         `may_last`: an attempt goes on while the leader reports progress.
         """
         await self.commit()
         ask, message = self.shared.leader.ask, origin.stamped(message)
         if self.rights is not None:
             message = self.rights.mapped(message)
-        return await ask(lambda: message, object, retry_for_s=retry_for_s, may_last=may_last)
+        return await ask(lambda: message, answer, retry_for_s=retry_for_s, may_last=may_last)
 
     async def known(self) -> None:
         """Return once a master knows this client, however long that takes.
@@ -513,6 +534,7 @@ async def open_client(
     writes_behind: bool = False,
     begin_after_s: float | None = None,
     follows_sizes: bool = False,
+    kernel_caches: bool = False,
 ) -> AsyncIterator[Client]:
     """Open a session with the cluster and keep it; on exit flush everything and end the session.
 
@@ -527,6 +549,8 @@ async def open_client(
 
     With `follows_sizes`, other clients announce new sizes of the files that are open here.
 
+    `kernel_caches` is for mounts. Their kernel keeps what was read, so the client frees it early.
+
     `description` identifies the client to operators (host, pid, mount point). Raises Failure
     when no master can be reached or the key is wrong. Unclosed files are flushed at exit within
     `limits.close_timeout_s`, but their errors are only logged: close files before.
@@ -539,7 +563,9 @@ async def open_client(
         async with trio.open_nursery() as nursery:
             client = Client(env, config, endpoint, nursery, description)
             shared = client.shared
-            shared.hard, shared.sync = hard, sync and not writes_behind
+            shared.hard = hard
+            shared.sync = sync and not writes_behind
+            shared.kernel_caches = kernel_caches
             shared.sessions.root_inode = credential_volume(keyring.first) or ROOT_INODE
             shared.leader.waits_for_landings = hard
             shared.sessions.follows_sizes = follows_sizes

@@ -115,9 +115,10 @@ class FanOut:
     ) -> Failed:
         limits, calls = self._shared.limits, []
         failed: Failed = []
-        about = location.handle, location.version, location.generation
         message = WriteChunk(
-            *about,
+            handle=location.handle,
+            version=location.version,
+            generation=location.generation,
             chain=(),
             session=self._session.number,
             token=location.token,

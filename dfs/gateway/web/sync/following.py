@@ -68,8 +68,17 @@ async def changes(call: Call) -> Response:
         if wanted.repairs not in (None, repairs):
             raise other_history()
         made = await stamp.made()
-    top = scope.may_change, scope.top.path
-    return answer(messages.Changes(entries, str(cursor), cursor != end, *top, repairs, made))
+    return answer(
+        messages.Changes(
+            entries=entries,
+            cursor=str(cursor),
+            has_more=cursor != end,
+            may_change=scope.may_change,
+            path=scope.top.path,
+            repairs=repairs,
+            made=made,
+        )
+    )
 
 
 async def versions(call: Call) -> Response:
@@ -83,7 +92,7 @@ async def _earlier_ids(scope: Scope, folder: int, name: bytes) -> list[int]:
     with ignoring(Code.ERRNO):
         caller = (await scope.child(folder, name)).caller_for(READ)
         asked = ListLost(folder, caller, name, moved=True)
-        page: LostNames = await scope.call.parts.client.cluster_call(asked)
+        page = await scope.call.parts.client.cluster_call(asked, LostNames)
         for lost in page.lost:
             if lost.is_deleted:  # it and its versions were another file
                 ids.clear()
