@@ -49,6 +49,7 @@ nav:
       - operate/audit.md
       - operate/security.md
       - operate/tenants.md
+      - operate/volumes.md
       - operate/encrypted-disks.md
       - operate/storage-classes.md
       - operate/monitoring.md
@@ -84,6 +85,7 @@ nav:
       - internals/disk-cache.md
       - internals/mirror.md
       - internals/credentials.md
+      - internals/volumes.md
       - internals/drive.md
       - internals/raft.md
       - internals/simulation.md

@@ -85,8 +85,10 @@ class Operators:
             None,
             None,
         ),
+        blocked_volumes: Callable[[], int] = int,
     ) -> None:
         self._services = services
+        self._blocked_volumes = blocked_volumes
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._cluster, self._limits = shared.config.cluster, shared.limits
         self._data_dir, self._store = shared.config.data_dir, shared.store
@@ -153,6 +155,7 @@ class Operators:
             mirror=self._mirror(),
             audit=audit,
             search=search,
+            blocked_volumes=self._blocked_volumes(),
             fits_bytes=heard.space()[1] if heard else None,
             spare_machines=margins.spare_machines(self._tables, heard, self._limits.chunk_replicas)
             if heard

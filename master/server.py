@@ -61,7 +61,7 @@ class MasterServer:
         self._dumps = Dumps(env, self.raft, store, config)
         self._dumps.around = partial(holding_marks, self._shared)
         of_leader = self._chunkservers, self._level_awaits, self._pack_status, self._services
-        self._operators = Operators(self._shared, *of_leader)
+        self._operators = Operators(self._shared, *of_leader, self._blocked_volumes)
         metrics = MasterMetrics(self._shared, lambda: self.leadership)
         self._monitor = Monitor(
             env,
@@ -81,6 +81,9 @@ class MasterServer:
 
     def _pack_status(self) -> PackStatus | None:
         return None if self.leadership is None else self.leadership.packs.status()
+
+    def _blocked_volumes(self) -> int:
+        return 0 if self.leadership is None else self.leadership.access.space.blocked_count()
 
     def _services(self) -> tuple[AuditStatus | None, SearchStatus | None]:
         if self.leadership is None:

@@ -23,7 +23,7 @@ OF_THE_MACHINE = (
     "queue of events is too long",
     "loop devices|overlay mounts|cgroup2|this root lacks capabilities|network namespaces",
 )
-SET_UP_BY_HAND = ("needs fsx", "needs root, systemd")  # the second is Kubernetes
+SET_UP_BY_HAND = ("needs (fsx|pjdfstest)", "needs root, systemd")  # the second is Kubernetes
 INSTALLED_ONLY_FOR_ALL = (
     "(sshd|testparm|promtool|actionlint) is not installed",
     "needs helm",

@@ -128,6 +128,9 @@ def of_leader(answers: Sequence[Answer], leader: ClusterStatus) -> Iterator[Find
     yield from _upgrade(leader)
     yield from _schedules(leader)
     yield from _evictions(leader)
+    if leader.blocked_volumes:
+        text = f"credentials cannot add data to {counted(leader.blocked_volumes, 'volume')}"
+        yield Finding(State.SAFE, "VOLUMES_BLOCKED", f"{text}: `dfs volume list` says why")
 
 
 def _missed(answers: Sequence[Answer], leader: ClusterStatus) -> Iterator[Finding]:

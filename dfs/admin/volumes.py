@@ -19,8 +19,9 @@ from dfs.client.paging import Pages, entries_of
 from dfs.client.snapshots import has_level
 from dfs.client.tree import join, naming
 from dfs.errors import Code, Failure, ignoring, quoted
-from dfs.messages.operations import MakeDirectory
+from dfs.messages.operations import MakeDirectory, SetAttributes
 from dfs.messages.volumes import GetVolumes, SetVolume, Volumes, VolumeStatus, VolumeStep
+from dfs.namespace.rights import check_volume_place
 from dfs.upgrade.levels import LEVELS, TENANTS
 
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ async def create(
     size: int | None = None,
     files: int | None = None,
     retained: int | None = None,
+    owner: tuple[int, int] | None = None,
     on_entry: OnEntry = lambda: None,
 ) -> int:
     """Make a new or existing directory a volume, or change its limits. Returns its inode."""
@@ -45,8 +47,14 @@ async def create(
     if session.caller.uid != 0:
         raise Failure(Code.ERRNO, "only root makes volumes", errno=errno.EPERM)
     await _make_directories(session, path, 0o755)
+    check_volume_place((await session.tree.find(path)).inode)
     await quota_trees.set_quota(session, path, size, files)
-    return await prepare(session, path, retained=retained, on_entry=on_entry)
+    inode = await prepare(session, path, retained=retained, on_entry=on_entry)
+    if owner is not None:
+        await session.client.perform(
+            SetAttributes(inode, session.caller, uid=owner[0], gid=owner[1])
+        )
+    return inode
 
 
 async def prepare(

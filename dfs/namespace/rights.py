@@ -10,6 +10,7 @@ import errno
 import stat
 
 from dfs.errors import Code, Failure
+from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.credentials import Credential
 from dfs.messages.operations import (
@@ -110,3 +111,9 @@ def check_operation(credential: Credential, operation: Operation) -> None:
 def insufficient(credential: Credential, action: str) -> Failure:
     text = f"the credential {credential.name!r} may not {action}: that needs the cluster key"
     return Failure(Code.ERRNO, text, errno=errno.EPERM)
+
+
+def check_volume_place(directory: int) -> None:
+    if directory == ROOT_INODE:
+        text = "/ cannot be a volume, since it has the gateways' secrets: choose a directory in it"
+        raise Failure(Code.CONFIG, text)

@@ -46,14 +46,16 @@ class Restores:
 
     def __init__(self, shared: Shared, leases: Leases) -> None:
         self._tables, self._retention_ns, self._leases = shared.tables, shared.retention_ns, leases
+        self._is_limited = False
 
     def handlers(self) -> Handlers:
         return {BringBack: self._bring_back, RestorePage: self._restore_page}
 
     def seeing(self, tables: Tables) -> Restores:
-        """Return these handlers with another view of the records."""
+        """Return these handlers for a credential, with its view of the records."""
         other = copy.copy(self)
         other._tables = tables
+        other._is_limited = True
         return other
 
     async def _bring_back(self, request: Request) -> BroughtBack:
@@ -142,6 +144,8 @@ class Restores:
         """Commit commands once no client caches the rows that they change. Returns the answers."""
         if not wanted:
             return []
+        if self._is_limited:
+            wanted = [(lost, replace(command, leaves_version=True)) for lost, command in wanted]
         changing = {i for lost, command in wanted for i in (lost.inode, command.to_directory)}
         busy = list[int]()
         await self._leases.until_reported()

@@ -82,7 +82,7 @@ class Trash:
         }
 
     def seeing(self, tables: Tables) -> Trash:
-        """Return this service with another view of the records."""
+        """Return this service for a credential, with its view of the records."""
         other = copy.copy(self)
         other._tables = tables
         other.restores = self.restores.seeing(tables)

@@ -322,6 +322,7 @@ class RestoreName(Message, tag=213):
     since_ns: int = 0
     covers_ns: int = 0
     in_place: bool = False
+    leaves_version: bool = False  # from level 11 on: `master.state.restored_versions`
 
 
 class WakeKept(Message, tag=336):

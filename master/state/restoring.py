@@ -28,7 +28,15 @@ from dfs.namespace.records import NUMBER_END, Inode, key, key_number, range_of
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import CONTENTS, EXTENTS
-from master.state import effects, inode_classes, quota_use, quotas, trash, volumes
+from master.state import (
+    effects,
+    inode_classes,
+    quota_use,
+    quotas,
+    restored_versions,
+    trash,
+    volumes,
+)
 from master.state.commands import RestoreName
 from master.state.level import level_at_least
 from master.state.quota_use import Quota
@@ -75,6 +83,11 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     trash.take_record(transaction, at)
     tables.delete(ORPHANS, key(NUMBER_END + inode.number))
     if has_trees:
+        if command.leaves_version:
+            ends_ns = trees.extension(tables, command.directory).end_of(command.id, lost)
+            restored_versions.leave(
+                transaction, at[:-9], lost._replace(ends_ns=ends_ns), inode.number
+            )
         _purge_twins(transaction, lost)
         for place in dict.fromkeys((at[:-9], key(directory.number) + command.to_name)):
             _note_done(transaction, place, command, lost)
@@ -221,6 +234,8 @@ def _restore_contents(
     _carry_out(transaction, rows, command)
     if kept.storage_class != file.storage_class:
         _give_class(transaction, file, file.storage_class)
+    if command.leaves_version:
+        restored_versions.leave(transaction, at[:-9], lost, file.number)
     _note_done(transaction, at[:-9], command, lost, lost.ends_ns)
     return file.attributes()
 

@@ -77,6 +77,11 @@ class Transaction:
             self.counters = Counters.decode(stored)
             self.now_ns = max(now_ns, self.counters.now_ns)
 
+    @property
+    def is_limited(self) -> bool:
+        """Whether a credential has asked for the present operation or restore."""
+        return self.check_rows is not None or getattr(self.operation, "leaves_version", False)
+
     def rows(self) -> Rows:
         """Return the namespace for one operation."""
         return Rows(self.tables, self.now_ns, self.counters.next_inode)

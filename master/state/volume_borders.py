@@ -13,6 +13,7 @@ from dfs.messages.volumes import SetVolume, Volume, VolumeStep
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import key
 from dfs.namespace.refusals import refusal
+from dfs.namespace.rights import check_volume_place
 from dfs.namespace.tables import Readable
 from master.state import credentials, quota_use, snapshots, volumes
 from master.state.mirror.records import must_be_writable
@@ -28,6 +29,7 @@ def set_volume(transaction: Transaction, command: SetVolume) -> Done:
     directory = transaction.rows().inode(command.inode).number
     if command.step is VolumeStep.REMOVE:
         return _remove(tables, directory)
+    check_volume_place(directory)
     quota = quota_use.find(tables, directory)
     existing = volumes.find(tables, directory)
     was_removed = existing is None and command.step is VolumeStep.FINISH

@@ -1,8 +1,9 @@
 """Counts the bytes that only the trash and snapshots hold, by volume.
 
-A chunk counts once, and only if no file with a name refers to it. One that both hold counts for the
-snapshots. Blocks that an overlay borrows count for their base, unless the present file still uses
-them. Unlinked files that are open count as trash: no quota covers them either.
+A chunk counts once, and only if no file with a name refers to it. A removed file counts for the
+trash while it is there, and then for the snapshots that have it. Blocks that an overlay borrows
+count for their base, unless the present file still uses them. Unlinked files that are open count as
+trash: no quota covers them either.
 
 Counters in the state would cost every write. So the leader walks through the history again and
 again while volumes have credentials, and a limit takes effect after the next walk.

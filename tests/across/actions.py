@@ -11,6 +11,7 @@ from functools import partial
 from itertools import count
 from posixpath import basename, dirname
 
+import dfs
 from tests.across.model import Document, Grant
 from tests.across.office import ENCRYPTED, TEAM
 from tests.across.ways import WAYS, Dav, Device, Editor, Mount, Pages
@@ -39,6 +40,7 @@ class Actions:
         cards += [self.make_private, self.change_quota, self.edit_encrypted]
         cards += [self.delete_and_restore, self.restore_version, self.restore_from_snapshot]
         self._chance.shuffle(cards)
+        cards.insert(len(cards) // 2, self.save_with_credentials)
         return cards
 
     def begin(self):
@@ -231,6 +233,20 @@ class Actions:
         folder = self._chance.choice(self._model.folders)
         self._office.dfs("quota", "set", folder, "--files", self._chance.randint(10_000, 20_000))
         return []
+
+    def save_with_credentials(self):
+        """A document's folder becomes a volume. Its user writes to it with a credential."""
+        document, way = self._draw()
+        office, uid = self._office, way.person.uid
+        folder, _, name = document.path.rpartition("/")
+        config = office.scratch / "tenant.toml"
+        office.dfs("volume", "create", folder)
+        rights = "--volume", folder, "--user", f"{uid}:{uid},{office.team_gid}"
+        office.dfs("credential", "create", "tenant", *rights, "--client-config", config)
+        document.contents.append(self._text())
+        with dfs.connect(config) as volume, volume.open(f"/{name}", "wb") as file:
+            file.write(document.contents[-1])
+        return [way.person.name]
 
     def edit_encrypted(self):
         document, way = self._draw(Editor)

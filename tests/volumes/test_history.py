@@ -14,9 +14,11 @@ from dfs.messages.rows import Wanted
 from dfs.messages.trash import BringBack, ListLost, RestorePage, RestoreStep, ShowLost
 from dfs.namespace.snapshot_inodes import in_slot, slot_of
 from master.access import history
+from master.history.restores import Restores
 from master.history.snapshots import view
-from master.state import trash, volume_borders
+from master.state import restoring, trash, volume_borders
 from master.state.confinement import Confinement
+from master.state.trash import losses, versions
 from master.tables import SETTINGS
 from tests.support.sim_snapshots import take
 from tests.volumes.rig import LARGE, Rig, case, discard, get, mkdir, outcome, put
@@ -124,4 +126,58 @@ async def test_its_own_trash_can_be_read_and_restored_but_not_changed(rig: Rig):
     assert await outcome(TrashCan(client, ROOT).empty(b"/")) == "EACCES"
     await Restore(client, ROOT).path(b"/folder")
     assert await get(client, b"/folder/file") == LARGE
+    await TrashCan(rig.client, ROOT).empty(None)
+    await rig.cluster.until_clean()
     assert not list(rig.tables.scan(SETTINGS, b"volume k", b"volume l"))
+
+
+@case((Restores.commit, "if self._is_limited", "if False"))
+async def test_restoring_and_overwriting_does_not_empty_the_trash(rig: Rig):
+    client = await rig.honest(rig.theirs)
+    await discard(rig.client, rig.theirs, b"secret")
+    await Restore(client, ROOT).path(b"/secret")
+    await put(client, rig.theirs, b"secret", bytes(len(LARGE)))
+    found = await TrashCan(client, ROOT).versions(b"/secret")
+    assert len(found) == 1
+    await Restore(client, ROOT).path(
+        b"/secret", found[0].lost.id, await Tree(client, ROOT).place(b"/again")
+    )
+    assert await get(client, b"/again") == LARGE
+
+
+@case((restoring._restore_contents, "if command.leaves_version", "if False"))
+async def test_contents_that_are_restored_in_place_stay_in_the_trash_too(rig: Rig):
+    raw = await rig.raw(rig.theirs)
+    await rig.clock.sleep(5)  # younger contents are not kept
+    await raw.submit(ops.SetAttributes(rig.secret, ROOT, size_bytes=0))
+    for _ in range(2):
+        found = (await raw.ask(ListLost(rig.secret, ROOT, b""))).lost
+        assert found
+        place = rig.theirs, b"secret"
+        await raw.ask(
+            BringBack(rig.secret, b"", found[0].id, *place, ROOT, replaces=True, in_place=True)
+        )
+        assert await get(rig.client, b"/theirs/secret") == LARGE
+        await put(rig.client, *place, b"overwritten")
+
+
+@case(
+    (versions._too_many, "if transaction.is_limited", "if False"),
+    (losses._lost_ns, "lost_ns and transaction.is_limited", "False"),
+    (losses._would_hide_records, "return transaction", "return False and transaction"),
+    constants=((versions, "VERSIONS_MAX", 4), (losses, "BACKDATED_MAX_NS", 1)),
+)
+async def test_neither_a_flood_nor_a_hidden_name_displaces_what_the_trash_has(rig: Rig):
+    raw, folder = await rig.raw(), await mkdir(rig.client, rig.ours, b"folder")
+    for _ in range(2):
+        await put(rig.client, folder, b"file")
+        await discard(rig.client, folder, b"file")
+    before = trash.of_name(rig.tables, folder, b"file")
+    for _ in range(6):
+        await raw.submit(ops.Create(folder, b"file", 0o644, True, ROOT))
+        await raw.submit(ops.Unlink(folder, b"file", ROOT, keep=ops.Keep.ALONE, called_ns=1))
+    after = trash.of_name(rig.tables, folder, b"file")
+    assert (after[:2], len(after)) == (before, 4)
+    await raw.submit(ops.Rename(rig.ours, b"folder", rig.ours, trash.HIDDEN, 0, ROOT))
+    await raw.submit(ops.RemoveDirectory(rig.ours, trash.HIDDEN, ROOT))
+    assert trash.leads_to(rig.tables, folder)

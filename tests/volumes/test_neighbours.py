@@ -6,6 +6,7 @@ from dfs.admin import volumes
 from dfs.client.trash import TrashCan
 from dfs.config import ChunkserverLimits
 from dfs.messages import operations as ops
+from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.locks import ChangeLocks, Lock, LockKind
 from dfs.messages.metadata import MoveAway, OpenSession, RegisterOpens, TakeChunks
@@ -134,6 +135,7 @@ async def test_too_much_history_stops_only_that_volume_until_it_is_freed(rig: Ri
     assert await raw.own(rig.ours)
     assert await outcome(raw.done(ops.SetXattr(rig.ours, b"user.a", b"", 0, ROOT))) == "NO_SESSION"
     assert [bool(one.blocked) for one in await volumes.listed(rig.client)] == [True, False]
+    assert (await rig.client.cluster_call(GetClusterStatus())).blocked_volumes == 1
     await put(neighbour, rig.theirs, b"new", LARGE)
     await discard(client, rig.ours, b"small")
     await TrashCan(rig.client, ROOT).empty(b"/ours")

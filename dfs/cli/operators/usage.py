@@ -24,7 +24,7 @@ async def command(session: CommandSession, as_json: bool) -> None:
     """Show space by volume, owner, storage class and age, and when the disks will be full.
 
     Sizes are those that `du` shows, before replication and compression. The columns for the trash
-    and snapshots have what only they hold. The leader reads all inodes for this.
+    and snapshots leave out what present files share. The leader reads all inodes for this.
     """
     clock = session.env.clock
     reported_at = clock.monotonic()

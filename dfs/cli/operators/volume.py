@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from typing import Any
 
 import click
@@ -14,8 +15,16 @@ from dfs.cli.paths import in_cluster
 from dfs.cli.sizes import size
 from dfs.cli.target import CommandSession, in_session
 from dfs.messages.volumes import RETAINED_PER_QUOTA, VolumeStatus
+from dfs.namespace.records import ID_END
 
 REPORTED_ENTRIES = 100_000
+
+
+def _owner(text: str) -> tuple[int, int]:
+    found = re.fullmatch(r"([0-9]{1,10}):([0-9]{1,10})", text)
+    if found is None or max(map(int, found.groups())) >= ID_END:
+        raise click.BadParameter(f"{text!r}: write the numbers of user and group, as 1000:1000")
+    return int(found[1]), int(found[2])
 
 
 @click.group("volume")
@@ -38,12 +47,14 @@ def command() -> None:
     help=f"Limit of what the trash and snapshots hold of it; 0: none. By default"
     f" {RETAINED_PER_QUOTA} times --bytes.",
 )
+@click.option("--owner", type=_owner, metavar="UID:GID", help="Give its directory to this user.")
 async def create_command(
     session: CommandSession,
     path: str,
     size_bytes: int | None,
     files: int | None,
     retained: int | None,
+    owner: tuple[int, int] | None,
 ) -> None:
     """Make a new or existing directory a volume, or change a volume's limits.
 
@@ -60,7 +71,13 @@ async def create_command(
 
     directory = await in_cluster(session, path, "setting")
     await volumes.create(
-        session, directory, size=size_bytes, files=files, retained=retained, on_entry=count
+        session,
+        directory,
+        size=size_bytes,
+        files=files,
+        retained=retained,
+        owner=owner,
+        on_entry=count,
     )
 
 

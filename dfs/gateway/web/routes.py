@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from urllib.parse import unquote, unquote_plus
 
 from dfs.gateway.web import assets
-from dfs.gateway.web.admin import cluster, storage, tenants, trail
+from dfs.gateway.web.admin import cluster, storage, tenants, trail, usage
 from dfs.gateway.web.admin import people as managing
 from dfs.gateway.web.api import (
     comments,
@@ -72,7 +72,7 @@ ROUTES: tuple[Route, ...] = (
     # -- administrators
     *(
         route
-        for one in (cluster, tenants, managing, storage)
+        for one in (cluster, tenants, usage, managing, storage)
         for page in one.PAGES
         for route in page.routes()
     ),

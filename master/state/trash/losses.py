@@ -50,6 +50,7 @@ TIMES_AS_LONG = 24
 LEAST_NS = 60 * 10**9  # what would be kept for a shorter time is not recorded
 LEAST_REMOVED_NS = 600 * 10**9  # the same for names that do not go on with another file
 BRIEF_NS = LEAST_NS // TIMES_AS_LONG  # a file that lives for a shorter time is brief
+BACKDATED_MAX_NS = 600 * 10**9  # for what a credential loses
 BRIEF_MAX = 16  # more brief files in a row do not inherit a name's age: they are locks or journals
 
 Entries = list[tuple[bytes, int]]  # keys of `dentries`, and their inodes
@@ -157,7 +158,9 @@ def _lose_name(
     """A file that another one displaces `is_final`. It counts as deleted, not as a version."""
     tables, directory = transaction.tables, key_number(at)
     row, above = tables.get(INODES, key(number)), tables.get(INODES, at[:8])
-    if row is None or above is None or at[8:].startswith(HIDDEN):
+    if row is None or above is None:
+        return
+    if at[8:].startswith(HIDDEN) and not _would_hide_records(transaction, number):
         return
     inode, mtime_ns = Inode.decode(number, row), Inode.decode(directory, above).mtime_ns
     earlier, has_trees = of_name(tables, directory, at[8:]), transaction.level >= TREES_LEVEL
@@ -201,6 +204,11 @@ def _lose_name(
     trees.note_loss(tables, directory, lost, None if replaced else began_ns)
 
 
+def _would_hide_records(transaction: Transaction, inode: int) -> bool:
+    """Whether a credential removes a directory or file through which the trash reaches others."""
+    return transaction.is_limited and records.next_holder(transaction.tables, inode - 1) == inode
+
+
 def _removal(transaction: Transaction) -> Unlink | RemoveDirectory | None:
     """Return the operation, if it removes a name and the level allows to use all of its fields."""
     operation = transaction.operation
@@ -224,9 +232,12 @@ def _is_listed(transaction: Transaction, at: bytes) -> bool:
 def _lost_ns(transaction: Transaction) -> int:
     """Return the time of the loss: that of the client's call, which may be committed much later."""
     removal = _removal(transaction)
+    lost_ns = transaction.called_ns if transaction.level >= TREES_LEVEL else 0
     if removal is not None and removal.called_ns > 0:
-        return removal.called_ns
-    return transaction.called_ns if transaction.level >= TREES_LEVEL else 0
+        lost_ns = removal.called_ns
+    if lost_ns and transaction.is_limited:  # false neighbours would have old versions thinned out
+        return max(lost_ns, transaction.now_ns - BACKDATED_MAX_NS)
+    return lost_ns
 
 
 def _removal_of(transaction: Transaction, directory: Inode) -> trees.Removals:

@@ -167,6 +167,8 @@ def _too_many(transaction: Transaction, versions: list[Found]) -> list[Found]:
         if is_close and transaction.level >= IDENTITY:
             is_close = not _was_cut_down(transaction.tables, versions[at][1], versions[at + 1][1])
         is_surplus = is_close or len(versions) - len(dropped) > VERSIONS_MAX
+        if transaction.is_limited:  # the newest go, so that a flood displaces nothing
+            is_surplus = is_close or len(kept) + 1 >= VERSIONS_MAX
         if is_surplus and not _ends_a_file(versions[at][1], previous=kept[-1][1]):
             dropped.append(versions[at])
         else:

@@ -16,6 +16,7 @@ from dfs.gateway.web.admin.frame import TABS
 from dfs.gateway.web.routes import ROUTES
 from tests.gateway.web.site import ANN, BOB, Answer, Site, User, on_site
 from tests.support.sim_credentials import make_credential, make_volume
+from tests.volumes.rig import put
 
 PASSWORD = "a long password"
 
@@ -76,6 +77,17 @@ def test_a_credential_is_listed_and_revoked(tmp_path: Path) -> None:
         page = (await ann.ask("GET", "/admin/load")).data
         assert b"RegisterOpens" in page
         assert b"<rect" in page
+
+    on_site(tmp_path, work)
+
+
+def test_usage_is_plotted_by_volume(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        await put(site.mount, await make_volume(site.mount, b"<acme>"), b"file", bytes(100_000))
+        page = (await (await browser(site, ANN)).ask("GET", "/admin/usage")).data
+        assert b"/&lt;acme&gt;" in page
+        assert b"<rect" in page
+        assert b"<polyline" in page
 
     on_site(tmp_path, work)
 

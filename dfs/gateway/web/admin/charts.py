@@ -96,14 +96,14 @@ def charts_of(samples: Sequence[Sample]) -> list[Chart]:
         return found or [(samples[0].time_s, 0)]
 
     return [
-        _chart("Held by dfs, with copies", [(one.time_s, one.used) for one in samples]),
-        _chart("Saved by packing", [(one.time_s, one.saved) for one in samples]),
-        _chart("Traffic of clients", rates(lambda one: one.served), "/s"),
-        _chart("Repair", rates(lambda one: one.repaired), "/s"),
+        line_chart("Held by dfs, with copies", [(one.time_s, one.used) for one in samples]),
+        line_chart("Saved by packing", [(one.time_s, one.saved) for one in samples]),
+        line_chart("Traffic of clients", rates(lambda one: one.served), "/s"),
+        line_chart("Repair", rates(lambda one: one.repaired), "/s"),
     ]
 
 
-def _chart(title: str, values: Sequence[tuple[int, float]], unit: str = "") -> Chart:
+def line_chart(title: str, values: Sequence[tuple[int, float]], unit: str = "") -> Chart:
     start, span, most = (
         values[0][0],
         values[-1][0] - values[0][0],

@@ -31,6 +31,7 @@ TABS = {
     "servers": "Servers",
     "clients": "Clients",
     "load": "Load",
+    "usage": "Usage",
     "credentials": "Credentials",
     "people": "People",
     "teams": "Team folders",

@@ -1,0 +1,69 @@
+"""The page of `dfs usage`: who fills the cluster, and when it will be full."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from dfs.admin import usage, volumes
+from dfs.gateway.web.admin.charts import line_chart
+from dfs.gateway.web.admin.frame import Page, Values
+from dfs.gateway.web.call import Call
+from dfs.messages.usage import UsageCount, UsageGroup
+
+FRESH_NS = 900 * 10**9  # an older count is shown while the leader makes the next one
+BARS_MAX = 10
+
+
+class Bars(NamedTuple):
+    """A bar chart: the label and the bytes of each bar."""
+
+    title: str
+    bars: list[tuple[str, int]]
+    total_bytes: int
+
+
+def _bars(title: str, sizes: Iterable[tuple[str, int]], *, by_size: bool = True) -> Bars:
+    bars = [bar for bar in sizes if bar[1]]
+    if by_size:
+        bars.sort(key=lambda bar: -bar[1])
+    if rest := bars[BARS_MAX:]:
+        bars[BARS_MAX:] = [(f"{len(rest)} more", sum(size for _, size in rest))]
+    return Bars(title, bars, sum(size for _, size in bars))
+
+
+def _plots(count: UsageCount, names: dict[int, str]) -> list[Bars]:
+    def sizes(
+        groups: Iterable[UsageGroup], label: Callable[[UsageGroup], str]
+    ) -> list[tuple[str, int]]:
+        return [(label(group), group.size_bytes) for group in groups]
+
+    labelled = [(usage.volume_label(volume), volume) for volume in count.volumes]
+    return [
+        _bars("By volume", sizes(count.volumes, usage.volume_label)),
+        _bars(
+            "By owner", sizes(count.owners, lambda one: names.get(one.key, usage.owner_label(one)))
+        ),
+        _bars("By storage class", sizes(count.classes, usage.class_label)),
+        _bars("By time since the last change", sizes(count.ages, usage.age_label), by_size=False),
+        _bars("In the trash", ((label, one.trash_bytes) for label, one in labelled)),
+        _bars("Only in snapshots", ((label, one.snapshot_bytes) for label, one in labelled)),
+    ]
+
+
+async def _usage(call: Call) -> Values:
+    client = call.parts.client
+    found = await usage.progress(client, client.now_ns() - FRESH_NS)
+    names = {account.uid: account.name for account in await call.parts.accounts.all()}
+    used = [(sample.at_ns // 10**9, sample.used_bytes) for sample in found.samples]
+    blocked = (one for one in await volumes.listed(client) if one.blocked)
+    return {
+        "progress": found,
+        "outlook": usage.outlook(found.samples),
+        "chart": line_chart("Used space", used),
+        "plots": _plots(found.count, names) if found.count else [],
+        "blocked": [(one.path.decode(errors="replace"), one.blocked) for one in blocked],
+    }
+
+
+PAGES = (Page("usage", "usage", _usage, {}),)

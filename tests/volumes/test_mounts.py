@@ -1,0 +1,143 @@
+"""Real mounts with a volume's credential. `DFS_PJDFSTEST` is the directory of a built pjdfstest."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import pytest
+
+from dfs.namespace.rights import NOBODY
+from tests.local.driver import Local
+
+pytestmark = [
+    pytest.mark.mount,
+    pytest.mark.long,
+    pytest.mark.timeout(900),
+    pytest.mark.skipif(os.getuid() != 0, reason="only root makes volumes"),
+]
+
+USER = 1000
+# It goes on until the file `stop` appears, and then checks all rounds.
+WORK = """
+export HOME=$PWD
+git init -q repo
+sqlite3 db 'create table rounds (number, data)'
+round=0
+until [ -e ../stop ]; do
+    round=$((round + 1))
+    head -c 100000 /dev/urandom >repo/file-$round
+    git -C repo add .
+    git -C repo -c user.name=test -c user.email=test@example.com commit -qm $round
+    rsync -a --delete repo/ copy/
+    sqlite3 db "insert into rounds values ($round, randomblob(50000))"
+    echo $round
+done
+git -C copy fsck --strict
+diff -r repo copy
+test "$(git -C copy rev-list --count HEAD)" = $round
+test "$(sqlite3 db 'pragma integrity_check; select count(*) from rounds' | xargs)" = "ok $round"
+"""
+
+
+class Site:
+    """A local cluster with the volume /acme."""
+
+    def __init__(self, local: Local, mounts: Path, stack: ExitStack) -> None:
+        self.local, self._mounts, self._stack = local, mounts, stack
+
+    def start(self, masters: int) -> None:
+        self.local.ok("up", "--masters", masters, "--chunkservers", 1)
+        self.admin("volume", "create", "/acme", "--owner", f"{USER}:{USER}")
+
+    def admin(self, *words: object) -> str:
+        done = self.local.dfs(*words, "--config", self.local.root / "client.toml")
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def credential(self, name: str, *rights: str) -> Path:
+        config = self.local.root.parent / f"{name}.toml"
+        self.admin(
+            "credential", "create", name, "--volume", "/acme", "--client-config", config, *rights
+        )
+        return config
+
+    def mount(self, config: Path, *options: str) -> Path:
+        place = self._mounts / config.stem
+        place.mkdir()
+        done = self.local.dfs(
+            "mount", place, "--config", config, "--log-file", config.with_suffix(".log"), *options
+        )
+        assert done.returncode == 0, done.stderr
+        self._stack.callback(self.local.dfs, "umount", place)
+        return place
+
+
+@pytest.fixture
+def site(tmp_path):
+    local = Local(tmp_path)
+    with ExitStack() as stack:
+        mounts = Path(stack.enter_context(TemporaryDirectory()))  # one that other users can reach
+        mounts.chmod(0o755)
+        stack.callback(local, "down", "--force", "--purge", "--yes")
+        yield Site(local, mounts, stack)
+
+
+def test_git_rsync_and_sqlite_work_with_mapped_users_through_a_failover(site: Site):
+    site.start(masters=3)
+    user = site.mount(site.credential("user", "--user", f"{USER}:{USER}"))
+    squashed = site.mount(site.credential("squashed", "--root-squash"))
+    user.chmod(0o777)
+    with ExitStack() as stack:
+        workers = []
+        for mount in (user, squashed):
+            script = f"mkdir {mount.name}; cd {mount.name}; {WORK}"
+            worker = subprocess.Popen(
+                ["sh", "-ec", script],
+                cwd=mount,
+                user=USER,
+                group=USER,
+                extra_groups=[],
+                stdout=subprocess.PIPE,
+            )
+            workers.append(stack.enter_context(worker))
+            stack.callback(worker.kill)
+        pid = next(one["pid"] for one in site.local.status()["processes"] if one["leader"])
+        assert all(worker.stdout.readline() for worker in workers)
+        os.kill(pid, signal.SIGKILL)
+        for _ in range(2):
+            assert all(worker.stdout.readline() for worker in workers)
+        (squashed / "stop").touch()
+        assert [worker.wait(120) for worker in workers] == [0, 0]
+    assert (user / "stop").stat().st_uid == NOBODY
+    (user / "user/db").chmod(0o600)
+    with pytest.raises(PermissionError):
+        (squashed / "user/db").read_bytes()
+
+
+def test_a_mount_from_fstab_begins_without_a_master_and_shows_the_volumes_snapshots(site: Site):
+    site.start(masters=1)
+    site.admin("mkdir", "-p", "/acme/folder/inner")
+    site.admin("snapshot", "create", "one")
+    config = site.credential("reader", "--read-only")
+    master = site.local.pids()["master", 1]
+    os.kill(master, signal.SIGSTOP)
+    try:
+        mount = site.mount(config, "-o", "bg")
+    finally:
+        os.kill(master, signal.SIGCONT)
+    assert os.listdir(mount) == os.listdir(mount / ".snapshots/one") == ["folder"]
+    assert os.listdir(mount / "folder/.snapshots/one") == ["inner"]
+    with pytest.raises(OSError, match="Read-only"):
+        (mount / "new").touch()
+
+
+@pytest.mark.skipif("DFS_PJDFSTEST" not in os.environ, reason="needs pjdfstest")
+def test_pjdfstest_passes(site: Site):
+    site.start(masters=1)
+    mount = site.mount(site.credential("root"))
+    subprocess.run(["prove", "-rQ", f"{os.environ['DFS_PJDFSTEST']}/tests"], cwd=mount, check=True)
