@@ -131,8 +131,7 @@ def _for_volume(place: MountOptions, client: Client) -> MountOptions:
         text = f"the credential {credential.name!r} opens no volume: mount with one that does"
         raise Failure(Code.CONFIG, text)
     set_root(client.root_inode)
-    added = {"ro"} if credential is not None and credential.read_only else set()
-    return replace(place, root=client.root_inode, kernel_options=place.kernel_options | added)
+    return replace(place, root=client.root_inode)
 
 
 def _monitor(env: Env, config: configuration.Client, client: Client, mounting: Mounting) -> Monitor:

@@ -18,7 +18,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 
 from dfs.client.classes import set_class
-from dfs.errors import Code, Failure, ignoring
+from dfs.errors import INSUFFICIENT, Code, Failure, ignoring
 from dfs.lru import LruCache
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import (
@@ -148,11 +148,18 @@ class OwnKeys:
     # -- keys
 
     async def _encrypt(self, new: Attributes, storage_class: int, caller: Credentials) -> None:
-        """Another user's file keeps its class. So does any, if that class has been removed."""
+        """Another user's file keeps its class. So does any, if that class has been removed.
+
+        A credential cannot set classes. Its call fails, so that no data loses its key.
+        """
         if key_of(new.storage_class):
             return
-        with ignoring(errno.ENOENT, errno.EPERM, Code.CONFIG):
-            await set_class(self._backend, new.inode, storage_class, caller)
+        try:
+            with ignoring(errno.ENOENT, Code.CONFIG):
+                await set_class(self._backend, new.inode, storage_class, caller)
+        except Failure as failure:
+            if failure.errno != errno.EPERM or failure.detail == INSUFFICIENT:
+                raise
 
     async def _has_own_key(self, name: Name, found: Attributes) -> bool:
         key = key_of(found.storage_class)

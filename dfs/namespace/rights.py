@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import stat
 
-from dfs.errors import Code, Failure
+from dfs.errors import INSUFFICIENT, Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.credentials import Credential
@@ -94,7 +94,7 @@ def may_write(credential: Credential, inode: Inode | Attributes) -> bool:
 def check_writable(credential: Credential) -> None:
     if credential.read_only:
         text = f"the credential {credential.name!r} is read-only"
-        raise Failure(Code.ERRNO, text, errno=errno.EROFS)
+        raise Failure(Code.ERRNO, text, errno=errno.EROFS, detail=INSUFFICIENT)
 
 
 def check_operation(credential: Credential, operation: Operation) -> None:
@@ -110,7 +110,7 @@ def check_operation(credential: Credential, operation: Operation) -> None:
 
 def insufficient(credential: Credential, action: str) -> Failure:
     text = f"the credential {credential.name!r} may not {action}: that needs the cluster key"
-    return Failure(Code.ERRNO, text, errno=errno.EPERM)
+    return Failure(Code.ERRNO, text, errno=errno.EPERM, detail=INSUFFICIENT)
 
 
 def check_volume_place(directory: int) -> None:

@@ -192,7 +192,7 @@ def _restore_name(transaction: Transaction, command: RestoreName) -> object:
 def _apply_operations(transaction: Transaction, command: ApplyOperations) -> Submitted:
     recorder = audit.Recorder.of(transaction, command.session)
     credential = credentials.of_session(transaction.tables, command.session)
-    confinement = credential and Confinement(transaction, command.session, credential)
+    confinement = Confinement(transaction, command.session, credential) if credential else None
     try:
         perform = partial(_perform, transaction, command, mirror.is_mirror(transaction.tables))
         if confinement is not None:

@@ -51,8 +51,8 @@ async def _row(session: FileSession, path: bytes, follow: bool) -> Row:
 
 
 async def _class_names(session: FileSession) -> dict[int, str]:
-    """Return the names of the storage classes. A gateway does not report any."""
-    if not isinstance(session, CommandSession):
+    """Return the names of the storage classes. There are none with a gateway or a credential."""
+    if not isinstance(session, CommandSession) or session.client.rights is not None:
         return {}
     from dfs.client import classes
 
