@@ -23,6 +23,7 @@ from chunkserver.fence import Fence
 from chunkserver.packs.reader import Ask
 from chunkserver.token_checks import CHANGES, TokenChecker
 from dfs.chunk import tokens
+from dfs.config.key_file import CREDENTIAL_NAME
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages import roles
@@ -76,6 +77,8 @@ class ChunkserverAdmission:
     # -- leases
 
     async def find(self, name: str) -> CredentialRecord | None:
+        if not CREDENTIAL_NAME.fullmatch(name):
+            return None
         lease = self._leases.get(name)
         if lease and self._is_valid(lease) and lease.asked_at > self._fence.returned_at():
             return lease.record

@@ -68,7 +68,7 @@ RECEIVED_MAX = 5000  # snapshots; further ones are skipped (M5)
 VERIFY_EVERY_S, VERIFY_LOST_EVERY_S = 7 * 86_400, 3600  # the second while chunks are lost
 VERIFY_FOR_S = 20.0  # between two rounds
 LIST_EVERY_S = 60.0  # the source's snapshots
-CREDENTIALS_EVERY_S = 5.0  # and before each round
+CREDENTIALS_EVERY_S = 5.0  # and around each round
 STAGED_BYTES = 128 << 10  # in one command of the log
 NS = 10**9
 
@@ -129,6 +129,8 @@ class Puller:
         self._copied_at = self._clock.monotonic()
 
     async def _ask_for_mark(self, status: MirrorStatus) -> None:
+        if self._clock.monotonic() >= self._copied_at + CREDENTIALS_EVERY_S:
+            await self._copy_credentials()
         site, base = status.site, status.site.landed.token if status.site.landed else 0
         question = NextMark(site.id, base, status.must_compare, status.received < RECEIVED_MAX)
         offer = await self._link.ask(question, Offer)
@@ -137,8 +139,6 @@ class Puller:
                 base = 0
             round = Round(site.rounds + 1, offer.mark, base, status.now_ns)
             await self._begin(BeginRound(round, offer.source, offer.promotions))
-        if self._clock.monotonic() >= self._copied_at + CREDENTIALS_EVERY_S:
-            await self._copy_credentials()
         if status.received and self._clock.monotonic() >= self._listed_at + LIST_EVERY_S:
             self._listed_at, there = self._clock.monotonic(), (await self._lists()).snapshots
             await self._leader.call(NoteCurrent(question.base, 0, there), Done)
@@ -151,6 +151,7 @@ class Puller:
 
     async def _transfer(self, round: Round) -> None:
         await self._copy_credentials()
+        self._copied_at = -math.inf  # those of new volumes have to wait for this round
         classes = await self._classes()
         self.transfer = Transfer(
             self._shared, self._link, classes, round, self._space, self._source_level

@@ -23,13 +23,12 @@ from dfs.messages.cluster import GetMasters
 from dfs.messages.credentials import Credential, CredentialRecord, Role
 from dfs.messages.metadata import (
     CloseInode,
-    CloseSession,
     OpenSession,
     RegisterOpens,
     Submit,
     SubmitDone,
 )
-from dfs.messages.rows import ReturnLeases
+from dfs.messages.rows import GetRows, ReturnLeases
 from dfs.messages.sessions import DropSession
 from dfs.rpc import Handler, Request
 from dfs.rpc.throttle import Throttle
@@ -41,9 +40,10 @@ from master.state.sessions import CLIENT_MAX_CHARACTERS
 CATCH_UP_S = 0.3  # for which a follower waits for a credential that may be new
 SESSIONS_PER_CONNECTION = 2  # the session of a killed client stays until it expires
 _VERSION = re.compile(r"[!-~]{1,64}")  # a long one would break `dfs session list`
+INODES_PER_REQUEST = 16  # a look-up of so many more counts as another request
 SESSION_FIELDS = ("session", "predecessor")
 # These keep a session alive or release something, and rely on their order.
-_NEVER_THROTTLED = frozenset({RegisterOpens, ReturnLeases, CloseInode, CloseSession, GetMasters})
+_NEVER_THROTTLED = frozenset({RegisterOpens, ReturnLeases, CloseInode, GetMasters})
 
 
 class MasterAdmission:
@@ -75,9 +75,8 @@ class MasterAdmission:
         roles.check_allowed(credential, type(message))
         if not record.limits.requests_per_s or type(message) in _NEVER_THROTTLED:
             return self._answer_now(record, handler, request)
-        cost = len(message.operations) if isinstance(message, Submit | SubmitDone) else 1
-        handle = partial(self._answer_now, record, handler, request)
-        return self._throttle_of(record).run(request, max(1, cost), handle)
+        handle = partial(self._answer_delayed, record, handler, request)
+        return self._throttle_of(record).run(request, _cost(message), handle)
 
     def _throttle_of(self, record: CredentialRecord) -> Throttle:
         throttle = self._throttles.get(record.credential.number)
@@ -86,6 +85,10 @@ class MasterAdmission:
             self._throttles.put(record.credential.number, throttle)
         throttle.rate = record.limits.requests_per_s
         return throttle
+
+    def _answer_delayed(self, record: CredentialRecord, handler: Handler, request: Request) -> Any:
+        record = credentials.must_be_active(self._tables, record.credential)
+        return self._answer_now(record, handler, request)
 
     def _answer_now(self, record: CredentialRecord, handler: Handler, request: Request) -> Any:
         credential = record.credential
@@ -133,6 +136,15 @@ class MasterAdmission:
             return await handler(request)
         finally:
             self._opening -= Counter((credential.number,))
+
+
+def _cost(message: object) -> int:
+    """Return as how many requests a message counts."""
+    if isinstance(message, Submit | SubmitDone):
+        return max(1, len(message.operations))
+    if isinstance(message, GetRows):
+        return 1 + len(message.wanted) // INODES_PER_REQUEST
+    return 1
 
 
 def _attributed(credential: Credential, message: RecordEvents) -> RecordEvents:

@@ -27,7 +27,7 @@ from dfs.messages.credentials import (
 )
 from dfs.namespace.records import key
 from dfs.runtime.disk import WriteBatch
-from master.state import credentials, volume_borders
+from master.state import credentials, volume_borders, volumes
 from master.state.mirror import records as mirror
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
@@ -121,6 +121,8 @@ def _is_taken(tables: Tables, theirs: CredentialRecord) -> bool:
     site = mirror.site_of(tables)
     if not mirror.is_mirror(tables) or site.landed is None or site.is_demoted:
         return False  # the volume's number may still mean another directory here
+    if not volumes.is_ready(tables, credential.volume) and site.current_ns < theirs.changed_ns:
+        return False  # the directory may still have files from before it became a volume
     if own is not None and own.state is CredentialState.REVOKED:
         return own.credential.number != credential.number
     return own is None or own.credential.role is Role.VOLUME

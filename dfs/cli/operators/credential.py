@@ -126,6 +126,7 @@ def command() -> None:
 @click.option("--client-config", metavar="FILE", help="Also write a client.toml that uses it.")
 def create_command(
     target: Target,
+    /,
     name: str,
     volume: str | None,
     role: str | None,
@@ -246,7 +247,7 @@ async def list_command(session: CommandSession, as_json: bool) -> None:
 @in_session
 @click.argument("name", callback=_name)
 @_limit_options
-async def limit_command(session: CommandSession, name: str, **limits: int | None) -> None:
+async def limit_command(session: CommandSession, /, name: str, **limits: int | None) -> None:
     """Change the limits of NAME, for all its clients together. They apply within seconds."""
     known = {one.name: one.record.limits for one in await credentials.listed(session)}
     changed = _changed(known.get(name, RateLimits()), limits)

@@ -12,6 +12,7 @@ import trio
 from dfs import config
 from dfs.client import open_client
 from dfs.client.masters.direct_queries import endpoint_of
+from dfs.config.key_file import refuse_credential
 from dfs.errors import Code, Failure
 from dfs.gateway.search.engine import Engine
 from dfs.gateway.search.service import Service
@@ -42,6 +43,7 @@ async def run(
     task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run until `stop` is set. `task_status` gets the address. Raises Failure."""
+    refuse_credential(settings.key_file, "the search process")
     description = f"search, pid {os.getpid()}"
     async with (
         # It reads each file once, which would only fill the disk cache.
