@@ -6,6 +6,7 @@ for a refused credential. The handshake sends only their keys, since a REJECT is
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Protocol
 
 from dfs.errors import INSUFFICIENT, Code, Failure
@@ -13,7 +14,6 @@ from dfs.errors import INSUFFICIENT, Code, Failure
 if TYPE_CHECKING:
     from dfs.messages.credentials import Credential, CredentialRecord
     from dfs.rpc.endpoint import Endpoint, Inbound
-    from dfs.rpc.service import Handler, Request
 
 WRONG = "wrong"
 UNENCRYPTED = "unencrypted"
@@ -37,8 +37,8 @@ class Admission(Protocol):
     async def find(self, name: str) -> CredentialRecord | None:
         """Return the credential that an unproven peer names. May raise a retryable Failure."""
 
-    def answer(self, handler: Handler, request: Request) -> Any:
-        """Pass a request of a limited connection to its handler, or raise Failure."""
+    def answer(self, handler: Callable[[Any], Any], request: Any) -> Any:
+        """Pass a `Request` of a limited connection to its handler, or raise Failure."""
 
 
 def refused(name: str, reason: str) -> Failure:
