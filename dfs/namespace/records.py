@@ -50,6 +50,8 @@ _tag = bytes([FORMAT])
 _INODE = struct.Struct(">B4I2Q4q5Q2IBQIQI2H")  # followed by the two ACLs
 _U32, _MODE_AT, _LINKS_AT = struct.Struct(">I"), 1, 5
 _SIZE_AT = struct.calcsize(">B4IQ")
+_TIME = struct.Struct(">q")
+_MTIME_AT = struct.calcsize(">B4I2Qq")
 _QUOTA_AT = struct.calcsize(">B4I2Q4q5Q2IBQI")
 _USE = struct.Struct(
     ">5xI16xQ80xBQ4xQ"
@@ -69,11 +71,11 @@ def check_format(value: bytes, table: str) -> None:
 
 def fields_of(layout: struct.Struct, value: bytes, table: str) -> tuple[Any, ...]:
     """Return the fields after the format of a record with a fixed layout. Raises Failure(DISK)."""
+    if len(value) == layout.size and value[0] == FORMAT:
+        return layout.unpack(value)[1:]
     if value:
         check_format(value, table)
-    if len(value) != layout.size:
-        raise Failure(Code.DISK, f"table {table}: record of {len(value)} bytes, not {layout.size}")
-    return layout.unpack(value)[1:]
+    raise Failure(Code.DISK, f"table {table}: record of {len(value)} bytes, not {layout.size}")
 
 
 def key_number(key_bytes: bytes, at: int = 0) -> int:
@@ -192,6 +194,12 @@ class Inode(msgspec.Struct, gc=False):
         """The `size_bytes` of an encoded inode. Much faster than decoding it."""
         size_bytes: int = _u64.unpack_from(value, _SIZE_AT)[0]
         return size_bytes
+
+    @staticmethod
+    def mtime_of(value: bytes) -> int:
+        """The `mtime_ns` of an encoded inode. Much faster than decoding it."""
+        mtime_ns: int = _TIME.unpack_from(value, _MTIME_AT)[0]
+        return mtime_ns
 
     @staticmethod
     def quota_of(value: bytes) -> int:

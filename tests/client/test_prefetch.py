@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import gc
 import random
+import weakref
 from dataclasses import replace
 
 import pytest
 import trio
 
+from chunkserver.disk.format import DATA_OFFSET
 from dfs.client import classes, open_client
 from dfs.client.file.state import FileState
 from dfs.client.prefetch.prefetcher import UNUSED_S
@@ -166,6 +169,46 @@ def test_overlays_and_truncated_chunks_are_not_taken_for_their_files(tmp_path) -
         async with s.mount() as client:
             await check(client, files, files)
             assert client.shared.meter.prefetched_bytes
+
+    play(tmp_path, main)
+
+
+def test_a_file_that_was_read_is_freed_without_the_garbage_collector(tmp_path) -> None:
+    async def main(s: Scene) -> None:
+        [(name, data)] = (await fill(s, 1)).items()
+        async with s.mount() as client:
+            inode = (await client.lookup(client.root_inode, name)).inode
+            file = await client.open_file(inode, ROOT, write=False)
+            state = weakref.ref(file._state)
+            assert await file.read(0, SIZE) == data
+            await file.close()
+            del file
+            assert state() is None
+
+    gc.disable()
+    try:
+        play(tmp_path, main)
+    finally:
+        gc.enable()
+
+
+def test_a_read_finds_damage_in_a_pack_that_is_open(tmp_path, expected_logs) -> None:
+    expected_logs("block 0 is damaged", required=True)
+    expected_logs("damaged|checksum mismatch|resync")
+
+    async def main(s: Scene) -> None:
+        files = await fill(s, 1)
+        await pack(s)
+        async with s.mount() as client:
+            s.doors.asked.clear()
+            await check(client, files, files)
+        [server] = {server for server, one in s.doors.asked if isinstance(one, ReadChunks)}
+        media = s.world.disk(server)
+        [body] = [path for path in media.files("/disk-") if "/replicas/" in path]
+        media.flip_bit(body, DATA_OFFSET + 1000)
+        async with s.mount() as client:
+            await check(client, files, files)
+            assert not client.shared.meter.checksum_mismatches
 
     play(tmp_path, main)
 
