@@ -80,11 +80,15 @@ class ChunkserverAdmission:
         if not CREDENTIAL_NAME.fullmatch(name):
             return None
         lease = self._leases.get(name)
-        if lease and self._is_valid(lease) and lease.asked_at > self._fence.returned_at():
+        if lease and lease.asked_at <= self._fence.returned_at():
+            lease = None
+        if lease and self._clock.boottime() < lease.asked_at + 2 * RENEW_S:
             return lease.record
         try:
             admitted = await self._renew({name: 0})
         except Failure as failure:
+            if lease and self._is_valid(lease):  # during a failover
+                return lease.record
             raise refused(name, UNCONFIRMED) from failure
         return admitted[0].record if admitted else None
 

@@ -9,6 +9,7 @@ Monitors and operators belong to one site, so a source cannot give anybody a rol
 from __future__ import annotations
 
 import errno
+import logging
 from collections.abc import Iterable
 
 from msgspec.structs import replace
@@ -25,12 +26,15 @@ from dfs.messages.credentials import (
     RevokeCredential,
     Role,
 )
-from dfs.namespace.records import key
+from dfs.namespace.records import decode_blob
+from dfs.rpc.codec import decode_as
 from dfs.runtime.disk import WriteBatch
 from master.state import credentials, volume_borders, volumes
 from master.state.mirror import records as mirror
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
+
+log = logging.getLogger(__name__)
 
 
 def revoke_credential(transaction: Transaction, command: RevokeCredential) -> Done:
@@ -73,9 +77,15 @@ def _set_state(transaction: Transaction, record: CredentialRecord, state: Creden
 
 def suspend_all(tables: Tables, batch: WriteBatch, now_ns: int) -> None:
     """Prepare a state from which masters are founded again. It may lack later revocations."""
-    for session, _ in credentials.sessions(tables):
-        batch.delete(SETTINGS, credentials.BY_SESSION + key(session))
-    for record in credentials.records(tables):
+    for at, _ in tables.scan(SETTINGS, credentials.BY_SESSION, credentials.BY_SESSION + b"\xff"):
+        batch.delete(SETTINGS, at)
+    for at, stored in tables.scan(SETTINGS, credentials.BY_NAME, credentials.BY_NAME + b"\xff"):
+        try:
+            record = decode_as(CredentialRecord, decode_blob(stored))
+        except Failure:
+            log.warning("the record %r is damaged and left out: create it again", at)
+            batch.delete(SETTINGS, at)
+            continue
         if record.is_active:
             suspended = replace(record, state=CredentialState.SUSPENDED, changed_ns=now_ns)
             batch.put(SETTINGS, *credentials.stored_form(suspended))

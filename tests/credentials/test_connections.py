@@ -12,6 +12,7 @@ from dfs.messages.audit import Event, RecordEvents
 from dfs.messages.chunks import FindReplica, ListReplicas
 from dfs.messages.cluster import GetClusterStatus, ServerMode, SetServerMode
 from dfs.messages.credentials import (
+    ADMISSION_S,
     CreateCredential,
     Credential,
     GetAdmissions,
@@ -147,6 +148,19 @@ def test_servers_and_services_do_not_start_with_a_credential(tmp_path):
             ChunkServer(env, t.cluster._chunkserver_config(1), Keyring.load(config.key_file))
         wanted = process.Wanted("wrong:1", "other:1", b"the key of the link")
         await refusal(process.run(env, config, wanted, trio.Event()), "needs the cluster key")
+
+    play(tmp_path, scenario)
+
+
+def test_a_new_connection_does_not_begin_on_a_lease_that_is_about_to_end(tmp_path):
+    async def scenario(t):
+        await t.another("watch", role=Role.MONITOR)
+        (await t.dial(SERVER, "watch")).close()
+        await t.clock.sleep(ADMISSION_S - 0.1)
+        server = await t.dial(SERVER, "watch")
+        until = t.clock.monotonic() + 0.2
+        while t.clock.monotonic() < until:
+            assert (await send(server, GetScrubStatus())).server == 1
 
     play(tmp_path, scenario)
 

@@ -76,6 +76,7 @@ def test_a_revoked_name_can_be_used_again_but_not_its_secret(tmp_path, expected_
 def test_a_recovery_suspends_all_credentials(tmp_path, expected_logs):
     sim_recovery.the_noise_of_lost_masters(expected_logs)
     expected_logs("is suspended")
+    expected_logs("credential broken.* is damaged", required=True)
 
     async def scenario(cluster):
         async def read():
@@ -86,6 +87,7 @@ def test_a_recovery_suspends_all_credentials(tmp_path, expected_logs):
             await make_credential(cluster, admin, "build", await make_volume(admin, b"acme"))
         async with limited_client(cluster, "build") as client:
             await write_file(client, b"file", DATA, sync=True)
+            cluster.leading().tables.put("settings", b"credential broken", b"\x01junk")
             dump = await sim_recovery.make_dump(cluster)
         await sim_recovery.lose_masters(cluster, 1, disks=True)
         await sim_recovery.load(cluster, 1, dump)

@@ -114,12 +114,13 @@ async def refused(cluster: SimCluster, client: Client) -> None:
     """Nothing can be changed while the cluster recovers."""
     leading = cluster.leading()
     session = client.session
+    connection = next(one for one in leading._shared.endpoint.inbound if one.peer.role == "client")
     operation = MakeDirectory(client.root_inode, b"not now", 0o755, ROOT)
     for kind in (Submit, SubmitDone):  # asked for, and answered by the client already
         message = kind(session, 1, (Numbered(1, operation),))
         handler = leading.handlers()[kind]
         with pytest.raises(Failure, match="dfs meta recovered") as caught:
-            handler(Request(message, b"", None))  # type: ignore[arg-type]
+            handler(Request(message, memoryview(b""), connection))
         assert caught.value.code is Code.UNAVAILABLE
 
 
