@@ -162,6 +162,7 @@ ALLOWED: dict[tuple[str, str], str] = {
     ("fuse/processes.py", "pathlib.Path.read_text"): "what the kernel says of a program, in /proc",
     ("fuse/processes.py", "os.listdir"): "the processes of this machine, in /proc",
     ("dfs/rpc/codec.py", "registry"): "message classes register themselves when defined",
+    ("master/access/fields.py", "registry"): "its table is filled while the module is imported",
 }
 
 _MUTABLE_MAKERS = frozenset(
