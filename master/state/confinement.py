@@ -43,6 +43,8 @@ class Confinement:
         self._credential = credential
         self._limits_users = rights.limits_users(credential)
         self._inode_ranges: reservations.Ranges | None = None  # read at their first use
+        # By quota: how many more new files the session's reservation covers.
+        self._files_left: dict[int, int] = {}
 
     def close(self) -> None:
         if self._inode_ranges:
@@ -72,11 +74,15 @@ class Confinement:
 
     def _check_use(self, inode: Inode) -> None:
         """New inodes and the bytes of small files must be reserved. Chunks are stopped earlier."""
+        transaction = self._transaction
+        if type(transaction.operation) is ops.Create and self._files_left.get(inode.quota, 0) > 0:
+            self._files_left[inode.quota] -= 1
+            return
         stored = self._tables.get(INODES, key(inode.number))
         counted, old_bytes = (0, 0) if stored is None else Inode.use_of(stored)
         if inode.contents or not counted:
             use = Use(inode.quota, int(not counted), inode.allocated_bytes - old_bytes)
-            quotas.check_answered(self._transaction, use)
+            self._files_left[inode.quota] = quotas.check_answered(transaction, use)
 
     def _checked(self, numbered: Numbered) -> ops.Operation:
         operation = numbered.operation
@@ -103,6 +109,8 @@ class Confinement:
                 self._must_write(operation.target)
             case ops.TakeRoom(back=False):
                 self._check_reservation(operation)
+            case ops.TakeRoom():
+                self._files_left.clear()
         return operation
 
     def _must_be_inside(self, inode: Inode) -> None:

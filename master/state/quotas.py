@@ -46,20 +46,24 @@ def check(transaction: Transaction, rows: Rows) -> None:
             _remaining(transaction.tables, use)
 
 
-def check_answered(transaction: Transaction, use: Use) -> None:
-    """Raise EDQUOT if an answered operation fits neither its reservation nor the quota."""
+def check_answered(transaction: Transaction, use: Use) -> int:
+    """Raise EDQUOT if an answered operation fits neither its reservation nor the quota.
+
+    Returns how many files are certainly still reserved after it.
+    """
     files, size = quota_use.reservation_of(transaction, transaction.sender, use.quota)
     spent_files, spent_bytes = transaction.quota_growth.get(use.quota, (0, 0))
     lacks_files = use.files > 0 and spent_files + use.files > files
     lacks_bytes = use.bytes > 0 and spent_bytes + use.bytes > size
     if not (lacks_files or lacks_bytes):
-        return
+        return max(0, files - spent_files - use.files)
     quota_use.settle(transaction)
     for quota in quota_use.chain(transaction.tables, use.quota):
         files_used = quota.files_used + use.files
         bytes_used = quota.bytes_used + use.bytes - ESTIMATE_ERROR_BYTES
         _left(quota.directory, quota.files_max, files_used, quota.promised_files, grows=lacks_files)
         _left(quota.directory, quota.bytes_max, bytes_used, quota.promised_bytes, grows=lacks_bytes)
+    return 0
 
 
 def _remaining(tables: Tables, use: Use) -> Use:

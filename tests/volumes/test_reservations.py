@@ -1,10 +1,12 @@
 """Reserved numbers, chunks and quota belong to one session, and serve once."""
 
+import errno
+
 from dfs.admin import volumes
 from dfs.chunk import bitmaps
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
-from dfs.messages.metadata import CloseSession, Numbered, Submit, TakeChunks, TakeInodes
+from dfs.messages.metadata import CloseSession, Numbered, Submit, SubmitDone, TakeChunks, TakeInodes
 from dfs.namespace.queries import inode_record
 from master.access.changes import ChangeRules
 from master.state import queries, reservations, sessions
@@ -87,16 +89,28 @@ async def test_an_overlay_borrows_only_from_the_chunk_that_it_replaces(rig: Rig)
     assert inode_record(rig.tables, file).blocks == 1
 
 
-@case((Confinement._check_use, "quotas.check_answered(self._transaction, use)", "pass"))
+@case(
+    (Confinement._check_use, "quotas.check_answered(transaction, use)", "0"),
+    (Confinement._check_use, "-= 1", "-= 0"),
+)
 async def test_answered_operations_fit_their_reservation_or_the_quota(rig: Rig):
     raw = await rig.raw()
     await raw.submit(ops.TakeRoom(rig.ours, files=2))
     await volumes.create(rig, b"/ours", files=1)
     first = (await raw.ask(TakeInodes(raw.number, 3))).first
     assert await raw.own(rig.ours)
-    for number, expected in enumerate(("ok", "ok", "EDQUOT"), first):
-        operation = ops.MakeDirectory(rig.ours, b"%d" % number, 0o755, ROOT)
-        assert await outcome(raw.done(operation, number)) == expected
+    batch = tuple(
+        Numbered(
+            next(raw.sequences),
+            ops.Create(rig.ours, b"%d" % number, 0o644, True, ROOT),
+            (),
+            number,
+            raw.now_ns,
+        )
+        for number in range(first, first + 3)
+    )
+    answers = (await raw.ask(SubmitDone(raw.number, 1, batch))).answers
+    assert [getattr(answer, "errno", 0) for answer in answers] == [0, 0, errno.EDQUOT]
     assert await outcome(raw.submit(ops.TakeRoom(rig.ours, bytes=2**62))) == "EDQUOT"
 
 
