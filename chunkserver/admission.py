@@ -131,7 +131,7 @@ class ChunkserverAdmission:
         by_name = {one.record.credential.name: one for one in answer.admitted}
         for name in used:
             if name in by_name and by_name[name].record.is_active:
-                self._extend(by_name[name], asked_at)
+                self._extend(by_name[name], asked_at, answer.now_ns)
             else:
                 self._leases.pop(name, None)
         for connection, credential in limited_connections(self._endpoint):
@@ -139,7 +139,7 @@ class ChunkserverAdmission:
                 connection.close()
         return answer.admitted
 
-    def _extend(self, admitted: Admitted, asked_at: float) -> None:
+    def _extend(self, admitted: Admitted, asked_at: float, now_ns: int) -> None:
         credential = admitted.record.credential
         lease = self._lease_of(credential)
         if lease is None:
@@ -150,6 +150,7 @@ class ChunkserverAdmission:
         lease.record = admitted.record
         lease.asked_at = max(lease.asked_at, asked_at)
         lease.throttle.rate = admitted.bytes_per_s
+        lease.checker.now_ns = now_ns
         cluster_keys = self._endpoint.keyring.keys
         lease.checker.keys = tuple(
             tokens.key_for(key, self._founding, credential.number) for key in cluster_keys

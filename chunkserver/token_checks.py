@@ -6,7 +6,7 @@ Invariants for a request that passes:
 - A change names a session, so the fence applies, and concerns no chunk that a snapshot has frozen.
 
 A bad token gives STALE_VERSION, on which clients ask the leader again. An honest client has one
-after the cluster key was replaced.
+after the cluster key was replaced, or the masters' clocks were set forward.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ class TokenChecker:
 
     address: str
     keys: tuple[bytes, ...] = ()
+    now_ns: int = 0  # the masters' time, as of the credential's lease
 
     def check(self, message: Any, frontier: int) -> None:
         """Raise Failure unless the request is allowed."""
@@ -52,6 +53,8 @@ class TokenChecker:
             self._check_token(part)
             if tokens.is_read_only(part.token):
                 raise self._stale(part.handle, "its token allows only reading")
+            if tokens.write_left_s(part.token, self.now_ns) <= 0:
+                raise self._stale(part.handle, "its token has expired")
             if part.handle < frontier:
                 raise self._stale(part.handle, "a snapshot has frozen it")
         if isinstance(message, CreateChunks):

@@ -11,6 +11,7 @@ from dfs.messages.common import Credentials
 from dfs.rpc.codec import Message
 
 ADMISSION_S = 6.0  # for how long a chunkserver relies on an answer to `GetAdmissions`
+DRAIN_NS = 10 * 10**9  # see `CredentialRecord.is_draining`
 REQUESTS_PER_S_MIN = 10
 BYTES_PER_S_MIN = 1 << 20  # with less, a client could not send its last packet for a snapshot
 
@@ -68,6 +69,15 @@ class CredentialRecord(Message, tag=1203):
     limits: RateLimits = RateLimits()
     state: CredentialState = CredentialState.ACTIVE
     changed_ns: int = 0
+    limited_ns: int = 0  # when its limits were last replaced
+
+    def is_draining(self, now_ns: int) -> bool:
+        """Whether the rates are too new to be enforced.
+
+        Clients first send what they have buffered. At a much lower rate that could take so long
+        that a recall would end their sessions.
+        """
+        return self.limited_ns > 0 and 0 <= now_ns - self.limited_ns < DRAIN_NS
 
     @property
     def is_active(self) -> bool:
@@ -135,6 +145,7 @@ class Admissions(Message, tag=1212):
     admitted: tuple[Admitted, ...]
     founding: int
     frontier: int
+    now_ns: int
 
 
 class CopyCredentials(Message, tag=1213):

@@ -48,8 +48,13 @@ class ChangeRules:
         # only in the log may be refused for now, and then another can take its number.
         if not queries.is_answered(self._tables, session, numbered.sequence):
             self._check_inodes(scope, session, operation)
+        elif isinstance(operation, ops.AllocateChunks):
+            # The leader would look at the unchecked inode, and evict history to place its chunk.
+            return replace(numbered, operation=replace(operation, count=0))
         if not is_repeated:
             self._check_space(scope, operation)
+        elif isinstance(operation, ops.AllocateChunks):
+            self._space.check_eviction()
         if isinstance(operation, ops.DropReplicas) and not self._is_own_chunk(scope, operation):
             # The chunk may just have been replaced. No other one must be resynced for it.
             return replace(numbered, operation=replace(operation, handle=0))

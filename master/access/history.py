@@ -18,6 +18,7 @@ from dfs.namespace.records import NUMBER_END
 from dfs.namespace.snapshot_inodes import in_slot, slot_of
 from dfs.rpc import Handler, Request
 from master.access.scope import Scope
+from master.access.space import SpaceGuard
 from master.history.trash import Trash
 from master.leases.dry_run import Scratch
 from master.state import volumes
@@ -50,9 +51,10 @@ class VolumeTrash(Scratch):
 
 
 class HistoryRules:
-    def __init__(self, tables: Tables, trash: Trash) -> None:
+    def __init__(self, tables: Tables, trash: Trash, space: SpaceGuard) -> None:
         self._tables = tables
         self._trash = trash
+        self._space = space
 
     def look(self, scope: Scope, _: Handler, request: Request) -> Any:
         """`ListLost`, `ListEmptied` and `ShowLost`."""
@@ -64,6 +66,7 @@ class HistoryRules:
     def restore(self, scope: Scope, _: Handler, request: Request) -> Any:
         message: BringBack | RestorePage = request.message
         rights.check_writable(scope.credential)
+        self._space.check_masters()  # a restore leaves a version and a note
         if isinstance(message, BringBack):
             ends = [message.directory, message.to_directory, message.below or message.directory]
         else:

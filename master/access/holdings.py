@@ -79,14 +79,17 @@ class HoldingRules:
         request.message = replace(message, count=min(message.count, INODES_AT_ONCE))
         return handler(request)
 
-    async def filter_report(self, scope: Scope, request: Request) -> None:
-        """Remove from a heartbeat what its session may not hold."""
+    async def filter_report(self, scope: Scope, request: Request) -> list[int]:
+        """Remove from a heartbeat what its session may not hold.
+
+        Returns the inodes of the volume whose leases it has lost, and which have to be recalled.
+        """
         message: RegisterOpens = request.message
         session = message.session
         opens = await selected(partial(self.may_have_open, scope, session), message.inodes)
         request.message = replace(message, inodes=opens)
         if not message.introduces:
-            return
+            return []
         known = (*self._sessions_of(scope.credential), session)
         self._reporters[scope.credential.number] = dict.fromkeys(filter(self._sessions.find, known))
         count = len(request.payload) // 8
@@ -97,10 +100,18 @@ class HoldingRules:
         cached = await selected(partial(self._may_hold, scope, session), reported)
         claimed = reported[: message.owned]
         owned = dict.fromkeys(await selected(partial(self._may_own, scope, session), claimed))
-        held = owned | dict.fromkeys(cached)
+        held = owned | dict.fromkeys(await selected(partial(self._may_cache, scope), cached))
         request.payload = memoryview(struct.pack(f">{len(held)}Q", *held))
         locks = self._reported_locks(scope, session, message.locks)
         request.message = replace(request.message, owned=len(owned), locks=locks)
+        disowned = frozenset(claimed).difference(owned)
+        return [inode for inode in cached if inode in disowned or inode not in held]
+
+    def _may_cache(self, scope: Scope, inode: int) -> bool:
+        """A reported lease ends the recovery of a file's size, which would lose synced appends."""
+        if inode not in self._leases.size_recovery:
+            return True
+        return scope.may_write(inode) and scope.reaches(inode)
 
     def may_have_open(self, scope: Scope, session: int, inode: int) -> bool:
         live = self._sessions.find(session)

@@ -76,12 +76,12 @@ class VolumeAccess:
         self._leases = leases
         self._want_names = want_names
         self._scopes = LruCache[int, Scope](most_entries=SCOPES_MAX)  # by the credential's number
-        self._unproven: dict[int, None] = {}  # sessions: see `_recall_history`
+        self._unproven: dict[int, list[int]] = {}  # session -> reported inodes to be recalled
         self.space = SpaceGuard(shared, chunkservers, retention)
         self.stalls = Stalls(shared, sessions, leases, chunkservers)
         self._changes = ChangeRules(shared, leases, self.space)
         self._holdings = HoldingRules(shared, sessions, leases, lock_table)
-        self._history = history.HistoryRules(shared.tables, trash)
+        self._history = history.HistoryRules(shared.tables, trash, self.space)
         self.rules = self._made_rules()
         leases.limited_rows = self._rows
         leases.limited_opens = self._opens
@@ -141,7 +141,7 @@ class VolumeAccess:
             async def look() -> None:
                 if self._shared.may_change_chunks():
                     while self._unproven:
-                        nursery.start_soon(self._recall_history, self._unproven.popitem()[0])
+                        nursery.start_soon(self._recall, *self._unproven.popitem())
                     self.stalls.look()
                     self.space.look()
 
@@ -198,15 +198,16 @@ class VolumeAccess:
     ) -> metadata.Registered:
         message: metadata.RegisterOpens = request.message
         with closing(work):
-            await self._holdings.filter_report(scope, request)
+            unproven = await self._holdings.filter_report(scope, request)
             answer = self._holdings.with_lease_share(scope.credential, await work)
         if message.introduces and scope.limits_users:
-            self._unproven[message.session] = None
+            # It has to look up files of snapshots again, which an earlier leader has shown it.
+            unproven += sorted(filter(is_history, self._leases.table.held_by(message.session)))
+        if unproven:
+            self._unproven[message.session] = unproven
         return replace(answer, full=True) if self.space.why_blocked(scope.volume) else answer
 
-    async def _recall_history(self, session: int) -> None:
-        """Have a session look up files of snapshots again, which an earlier leader has shown it."""
-        held = sorted(filter(is_history, self._leases.table.held_by(session)))
+    async def _recall(self, session: int, held: list[int]) -> None:
         with ignoring(Code.NOT_LEADER, Code.UNAVAILABLE):
             for first in range(0, len(held), CLEARED_AT_ONCE):
                 page = held[first : first + CLEARED_AT_ONCE]

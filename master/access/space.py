@@ -1,8 +1,12 @@
 """Stops the credentials of a volume from adding data before anybody's history is evicted for them.
 
 A volume is *blocked* if its history exceeds its limit, if it fills much of a nearly full trash, or
-if the cluster is nearly full and has history to lose. It then gets no quota reservations and no new
-names, so unmodified clients return EDQUOT before they accept a write. Removals go on.
+if it is too large for the space that is left. It then gets no quota reservations and no new names,
+so unmodified clients return EDQUOT before they accept a write. Removals go on.
+
+The *headroom* is the free space above the point at which the trash is evicted. A volume that has
+neighbours may hold `HEADROOM_TIMES` as much. So the largest is blocked first, and leaves space for
+the others. All are blocked only when the headroom is used up and there is history to lose.
 
 What clients have accepted before has `GRACE_S` to arrive. After that the volume is *stopped*, and
 gets no chunks. Neither does one that has exceeded its byte quota for so long. Committed writes are
@@ -13,6 +17,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 
 from dfs.errors import Code, Failure
 from dfs.messages.volumes import Volume
@@ -22,14 +27,17 @@ from master.history import trash_limits
 from master.shared import Shared
 from master.state import quota_use, snapshots, trash, trash_usage, volumes
 from master.state.trash_usage import Load
-from master.usage.retention import Retained, Retention
+from master.usage.retention import Retention
 
 log = logging.getLogger(__name__)
 
 GRACE_S = 60.0
-MARGIN = 1.2  # volumes are blocked at this factor from the point at which eviction begins
+MARGIN = 1.1  # volumes are blocked at this factor from the point at which eviction begins
+HEADROOM_TIMES = 10  # a volume that fills the cluster alone is blocked at 81 % of it
+SMALL_SHARE = 0.1  # of the cluster: a smaller volume is never blocked for its size
 TRASH_SHARE = 0.25  # of a limit of the trash: with more, a volume is blocked near that limit
 OVERDRAFT_BYTES = 64 << 20  # unmodified clients only estimate what writes into holes need
+TOO_LARGE = "the volume fills the cluster, and the rest is kept for the other volumes"
 CLUSTER_FULL = "the cluster is nearly full, and more data would displace snapshots or the trash"
 
 
@@ -71,6 +79,11 @@ class SpaceGuard:
         if self._blocked and self._is_cluster_full(margin=1.0):
             raise _exceeded(CLUSTER_FULL)
 
+    def check_masters(self) -> None:
+        """Raise EDQUOT if the masters' disks are nearly full."""
+        if not self._disk_space.has_for_names(MARGIN):
+            raise _exceeded(CLUSTER_FULL)
+
     def _is_long_ago(self, moment: float) -> bool:
         return self._clock.monotonic() > moment + GRACE_S
 
@@ -78,14 +91,15 @@ class SpaceGuard:
         now = self._clock.monotonic()
         every = list(volumes.listed(self._tables))
         is_full = bool(every) and self._is_cluster_full(MARGIN)
+        size_max = self._size_max() if len(every) > 1 else math.inf
         blocked, overdrawn = {}, {}
         for volume in every:
             inode = volume.inode
             quotas = list(quota_use.chain(self._tables, inode))
             if any(0 < one.bytes_max < one.bytes_used - OVERDRAFT_BYTES for one in quotas):
                 overdrawn[inode] = self._overdrawn.get(inode, now)
-            bytes_max = quotas[0].bytes_max if quotas else 0
-            why = CLUSTER_FULL if is_full else self._excess(volume, bytes_max)
+            quota = quotas[0] if quotas else quota_use.Quota(inode)
+            why = CLUSTER_FULL if is_full else self._excess(volume, quota, size_max)
             if not why:
                 continue
             if inode not in self._blocked:
@@ -103,18 +117,36 @@ class SpaceGuard:
             free < margin * trash_limits.FREE_LEAST * total and not self._chunkservers.gathering()
         )
 
-    def _excess(self, volume: Volume, bytes_max: int) -> str:
-        retained = self._retention.of(volume.inode)
-        if 0 < volume.retained_limit(bytes_max) < retained.total_bytes:
-            return "the trash and snapshots hold too much of the volume"
-        return "the volume fills the cluster's trash" if self._fills_trash(retained) else ""
+    def _size_max(self) -> float:
+        """Return how many bytes one volume may hold now, with its history."""
+        total, free = self._chunkservers.space()
+        if not total or self._chunkservers.gathering():
+            return math.inf
+        headroom = free - MARGIN * trash_limits.FREE_LEAST * total
+        if headroom > SMALL_SHARE * total:  # clones and packs make volumes larger than their disks
+            return math.inf
+        return max(HEADROOM_TIMES * headroom, SMALL_SHARE * total)
 
-    def _fills_trash(self, retained: Retained) -> bool:
+    def _excess(self, volume: Volume, quota: quota_use.Quota, size_max: float) -> str:
+        retained = self._retention.of(volume.inode)
+        if 0 < volume.retained_limit(quota.bytes_max) < retained.total_bytes:
+            return "the trash and snapshots hold too much of the volume"
+        if quota.bytes_used + retained.total_bytes > size_max:
+            return TOO_LARGE
+        return "the volume fills the cluster's trash" if self._fills_trash(volume.inode) else ""
+
+    def _fills_trash(self, volume: int) -> bool:
+        owner = trash_usage.VOLUME_OWNERS + volume
+        own = {
+            load: trash_usage.share_of(self._tables, trash_usage.share_key(load, owner))
+            for load in Load
+        }
         names_max = trash_limits.NAMES_MAX
-        if retained.trash_files > TRASH_SHARE * names_max:
-            return MARGIN * trash_usage.total(self._tables) > names_max
+        has_many = sum(share.names for share in own.values()) > TRASH_SHARE * names_max
+        if has_many and MARGIN * trash_usage.total(self._tables) > names_max:
+            return True
         bytes_max = trash_limits.CONTENTS_MOST * self._limits.contents_bytes
-        if retained.trash_small_bytes > TRASH_SHARE * bytes_max > 0:
+        if own[Load.CONTENTS].load_bytes > TRASH_SHARE * bytes_max > 0:
             shares = trash_usage.shares(self._tables, Load.CONTENTS)
             return MARGIN * sum(share.load_bytes for _, share in shares) > bytes_max
         return False

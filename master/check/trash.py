@@ -63,7 +63,7 @@ class TrashRecords:
             yield _correction(Kind.TRASH_RECORD, text, records.NAMES + at, value, b"")
             return
         self._names += not lost.note
-        owner = trash_usage.share_key(lost.load, lost.uid)
+        owner = trash_usage.share_key(lost.load, lost.owner)
         names, load_bytes = self._shares.get(owner, Share())
         self._shares[owner] = Share(names + 1, load_bytes + lost.load_bytes)
         for entry in entries:

@@ -254,7 +254,7 @@ class Operations:
     def _filled_in(self, numbered: Numbered) -> Numbered:
         """Choose servers for the new chunks of an AllocateChunks."""
         operation = numbered.operation
-        if not isinstance(operation, AllocateChunks):
+        if not isinstance(operation, AllocateChunks) or not operation.count:
             return numbered
         count = min(operation.count, CHUNKS_MAX)
         known = queries.chunk_map(self._tables, operation.inode, operation.first_index, count)

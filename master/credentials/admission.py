@@ -73,7 +73,8 @@ class MasterAdmission:
             raise
         message = request.message
         roles.check_allowed(credential, type(message))
-        if not record.limits.requests_per_s or type(message) in _NEVER_THROTTLED:
+        is_free = not record.limits.requests_per_s or type(message) in _NEVER_THROTTLED
+        if is_free or record.is_draining(self._shared.raft.clock.now_ns()):
             return self._answer_now(record, handler, request)
         handle = partial(self._answer_delayed, record, handler, request)
         return self._throttle_of(record).run(request, _cost(message), handle)

@@ -42,6 +42,7 @@ class CredentialService:
     def __init__(self, shared: Shared, leases: Leases) -> None:
         self._tables = shared.tables
         self._clock = shared.env.clock
+        self._now_ns = shared.raft.clock.now_ns
         self._endpoint = shared.endpoint
         self._leases = leases
         self._began_at = self._clock.boottime()
@@ -106,6 +107,6 @@ class CredentialService:
             shares = self._shares[name]
             shares.report(asked.server, used_bytes, now)
             share = shares.share(asked.server, record.limits.bytes_per_s, now)
-            admitted.append(Admitted(record, share))
+            admitted.append(Admitted(record, 0 if record.is_draining(self._now_ns()) else share))
         frontier = snapshots.catalog(self._tables).frontier
-        return Admissions(tuple(admitted), founding.id_of(self._tables), frontier)
+        return Admissions(tuple(admitted), founding.id_of(self._tables), frontier, self._now_ns())

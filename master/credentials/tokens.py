@@ -1,9 +1,9 @@
 """Adds tokens to the chunks in an answer to a volume's credential, outside of the state (C7).
 
 `master.access` has decided that the credential may read them. It gets a write token for a chunk
-that it has reserved, and for an unshared chunk of a file that it may write. Like an open file, a
-token outlasts a `chmod` or a removal. Snapshots and clones end it (`chunkserver.admission`,
-`master.credentials.clones`).
+that it has reserved, and for an unshared chunk of a file that it may write. After a `chmod` or
+a removal, a write token lasts until it expires. Snapshots and clones end it at once
+(`chunkserver.admission`, `master.credentials.clones`).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from dfs.messages.rows import InodeRows, Rows
 from dfs.namespace import extents
 from master.access import scope
 from master.shared import Shared
-from master.state import founding
+from master.state import founding, queries
 
 FIRST_VERSION = 1
 
@@ -31,6 +31,7 @@ class TokenIssuer:
     def __init__(self, shared: Shared, credential: Credential) -> None:
         self._tables = shared.tables
         self._keyring = shared.endpoint.keyring
+        self._clock = shared.raft.clock
         self._credential = credential
 
     @cached_property
@@ -68,22 +69,27 @@ class TokenIssuer:
         return scope.may_write(self._tables, self._credential, inode)
 
     def _is_own_chunk(self, inode: int, chunk: ChunkLocation) -> bool:
-        """A repeated operation gets its stored answer, which may be about another file."""
+        """A repeated operation gets its stored answer, which may be old or about another file."""
+        present = queries.chunk_by_handle(self._tables, chunk.handle)
+        if present is None or present.shared:
+            return False
         found = extents.between(self._tables, inode, chunk.index, 1)
         return not chunk.shared and any(extent.handle == chunk.handle for _, extent in found)
 
     def _in_location(self, chunk: ChunkLocation, *, write: bool) -> ChunkLocation:
         addresses = (replica.address for replica in chunk.replicas)
         chunk_id = (chunk.handle, chunk.version, chunk.recipe)
-        token = tokens.make(self._key, chunk_id, addresses, write=write)
+        token = tokens.make(
+            self._key, chunk_id, addresses, write=write, now_ns=self._clock.now_ns()
+        )
         bases = (replace(one, base=self._in_location(one.base, write=False)) for one in chunk.bases)
         return replace(chunk, token=token, bases=tuple(bases))
 
     def _in_reservation(self, taken: ChunksTaken) -> ChunksTaken:
         made = []
+        now_ns = self._clock.now_ns()
         for handle, chain in enumerate(taken.chains, taken.first_handle):
             addresses = (replica.address for replica in chain)
-            made.append(
-                tokens.make(self._key, (handle, FIRST_VERSION, None), addresses, write=True)
-            )
+            chunk_id = (handle, FIRST_VERSION, None)
+            made.append(tokens.make(self._key, chunk_id, addresses, write=True, now_ns=now_ns))
         return replace(taken, tokens=tuple(made))

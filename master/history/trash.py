@@ -152,7 +152,7 @@ class Trash:
 
     def _find_losses_of(self, request: Request) -> LossesOf:
         asked: FindLossesOf = request.message
-        found = trash_usage.of_user(self._tables, trash_usage.Load, asked.uid % 2**32, asked.after)
+        found = trash_usage.lost_by(self._tables, asked.uid % 2**32, asked.after)
         page, known = list(islice(found, 8 * PAGE)), {ROOT_INODE: True}
         holders = dict.fromkeys(key_number(at) for _, at in page)
         directories = tuple(number for number in holders if self._is_below(number, known))

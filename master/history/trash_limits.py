@@ -10,6 +10,8 @@ is logged, and recorded for `dfs status`. If the trash cannot free enough, old s
 go (`master.history.snapshots.retention`). While either can free space, a full cluster is only busy:
 clients are asked to wait (OVERLOADED) and get no ENOSPC. Dead items of packs count as free space,
 since compaction frees it without removing anything.
+
+The credentials of a volume count as one user, whose newest records go first.
 """
 
 from __future__ import annotations
@@ -192,11 +194,14 @@ class TrashLimits:
 
     def _stands_at(self, place: bytes, at: bytes) -> bool:
         """Whether an entry of the index by time is that of a readable record."""
-        try:
-            lost = trash.find(self._tables, at)
-        except Failure:
-            return False
+        lost = self._readable(at)
         return lost is not None and place == key2(lost.ends_ns, records.id_of(at))
+
+    def _readable(self, at: bytes) -> Lost | None:
+        try:
+            return trash.find(self._tables, at)
+        except Failure:
+            return None
 
     async def _purge(self, keys: Sequence[bytes]) -> None:
         """Commit `ForgetLost`. A record that needs an unreadable row holds up no other one."""
@@ -352,8 +357,10 @@ class TrashLimits:
             freed += batch.gain
             await trio.lowlevel.checkpoint()
         for uid, names in evicted.items():
-            text = "%s: %d names that uid %d has removed left the trash early: %s"
-            log.warning(text, self._env.name, names, uid, measure.reason.text)
+            text = "%s: %d names that %s has removed left the trash early: %s"
+            log.warning(
+                text, self._env.name, names, trash_usage.owner_name(uid), measure.reason.text
+            )
         return freed
 
     async def _evict(self, keys: tuple[bytes, ...], measure: Measure) -> None:
@@ -371,15 +378,17 @@ class TrashLimits:
             if gained >= need or len(victims) >= AT_ONCE:
                 break
             last = place
-            lost = trash.find(tables, at) if self._stands_at(place, at) else None
-            if lost is None or at in victims:
+            lost = self._readable(at)
+            if lost is None or at in victims or place != lost.eviction_place(records.id_of(at)):
                 continue
-            if has_trees and trees.kept_until(tables, at, lost) > lost.ends_ns:
+            if has_trees and not lost.volume and trees.kept_until(tables, at, lost) > lost.ends_ns:
                 postponed.append(at)
             elif expiry.may_evict(tables, at, lost) and (gain := measure.gain(lost)):
                 victims[at], gained = None, gained + gain
                 if measure.load == Load.CHUNKS:  # they go only with the file's last name
                     victims |= dict.fromkeys(trash.records_of(tables, lost.inode, AT_ONCE))
+            elif lost.volume and measure.reason is Eviction.TOO_MANY_NAMES:
+                gained += 1  # a directory goes after its names; no older record goes in its place
         return _Batch(victims, postponed, gained, last)
 
 

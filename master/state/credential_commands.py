@@ -50,7 +50,9 @@ def resume_credential(transaction: Transaction, command: ResumeCredential) -> Do
 def limit_credential(transaction: Transaction, command: LimitCredential) -> Done:
     record = _unrevoked(transaction.tables, command.name)
     credentials.check_limits(command.limits)
-    credentials.put(transaction.tables, replace(record, limits=command.limits))
+    if command.limits != record.limits:
+        changed = replace(record, limits=command.limits, limited_ns=transaction.clock_ns)
+        credentials.put(transaction.tables, changed)
     return Done()
 
 

@@ -6,12 +6,15 @@ file's chunks, and ends when the record would have ended.
 
 from __future__ import annotations
 
+import errno
 import stat
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
+from dfs.errors import INSUFFICIENT, Code, Failure
 from dfs.messages.trash import How
-from dfs.namespace.records import key, range_of
+from dfs.namespace.records import Inode, key, range_of
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES, XATTRS
 from master.state import effects, volumes
 from master.state.transaction import Transaction
@@ -20,14 +23,21 @@ from master.state.trash import Lost, records
 CHUNKS_MAX = 16_384  # that one command shares: 1 TiB
 
 
-def leave(transaction: Transaction, place: bytes, lost: Lost, number: int) -> None:
-    """Record a clone of the restored inode under `place`: the directory and name that it had."""
+def check_size(file: Inode) -> None:
+    """Raise EPERM if no version of the file can be left."""
+    if file.extents > CHUNKS_MAX:
+        text = "a credential cannot restore a file above 1 TiB: that needs the cluster key"
+        raise Failure(Code.ERRNO, text, errno=errno.EPERM, detail=INSUFFICIENT)
+
+
+def leave(transaction: Transaction, kept: Mapping[bytes, Lost], number: int) -> None:
+    """Record a clone of the restored inode in place of each of these records, by their keys."""
     tables, rows = transaction.tables, transaction.rows()
     file = rows.inode(number)
-    is_other_link = file.nlink > 1 and lost.how != How.EMPTIED  # the trash had only a name
-    if not stat.S_ISREG(file.mode) or is_other_link or file.extents > CHUNKS_MAX:
+    if not stat.S_ISREG(file.mode):
         return
     clone = replace(file, number=transaction.take_number(), nlink=0, quota=0, clones=0)
+    clone.data_version = 0  # with the file's, it would pass for a step of the next truncation
     rows.put(INODES, key(clone.number), clone.encode())
     for table in (EXTENTS, CONTENTS, XATTRS):
         for at, value in tables.scan(table, *range_of(number)):
@@ -36,6 +46,7 @@ def leave(transaction: Transaction, place: bytes, lost: Lost, number: int) -> No
     rows.changed(file)
     effects.carry_out(transaction, rows, has_trash=False)
     volumes.note_kept(transaction, clone.number, file.quota)
-    how = How.EMPTIED if lost.how == How.EMPTIED else How.REPLACED
-    version = lost._replace(how=how, inode=clone.number, is_final=False)
-    records.put(tables, place + b"\0" + key(transaction.take_number()), version)
+    for at, lost in kept.items():
+        how = How.EMPTIED if lost.how == How.EMPTIED else How.REPLACED
+        version = lost._replace(how=how, inode=clone.number, is_final=lost.has_moved_on)
+        records.put(tables, at[:-8] + key(transaction.take_number()), version)

@@ -56,6 +56,10 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     if lost is None or inode is None:
         raise refusal(errno.ENOENT, f"name {command.name!r} is not in the trash any more")
     _check_source(rows, command, lost, inode)
+    # Of a file that still has a link, the trash has only a name.
+    leaves_version = command.leaves_version and not inode.nlink
+    if leaves_version:
+        restored_versions.check_size(inode)
     directory = enter(rows, command.to_directory, command.caller)
     existing = None if command.to_name in DOTS else find_entry(rows, directory, command.to_name)
     if command.to_name in DOTS or (existing is not None and not command.replaces):
@@ -83,12 +87,11 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     trash.take_record(transaction, at)
     tables.delete(ORPHANS, key(NUMBER_END + inode.number))
     if has_trees:
-        if command.leaves_version:
+        twins = _purge_twins(transaction, lost)
+        if leaves_version:
             ends_ns = trees.extension(tables, command.directory).end_of(command.id, lost)
-            restored_versions.leave(
-                transaction, at[:-9], lost._replace(ends_ns=ends_ns), inode.number
-            )
-        _purge_twins(transaction, lost)
+            kept = twins | {at: lost._replace(ends_ns=ends_ns, is_final=False)}
+            restored_versions.leave(transaction, kept, inode.number)
         for place in dict.fromkeys((at[:-9], key(directory.number) + command.to_name)):
             _note_done(transaction, place, command, lost)
     return inode.attributes()
@@ -115,8 +118,9 @@ def _check_source(rows: Rows, command: RestoreName, lost: Lost, inode: Inode) ->
         raise refusal(errno.EACCES, f"contents of inode {source.number}")
 
 
-def _purge_twins(transaction: Transaction, lost: Lost) -> None:
-    """A version that has followed its file through a rename has two records."""
+def _purge_twins(transaction: Transaction, lost: Lost) -> dict[bytes, Lost]:
+    """A version that has followed its file through a rename has two records. Returns the others."""
+    twins = {}
     if lost.how == How.REPLACED or lost.is_final:
         for at in trash.records_of(transaction.tables, lost.inode, trash.LOOKS_AT):
             other = trash.find(transaction.tables, at)
@@ -124,6 +128,8 @@ def _purge_twins(transaction: Transaction, lost: Lost) -> None:
                 continue
             if other.how == How.REPLACED or (lost.origin and other.is_final):
                 expiry.forget(transaction, at)
+                twins[at] = other
+    return twins
 
 
 def _note_done(
@@ -137,6 +143,8 @@ def _note_done(
     if ends_ns:
         since_ns = min(lost.lost_ns, command.covers_ns or lost.lost_ns)
         note = lost.as_note(Note.RESTORED)._replace(since_ns=since_ns, ends_ns=ends_ns)
+        if command.leaves_version:
+            note = records.charged_to_volume(transaction, place, note)
         records.put(tables, place + b"\0" + key(transaction.take_number()), note)
     trees.tidy(tables, directory)
 
@@ -235,7 +243,7 @@ def _restore_contents(
     if kept.storage_class != file.storage_class:
         _give_class(transaction, file, file.storage_class)
     if command.leaves_version:
-        restored_versions.leave(transaction, at[:-9], lost, file.number)
+        restored_versions.leave(transaction, {at: lost}, file.number)
     _note_done(transaction, at[:-9], command, lost, lost.ends_ns)
     return file.attributes()
 

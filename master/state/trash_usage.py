@@ -6,6 +6,11 @@ of 64 bits:
 
     "lost o", load, # uid                        # number of records, # their bytes
     "lost u", load, # uid, # when it ends, # id  the key of the record, without "lost n"
+
+From level 11 on, what a credential loses belongs to its volume, since it could claim any uid.
+`VOLUME_OWNERS` plus the volume then stands for the uid, and the newest records come first. So a
+flood of removals displaces itself. Such a record has a second entry, under `LIMITED_USERS` plus its
+uid, which only serves to list a user's losses.
 """
 
 from __future__ import annotations
@@ -22,6 +27,8 @@ from dfs.namespace.tables import CONTENTS
 from master.tables import SETTINGS, Tables
 
 SHARES, BY_USER = b"lost o", b"lost u"
+LIMITED_USERS = 1 << 32
+VOLUME_OWNERS = 2 << 32
 _SHARE = struct.Struct(">BQQ")
 
 
@@ -71,6 +78,18 @@ def of_user(
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yield place and key of a user's records behind the place `after`, the next to end first."""
     return heapq.merge(*(_placed(tables, _owner(load, uid), after) for load in loads))
+
+
+def lost_by(tables: Tables, uid: int, after: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Like `of_user`, for all that the user has lost, also with credentials."""
+    with_credentials = of_user(tables, Load, LIMITED_USERS + uid, after)
+    return heapq.merge(of_user(tables, Load, uid, after), with_credentials)
+
+
+def owner_name(owner: int) -> str:
+    if owner < VOLUME_OWNERS:
+        return f"uid {owner}"
+    return f"the volume at inode {owner - VOLUME_OWNERS}"
 
 
 def _placed(tables: Tables, owner: bytes, after: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -37,7 +37,6 @@ PAUSE_TIMES = 10  # as long as the last walk took
 class Retained:
     trash_files: int = 0
     trash_bytes: int = 0
-    trash_small_bytes: int = 0  # the part of `trash_bytes` that the masters store
     snapshot_bytes: int = 0
 
     @property
@@ -47,7 +46,6 @@ class Retained:
     def add(self, other: Retained) -> None:
         self.trash_files += other.trash_files
         self.trash_bytes += other.trash_bytes
-        self.trash_small_bytes += other.trash_small_bytes
         self.snapshot_bytes += other.snapshot_bytes
 
 
@@ -120,7 +118,6 @@ class _Count:
         retained.trash_files += 1
         if inode.contents:
             retained.trash_bytes += inode.allocated_bytes
-            retained.trash_small_bytes += inode.allocated_bytes
         if inode.extents > FEW_EXTENTS:
             self._large.append((inode.number, retained))
         elif inode.extents:

@@ -84,3 +84,23 @@ def test_the_limit_on_bytes_holds_for_all_servers_together(tmp_path):
         assert 18 < t.clock.monotonic() - began < 36  # for 24 MiB
 
     play(tmp_path, scenario, limits=RateLimits(bytes_per_s=MIB))
+
+
+def test_a_new_limit_lets_clients_send_what_they_have_buffered(tmp_path):
+    async def make(client, numbers):
+        for number in numbers:
+            await client.perform(MakeDirectory(client.root_inode, b"%d" % number, 0o755, ROOT))
+        await client.commit()
+
+    async def scenario(t):
+        await t.admin.cluster_call(LimitCredential("build", RateLimits(requests_per_s=10)))
+        began = t.clock.monotonic()
+        await make(t.client, range(200))  # it has not heard of the limit yet
+        await make(t.client, [200])
+        assert t.clock.monotonic() - began < 2
+        await t.clock.sleep(10)
+        began = t.clock.monotonic()
+        await make(t.client, range(300, 340))
+        assert t.clock.monotonic() - began > 3
+
+    play(tmp_path, scenario)

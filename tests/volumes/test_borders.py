@@ -78,7 +78,7 @@ async def test_foreign_inodes_do_not_exist_and_are_not_recalled(rig: Rig):
     (
         service.VolumeAccess._registered,
         "await self._holdings.filter_report(scope, request)",
-        "pass",
+        "[]",
     ),
     (service.VolumeAccess._report_access, " and inode in inside", ""),
     (Leases._ask, "connection.credential is not None", "False"),

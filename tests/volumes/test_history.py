@@ -8,15 +8,26 @@ from dfs.client.trash import TrashCan
 from dfs.client.tree import Tree
 from dfs.layout import ROOT_INODE
 from dfs.messages import operations as ops
-from dfs.messages.common import ROOT
+from dfs.messages.common import ROOT, Credentials
 from dfs.messages.metadata import GetChunks
 from dfs.messages.rows import Wanted
-from dfs.messages.trash import BringBack, ListLost, RestorePage, RestoreStep, ShowLost
+from dfs.messages.trash import (
+    BringBack,
+    FindLossesOf,
+    ListLost,
+    RestorePage,
+    RestoreStep,
+    SetKeep,
+    ShowLost,
+)
+from dfs.namespace.queries import inode_record
 from dfs.namespace.snapshot_inodes import in_slot, slot_of
 from master.access import history
+from master.check.trash import TrashRecords
+from master.history import trash_limits
 from master.history.restores import Restores
 from master.history.snapshots import view
-from master.state import restoring, trash, volume_borders
+from master.state import restored_versions, restoring, trash, volume_borders
 from master.state.confinement import Confinement
 from master.state.trash import losses, versions
 from master.tables import SETTINGS
@@ -163,9 +174,8 @@ async def test_contents_that_are_restored_in_place_stay_in_the_trash_too(rig: Ri
 
 @case(
     (versions._too_many, "if transaction.is_limited", "if False"),
-    (losses._lost_ns, "lost_ns and transaction.is_limited", "False"),
     (losses._would_hide_records, "return transaction", "return False and transaction"),
-    constants=((versions, "VERSIONS_MAX", 4), (losses, "BACKDATED_MAX_NS", 1)),
+    constants=((versions, "VERSIONS_MAX", 4),),
 )
 async def test_neither_a_flood_nor_a_hidden_name_displaces_what_the_trash_has(rig: Rig):
     raw, folder = await rig.raw(), await mkdir(rig.client, rig.ours, b"folder")
@@ -181,3 +191,109 @@ async def test_neither_a_flood_nor_a_hidden_name_displaces_what_the_trash_has(ri
     await raw.submit(ops.Rename(rig.ours, b"folder", rig.ours, trash.HIDDEN, 0, ROOT))
     await raw.submit(ops.RemoveDirectory(rig.ours, trash.HIDDEN, ROOT))
     assert trash.leads_to(rig.tables, folder)
+
+
+async def save(rig: Rig, name: bytes) -> None:
+    """Replace a file of our volume, so that it becomes a version."""
+    await put(rig.client, rig.ours, b"new")
+    await rig.client.perform(
+        ops.Rename(rig.ours, b"new", rig.ours, name, 0, ROOT, keep=ops.Keep.ALONE)
+    )
+    await rig.client.commit()
+
+
+@case((losses._after_earlier, "latest_ns + 1", "0"))
+async def test_backdated_removals_do_not_thin_out_a_young_version(rig: Rig):
+    raw = await rig.raw()
+    await save(rig, b"file")
+    await save(rig, b"file")
+    [(id, version)] = trash.of_name(rig.tables, rig.ours, b"file")
+    for offset_ns in (1, -1):
+        called_ns = version.lost_ns + offset_ns
+        keep = ops.Keep.WITH_DIRECTORY
+        await raw.submit(ops.Unlink(rig.ours, b"file", ROOT, keep=keep, called_ns=called_ns))
+        await raw.submit(ops.Create(rig.ours, b"file", 0o644, True, ROOT))
+    assert id in dict(trash.of_name(rig.tables, rig.ours, b"file"))
+
+
+@case(
+    (versions.thin_out, "if transaction.is_limited", "if False"),
+    (restoring.restore_name, "twins | ", ""),
+)
+async def test_renames_do_not_thin_out_the_versions_of_other_files(rig: Rig):
+    raw = await rig.raw()
+    for name in (b"a", b"b", b"c") * 2:
+        await save(rig, name)
+    [(id, _)] = trash.of_name(rig.tables, rig.ours, b"b")
+    await rig.clock.sleep(10)
+    for name in (b"a", b"c"):
+        await raw.submit(ops.Rename(rig.ours, name, rig.ours, b"b", 0, ROOT))
+    found = dict(trash.of_name(rig.tables, rig.ours, b"b"))
+    assert id in found
+    brought = next(id for id, lost in found.items() if lost.origin)
+    await raw.ask(BringBack(rig.ours, b"b", brought, rig.ours, b"back", ROOT))
+    assert trash.of_name(rig.tables, rig.ours, b"a")
+
+
+@case((restored_versions.leave, "clone.data_version = 0", "pass"))
+async def test_a_truncation_after_a_restore_leaves_the_version_alone(rig: Rig):
+    raw = await rig.raw(rig.theirs)
+    await rig.clock.sleep(5)  # younger contents are not kept
+    truncation = ops.SetAttributes(rig.secret, ROOT, size_bytes=0)
+    await raw.submit(truncation)
+    [(id, _)] = trash.of_name(rig.tables, rig.secret, b"")
+    await raw.ask(
+        BringBack(rig.secret, b"", id, rig.theirs, b"secret", ROOT, replaces=True, in_place=True)
+    )
+    await raw.submit(truncation)
+    found = trash.of_name(rig.tables, rig.secret, b"")
+    assert [inode_record(rig.tables, lost.inode).extents for _, lost in found] == [1, 1]
+
+
+@case(constants=((restored_versions, "CHUNKS_MAX", 0),))
+async def test_a_file_that_is_too_large_to_leave_a_version_needs_the_cluster_key(rig: Rig):
+    client = await rig.honest(rig.theirs)
+    await discard(rig.client, rig.theirs, b"secret")
+    assert await outcome(Restore(client, ROOT).path(b"/secret")) == "EPERM"
+    await Restore(rig.client, ROOT).path(b"/theirs/secret")
+
+
+@case((losses._record, "needed_ns > 0 and", "False and"))
+async def test_a_directory_without_a_trash_does_not_swallow_that_of_another(rig: Rig):
+    raw = await rig.raw()
+    scratch = await mkdir(rig.client, rig.ours, b"scratch")
+    await rig.client.cluster_call(SetKeep(directory=scratch, days=0, caller=ROOT))
+    folder = await mkdir(rig.client, rig.ours, b"folder")
+    await put(rig.client, folder, b"file")
+    await discard(rig.client, folder, b"file")
+    await raw.submit(ops.Rename(rig.ours, b"folder", scratch, b"folder", 0, ROOT))
+    await raw.submit(ops.RemoveDirectory(scratch, b"folder", ROOT))
+    assert trash.leads_to(rig.tables, folder)
+
+
+@case(
+    (trash.records.charged_to_volume, "volume=volume", "volume=0"),
+    (trash_limits.TrashLimits._batch, "gained += 1", "pass"),
+    logs="left the trash early|cannot add data",
+    constants=((trash_limits, "NAMES_MAX", 6),),
+)
+async def test_a_mass_removal_displaces_only_itself(rig: Rig):
+    raw = await rig.raw()
+    await discard(rig.client, rig.theirs, b"secret")
+    older = await put(rig.client, rig.ours, b"older")
+    await raw.submit(ops.Unlink(rig.ours, b"older", Credentials(7, 7), keep=ops.Keep.ALONE))
+    for name in (b"a", b"b", b"c"):
+        chain = [rig.ours]
+        for _ in range(3):
+            chain.append(await mkdir(rig.client, chain[-1], name))
+        await rig.client.commit()
+        for parent in reversed(chain[:-1]):
+            await raw.submit(ops.RemoveDirectory(parent, name, ROOT, keep=ops.Keep.ALONE))
+    await rig.clock.sleep(5 * trash_limits.LOOK_S)
+    # Two directories of "b" stay beyond the limit, since the name in them is within it.
+    assert trash.count(rig.tables) == 6 + 2
+    assert trash.leads_to(rig.tables, rig.secret)
+    assert trash.leads_to(rig.tables, older)
+    assert await outcome(raw.submit(ops.MakeDirectory(rig.ours, b"d", 0o755, ROOT))) == "EDQUOT"
+    assert (await rig.client.cluster_call(FindLossesOf(7))).directories == (rig.ours,)
+    assert all(isinstance(event, int) for event in TrashRecords(rig.tables).check())

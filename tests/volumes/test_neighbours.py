@@ -3,6 +3,7 @@
 import trio
 
 from dfs.admin import volumes
+from dfs.client.restore import Restore
 from dfs.client.trash import TrashCan
 from dfs.config import ChunkserverLimits
 from dfs.messages import operations as ops
@@ -150,12 +151,15 @@ async def test_too_much_history_stops_only_that_volume_until_it_is_freed(rig: Ri
 async def test_a_tenant_on_full_disks_has_nothing_evicted(rig: Rig):
     raw = await rig.raw()
     await discard(rig.client, rig.theirs, b"secret")
+    file = await raw.submit(ops.Create(rig.ours, b"file", 0o644, True, ROOT))
     for server in (1, 2, 3):
         disk = rig.cluster.world.disk(f"chunkserver-{server}")
         disk.capacity_bytes = ChunkserverLimits().reserve_bytes + len(LARGE)
     await rig.clock.sleep(4)
     for message in (TakeChunks(raw.number, 1), MoveAway(0, (1, 2, 3))):
         assert await outcome(raw.ask(message)) == "EDQUOT"
+    for inode in (file.inode, rig.theirs):  # under the number of an answered operation
+        assert await raw.submit(ops.AllocateChunks(inode, 0, 1), sequence=1) == file
     await rig.clock.sleep(2 * trash_limits.LOOK_S)
     assert trash.count(rig.tables) == 1
 
@@ -170,3 +174,23 @@ async def test_writes_beyond_the_quota_end_the_supply_of_chunks(rig: Rig):
         await raw.submit(ops.CommitWrite(file, 1, ROOT, blocks=(index, 1024, 0)))
     await rig.clock.sleep(4)
     assert await outcome(raw.submit(ops.AllocateChunks(file, 2, 1))) == "EDQUOT"
+
+
+@case((space.SpaceGuard._excess, "> size_max", "< 0"), logs="cannot add data")
+async def test_the_volume_that_fills_the_cluster_leaves_space_for_the_others(rig: Rig):
+    large, small = await rig.raw(), await rig.honest(rig.theirs)
+    await discard(rig.client, rig.theirs, b"secret")
+    file = await put(rig.client, rig.ours, b"file", b"")
+    await large.submit(ops.AllocateChunks(file, 0, 1))
+    await large.submit(ops.CommitWrite(file, 1, ROOT, blocks=(0, 1024, 0)))  # 64 MiB
+    rig.cluster.leadership().chunkservers.space = lambda: (78 << 20, 14 << 20)
+    await rig.clock.sleep(2)
+    assert [one.blocked for one in await volumes.listed(rig.client)] == [space.TOO_LARGE, ""]
+    await put(small, rig.theirs, b"new", LARGE)
+
+
+@case(logs="cannot add data", constants=((space, "MARGIN", 1e9),))
+async def test_restores_do_not_fill_the_last_space_of_the_masters(rig: Rig):
+    client = await rig.honest(rig.theirs)
+    await discard(rig.client, rig.theirs, b"secret")
+    assert await outcome(Restore(client, ROOT).path(b"/secret")) == "EDQUOT"

@@ -9,7 +9,7 @@ from dfs.client.tree import Tree
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.locks import ChangeLocks, Lock, LockKind
-from dfs.messages.metadata import GetChunks, ReportAccess, TakeChunks, TakeInodes
+from dfs.messages.metadata import CloseSession, GetChunks, ReportAccess, TakeChunks, TakeInodes
 from dfs.messages.rows import Wanted
 from dfs.messages.trash import RestorePage, RestoreStep
 from dfs.namespace import rights
@@ -201,3 +201,35 @@ async def test_a_save_that_cannot_keep_the_key_of_a_file_fails(rig: Rig):
     client = await rig.honest()
     new = await client.attributes(await put(client, rig.ours, b"new"))
     assert await outcome(OwnKeys(client)._encrypt(new, 1 << 16, ROOT)) == "EPERM"
+
+
+@case((HoldingRules.filter_report, "inode in disowned or ", ""), masters=3)
+async def test_ownership_that_a_new_leader_does_not_accept_is_recalled(rig: Rig):
+    folder = await mkdir(rig.client, rig.ours, b"folder")
+    inode = await put(rig.client, folder, b"file", mode=0o666)
+    client = await rig.honest(user=ALICE)
+    file = await client.open_file(inode, ALICE, write=True)
+    await file.write(0, b"a")
+    await file.sync()
+    await rig.client.perform(ops.SetAttributes(folder, ROOT, mode=0o700))
+    await rig.client.commit()
+    session = client.session
+    await rig.fail_over()
+    await rig.clock.sleep(4)
+    assert await outcome(file.write(0, b"b")) == "EACCES"
+    await file.close()
+    assert client.session == session
+
+
+@case(
+    (HoldingRules._may_cache, "if inode not in", "if True or inode not in"), logs=ENDED + "|chunk"
+)
+async def test_a_reader_cannot_end_the_recovery_of_a_dead_writers_size(rig: Rig):
+    writer, reader = await rig.raw(rig.theirs), await rig.raw(rig.theirs, read_only=True)
+    assert await writer.own(rig.secret)
+    await writer.done(ops.CommitWrite(rig.secret, len(LARGE), ROOT, open_ended=True))
+    for server in (1, 2, 3):
+        await rig.cluster.stop(f"chunkserver-{server}")
+    await writer.ask(CloseSession(writer.number))
+    await reader.report(cached=[rig.secret])
+    assert rig.secret in rig.leases.size_recovery

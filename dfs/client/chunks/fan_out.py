@@ -28,7 +28,7 @@ import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from dfs.chunk import bitmaps
+from dfs.chunk import bitmaps, tokens
 from dfs.client.chunks import overlays
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.packet import Packet, fields_of
@@ -80,7 +80,7 @@ class FanOut:
         if location is None or self._chained != (series, location.handle, location.version):
             return None
         links = self._links(location) if self._is_possible() and _suits(location, packets) else []
-        if not links:
+        if not links or tokens.needs_renewal(location.token, self._shared.leases.now_ns):
             return None
         self._locations.changes += 1
         if failed := await self._send(location, packets, links):

@@ -251,7 +251,7 @@ class ChunkWriter:
         find = self._locations.for_write if request.allocates else self._locations.for_read
         while True:
             location = await find(request.index)
-            if location is not None and _lacks_token(location, request):
+            if location is not None and self._needs_token(location, request):
                 await self._locations.refetch(location)
                 location = await find(request.index)
                 if location is not None and _lacks_token(location, request):
@@ -269,6 +269,12 @@ class ChunkWriter:
                 replace = partial(self._copies().replace, is_last=is_last, full=request.full)
                 if is_due and not await replace(location):
                     await request.backoff.wait()
+
+    def _needs_token(self, location: ChunkLocation, request: _Request) -> bool:
+        writes = request.changes or location.cut_bytes is not None
+        if writes and tokens.needs_renewal(location.token, self._shared.leases.now_ns):
+            return True
+        return _lacks_token(location, request)
 
     async def _until_valid(self) -> None:
         """Wait while others may own the file. Raises UNAVAILABLE."""

@@ -241,8 +241,8 @@ def _lost_ns(transaction: Transaction) -> int:
     lost_ns = transaction.called_ns if transaction.level >= TREES_LEVEL else 0
     if removal is not None and removal.called_ns > 0:
         lost_ns = removal.called_ns
-    if lost_ns and transaction.is_limited:  # false neighbours would have old versions thinned out
-        return max(lost_ns, transaction.now_ns - BACKDATED_MAX_NS)
+    if lost_ns and transaction.is_limited:  # the retention of a tree counts from this time
+        return min(max(lost_ns, transaction.now_ns - BACKDATED_MAX_NS), transaction.now_ns)
     return lost_ns
 
 
@@ -383,6 +383,8 @@ def _record(
         if days_at not in days:
             days[days_at] = records.days_of(tables, days_at)
         kept_ns = min(kept_ns, days[days_at] * DAY_NS)
+    if needed_ns > 0 and transaction.is_limited:  # it may have been moved to where nothing is kept
+        kept_ns = max(kept_ns, needed_ns, worth_ns)
     if kept_ns < worth_ns:
         return None
     times = _lost_ns(transaction) or now_ns, since_ns, now_ns + kept_ns
@@ -391,5 +393,14 @@ def _record(
     lost = Lost(how, inode, *times, transaction.uid, directory_ns, is_alone, age.brief, *load)
     if is_final:
         lost = lost._replace(how=How.REMOVED, is_final=True)
+    if transaction.is_limited:
+        lost = records.charged_to_volume(transaction, at, _after_earlier(tables, at, lost))
     records.put(tables, at + b"\0" + key(transaction.take_number()), lost)
     return lost
+
+
+def _after_earlier(tables: Tables, at: bytes, lost: Lost) -> Lost:
+    """Date a loss after the name's others. A false predecessor would have one thinned out."""
+    earlier = of_name(tables, key_number(at), at[8:])
+    latest_ns = max((one.lost_ns for _, one in earlier), default=0)
+    return lost._replace(lost_ns=max(lost.lost_ns, latest_ns + 1))

@@ -9,7 +9,8 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
 
     "lost n", # directory, name, NUL, # id    the fields of `Lost`, fixed layout; `note` and the
                                               next two only if one is not 0, from level 3 on;
-                                              all of them if it `is_final`, from level 9 on
+                                              those and `is_final` if that is set, from level 9 on;
+                                              all of them if it has a `volume`, from level 11 on
     "lost i", # inode, # id                   the key of that record, without "lost n"; no notes
     "lost t", # when it ends, # id            the same, also for notes
     "lost d", # directory                     # days
@@ -34,6 +35,7 @@ from dfs.messages.trash import How
 from dfs.namespace.records import (
     FORMAT,
     NUMBER_END,
+    TIME_MAX_NS,
     Inode,
     decode_entry,
     fields_of,
@@ -44,7 +46,7 @@ from dfs.namespace.records import (
 )
 from dfs.namespace.tables import DENTRIES, INODES, Readable
 from dfs.upgrade import levels
-from master.state import trash_usage
+from master.state import trash_usage, volumes
 from master.state.transaction import Transaction
 from master.tables import ORPHANS, SETTINGS, Tables
 
@@ -59,7 +61,8 @@ MANY = b"/"  # the name of a note that stands for any number of evicted names
 NAMES, BY_INODE, BY_TIME, KEEPS, COUNT = b"lost n", b"lost i", b"lost t", b"lost d", b"lost c"
 _LOST, _LOST_LONG = struct.Struct(">BBQqqqIq?BBQ"), struct.Struct(">BBQqqqIq?BBQBBq")
 _LOST_FINAL = struct.Struct(_LOST_LONG.format + "?")
-_LAYOUTS = {layout.size: layout for layout in (_LOST_LONG, _LOST_FINAL)}
+_LOST_LIMITED = struct.Struct(_LOST_FINAL.format + "Qq")
+_LAYOUTS = {layout.size: layout for layout in (_LOST_LONG, _LOST_FINAL, _LOST_LIMITED)}
 _NUMBER = struct.Struct(">BQ")
 
 
@@ -99,6 +102,18 @@ class Lost(NamedTuple):
     # It is no version of this name's next file. Either a gateway has removed it, or it belongs to a
     # file that has moved away.
     is_final: bool = False
+    # If a credential has caused the record: in which volume, and when that was committed.
+    volume: int = 0
+    recorded_ns: int = 0
+
+    @property
+    def owner(self) -> int:
+        """Whose share of the trash this is (`trash_usage`)."""
+        return trash_usage.VOLUME_OWNERS + self.volume if self.volume else self.uid
+
+    def eviction_place(self, id: int) -> bytes:
+        """Return its place in the order in which its owner's records are evicted."""
+        return key2(TIME_MAX_NS - self.recorded_ns if self.volume else self.ends_ns, id)
 
     @property
     def is_deleted(self) -> bool:
@@ -110,11 +125,13 @@ class Lost(NamedTuple):
         return self.how == How.REPLACED and self.is_final
 
     def encode(self) -> bytes:
+        if self.volume:
+            return _LOST_LIMITED.pack(FORMAT, *self)
         if self.is_final:
-            return _LOST_FINAL.pack(FORMAT, *self)
+            return _LOST_FINAL.pack(FORMAT, *self[:-2])
         if self.note or self.origin or self.thinned_ns:
-            return _LOST_LONG.pack(FORMAT, *self[:-1])
-        return _LOST.pack(FORMAT, *self[:-4])
+            return _LOST_LONG.pack(FORMAT, *self[:-3])
+        return _LOST.pack(FORMAT, *self[:-6])
 
     @staticmethod
     def decode(value: bytes) -> Lost:
@@ -268,8 +285,21 @@ def index_keys(at: bytes, lost: Lost) -> list[bytes]:
     """Return the keys of a record's entries in all indexes. Each has the value `index_value`."""
     id = id_of(at)
     place = key2(lost.ends_ns, id)
-    keys = [BY_TIME + place, trash_usage.index_key(lost.load, lost.uid, place)]
+    keys = [BY_TIME + place, trash_usage.index_key(lost.load, lost.owner, lost.eviction_place(id))]
+    if lost.volume:
+        keys.append(_limited_user_key(lost, place))
     return keys if lost.note else [*keys, BY_INODE + key2(lost.inode, id)]
+
+
+def _limited_user_key(lost: Lost, place: bytes) -> bytes:
+    return trash_usage.index_key(lost.load, trash_usage.LIMITED_USERS + lost.uid, place)
+
+
+def charged_to_volume(transaction: Transaction, at: bytes, lost: Lost) -> Lost:
+    """Return a new record as one that a credential has caused."""
+    tag = volumes.tag_of(transaction.tables, key_number(at))
+    volume = volumes.nearest(transaction.tables, tag)
+    return lost._replace(volume=volume, recorded_ns=transaction.now_ns)
 
 
 def index_value(at: bytes) -> bytes:
@@ -282,7 +312,9 @@ def put(tables: Tables, at: bytes, lost: Lost) -> None:
     place = key2(lost.ends_ns, id)
     tables.put(SETTINGS, NAMES + at, lost.encode())
     tables.put(SETTINGS, BY_TIME + place, value)
-    trash_usage.enter(tables, lost.load, lost.uid, place, lost.load_bytes, at)
+    trash_usage.enter(tables, lost.load, lost.owner, lost.eviction_place(id), lost.load_bytes, at)
+    if lost.volume:
+        tables.put(SETTINGS, _limited_user_key(lost, place), value)
     if not lost.note:
         tables.put(SETTINGS, BY_INODE + key2(lost.inode, id), value)
         tables.put(SETTINGS, COUNT, encode_number(count(tables) + 1))
@@ -297,7 +329,11 @@ def take_record(transaction: Transaction, at: bytes) -> Lost | None:
     place = key2(lost.ends_ns, id_of(at))
     tables.delete(SETTINGS, NAMES + at)
     tables.delete(SETTINGS, BY_TIME + place)
-    trash_usage.strike(tables, lost.load, lost.uid, place, lost.load_bytes)
+    trash_usage.strike(
+        tables, lost.load, lost.owner, lost.eviction_place(id_of(at)), lost.load_bytes
+    )
+    if lost.volume:
+        tables.delete(SETTINGS, _limited_user_key(lost, place))
     if not lost.note:
         tables.delete(SETTINGS, BY_INODE + key2(lost.inode, id_of(at)))
         tables.put(SETTINGS, COUNT, encode_number(max(0, count(tables) - 1)))

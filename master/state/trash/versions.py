@@ -75,6 +75,8 @@ def _move_versions(transaction: Transaction, old: bytes, new: bytes, versions: l
     for id, lost in reversed(versions):
         if lost.inode not in known:
             marked = lost._replace(how=How.REPLACED, origin=max(origin, lost.origin))
+            if transaction.is_limited:
+                marked = records.charged_to_volume(transaction, new, marked)
             records.put(tables, new + b"\0" + key(transaction.take_number()), marked)
             trees.note_loss(tables, key_number(new), marked, None)
         else:  # the file is back at an earlier name
@@ -135,7 +137,12 @@ def thin_out(transaction: Transaction, at: bytes) -> None:
     """Purge the versions of a name that are too many. The next one records the gap."""
     tables = transaction.tables
     versions = sorted(of_name(tables, key_number(at), at[8:]), key=lambda one: one[1].lost_ns)
-    dropped = dict(_too_many(transaction, versions))
+    if transaction.is_limited:  # versions that a rename has brought displace none of the name's own
+        own = [one for one in versions if not one[1].origin]
+        brought = [one for one in versions if one[1].origin]
+        dropped = dict(_too_many(transaction, own) + _too_many(transaction, brought))
+    else:
+        dropped = dict(_too_many(transaction, versions))
     if not dropped:
         return
     has_trees, surplus = transaction.level >= TREES_LEVEL, len(versions) - VERSIONS_MAX
