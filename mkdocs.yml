@@ -48,6 +48,8 @@ nav:
       - operate/admin.md
       - operate/audit.md
       - operate/security.md
+      - operate/tenants.md
+      - operate/volumes.md
       - operate/encrypted-disks.md
       - operate/storage-classes.md
       - operate/monitoring.md
@@ -82,6 +84,8 @@ nav:
       - internals/packs.md
       - internals/disk-cache.md
       - internals/mirror.md
+      - internals/credentials.md
+      - internals/volumes.md
       - internals/drive.md
       - internals/raft.md
       - internals/simulation.md

@@ -23,6 +23,8 @@ are:
     audit         moves the records of the audit trail into files
     search        knows which search processes run
     snapshots     takes and removes them, as asked or scheduled
+    access        confines credentials to their volumes
+    usage         counts who fills the cluster
     mirror        serves a second site, or follows one
     recovery      rebuilds the chunk map after a loss of all masters
     checking      runs `dfs fsck`
@@ -71,6 +73,8 @@ from dfs.messages.metadata import CloseInode, GetChunks, OpenInode, RegisterOpen
 from dfs.messages.names import GetNames
 from dfs.messages.snapshots import GetParents, ListTouched, ReadEntries
 from dfs.rpc import Handlers, Pool, Request
+from master.access.service import VolumeAccess
+from master.access.volumes import VolumeService
 from master.check.service import CheckService
 from master.chunks.deletions import Deletions
 from master.chunks.disaster_recovery import Recovery
@@ -90,6 +94,7 @@ from master.clients.reaper import Reaper
 from master.clients.requests import Clients
 from master.clients.sessions import LiveSessions
 from master.connections import check_connected
+from master.credentials.service import CredentialService
 from master.history.audit import AuditService
 from master.history.feed import FeedReader
 from master.history.snapshots.service import SnapshotService
@@ -111,6 +116,7 @@ from master.state import queries
 from master.state.mirror.records import must_be_whole
 from master.timekeeping import Timekeeping
 from master.upgrade import Upgrade
+from master.usage.service import UsageService
 
 # Accepted without a lease: these messages are true whoever leads.
 _LEASE_FREE = (Heartbeat, CloseInode)
@@ -143,6 +149,7 @@ class Leadership:
         self._names = NameIndex(shared, self.leases)
         self.feed = FeedReader(shared, self.leases, self._names.want)
         self.audit = AuditService(shared, self.leases, self._names.want)
+        self.credentials = CredentialService(shared, self.leases)
         self.search = SearchDirectory(shared, self.leases)
         parts = self.sessions, self.leases, self.chunkservers, self.resync
         taking = partial(Taking, shared, *parts)
@@ -154,6 +161,18 @@ class Leadership:
         self.packs = PackService(shared, self.chunkservers, self.resync, self.repair)
         self.idleness = Idleness(shared, self.leases)
         self._connect_packs()
+        self.usage = UsageService(shared, self.leases, self.chunkservers)
+        self.access = VolumeAccess(
+            shared,
+            self.sessions,
+            self.leases,
+            self.chunkservers,
+            lock_table=self.lock_table,
+            trash=self.trash,
+            retention=self.usage.retention,
+            want_names=self._names.want,
+        )
+        self.locks.limited_locks = self.access.returned_locks
         self.checking = CheckService(shared, self.chunkservers, self.leases, self.answer)
         self.checking.rewrite = self.packs.upkeep.rewrite
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)
@@ -197,6 +216,7 @@ class Leadership:
         operations = self._operations = Operations(
             shared, self.sessions, self.leases, self.chunkservers, self.resync, self.repair
         )
+        operations.limited = self.access.checked
         operations.on_class_set = self.packs.wake
         operations.frees_space = self.trash.limits.frees_space_for_names
         return {
@@ -217,11 +237,14 @@ class Leadership:
             **self.feed.handlers(),
             **self.audit.handlers(),
             **self.search.handlers(),
+            **self.credentials.handlers(),
             **self.snapshots.handlers(),
             **self.mirror.handlers(),
             **self.mirror.class_handlers(self.packs),
             **self._timekeeping.handlers(),
             **AccessTimes(shared, self.leases).handlers(),
+            **self.usage.handlers(),
+            **VolumeService(shared, self.leases, self.access.space).handlers(),
             **QuotaOverview(shared).handlers(),
             **LocksOverview(shared, self.locks, self.lock_table).handlers(),
             **Overview(shared, self.sessions, self.leases).handlers(),
@@ -241,6 +264,9 @@ class Leadership:
         if handler is None:
             text = f"{self._env.name} does not take {message.__name__}"
             raise Failure(Code.BAD_MESSAGE, text)
+        credential = request.connection.credential
+        if credential is not None:
+            return self.access.answer(credential, handler, request)
         return handler(request)
 
     async def run(self) -> None:
@@ -248,6 +274,10 @@ class Leadership:
         with self._scope:
             async with trio.open_nursery() as nursery:
                 pool = Pool(self._endpoint, nursery)
+                with ignoring(
+                    Code.DISK, Code.BAD_MESSAGE
+                ):  # a damaged record must not end a leader
+                    self.credentials.end_revoked()
                 nursery.start_soon(self.leases.run)
                 size_recovery = self.leases.size_recovery
                 nursery.start_soon(size_recovery.run, self.resync, self.leases.until_reported)
@@ -264,6 +294,9 @@ class Leadership:
                 nursery.start_soon(self.audit.job.run)
                 nursery.start_soon(self.snapshots.run)
                 nursery.start_soon(self.mirror.run)
+                nursery.start_soon(self.access.run)
+                nursery.start_soon(self.usage.job.run)
+                nursery.start_soon(self.usage.retention.job.run)
                 nursery.start_soon(self.upgrade.run)
                 nursery.start_soon(self._timekeeping.run)
                 nursery.start_soon(self._drain.run, pool)

@@ -17,16 +17,19 @@ from dfs.config import Master
 from dfs.config.key_file import Keyring
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus
+from dfs.messages.metadata import Submit, SubmitDone
 from dfs.messages.search import SearchStatus
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.rpc import Endpoint, Handler, Handlers, Identity, Request, serve
 from dfs.rpc.key_report import key_handlers
+from dfs.rpc.load_report import load_handlers
 from dfs.runtime import Env
 from master.backup.dumps import Dumps
 from master.backup.opening import open_store
 from master.check.audit import remove_copy
 from master.chunks.servers import Chunkservers
+from master.credentials.admission import MasterAdmission
 from master.leadership import Leadership
 from master.leases.dry_run import dry_run
 from master.metrics import MasterMetrics, reasons
@@ -54,10 +57,11 @@ class MasterServer:
         self.raft.dry_run = lambda command: dry_run(store, command, self.raft.clock.now_ns())
         self.leadership: Leadership | None = None
         self._shared = Shared(env, endpoint, config, self.raft, store)
+        self.admission = MasterAdmission(self._shared)
         self._dumps = Dumps(env, self.raft, store, config)
         self._dumps.around = partial(holding_marks, self._shared)
         of_leader = self._chunkservers, self._level_awaits, self._pack_status, self._services
-        self._operators = Operators(self._shared, *of_leader)
+        self._operators = Operators(self._shared, *of_leader, self._blocked_volumes)
         metrics = MasterMetrics(self._shared, lambda: self.leadership)
         self._monitor = Monitor(
             env,
@@ -78,6 +82,9 @@ class MasterServer:
     def _pack_status(self) -> PackStatus | None:
         return None if self.leadership is None else self.leadership.packs.status()
 
+    def _blocked_volumes(self) -> int:
+        return 0 if self.leadership is None else self.leadership.access.space.blocked_count()
+
     def _services(self) -> tuple[AuditStatus | None, SearchStatus | None]:
         if self.leadership is None:
             return None, None
@@ -91,12 +98,15 @@ class MasterServer:
             **self._dumps.handlers(),
             **self._operators.handlers(),
             **key_handlers(self._shared.endpoint),
+            **load_handlers(self._shared.endpoint),
         }
         return _Answers(own, self._ask_leadership)
 
     def _ask_leadership(self, request: Request) -> Any:
         if self.leadership is None:
             raise self.raft.no_lease()
+        if type(request.message) in (Submit, SubmitDone):
+            _count_operations(request)
         return self.leadership.answer(request)
 
     def _leadership_changed(self, leads: bool) -> None:
@@ -121,7 +131,13 @@ class MasterServer:
         await remove_copy(shared)
         async with trio.open_nursery() as self._nursery:
             await self._nursery.start(self._monitor.run)
-            listening = partial(serve, shared.endpoint, shared.config.listen, self.handlers())
+            listening = partial(
+                serve,
+                shared.endpoint,
+                shared.config.listen,
+                self.handlers(),
+                admission=self.admission,
+            )
             address: str = await self._nursery.start(listening)
             await self._nursery.start(self.raft.run)
             self._nursery.start_soon(self._dumps.run)
@@ -131,6 +147,14 @@ class MasterServer:
             await self.raft.stop()
             self._nursery.cancel_scope.cancel()
         shared.store.close()
+
+
+def _count_operations(request: Request) -> None:
+    """For `dfs top`, a batch counts as its operations."""
+    requests = request.connection.load.requests
+    requests[type(request.message)] -= 1
+    for numbered in request.message.operations:
+        requests[type(numbered.operation)] += 1
 
 
 class _Answers(Mapping[type, Handler]):

@@ -1,6 +1,6 @@
 """Both sides prove that they have the cluster's key: the part of the handshake without I/O.
 
-Wire ids 201 to 203.
+Wire ids 201 to 203, and 1219.
 
     dialer                                   acceptor
       HELLO(nonce, identity)      ------->
@@ -24,6 +24,9 @@ the same way that it offers no certificate. Without TLS, an attacker in the midd
 change everything.
 
 A node may accept several keys. The connection uses the first key of the dialer.
+
+A dialer with a credential names it in its HELLO. The macs are then made with the credential's
+shared key, and the dialer signs its own (`dfs.rpc.credential_proofs`).
 """
 
 from __future__ import annotations
@@ -35,8 +38,10 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from dfs.errors import Code, Failure
-from dfs.rpc import codec
+from dfs.config.key_file import credential_name
+from dfs.errors import Code, Failure, printable
+from dfs.rpc import codec, credential_proofs
+from dfs.rpc.admission import WRONG, refused
 from dfs.rpc.codec import Message
 from dfs.rpc.frame import VERSION
 from dfs.rpc.identity import Identity
@@ -45,6 +50,7 @@ NONCE_BYTES = 32
 HEADER_MAX_BYTES = 1024  # of any handshake frame; they have no payload
 _ROLE_MAX_CHARS = 32
 _ADDRESS_MAX_CHARS = 300
+_DESCRIPTION_MAX_CHARS = 120
 _LABEL = b"dfs rpc handshake, proof of the "
 _INSIDE = b"dialer, inside"
 
@@ -61,6 +67,8 @@ class Hello(Message, tag=201):
     address: str
     max_in_flight: int
     encrypt: bool = False
+    credential: str = ""
+    description: str = ""  # of a client
 
 
 class Challenge(Message, tag=202):
@@ -81,6 +89,13 @@ class Proof(Message, tag=203):
     mac: bytes
 
 
+class SignedProof(Message, tag=1219):
+    """The PROOF of a dialer with a credential."""
+
+    mac: bytes
+    signature: bytes
+
+
 class Dialer:
     """The side that connects.
 
@@ -95,11 +110,23 @@ class Dialer:
         max_in_flight: int,
         *,
         encrypt: bool = False,
+        description: str = "",
     ) -> None:
         self.key = key
         self.certificate = b""  # the acceptor's fingerprint; proven once `check` has returned
         self._nonce = nonce
-        hello = Hello(nonce, identity.role, identity.id, identity.address, max_in_flight, encrypt)
+        self._credential = credential_name(key)
+        self._mac_key = credential_proofs.shared_key(key) if self._credential else key
+        hello = Hello(
+            nonce,
+            identity.role,
+            identity.id,
+            identity.address,
+            max_in_flight,
+            encrypt,
+            self._credential,
+            printable(description)[:_DESCRIPTION_MAX_CHARS],
+        )
         self.hello = codec.encode(hello)
         self._encrypt = encrypt
         self._challenge = b""
@@ -115,16 +142,23 @@ class Dialer:
         if said.certificate and not self._encrypt:
             raise unproven("it offers a certificate that nobody has asked for")
         self._challenge, self.certificate = challenge, said.certificate
-        proof = Proof(_mac(self.key, b"dialer", self.hello, challenge))
-        return codec.encode(proof), _identity(said), said.max_in_flight
+        return self._proof(b"dialer"), _identity(said), said.max_in_flight
 
     def check(self, proof: bytes) -> None:
         """Verify the acceptor's PROOF header. Raises Failure(UNAUTHENTICATED)."""
-        _verify(proof, _mac(self.key, b"acceptor", self.hello, self._challenge))
+        _verify(
+            _decode(Proof, proof).mac, _mac(self._mac_key, b"acceptor", self.hello, self._challenge)
+        )
 
     def inside(self) -> bytes:
         """Return the PROOF header to send inside TLS, after comparing the certificate."""
-        return codec.encode(Proof(_mac(self.key, _INSIDE, self.hello, self._challenge)))
+        return self._proof(_INSIDE)
+
+    def _proof(self, direction: bytes) -> bytes:
+        mac = _mac(self._mac_key, direction, self.hello, self._challenge)
+        if self._credential:
+            return codec.encode(SignedProof(mac, credential_proofs.sign(self.key, mac)))
+        return codec.encode(Proof(mac))
 
 
 class Acceptor:
@@ -135,6 +169,9 @@ class Acceptor:
     ) -> None:
         self.key = b""  # the key that the dialer has proven
         self.encrypts = False
+        self.credential = ""  # the name that the dialer has sent; see `expect`
+        self._public_key = b""
+        self.description = ""
         self._keys = keys
         self._nonce = nonce
         self._said = Challenge(nonce, identity.role, identity.id, identity.address, max_in_flight)
@@ -151,27 +188,47 @@ class Acceptor:
         said = _decode(Hello, hello)
         if said.nonce == self._nonce:
             raise unproven("it sent this side's own nonce back")
+        self.description = said.description[:_DESCRIPTION_MAX_CHARS]
+        if said.credential:
+            self.credential = said.credential
+            self._keys = ()
         if said.encrypt:
             self._said = msgspec.structs.replace(self._said, certificate=certificate())
         self.encrypts = bool(self._said.certificate)
         self._hello, self._challenge = hello, codec.encode(self._said)
         return self._challenge, _identity(said), said.max_in_flight
 
+    def expect(self, shared_key: bytes, public_key: bytes) -> None:
+        """Take the keys of the credential that the dialer has named. Without them it is refused."""
+        self._keys = (shared_key,)
+        self._public_key = public_key
+
     def accept(self, proof: bytes) -> bytes:
         """Verify the dialer's PROOF header and return this side's.
 
         Raises Failure(UNAUTHENTICATED).
         """
-        said = _decode(Proof, proof).mac
+        said = self._mac_in(proof)
         for key in self._keys:
             if hmac.compare_digest(said, _mac(key, b"dialer", self._hello, self._challenge)):
                 self.key = key
                 return codec.encode(Proof(_mac(key, b"acceptor", self._hello, self._challenge)))
+        if self.credential:
+            raise refused(self.credential, WRONG)
         raise unproven("it has another cluster key")
 
     def admit(self, proof: bytes) -> None:
         """Verify the PROOF header that the dialer sent inside TLS."""
-        _verify(proof, _mac(self.key, _INSIDE, self._hello, self._challenge))
+        _verify(self._mac_in(proof), _mac(self.key, _INSIDE, self._hello, self._challenge))
+
+    def _mac_in(self, proof: bytes) -> bytes:
+        """Return the mac of the dialer's PROOF header. That of a credential must be signed."""
+        if not self.credential:
+            return _decode(Proof, proof).mac
+        said = _decode(SignedProof, proof)
+        if not credential_proofs.is_signed(self._public_key, said.mac, said.signature):
+            raise refused(self.credential, WRONG)
+        return said.mac
 
 
 def _mac(key: bytes, direction: bytes, hello: bytes, challenge: bytes) -> bytes:
@@ -181,8 +238,8 @@ def _mac(key: bytes, direction: bytes, hello: bytes, challenge: bytes) -> bytes:
     return mac.digest()
 
 
-def _verify(proof: bytes, expected: bytes) -> None:
-    if not hmac.compare_digest(_decode(Proof, proof).mac, expected):
+def _verify(mac: bytes, expected: bytes) -> None:
+    if not hmac.compare_digest(mac, expected):
         raise unproven("it has another cluster key")
 
 

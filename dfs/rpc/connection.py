@@ -22,12 +22,14 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.rpc import codec, frame
+from dfs.rpc.admission import Admission
 from dfs.rpc.calls import Call, Calls, Received
 from dfs.rpc.codec import Message
 from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.frame import PREFIX_BYTES, FrameLimits, Kind, Prefix
 from dfs.rpc.handshake import Introduction
 from dfs.rpc.liveness import Liveness, Verdict
+from dfs.rpc.load import Load
 from dfs.rpc.outbox import Outbox, Outgoing
 from dfs.rpc.problem import Problem, to_failure, to_problem
 from dfs.rpc.service import NOTICE_ID, Handlers, Service
@@ -54,6 +56,7 @@ class Connection:
         handlers: Handlers,
         *,
         dialled: bool = False,
+        admission: Admission | None = None,
     ) -> None:
         limits, stream, inbox = endpoint.limits, introduction.stream, introduction.inbox
         self.peer: Identity = introduction.identity
@@ -61,6 +64,10 @@ class Connection:
         self.begun_at = endpoint.env.clock.boottime()
         self.address = stream.peer
         self.key = introduction.key
+        self.credential = introduction.credential  # of the peer; None: it has the cluster key
+        self.description = introduction.description
+        self.load = Load()  # a server replaces it by that of the client
+        self.admission = None if self.credential is None else admission
         self.is_encrypted = isinstance(stream, EncryptedStream)
         self.is_worn = False  # new calls should use another connection
         self._dialled = dialled
@@ -361,6 +368,8 @@ class Connection:
 
     def _check_key(self) -> None:
         """End a connection whose key was removed, and a replaced one that nobody uses any more."""
+        if self.credential is not None:
+            return
         keyring = self._endpoint.keyring
         keyring.refresh()
         if self.key not in keyring.keys:

@@ -96,6 +96,7 @@ class Service:
     """The handlers of one connection, and their running tasks."""
 
     def __init__(self, connection: Connection, endpoint: Endpoint, handlers: Handlers) -> None:
+        self._admission = connection.admission  # set if the connection is limited
         self._connection = connection
         self._handlers = handlers
         self._endpoint = endpoint
@@ -125,12 +126,17 @@ class Service:
             self._refuse(request_id, Failure(Code.OVERLOADED, text), buffer)
             return
         kind, began = self._requests[type(message)], self._monotonic()
+        load = self._connection.load
+        load.requests[type(message)] += 1
         if payload:
+            load.received_bytes += len(payload)
             kind.received_bytes += len(payload)
         try:
             handler = self._handlers.get(type(message))
             if handler is None:
                 raise _not_taken(self._name, message)
+            if self._admission is not None:
+                handler = partial(self._admission.answer, handler)
             result = handler(Request(message, payload, self._connection, request_id))
             if hasattr(result, "__await__"):
                 self._start(request_id, message, result, buffer, kind, began)
@@ -228,7 +234,9 @@ class Service:
             return
         reply = result if type(result) is Reply else Reply(result)
         if reply.payload:
-            kind.sent_bytes += sum(map(len, reply.payload))
+            sent_bytes = sum(map(len, reply.payload))
+            kind.sent_bytes += sent_bytes
+            self._connection.load.sent_bytes += sent_bytes
         on_sent = reply.on_sent
         if buffer is not None:  # the reply's payload may be in the request's buffer
             on_sent = partial(self._sent, on_sent, buffer)

@@ -14,6 +14,7 @@ import msgspec
 
 from dfs.errors import Code, Failure, os_failure
 from dfs.messages.common import Attributes, Done, Refused
+from dfs.messages.credentials import Credential
 from dfs.messages.metadata import (
     CHUNKS_MAX,
     Answer,
@@ -33,6 +34,7 @@ from dfs.messages.metadata import (
 from dfs.messages.operations import (
     GROWING,
     AllocateChunks,
+    CloneChunks,
     Create,
     DropReplicas,
     Operation,
@@ -48,6 +50,8 @@ from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.clients.sessions import LiveSessions
 from master.connections import required
+from master.credentials.clones import CloneSealer
+from master.history.snapshots.taking import accepted
 from master.history.trash_limits import FREE_LEAST
 from master.leases.gate import Gate, Sender, answers_of
 from master.leases.leases import Leases
@@ -57,6 +61,7 @@ from master.state import queries, storage_classes
 from master.state.commands import NumbersTaken, TakeNumbers
 from master.state.mirror import records as mirror
 from master.state.replicas import next_version
+from master.state.reservations import ReserveChunks, ReserveInodes
 
 
 class Operations:
@@ -78,9 +83,12 @@ class Operations:
         self._limits, self._meter, self._sessions = shared.limits, shared.meter, sessions
         self._chunkservers, self._resync, self._repair = chunkservers, resync, repair
         self._disk_space = DiskSpace(shared)
+        self._clones = CloneSealer(shared, resync)
         # Whether full masters get space soon.
         self.frees_space: Callable[[], bool] = required(lambda: False)
         self.on_class_set: Callable[[], None] = required(lambda: None)
+        # Checks an operation of a session with a credential, which may be a repeated one.
+        self.limited: Callable[[Credential, int, Numbered, bool], Numbered]
 
     def handlers(self) -> Handlers:
         return {
@@ -137,7 +145,10 @@ class Operations:
         message: TakeInodes = request.message
         self._sessions.touch(message.session, self._leases.lease_clock.now())
         mirror.must_be_writable(self._tables)
-        taken = await self._raft.propose(TakeNumbers(message.count))
+        if request.connection.credential is None:
+            taken = await self._raft.propose(TakeNumbers(message.count))
+        else:
+            taken = await self._raft.propose(ReserveInodes(message.session, message.count))
         if not isinstance(taken, NumbersTaken):
             raise Failure(Code.BAD_MESSAGE, f"{message.count} inode numbers cannot be reserved")
         self._leases.note_taken(message.session, taken.first, message.count)
@@ -148,7 +159,11 @@ class Operations:
         self._sessions.touch(message.session, self._leases.lease_clock.now())
         count = max(1, min(message.count, CHUNKS_MAX))
         placed = self._chunkservers.place(count, message.avoid)
-        taken = await self._raft.propose(TakeNumbers(count, handles=True))
+        if request.connection.credential is None:
+            taken = await self._raft.propose(TakeNumbers(count, handles=True))
+        else:
+            command = ReserveChunks(message.session, self._limits.chunk_replicas, placed)
+            taken = accepted(await self._raft.propose(command))
         assert isinstance(taken, NumbersTaken), taken
         known = {server: address for server, address, _ in queries.servers(self._tables)}
         chains = tuple(tuple(Replica(s, known.get(s, "")) for s in chain) for chain in placed)
@@ -191,15 +206,23 @@ class Operations:
                 read_only.check(numbered.operation)
                 if is_mirror and not self._gate.is_repeated(sender.session, numbered.sequence):
                     raise mirror.read_only()
+                checked = self._permitted(sender, numbered)
                 if isinstance(numbered.operation, SetClass):  # older masters cannot decode it
                     storage_classes.must_exist(self._tables, numbered.operation.storage_class)
                 self._check_space(sender.session, numbered)
-                operations.append(self._filled_in(numbered))
+                operations.append(self._filled_in(checked))
             except Failure as error:
                 refused[numbered.sequence] = as_answer(error)
         answers = await self._commit(sender, operations) if operations else {}
         answers |= refused
         return Submitted(tuple(answers[n.sequence] for n in message.operations))
+
+    def _permitted(self, sender: Sender, numbered: Numbered) -> Numbered:
+        credential = sender.connection.credential
+        if credential is None:
+            return numbered
+        is_repeated = self._gate.is_repeated(sender.session, numbered.sequence)
+        return self.limited(credential, sender.session, numbered, is_repeated)
 
     def _check_space(self, session: int, numbered: Numbered) -> None:
         """Raise ENOSPC if the operation could fill the masters' disks.
@@ -222,12 +245,16 @@ class Operations:
             changed += self._follow_up(sender.session, numbered, answer)
         if changed:
             await self._resync.until_resynced(changed, self._limits.raise_timeout_s)
+        for numbered in operations:
+            is_done = isinstance(answers[numbered.sequence], Attributes)
+            if is_done and isinstance(numbered.operation, CloneChunks):
+                await self._clones.seal(numbered.operation)
         return answers
 
     def _filled_in(self, numbered: Numbered) -> Numbered:
         """Choose servers for the new chunks of an AllocateChunks."""
         operation = numbered.operation
-        if not isinstance(operation, AllocateChunks):
+        if not isinstance(operation, AllocateChunks) or not operation.count:
             return numbered
         count = min(operation.count, CHUNKS_MAX)
         known = queries.chunk_map(self._tables, operation.inode, operation.first_index, count)

@@ -9,6 +9,7 @@ First all clients invalidate the rows that will change, as for a repair by `dfs 
 
 from __future__ import annotations
 
+import copy
 import errno
 from collections import deque
 from collections.abc import Sequence
@@ -37,6 +38,7 @@ from master.state.commands import RestoreName
 from master.state.level import level_at_least
 from master.state.trash import TREES_LEVEL, Lost, Note, trees
 from master.state.trash.trees import PART_NS, Restored
+from master.tables import Tables
 
 
 class Restores:
@@ -44,9 +46,17 @@ class Restores:
 
     def __init__(self, shared: Shared, leases: Leases) -> None:
         self._tables, self._retention_ns, self._leases = shared.tables, shared.retention_ns, leases
+        self._is_limited = False
 
     def handlers(self) -> Handlers:
         return {BringBack: self._bring_back, RestorePage: self._restore_page}
+
+    def seeing(self, tables: Tables) -> Restores:
+        """Return these handlers for a credential, with its view of the records."""
+        other = copy.copy(self)
+        other._tables = tables
+        other._is_limited = True
+        return other
 
     async def _bring_back(self, request: Request) -> BroughtBack:
         asked: BringBack = request.message
@@ -134,6 +144,8 @@ class Restores:
         """Commit commands once no client caches the rows that they change. Returns the answers."""
         if not wanted:
             return []
+        if self._is_limited:
+            wanted = [(lost, replace(command, leaves_version=True)) for lost, command in wanted]
         changing = {i for lost, command in wanted for i in (lost.inode, command.to_directory)}
         busy = list[int]()
         await self._leases.until_reported()

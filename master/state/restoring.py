@@ -28,7 +28,15 @@ from dfs.namespace.records import NUMBER_END, Inode, key, key_number, range_of
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import CONTENTS, EXTENTS
-from master.state import effects, inode_classes, quota_use, quotas, trash
+from master.state import (
+    effects,
+    inode_classes,
+    quota_use,
+    quotas,
+    restored_versions,
+    trash,
+    volumes,
+)
 from master.state.commands import RestoreName
 from master.state.level import level_at_least
 from master.state.quota_use import Quota
@@ -48,6 +56,10 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     if lost is None or inode is None:
         raise refusal(errno.ENOENT, f"name {command.name!r} is not in the trash any more")
     _check_source(rows, command, lost, inode)
+    # Of a file that still has a link, the trash has only a name.
+    leaves_version = command.leaves_version and not inode.nlink
+    if leaves_version:
+        restored_versions.check_size(inode)
     directory = enter(rows, command.to_directory, command.caller)
     existing = None if command.to_name in DOTS else find_entry(rows, directory, command.to_name)
     if command.to_name in DOTS or (existing is not None and not command.replaces):
@@ -57,7 +69,12 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
         file = rows.inode(existing.inode)
         if lost.how == How.EMPTIED and file.extents + inode.extents <= IN_PLACE_MAX:
             return _restore_contents(transaction, command, lost, file, inode)
-    _give_name(rows, command, directory, existing, inode, is_free_to_link=has_trees)
+    is_same_volume = volumes.nearest(tables, inode.quota) == volumes.nearest(
+        tables, directory.quota
+    )
+    _give_name(
+        rows, command, directory, existing, inode, is_free_to_link=has_trees and is_same_volume
+    )
     quotas.check(transaction, rows)
     if command.directory_ns:
         directory.mtime_ns = command.directory_ns
@@ -70,7 +87,11 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
     trash.take_record(transaction, at)
     tables.delete(ORPHANS, key(NUMBER_END + inode.number))
     if has_trees:
-        _purge_twins(transaction, lost)
+        twins = _purge_twins(transaction, lost)
+        if leaves_version:
+            ends_ns = trees.extension(tables, command.directory).end_of(command.id, lost)
+            kept = twins | {at: lost._replace(ends_ns=ends_ns, is_final=False)}
+            restored_versions.leave(transaction, kept, inode.number)
         for place in dict.fromkeys((at[:-9], key(directory.number) + command.to_name)):
             _note_done(transaction, place, command, lost)
     return inode.attributes()
@@ -97,8 +118,9 @@ def _check_source(rows: Rows, command: RestoreName, lost: Lost, inode: Inode) ->
         raise refusal(errno.EACCES, f"contents of inode {source.number}")
 
 
-def _purge_twins(transaction: Transaction, lost: Lost) -> None:
-    """A version that has followed its file through a rename has two records."""
+def _purge_twins(transaction: Transaction, lost: Lost) -> dict[bytes, Lost]:
+    """A version that has followed its file through a rename has two records. Returns the others."""
+    twins = {}
     if lost.how == How.REPLACED or lost.is_final:
         for at in trash.records_of(transaction.tables, lost.inode, trash.LOOKS_AT):
             other = trash.find(transaction.tables, at)
@@ -106,6 +128,8 @@ def _purge_twins(transaction: Transaction, lost: Lost) -> None:
                 continue
             if other.how == How.REPLACED or (lost.origin and other.is_final):
                 expiry.forget(transaction, at)
+                twins[at] = other
+    return twins
 
 
 def _note_done(
@@ -119,6 +143,8 @@ def _note_done(
     if ends_ns:
         since_ns = min(lost.lost_ns, command.covers_ns or lost.lost_ns)
         note = lost.as_note(Note.RESTORED)._replace(since_ns=since_ns, ends_ns=ends_ns)
+        if command.leaves_version:
+            note = records.charged_to_volume(transaction, place, note)
         records.put(tables, place + b"\0" + key(transaction.take_number()), note)
     trees.tidy(tables, directory)
 
@@ -216,6 +242,8 @@ def _restore_contents(
     _carry_out(transaction, rows, command)
     if kept.storage_class != file.storage_class:
         _give_class(transaction, file, file.storage_class)
+    if command.leaves_version:
+        restored_versions.leave(transaction, {at: lost}, file.number)
     _note_done(transaction, at[:-9], command, lost, lost.ends_ns)
     return file.attributes()
 

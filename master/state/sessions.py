@@ -17,12 +17,12 @@ import msgspec
 from dfs.errors import RETRYABLE, Code, Failure
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.metadata import Answer, ChunkMap, Numbered, Submitted
-from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key2, range_of
+from dfs.namespace.records import NUMBER_END, decode_blob, encode_blob, key2, key_number, range_of
 from dfs.namespace.refusals import as_answer
 from dfs.rpc.codec import decode, encode
-from dfs.upgrade.levels import AT_REST, SPEED
+from dfs.upgrade.levels import AT_REST, SPEED, TENANTS
 from master import tables as names
-from master.state import quota_use
+from master.state import credentials, quota_use, reservations
 from master.state.commands import ApplyOperations, BeginSession, EndSession, NoteSilence
 from master.state.records import Orphan, OrphanKind, SessionRecord
 from master.state.transaction import Transaction
@@ -35,6 +35,7 @@ CLIENT_MAX_CHARACTERS = 512
 Perform = Callable[[Numbered], Answer]
 OLD_LOCATION_ITEMS = 11  # of a `ChunkLocation` below level 4: its wire id and ten fields
 LOCATION_ITEMS_AT_REST = 13  # the same from level 4 to level 9
+LOCATION_ITEMS_SPEED = 15  # at level 10
 
 
 def begin_session(transaction: Transaction, command: BeginSession) -> Done:
@@ -46,6 +47,8 @@ def begin_session(transaction: Transaction, command: BeginSession) -> Done:
     left_over = next(transaction.tables.scan(names.ANSWERS, start, end), None)
     if left_over is not None or transaction.find_session(number) is not None:
         raise Failure(Code.UNAVAILABLE, f"session {number:#x} is in use")
+    if command.credential is not None:
+        credentials.begin_session(transaction.tables, number, command.credential)
     client = command.client[:CLIENT_MAX_CHARACTERS]
     transaction.put_session(SessionRecord(number, 1, 1, 1, transaction.now_ns, client))
     transaction.counters.sessions += 1
@@ -61,7 +64,9 @@ def end_session(transaction: Transaction, command: EndSession) -> Done:
     if session.purged_below < session.top:
         rest = Orphan(OrphanKind.ANSWERS, session.number, session.purged_below, session.top)
         transaction.add_orphan(transaction.take_number(), rest)
+    reservations.end_session(transaction.tables, session.number)
     quota_use.end_session(transaction, session.number)
+    credentials.end_session(transaction.tables, session.number)
     transaction.forget_session(session.number)
     transaction.counters.sessions -= 1
     return Done()
@@ -83,6 +88,7 @@ def reap_answers(transaction: Transaction, orphan: Orphan, limit: int) -> tuple[
 
     The orphan's second number advances to the first sequence left.
     """
+    orphan.second = _first_stored(transaction, orphan.first, orphan.second, orphan.third)
     end = min(orphan.second + limit, orphan.third)
     cost = end - orphan.second
     _delete_answers(transaction, orphan.first, orphan.second, end)
@@ -143,17 +149,28 @@ def _outside(session: SessionRecord, sequence: int) -> Refused:
 def _purge(transaction: Transaction, session: SessionRecord, below: int, limit: int) -> None:
     """Delete up to `limit` stored answers with sequences below `below`."""
     below = min(below, session.top)
+    session.purged_below = _first_stored(transaction, session.number, session.purged_below, below)
     end = min(below, session.purged_below + limit)
     if end > session.purged_below:
         _delete_answers(transaction, session.number, session.purged_below, end)
         session.purged_below = end
 
 
+def _first_stored(transaction: Transaction, session: int, first: int, end: int) -> int:
+    """Skip sequence numbers without answers. A client can leave out more than could be counted."""
+    if end - first <= WINDOW or transaction.level < TENANTS:
+        return first
+    for at, _ in transaction.tables.scan(names.ANSWERS, key2(session, first), key2(session, end)):
+        return key_number(at, 8)
+    return end
+
+
 def _encoded(transaction: Transaction, answer: Answer) -> bytes:
     """Return the answer as all masters of this level store it."""
-    if type(answer) is ChunkMap and AT_REST <= transaction.level < SPEED:
+    if type(answer) is ChunkMap and AT_REST <= transaction.level < TENANTS:
+        count = LOCATION_ITEMS_AT_REST if transaction.level < SPEED else LOCATION_ITEMS_SPEED
         *head, locations = msgspec.msgpack.decode(encode(answer))
-        return msgspec.msgpack.encode([*head, list(map(_location_at_rest, locations))])
+        return msgspec.msgpack.encode([*head, [_shortened(items, count) for items in locations]])
     if type(answer) not in (ChunkMap, Attributes) or transaction.level >= AT_REST:
         return encode(answer)
     *head, last = msgspec.msgpack.decode(encode(answer))
@@ -162,11 +179,11 @@ def _encoded(transaction: Transaction, answer: Answer) -> bytes:
     return msgspec.msgpack.encode([*head, [fields[:OLD_LOCATION_ITEMS] for fields in last]])
 
 
-def _location_at_rest(items: list[Any]) -> list[Any]:
-    """Return a decoded `ChunkLocation` and its bases without the fields of level 10."""
+def _shortened(items: list[Any], count: int) -> list[Any]:
+    """Return a decoded `ChunkLocation` and its bases with only the first `count` items."""
     *head, bases, recipe = items[:LOCATION_ITEMS_AT_REST]
-    bases = [[wire_id, blocks, _location_at_rest(base)] for wire_id, blocks, base in bases]
-    return [*head, bases, recipe]
+    bases = [[wire_id, blocks, _shortened(base, count)] for wire_id, blocks, base in bases]
+    return [*head, bases, recipe, *items[LOCATION_ITEMS_AT_REST:count]]
 
 
 def _delete_answers(transaction: Transaction, session: int, first: int, end: int) -> None:

@@ -29,6 +29,7 @@ from dfs.client.masters.commit_queue import CommitQueue, Loss
 from dfs.client.masters.leader import Attempts, Leader
 from dfs.client.masters.session import ClientSession, expired
 from dfs.client.meter import ClientMeter
+from dfs.client.rights import ClientRights
 from dfs.client.rows.dependent_caches import Attempt
 from dfs.client.rows.leases import Leases
 from dfs.client.snapshot_pause import Pause
@@ -36,6 +37,7 @@ from dfs.config import ClientLimits, Rpc
 from dfs.errors import REPORT_AGAIN, Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes, Done, Refused
+from dfs.messages.credentials import Credential, RateLimits
 from dfs.messages.locks import FileLocks
 from dfs.messages.metadata import (
     Answer,
@@ -63,6 +65,7 @@ from dfs.messages.operations import (
     TakeRoom,
 )
 from dfs.rpc import Connection
+from dfs.rpc.admission import REVOKED
 from dfs.rpc.codec import encode
 from dfs.rpc.retry import Backoff
 from dfs.rpc.wrong_cluster import difference
@@ -120,6 +123,7 @@ class Sessions:
             env, limits, leader, leases, nursery, lambda: self.lose(self.current)
         )
         self.root_inode = ROOT_INODE
+        self.credential: Credential | None = None  # known once a session was opened with one
         self._loss = Loss()
         self.current = self._begin()
         self._waiting: deque[_Pending] = deque()
@@ -135,6 +139,8 @@ class Sessions:
         self.patience_s = math.inf  # of callers, while the masters commit nothing
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
         self.leader_passes_sizes = False
+        self.rate_limits = RateLimits()  # of the credential
+        self.on_rate_limits: Callable[[], None] = lambda: None
         self.other_cluster = ""  # one line, if the configuration names another one
 
     @property
@@ -229,6 +235,8 @@ class Sessions:
         operation that belongs to a `session` is not sent in a later one: that raises NO_SESSION.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
+        if self._leases.rights is not None:
+            operation = self._leases.rights.checked(operation)
         began = self._env.clock.monotonic()
         attempt = self._leases.caches.attempt(operation)
         if attempt is not None and attempt.conflicts():
@@ -437,6 +445,9 @@ class Sessions:
         if self.other_cluster:
             log.warning("%s: %s", self._env.name, self.other_cluster)
         self.current.number, self.root_inode = opened.session, opened.root_inode
+        self.credential = opened.credential
+        if opened.credential is not None and self._leases.rights is None:
+            self._leases.rights = ClientRights(opened.credential)
         master, extra = connection.peer.address, _extra(self.current)
         log.info("%s: session %#x with %s", self._env.name, self.id, master, extra=extra)
         try:
@@ -486,6 +497,9 @@ class Sessions:
             text = f"session {session.number:#x} has lost its file locks"
             raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
         self.level = max(self.level, registered.level)
+        if registered.limits is not None:
+            self.rate_limits = registered.limits
+            self.on_rate_limits()
         self.leader_passes_sizes = registered.passes_sizes
         self.use_report_s, self.audits = registered.use_report_s, registered.audits
         self.serves_until_ns, self.promotions = registered.serves_until_ns, registered.promotions
@@ -532,6 +546,10 @@ class Sessions:
         except Failure as failure:
             if failure.code is Code.NO_SESSION:
                 self.lose(session)
+            elif failure.detail == REVOKED:
+                if session.number:
+                    log.error("%s: %s", self._env.name, failure.message)
+                self.lose(session)  # programs must not wait for writes that can never succeed
             else:
                 log.warning("%s: session not kept alive: %s", self._env.name, failure.message)
 

@@ -26,7 +26,7 @@ from dfs.namespace.records import ID_END, Inode, decode_entry, key, key2, key_nu
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, DENTRIES, EXTENTS, INODES, XATTRS
 from dfs.upgrade.levels import IDENTITY
-from master.state import copy_moves, name_ages, quota_use, trash_usage
+from master.state import copy_moves, name_ages, quota_use, trash_usage, volumes
 from master.state.identities import records as identities
 from master.state.level import level_at_least
 from master.state.name_ages import GAP_NS, Age
@@ -50,6 +50,7 @@ TIMES_AS_LONG = 24
 LEAST_NS = 60 * 10**9  # what would be kept for a shorter time is not recorded
 LEAST_REMOVED_NS = 600 * 10**9  # the same for names that do not go on with another file
 BRIEF_NS = LEAST_NS // TIMES_AS_LONG  # a file that lives for a shorter time is brief
+BACKDATED_MAX_NS = 600 * 10**9  # for what a credential loses
 BRIEF_MAX = 16  # more brief files in a row do not inherit a name's age: they are locks or journals
 
 Entries = list[tuple[bytes, int]]  # keys of `dentries`, and their inodes
@@ -163,7 +164,9 @@ def _lose_name(
     """A file that another one displaces `is_final`. It counts as deleted, not as a version."""
     tables, directory = transaction.tables, key_number(at)
     row, above = tables.get(INODES, key(number)), tables.get(INODES, at[:8])
-    if row is None or above is None or at[8:].startswith(HIDDEN):
+    if row is None or above is None:
+        return
+    if at[8:].startswith(HIDDEN) and not _would_hide_records(transaction, number):
         return
     inode, mtime_ns = Inode.decode(number, row), Inode.mtime_of(above)
     earlier, has_trees = of_name(tables, directory, at[8:]), transaction.level >= TREES_LEVEL
@@ -207,6 +210,11 @@ def _lose_name(
     trees.note_loss(tables, directory, lost, None if replaced else began_ns)
 
 
+def _would_hide_records(transaction: Transaction, inode: int) -> bool:
+    """Whether a credential removes a directory or file through which the trash reaches others."""
+    return transaction.is_limited and records.next_holder(transaction.tables, inode - 1) == inode
+
+
 def _removal(transaction: Transaction) -> Unlink | RemoveDirectory | None:
     """Return the operation, if it removes a name and the level allows to use all of its fields."""
     operation = transaction.operation
@@ -230,9 +238,12 @@ def _is_listed(transaction: Transaction, at: bytes) -> bool:
 def _lost_ns(transaction: Transaction) -> int:
     """Return the time of the loss: that of the client's call, which may be committed much later."""
     removal = _removal(transaction)
+    lost_ns = transaction.called_ns if transaction.level >= TREES_LEVEL else 0
     if removal is not None and removal.called_ns > 0:
-        return removal.called_ns
-    return transaction.called_ns if transaction.level >= TREES_LEVEL else 0
+        lost_ns = removal.called_ns
+    if lost_ns and transaction.is_limited:  # the retention of a tree counts from this time
+        return min(max(lost_ns, transaction.now_ns - BACKDATED_MAX_NS), transaction.now_ns)
+    return lost_ns
 
 
 def _removal_of(transaction: Transaction, directory: Inode) -> trees.Removals:
@@ -339,6 +350,7 @@ def _new_version(transaction: Transaction, changes: Changes, before: Inode) -> I
     for old, value in tables.scan(XATTRS, *range_of(file)):
         changes.setdefault(XATTRS, {})[key(number) + old[8:]] = value
     kept = Inode.decode(number, before.encode())
+    volumes.note_kept(transaction, number, before.quota)
     kept.nlink = kept.quota = kept.clones = kept.extents = kept.blocks = 0
     return kept
 
@@ -371,6 +383,8 @@ def _record(
         if days_at not in days:
             days[days_at] = records.days_of(tables, days_at)
         kept_ns = min(kept_ns, days[days_at] * DAY_NS)
+    if needed_ns > 0 and transaction.is_limited:  # it may have been moved to where nothing is kept
+        kept_ns = max(kept_ns, needed_ns, worth_ns)
     if kept_ns < worth_ns:
         return None
     times = _lost_ns(transaction) or now_ns, since_ns, now_ns + kept_ns
@@ -379,5 +393,14 @@ def _record(
     lost = Lost(how, inode, *times, transaction.uid, directory_ns, is_alone, age.brief, *load)
     if is_final:
         lost = lost._replace(how=How.REMOVED, is_final=True)
+    if transaction.is_limited:
+        lost = records.charged_to_volume(transaction, at, _after_earlier(tables, at, lost))
     records.put(tables, at + b"\0" + key(transaction.take_number()), lost)
     return lost
+
+
+def _after_earlier(tables: Tables, at: bytes, lost: Lost) -> Lost:
+    """Date a loss after the name's others. A false predecessor would have one thinned out."""
+    earlier = of_name(tables, key_number(at), at[8:])
+    latest_ns = max((one.lost_ns for _, one in earlier), default=0)
+    return lost._replace(lost_ns=max(lost.lost_ns, latest_ns + 1))
