@@ -15,7 +15,7 @@ from dfs.admin.credentials import volume_paths
 from dfs.admin.formatting import human_bytes, table
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.numbers import Count, Seconds
+from dfs.cli.numbers import COUNT, Seconds
 from dfs.cli.target import CommandSession, Target, cluster_options
 from dfs.errors import printable
 
@@ -38,7 +38,7 @@ _OTHER_LINES = 9  # of the screen, besides the rows of its three tables
 @click.option(
     "-n",
     "--count",
-    type=Count(min=0),
+    type=COUNT,
     metavar="N",
     help="End after N reports; 0: never. Default: never on a terminal, else 1.",
 )
