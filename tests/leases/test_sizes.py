@@ -143,8 +143,9 @@ def test_a_silent_follower_is_waited_for_once_and_told_to_doubt(
 def test_nothing_is_announced_to_a_leader_that_does_not_know_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def of_an_older_leader(*fields: object) -> Registered:
-        return Registered(*fields[: Registered.__struct_fields__.index("passes_sizes")])
+    def of_an_older_leader(**fields: object) -> Registered:
+        names = Registered.__struct_fields__
+        return Registered(*(fields[name] for name in names[: names.index("passes_sizes")]))
 
     async def story(at: Scene) -> None:
         await opened(at.follower, b"f")
