@@ -93,6 +93,9 @@ class Pool:
 
         With `silence_s` the connection must be made within that time, too. If the peer then stays
         silent, the next call uses a new connection (`doubting`).
+
+        A call that exceeds a credential's rate limit is repeated until the server takes it. The
+        timeout applies to each attempt.
         """
         connection = self._usable(address)
         if connection is None:
