@@ -1,0 +1,30 @@
+"""What is known of encrypted folders without a key: their mark, limits and messages. Pure.
+
+The mark only prevents mistakes (E6). No device relies on it to decide what it encrypts (E1).
+"""
+
+from __future__ import annotations
+
+import re
+
+SCHEME = "crypt://"
+MARK, MARK_VALUE = b"user.dfs.encrypted", b"gocryptfs"  # an extended attribute of the top folder
+CONFIG_NAME = b"gocryptfs.conf"  # in the top folder
+REFUSAL = "encrypted"  # the code of the REST API for a plain name
+UNDECRYPTABLE = "undecryptable"  # the `detail` of a failure
+NAME_MAX_BYTES = 175  # longer ones would have more than 255 bytes in the cluster (E5)
+TOO_LONG = f"a name in an encrypted folder can have at most {NAME_MAX_BYTES} bytes"
+FOREIGN_NAME = "its name does not decrypt: it was put there without this folder's key"
+DOES_NOT_DECRYPT = "it does not decrypt: it is damaged, or was not written with this folder's key"
+# Base64 without padding of 16, 32, 48, ... bytes. The last letter has unused bits, which are 0.
+_ENCRYPTED = re.compile(rb"(?:[\w-]{64})*(?:[\w-]{21}[AQgw]|[\w-]{42}[AEIMQUYcgkosw048]|[\w-]{64})")
+
+
+def is_meant(path: str) -> bool:
+    """Whether an argument means an encrypted folder, even if it is mistyped."""
+    return path.lower().startswith("crypt:")
+
+
+def looks_encrypted(name: bytes) -> bool:
+    """Whether some key may have made this name."""
+    return _ENCRYPTED.fullmatch(name) is not None

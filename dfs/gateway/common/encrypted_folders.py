@@ -1,0 +1,50 @@
+"""Recognizes end-to-end encrypted folders by their mark (`dfs.crypt.marks`). No gateway has a key.
+
+Gateways use this only to spare people mistakes and meaningless results (E6).
+"""
+
+from __future__ import annotations
+
+import errno
+
+from dfs.client import Client
+from dfs.crypt.marks import CONFIG_NAME, MARK, looks_encrypted
+from dfs.errors import ignoring
+from dfs.gateway.common.rights import Node
+from dfs.messages.common import ROOT
+
+
+async def is_marked(client: Client, folder: int) -> bool:
+    """Whether it is the top of an encrypted folder."""
+    row = client.known_client(folder).shared.leases.held.record(folder)
+    if row is None or row.xattr_names_bytes:
+        with ignoring(errno.ENODATA, errno.ENOENT):
+            await client.get_xattr(folder, MARK, ROOT)
+            return True
+    return False
+
+
+async def is_plain_in_encrypted(client: Client, folder: Node, name: bytes) -> bool:
+    if looks_encrypted(name) or not await EncryptedFolders(client).cover(folder):
+        return False
+    return name != CONFIG_NAME or not await is_marked(client, folder.inode)
+
+
+class EncryptedFolders:
+    """Serves one request, and remembers its folders."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._covered: dict[int, bool] = {}
+
+    async def cover(self, node: Node) -> bool:
+        """Whether it is an encrypted folder, or lies in one."""
+        is_covered = self._covered.get(node.directory)
+        if is_covered is None:
+            is_covered = False
+            for step in node.ancestry[1:-1]:
+                is_covered = is_covered or await is_marked(self._client, step.attributes.inode)
+            self._covered[node.directory] = is_covered
+        is_candidate = node.is_folder and bool(node.directory)  # the root is never encrypted
+        is_candidate = is_candidate and not node.is_away
+        return is_covered or (is_candidate and await is_marked(self._client, node.inode))
