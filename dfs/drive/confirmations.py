@@ -1,0 +1,54 @@
+"""Lets one confirmation of a mass removal count on all of a person's devices (D6).
+
+A device tells the gateway the ids of the files before it removes them. Another one, whose local
+removals wait, asks for them. Without an answer it goes on waiting for the user.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+
+from dfs.drive.api import Api
+from dfs.drive.mass_removals import MassRemovals, ids_of
+from dfs.drive.nodes import LOCAL
+from dfs.drive.seams import Clock
+from dfs.drive.steps import Step
+
+ASK_EVERY_S = 30.0
+
+
+class Confirmations:
+    """`due_s` is when to ask again."""
+
+    def __init__(self, clock: Clock, api: Api, removals: MassRemovals) -> None:
+        self._clock = clock
+        self._api = api
+        self._removals = removals
+        self._told: set[int] = set()
+        self._asked: list[int] = []
+        self.due_s = math.inf
+
+    def ask_soon(self) -> None:
+        self._asked = []
+
+    async def ask(self) -> bool:
+        """Returns whether removals no longer wait. Raises Failure."""
+        held, now_s = ids_of(self._removals.held[LOCAL]), self._clock.monotonic()
+        if held == self._asked and now_s < self.due_s:
+            return False
+        confirmed = set(await self._api.confirmed(held))
+        self._asked = held
+        self.due_s = now_s + ASK_EVERY_S if held else math.inf
+        others = sum(id not in confirmed for id in held)
+        if not confirmed or self._removals.are_many(others, confirmed=len(confirmed)):
+            return False
+        self._removals.confirm([len(held), 0])
+        self._told.update(held)
+        return True
+
+    async def tell(self, due: Sequence[Step]) -> None:
+        """Pass on what the user has confirmed of these steps. Raises Failure."""
+        ids = self._removals.confirmed_ids(due)
+        await self._api.confirm([id for id in ids if id not in self._told])
+        self._told = set(ids)
