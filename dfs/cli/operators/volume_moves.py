@@ -1,0 +1,102 @@
+"""`dfs volume move` and `dfs volume discard`. The work is in `dfs.moves`."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from functools import partial
+from typing import TYPE_CHECKING
+
+import click
+import trio
+
+from dfs.cli import output
+from dfs.cli.paths import in_cluster
+from dfs.cli.target import SHARD, CommandSession, in_session
+from dfs.errors import Code, Failure, printable
+from dfs.namespace.shard_inodes import shard_of
+from dfs.namespace.snapshot_inodes import INODE_END
+
+if TYPE_CHECKING:
+    from dfs.moves.copying import Progress
+
+LOOK_S, REPORT_S = 0.5, 10.0
+
+
+@click.command("move")
+@in_session
+@click.argument("path")
+@click.option("--shard", type=SHARD, metavar="N", help="The shard that gets it.")
+@click.option(
+    "--keys",
+    type=click.Path(exists=True, file_okay=False, writable=True),
+    metavar="DIRECTORY",
+    help="Write a new NAME.key here for each of its credentials. The old ones are revoked.",
+)
+@click.option("--abort", is_flag=True, help="Give up an unfinished move, and allow changes again.")
+async def move_command(
+    session: CommandSession, path: str, shard: int | None, keys: str | None, abort: bool
+) -> None:
+    """Move a volume to another shard. It is read-only while it is copied and compared.
+
+    If this command is interrupted, repeat it, or add --abort. The old copy stays, with its trash,
+    until `dfs volume discard`.
+    """
+    from dfs.moves import leftovers, steps
+    from dfs.moves.copying import Progress, one_failure
+
+    if abort and (shard is not None or keys):
+        raise click.UsageError("--abort takes neither --shard nor --keys.")
+    if not abort and shard is None:
+        raise click.UsageError("give either --shard or --abort.")
+    volume = await in_cluster(session, path, "setting")
+    if shard is None:
+        source = shard_of((await leftovers.abort(session, volume)).source)
+        output.line(f"the move is aborted: {output.shown(volume)} is writable in shard {source}")
+        return
+    progress, keep = Progress(), partial(_write_key, keys) if keys else None
+    with one_failure():
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_report, session, progress)
+            done = await steps.move(session, volume, shard, progress, keep)
+            nursery.cancel_scope.cancel()
+    output.line(f"volume {output.shown(volume)} is in shard {shard}")
+    old = f"shard {shard_of(done.source)} keeps the old copy"
+    output.line(f"{old} until you run `dfs volume discard {done.source}`")
+
+
+async def _report(session: CommandSession, progress: Progress) -> None:
+    clock, step, shown_at = session.env.clock, "", 0.0
+    while True:
+        if progress.step and (progress.step != step or clock.monotonic() > shown_at + REPORT_S):
+            step, shown_at = progress.step, clock.monotonic()
+            files = f"{progress.files:,} of {progress.all_files:,} files"
+            done, size = map(output.human_bytes, (progress.size_bytes, progress.all_bytes))
+            output.remark(f"{step}: {files}, {done} of about {size}" if progress.files else step)
+        await clock.sleep(LOOK_S)
+
+
+def _write_key(directory: str, name: str, secret: bytes) -> None:
+    """A file of that name has the old secret, or one of an interrupted move, and is replaced."""
+    path = os.path.join(directory, f"{name}.key")
+    try:
+        descriptor, temporary = tempfile.mkstemp(dir=directory, prefix=f".{name}.key-")
+        with open(descriptor, "wb") as file:
+            file.write(secret + b"\n")
+            file.flush()
+            os.fsync(descriptor)
+        os.replace(temporary, path)
+    except OSError as error:
+        text = f"{printable(path)}: {error.strerror}; repeat the command with other --keys"
+        raise Failure(Code.CONFIG, text) from None
+    output.line(f"credential {name} has a new secret: copy {printable(path)} to its clients")
+
+
+@click.command("discard")
+@in_session
+@click.argument("root", metavar="INODE", type=click.IntRange(1, INODE_END - 1))
+async def discard_command(session: CommandSession, root: int) -> None:
+    """Remove the old copy of a volume that has moved. `dfs volume list` shows its INODE."""
+    from dfs.moves import leftovers
+
+    await leftovers.discard(session, root)

@@ -1,0 +1,101 @@
+"""Finds what moves have left of a path in other shards, so that an erasure takes that too.
+
+An old copy has the names that the volume had when it moved. A file that was renamed since is not
+found by its new path, so the erasure's report names the old copies.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from dfs.client.client import Client
+from dfs.client.shards import moves
+from dfs.client.shards.moves import VERSIONS, VOLUME, Move, Stage, path_in
+from dfs.client.shards.places import Places
+from dfs.errors import ignoring, quoted
+from dfs.layout import ROOT_INODE
+from dfs.namespace.shard_inodes import shard_of
+
+
+class Twin(NamedTuple):
+    """`own_path` in that shard's inode 1 has what `path` had before a move."""
+
+    path: bytes
+    shard: int
+    own_path: bytes
+
+
+class OldCopies:
+    """The moves of a cluster. Each comes with its volume's path now, and then with the old one."""
+
+    def __init__(self, found: Sequence[tuple[Move, bytes]]) -> None:
+        self._found = found
+
+    @classmethod
+    async def of(cls, client: Client, known: Places) -> OldCopies:
+        records = [
+            one for one in await moves.listed(client) if shard_of(one.source) in client.shards
+        ]
+        next_roots = {one.source: one.target for one in records if one.is_decided}
+        found = []
+        for move in records:
+            root = move.source
+            for _ in records:
+                root = next_roots.get(root, root)
+            path = await _path_of(client, known, root)
+            found += [(move, one) for one in dict.fromkeys((path, move.path)) if one]
+        return cls(found)
+
+    def refusal(self, paths: Sequence[bytes]) -> str:
+        """A file that is erased in the middle of a move could come back with the copy."""
+        for move, top in self._found:
+            if move.is_unfinished and any(_rest(top, path) is not None for path in paths):
+                text = f"nothing was erased: {quoted(top)} is being moved to shard {move.shard}"
+                return f"{text}. Finish that, or abort it, with `dfs volume move`"
+        return ""
+
+    def twins(self, paths: Sequence[bytes]) -> Iterator[Twin]:
+        for move, top in self._found:
+            for path in paths if move.is_decided else ():
+                for own_path in _own_paths(move, top, path):
+                    yield Twin(path, shard_of(move.source), own_path)
+            # What an aborted move to shard 0 has copied may be in the trash or in snapshots.
+            for path in paths if shard_of(move.source) else ():
+                if (rest := _rest(top, path)) is not None:
+                    yield Twin(path, 0, path_in(move.source, VOLUME) + rest)
+
+    def paths_in(self, shard: int) -> dict[bytes, bytes]:
+        """Return the present paths of the volumes that have left a shard, by their old ones."""
+        left = (one for one in reversed(self._found) if one[0].is_decided)
+        return {move.old_path: top for move, top in left if shard_of(move.source) == shard}
+
+    def kept_in_shard_0(self) -> list[bytes]:
+        """Return the paths of old copies there. Those of other shards are detached volumes."""
+        kept = (move for move, _ in self._found if move.stage is Stage.DONE)
+        return list(dict.fromkeys(one.old_path for one in kept if not shard_of(one.source)))
+
+
+async def _path_of(client: Client, known: Places, root: int) -> bytes:
+    if shard_of(root) or not root:
+        return known.paths.get(root, b"")
+    with ignoring(errno.ENOENT):
+        return (await moves.places_to(client.first_client, root, ROOT_INODE))[-1].path
+    return b""
+
+
+def _own_paths(move: Move, top: bytes, path: bytes) -> Iterator[bytes]:
+    if (rest := _rest(top, path)) is not None:
+        yield move.old_path + rest
+        for part in move.buckets:
+            if (key := _rest(top + part.inside, path)) is not None:
+                yield path_in(move.source, VERSIONS, part.name) + key
+
+
+def _rest(top: bytes, path: bytes) -> bytes | None:
+    """Return the part of a path below a directory; b"" if it covers all, None if nothing."""
+    path = path.rstrip(b"/")
+    if (top + b"/").startswith(path + b"/"):
+        return b""
+    return path.removeprefix(top) if path.startswith(top + b"/") else None

@@ -1,0 +1,72 @@
+"""Keeps a removal behind the copy that was made in another shard (S7).
+
+mv(1) copies and then removes, without fsync. Within a shard the commit queue keeps that order. Two
+queues could commit the removal and lose the copy.
+
+A copy is made after its source was read. So a removal waits for what other shards have got from
+this client since the file was first read here. Other removals wait for nothing, and a shard that is
+away does not hold them up. If something has been lost there since, the removal fails once, with
+EIO. So a move keeps its source, and a person can still remove the file.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import math
+
+from dfs.client.client import Client
+from dfs.client.shards.clients import ShardClients
+from dfs.errors import Code, Failure, ignoring, quoted
+from dfs.lru import LruCache
+
+log = logging.getLogger(__name__)
+
+
+def _has_made(client: Client) -> bool:
+    return client.shared.made_at > -math.inf
+
+
+class RemovalOrder:
+    """Remembers when the last `limits.remembered_files` inodes were first read."""
+
+    def __init__(self, clients: ShardClients, *, is_on: bool = True) -> None:
+        self._is_on = is_on
+        self._clients, self._env = clients, clients.home.shared.env
+        self._limits = clients.home.shared.limits
+        self._read_at = LruCache[int, float](most_entries=max(1, self._limits.remembered_files))
+
+    def note_read(self, inode: int) -> None:
+        """A program opens the file, lists the directory, or reads the link."""
+        if self._is_on and self._read_at.get(inode) is None:
+            self._read_at.put(inode, self._env.clock.monotonic())
+
+    async def before_removing(self, client: Client, parent: int, name: bytes) -> None:
+        """Return when the name in that client's shard may be removed. Raises Failure with EIO."""
+        others = [one for one in self._clients if one is not client and _has_made(one)]
+        if not others or not self._is_on:
+            return
+        inode = client.known_name(parent, name)
+        if inode is None:
+            with ignoring(Code.ERRNO):  # the removal itself says what is wrong
+                inode = (await client.lookup(parent, name)).inode
+        read_at = self._read_at.get(inode) if inode else None
+        if not inode or read_at is None:
+            return
+        for other in others:
+            if other.shared.made_at >= read_at:
+                await self._until_committed(other, read_at, name)
+                if other.shared.lost_at >= read_at:
+                    self._read_at.pop(inode)
+                    raise self._refusal(other, name, "has lost changes of this client")
+
+    async def _until_committed(self, other: Client, since: float, name: bytes) -> None:
+        with self._env.clock.move_on_after(self._limits.retry_for_s):
+            await other.commit_closed(since)
+            return
+        raise self._refusal(other, name, "does not take changes of this client")
+
+    def _refusal(self, other: Client, name: bytes, what: str) -> Failure:
+        text = f"{quoted(name)} is not removed: shard {other.shard} {what}, perhaps its copy"
+        log.warning("%s: %s", self._env.name, text)
+        return Failure(Code.UNAVAILABLE, text, errno=errno.EIO)

@@ -1,0 +1,275 @@
+"""The order of a move, its abort, and the removal of the old copy.
+
+    COPYING     hold the source -> copy into a new root -> hold that -> compare
+    SWITCHING   exchange the names in shard 0 -> mark the source as moved -> records follow
+    SWITCHED    release the copy -> credentials
+    DONE        the source stays read-only until it is discarded
+
+Invariant: at most one of the two copies is writable. The record in shard 0 decides: the source is
+released only after `ABORTED`, and the copy only after `SWITCHED`. Each step is committed before the
+next. A repeated command begins the copy anew, or finishes a move that is decided.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from dfs.admin import quota_trees, shards, volumes
+from dfs.admin.operator import Operator
+from dfs.client import Client
+from dfs.client.shards import crossings, moves
+from dfs.client.shards.moves import Move, Stage
+from dfs.client.tree import Tree
+from dfs.errors import Failure, quoted
+from dfs.files.documents import Documents
+from dfs.files.user_files import Files
+from dfs.gateway.web import uploads
+from dfs.layout import ROOT_INODE
+from dfs.messages.audit import Event, RecordEvents
+from dfs.messages.common import ROOT
+from dfs.messages.shards import Hold
+from dfs.messages.trash import SetKeep
+from dfs.messages.volumes import RETAINED_PER_QUOTA
+from dfs.moves import buckets, checks, comparing, credentials, leftovers, switching
+from dfs.moves.buckets import BucketMover
+from dfs.moves.checks import refusal
+from dfs.moves.comparing import Pair
+from dfs.moves.copying import Progress, ShardCopier, days_of
+from dfs.moves.credentials import KeepSecret
+from dfs.moves.records import RecordMover
+from dfs.moves.sides import Side, path_below
+from dfs.namespace.junctions import COMPARED, INCOMPLETE, MOVED
+from dfs.namespace.paths import base_name
+from dfs.namespace.shard_inodes import shard_of
+
+
+async def move(
+    session: Operator,
+    path: bytes,
+    shard: int,
+    progress: Progress | None = None,
+    keep_secret: KeepSecret | None = None,
+) -> Move:
+    """Move the volume at that path, or finish its move. Raises Failure."""
+    router, root = session.client, await checks.root_at(session, path)
+    await shards.must_have_level(router)
+    known = await checks.record_about(router, root)
+    if known is not None and known.is_unfinished and known.is_decided:
+        if known.shard != shard:
+            raise refusal(f"its move to shard {known.shard} is half done: repeat that first")
+        return await (await Mover.of(router, known, progress)).finish(keep_secret)
+    if shard_of(root) == shard:
+        raise refusal(f"{quoted(path)} is in shard {shard} already")
+    before = known if known is not None and known.source == root else None
+    if before is not None and before.is_decided:  # an old dump has brought its name back
+        raise crossings.unusable(root, MOVED)
+    mover = await Mover.of(router, await checks.next_attempt(router, root, shard, before), progress)
+    await mover.check(keep_secret)
+    if before is not None:
+        before = await leftovers.give_up(router, before)
+    await mover.check_space()
+    await mover.begin(before)
+    try:
+        await mover.copy()
+    except Failure as failure:
+        text = f"{failure.message}; {await _abort(router, mover.record)}"
+        raise Failure(failure.code, text, errno=failure.errno) from None
+    await mover.advance(Stage.SWITCHING)
+    return await mover.finish(keep_secret)
+
+
+async def _abort(router: Client, record: Move) -> str:
+    """Give up as far as the shards answer. Returns what the operator has to know."""
+    outcome = "the volume may be read-only: repeat `dfs volume move`, or add --abort"
+    with suppress(Failure):
+        record = await leftovers.release_source(router, record)
+        outcome = "the move is aborted, and `dfs volume move --abort` removes its copy"
+        await leftovers.remove_copy(router, record)
+        outcome = "the move is aborted"
+    return outcome
+
+
+def _lost_copy(record: Move) -> Failure:
+    return refusal(f"shard {record.shard} has lost the copy: add --abort instead of --shard")
+
+
+class Mover:
+    """One run of a move. `record` is as this run has last stored it."""
+
+    def __init__(
+        self, router: Client, record: Move, source: Side, target: Side, copier: ShardCopier
+    ) -> None:
+        self._router, self.record, self._source, self._target = router, record, source, target
+        self._copier, self._files, self._progress = copier, copier.files, copier.progress
+        self._buckets = BucketMover(router, source, target, copier)
+
+    @classmethod
+    async def of(cls, router: Client, record: Move, progress: Progress | None) -> Mover:
+        source = await Side.of(router, shard_of(record.source))
+        target, env = await Side.of(router, record.shard), router.shared.env
+        numbers = await checks.class_numbers(source.client, target.client)
+        unfinished = Documents(env, source.client, uploads.Upload, uploads.OPEN, "meta")
+        skipped = {upload.inode async for _, upload in unfinished.each()}
+        files = Files(env, router, ROOT, umask=0)
+        copier = ShardCopier(files, numbers, skipped, progress or Progress())
+        return cls(router, record, source, target, copier)
+
+    async def begin(self, before: Move | None) -> None:
+        attempt = max(self.record.attempt, before.attempt + 1 if before else 0)
+        first = replace(self.record, attempt=attempt)
+        self.record = await switching.store(self._router, before, first)
+
+    async def advance(self, stage: Stage) -> None:
+        self.record = await switching.store(
+            self._router, self.record, replace(self.record, stage=stage)
+        )
+
+    # -- before the decision
+
+    async def check(self, keep_secret: KeepSecret | None) -> None:
+        """Raise Failure if the move cannot succeed."""
+        source, root = self._source, self.record.source
+        if why := await crossings.why_unusable(source.client, root):
+            raise crossings.unusable(root, why)
+        names = await checks.places_of(self._router, root)
+        await checks.must_be_movable(self._router, source, root)
+        inside = await checks.volumes_in(source.client, root)
+        await checks.must_allow_region(self._target.client, list(inside.values()))
+        parts = await buckets.parts_of(self._router, root, names, with_versions=True)
+        self.record = replace(self.record, buckets=tuple(parts))
+        uses = [(inside[b""].files_used, inside[b""].bytes_used)]
+        for part in parts:
+            uses.append(await checks.use_of(source, buckets.old_versions(self.record, part)))
+        self._progress.all_files, self._progress.all_bytes = map(sum, zip(*uses, strict=True))
+        roots = {one.inode for one in inside.values()}
+        credentials.must_be_issuable(
+            await credentials.of_volumes(source.client, roots), keep_secret
+        )
+
+    async def check_space(self) -> None:
+        await checks.must_have_space(self._target.client, self._progress.all_bytes)
+
+    async def copy(self) -> None:
+        """Return when the copy is durable, equal to the source, and read-only like it."""
+        source, target = self._source, self._target
+        self._progress.begin("waiting for writers")
+        await source.hold(self.record.source, self.record.attempt, Hold.READ_ONLY)
+        await self._buckets.hold(self.record)
+        self._progress.begin("copying")
+        await self._make_root()
+        record = self.record
+        await self._copier.copy(await self._files.attributes(record.source), record.target)
+        await self._set_limits()
+        successors = await comparing.successors(self._files, await self._tops())
+        await self._buckets.copy(record, successors)
+        await target.hold(record.target, record.attempt, Hold.READ_ONLY)
+        self._progress.begin("comparing")
+        await comparing.compare(self._copier, await self._tops())
+        await checks.must_be_movable(self._router, source, record.source)
+        await self._must_have_same_buckets()
+        await source.hold(record.source, record.attempt, Hold.READ_ONLY, confirms=True)
+        await target.hold(record.target, record.attempt, Hold.READ_ONLY, confirms=True)
+        await target.mark(record.target, COMPARED)
+
+    async def _must_have_same_buckets(self) -> None:
+        """Otherwise old versions would stay behind, or arrive under the keys of another path."""
+        router, root = self._router, self.record.source
+        names = await checks.places_of(router, root)
+        parts = await buckets.parts_of(router, root, names, with_versions=True)
+        if tuple(parts) != self.record.buckets:
+            text = "a bucket's versioning, or the volume's path in a bucket, has changed meanwhile"
+            raise refusal(f"{text}: repeat the command")
+
+    async def _make_root(self) -> None:
+        target, record, files = self._target, self.record, self._target.files()
+        parent = ROOT_INODE if record.shard else await target.folder(record.source)
+        root = (await files.make_directory(parent, base_name(record.new_path), 0o700)).inode
+        await target.mark(root, INCOMPLETE)
+        await files.commit()
+        self.record = await switching.store(self._router, record, replace(record, target=root))
+        await quota_trees.set_quota(target, record.new_path, None, None)
+
+    async def _set_limits(self) -> None:
+        """Quotas come after the files, which may exceed them or have links across their borders."""
+        source, root, own_path = self._source, self.record.source, self.record.new_path
+        for quota in await quota_trees.all_quotas(source):
+            if (path := await path_below(source.client, root, quota.inode)) is not None:
+                limits = quota.bytes_max, quota.files_max
+                await quota_trees.set_quota(self._target, own_path + path, *limits)
+        for path, one in (await checks.volumes_in(source.client, root)).items():
+            is_default = one.retained_max == RETAINED_PER_QUOTA * one.bytes_max
+            retained = None if is_default else one.retained_max
+            terms = volumes.Terms(retained=retained, region=one.region or None)
+            if one.is_ready:
+                await volumes.set_up(self._target, own_path + path, terms)
+        days = await days_of(self._files, root)
+        parent = (await checks.places_of(self._router, root))[-1].parent
+        above = self.record.target if self.record.shard else parent
+        if days != await days_of(self._files, above):
+            await self._router.cluster_call(SetKeep(self.record.target, days, ROOT))
+
+    async def _tops(self) -> Pair:
+        old = await self._files.attributes(self.record.source)
+        return Pair(self.record.path, old, await self._files.attributes(self.record.target), 0)
+
+    # -- after it
+
+    async def finish(self, keep_secret: KeepSecret | None) -> Move:
+        record = self.record
+        if await leftovers.is_lost(self._router, record):
+            raise _lost_copy(record)
+        if record.stage is Stage.SWITCHING:
+            await self._switch()
+            await self.advance(Stage.SWITCHED)
+        await self._target.hold(record.target, record.attempt, Hold.NONE)
+        await self._reissue(keep_secret)
+        await self._source.hold(record.source, record.attempt, Hold.OLD_COPY)
+        await self.advance(Stage.DONE)
+        return self.record
+
+    async def _switch(self) -> None:
+        record, router = self.record, self._router
+        self._progress.begin("switching")
+        await self._must_have_unchanged_copy()
+        successors = await comparing.successors(self._files, await self._tops())
+        records = RecordMover(router, successors)
+        await self._buckets.put_in_place(record, successors)
+        if not await switching.is_in_use(router, record, record.target):
+            names = await checks.places_of(router, record.source)
+            for part in await buckets.parts_of(router, record.source, names, with_versions=False):
+                await self._buckets.move_uploads(record, part, successors)
+        await self._target.mark(record.target, b"")
+        await switching.exchange(router, record, record.source, record.target)
+        await self._source.mark(record.source, MOVED)
+        await self._buckets.follow(record, successors)
+        await records.follow()
+        await records.follow_audit()
+        detail = f"from shard {shard_of(record.source)} to shard {record.shard}"
+        event = Event(0, "volume-move", inode=record.target, detail=detail)
+        id = record.attempt.to_bytes(8)
+        await self._target.client.cluster_call(RecordEvents(id, "dfs volume move", (event,)))
+
+    async def _must_have_unchanged_copy(self) -> None:
+        """Files are paired by their names, so a share could otherwise get another file."""
+        record = self.record
+        if await leftovers.has_been_in_use(self._router, record):
+            text = "shard 0 is older than this move, whose copy has been in use"
+            raise refusal(f"{text}: see docs/operate/moving-volumes.md")
+        if not await self._buckets.has_copies(record):
+            await moves.confirm(self._router, record)
+            await self._target.mark(record.target, INCOMPLETE)
+            raise _lost_copy(record)
+
+    async def _reissue(self, keep_secret: KeepSecret | None) -> None:
+        source, target = self._source, self._target
+        inside = await checks.volumes_in(source.client, self.record.source)
+        paths = {one.inode: path for path, one in inside.items()}
+        found = await credentials.of_volumes(source.client, paths)
+        credentials.must_be_issuable(found, keep_secret)
+        top = Tree(target.client, ROOT, self.record.target)
+        for one in found:
+            assert keep_secret is not None
+            volume = await top.find(paths[one.credential.volume] or b"/")
+            await credentials.reissue(source, target, one, volume.inode, keep_secret)

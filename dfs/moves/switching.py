@@ -1,0 +1,61 @@
+"""Has a volume's name lead to its other copy, by one exchange of two names in shard 0.
+
+The other name is `volume` in the move's folder. Each of the two is a directory or a junction. So
+clients get a new inode for the name, and snapshots keep the old one.
+"""
+
+from __future__ import annotations
+
+from dfs.client import Client
+from dfs.client.shards import moves
+from dfs.client.shards.moves import VOLUME, Move
+from dfs.client.tree import naming
+from dfs.files.user_files import stamp_of
+from dfs.messages.common import ROOT
+from dfs.messages.operations import MakeJunction, RemoveJunction, Rename, RenameFlags
+from dfs.messages.trash import SetKeep
+from dfs.moves import checks
+from dfs.moves.copying import days_of
+from dfs.moves.sides import Side, match_class
+from dfs.namespace.shard_inodes import shard_of
+
+NAME = VOLUME.encode()
+
+
+async def store(router: Client, before: Move | None, after: Move) -> Move:
+    """See `moves.store`."""
+    home = await Side.of(router, 0)
+    return await moves.store(home.client, await home.folder(after.source), before, after)
+
+
+async def _directory_of(router: Client, root: int) -> int:
+    """Return the directory of shard 0 that has a name for the root; 0 for none."""
+    entry = await checks.entry_of(router, root)
+    return entry and (await router.first_client.lookup(entry, b"..")).inode
+
+
+async def is_in_use(router: Client, move: Move, root: int) -> bool:
+    """Whether a name outside of the move's folder leads to that root."""
+    folder = await (await Side.of(router, 0)).folder(move.source)
+    return await _directory_of(router, root) not in (0, folder)
+
+
+async def exchange(router: Client, move: Move, old: int, new: int) -> None:
+    """Have the name of the one root lead to the other. It can be repeated."""
+    home = await Side.of(router, 0)
+    files, folder = home.files(), await home.folder(move.source)
+    if not await is_in_use(router, move, new):
+        place = (await checks.places_of(router, old))[-1]
+        if not shard_of(old):  # the trash keeps nothing below /.dfs-s3, unless it is told to
+            await home.client.cluster_call(SetKeep(old, await days_of(files, old), ROOT))
+        await match_class(files, folder, place.parent)
+        if not await _directory_of(router, new):
+            await files.perform(MakeJunction(folder, NAME, new, ROOT))
+        expects = stamp_of(await files.attributes(await checks.entry_of(router, old)))
+        how = int(RenameFlags.EXCHANGE)
+        with naming(place.path):
+            await files.perform(Rename(folder, NAME, place.parent, place.name, how, ROOT, expects))
+        await files.commit()
+    if shard_of(old) and await _directory_of(router, old) == folder:
+        await files.perform(RemoveJunction(folder, NAME, old, ROOT))
+    await files.commit()

@@ -1,0 +1,64 @@
+"""What any master says of its shard in its status."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable
+from contextlib import suppress
+
+import xxhash
+
+from dfs.errors import Failure
+from dfs.messages.shards import Hold, ShardStatus
+from dfs.namespace import shard_inodes
+from dfs.namespace.shared_settings import class_terms, role_terms, schedule_terms
+from master.shared import Shared
+from master.state import (
+    credentials,
+    queries,
+    shards,
+    snapshots,
+    storage_classes,
+    volume_holds,
+    volumes,
+)
+from master.tables import Tables
+
+
+def shard_status(shared: Shared) -> ShardStatus | None:
+    """Return None if there are neither shards nor regions."""
+    config, tables = shared.config, shared.tables
+    status = ShardStatus(config.shard, config.region)
+    with suppress(Failure, struct.error):  # a record is damaged; the rest of the status is of use
+        others, regions = shards.others(tables), volumes.regions(tables)
+        if not (config.shard or config.region or others.shards or regions):
+            return None
+        status = ShardStatus(config.shard, config.region, others)
+        numbers = shard_inodes.for_new_inodes(config.shard)
+        return ShardStatus(
+            number=config.shard,
+            region=config.region,
+            others=others,
+            volumes=volumes.count(tables),
+            numbers_used=max(0, queries.next_inode(tables) - numbers.start) / len(numbers),
+            bound_to=regions,
+            settings=_settings(tables),
+            moving=sum(one.hold < Hold.OLD_COPY for one in volume_holds.listed(tables)),
+        )
+    return status
+
+
+def _settings(tables: Tables) -> tuple[tuple[str, int], ...]:
+    classes = tuple(storage_classes.by_number(tables).values())
+    schedules = map(schedule_terms, snapshots.schedules(tables))
+    roles = filter(None, map(role_terms, credentials.records(tables)))
+    return (
+        ("storage classes", _checksum(class_terms(one, classes) for one in classes)),
+        ("snapshot schedules", _checksum(schedules)),
+        ("access to snapshots", int(snapshots.catalog(tables).root_only)),
+        ("roles", _checksum(roles)),
+    )
+
+
+def _checksum(terms: Iterable[object]) -> int:
+    return xxhash.xxh32_intdigest("\n".join(sorted(map(repr, terms))).encode())

@@ -1,0 +1,325 @@
+#!/usr/bin/env python3
+"""Measures what waiting sync devices cost one web gateway, and how soon a change reaches them.
+
+    devices.py [--devices 1000,10000] [--shards 1] [--tls] [--changes 5] [--work DIR]
+
+Each person has an account, a home, a share from a neighbour and two devices. A device has its own
+token and connection, and makes the requests of `dfs drive`: it waits, and asks for the changes when
+it is woken. Like a desktop, it also asks for new shares every ten minutes. It keeps no files. The
+devices begin evenly over the longest wait, so their requests arrive evenly too. With several
+shards, the homes lie in one volume of each.
+
+Each number of devices is measured for two longest waits. In the first nothing changes. In the
+second another client creates files in random homes. The delay runs from before the creation until a
+device has the new name. Exit code 1 if a figure misses its target.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import re
+import resource
+import secrets
+import ssl
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+from typing import NamedTuple, NoReturn, TypeVar
+
+import msgspec
+import trio
+from directory import leader_pid, local
+from drive import free_port, is_listening, running, until
+from processes import processor_s
+from table import markdown, shown
+
+from dfs import config
+from dfs.admin import volumes
+from dfs.client import Client
+from dfs.client.shards.router import open_router
+from dfs.client.tree import Tree
+from dfs.drive.desktop.notifications import OFFERS_S
+from dfs.files.identities import IdentityFinder
+from dfs.gateway.accounts.accounts import Account
+from dfs.gateway.accounts.registry import Registry
+from dfs.gateway.accounts.shares import Share, Shares
+from dfs.gateway.accounts.system_users import Machine
+from dfs.gateway.accounts.tokens import Token
+from dfs.messages.common import ROOT
+from dfs.messages.operations import Create
+from dfs.runtime.real import RealEnv
+from dfs.sync import messages
+
+T = TypeVar("T")
+
+DEVICES_EACH, FIRST_UID, AT_ONCE = 2, 100_000, 64
+PERIOD_S, PATIENCE_S = messages.WAIT_MAX_S, 120.0
+MIB_MAX, SHARE_MAX, DELAY_MAX_S = 1024, 0.2, 1.0
+TLS_BUDGET = "\n[gateway]\nmemory_bytes = 3221225472\n"  # a connection with TLS counts more
+
+
+class Person(NamedTuple):
+    home: int
+    tokens: list[str]
+
+
+class Figures(NamedTuple):
+    """Shares are parts of a core."""
+
+    devices: int
+    peak_mib: float
+    quiet_share: float
+    busy_share: float
+    leader_share: float
+    median_delay_s: float | None
+    longest_delay_s: float | None
+
+
+async def make_people(client: Client, count: int) -> list[Person]:
+    env, people = client.shared.env, dict[int, Person]()
+    registry, shares = Registry(env, client, Machine(env, rules=False)), Shares(env, client)
+    operator = SimpleNamespace(client=client, caller=ROOT, tree=Tree(client, ROOT))
+    for shard in client.shards:
+        await volumes.create(operator, b"/site-%d" % shard, shard=shard)
+
+    async def make(number: int) -> None:
+        uid, name = FIRST_UID + number, f"person-{number}"
+        path = f"/site-{number % len(client.shards)}/{name}"
+        await registry.add(Account(uid, name, uid, home=path))
+        home = (await operator.tree.find(path.encode())).inode
+        folder = (await registry.files.make_directory(home, b"shared", 0o755)).inode
+        identity = await IdentityFinder(client).assign(folder, home)
+        neighbour = FIRST_UID + (number + 1) % count
+        await shares.add(Share(shares.new_id(), uid, folder, user=neighbour, identity=identity))
+        token = Token(uid, "laptop", is_device=True)
+        tokens = [await shares.tokens.create(token) for _ in range(DEVICES_EACH)]
+        people[number] = Person(home, tokens)
+
+    async def make_each(numbers: range) -> None:
+        for number in numbers:
+            await make(number)
+
+    await make(0)  # and with it the folders of all documents
+    async with trio.open_nursery() as nursery:
+        for first in range(1, AT_ONCE + 1):
+            nursery.start_soon(make_each, range(first, count, AT_ONCE))
+    await client.commit()
+    return [people[number] for number in range(count)]
+
+
+class Device:
+    """Speaks HTTP itself, so that thousands of them leave the processors to the gateway."""
+
+    def __init__(self, stream: trio.abc.Stream, top: int, token: str) -> None:
+        self._stream, self._top, self._token = stream, top, token
+        self._drive, self._number, self._cursor = secrets.token_hex(16), 0, ""
+        self._offers_due_s = time.monotonic() + Random(token).uniform(0, OFFERS_S)
+
+    async def catch_up(self) -> list[bytes]:
+        """Return the names that have changed."""
+        names, has_more = list[bytes](), True
+        while has_more:
+            stamp = messages.Stamp(self._drive, seen=self._number, number=self._number + 1)
+            asked = messages.GetChanges(self._top, stamp, self._cursor, away=[])
+            answer = await self._call("changes", asked, messages.Changes)
+            self._number, self._cursor, has_more = stamp.number, answer.cursor, answer.has_more
+            names += (entry.name for entry in answer.entries)
+        return names
+
+    async def wait(self) -> None:
+        has_changes = False
+        while not has_changes:
+            if time.monotonic() >= self._offers_due_s:
+                self._offers_due_s += OFFERS_S
+                await self._request("GET", "shares?received=true")
+            asked = messages.Wait(self._top, self._cursor)
+            answer = await self._call("wait", asked, messages.Waited)
+            self._cursor, has_changes = answer.cursor, answer.has_changes
+
+    async def _call(self, route: str, asked: object, kind: type[T]) -> T:
+        body = await self._request("POST", f"sync/{route}", msgspec.msgpack.encode(asked))
+        return msgspec.msgpack.decode(body, type=kind)
+
+    async def _request(self, method: str, route: str, body: bytes = b"") -> bytes:
+        head = f"{method} /api/v1/{route} HTTP/1.1\r\nHost: localhost\r\n"
+        head += f"Authorization: Bearer {self._token}\r\nContent-Length: {len(body)}\r\n\r\n"
+        await self._stream.send_all(head.encode() + body)
+        received = b""
+        while b"\r\n\r\n" not in received:
+            received += await self._receive()
+        answered, _, body = received.partition(b"\r\n\r\n")
+        (length,) = re.findall(rb"(?i)content-length: (\d+)", answered)
+        while len(body) < int(length):
+            body += await self._receive()
+        if not answered.startswith(b"HTTP/1.1 200"):
+            raise ConnectionError(f"the gateway has refused `{route}`: {body!r}")
+        return body
+
+    async def _receive(self) -> bytes:
+        if not (data := await self._stream.receive_some(4096)):
+            raise ConnectionError("the gateway has closed a device's connection")
+        return bytes(data)
+
+
+class Fleet:
+    """The devices of one gateway. `delays_s` has an entry for each arrival of a new file."""
+
+    def __init__(self, nursery: trio.Nursery, port: int, tls: ssl.SSLContext | None) -> None:
+        self._nursery, self._port, self._tls = nursery, port, tls
+        self._homes = list[int]()
+        self._created_s: dict[bytes, float] = {}
+        self.delays_s, self._arrival = list[float](), trio.Event()
+
+    async def grow_to(self, people: list[Person]) -> None:
+        new, began_s = people[len(self._homes) :], trio.current_time()
+        self._homes = [person.home for person in people]
+        devices = [(person.home, token) for person in new for token in person.tokens]
+
+        async def start_each(numbers: range) -> None:
+            for number in numbers:
+                await trio.sleep_until(began_s + PERIOD_S * number / len(devices))
+                await self._nursery.start(self._run, *devices[number])
+
+        async with trio.open_nursery() as nursery:
+            for first in range(AT_ONCE):
+                nursery.start_soon(start_each, range(first, len(devices), AT_ONCE))
+
+    async def _run(self, home: int, token: str, task_status: trio.TaskStatus[None]) -> NoReturn:
+        stream: trio.abc.Stream = await trio.open_tcp_stream("127.0.0.1", self._port)
+        if self._tls is not None:
+            stream = trio.SSLStream(stream, self._tls, server_hostname="localhost")
+        device = Device(stream, home, token)
+        await device.catch_up()
+        task_status.started()
+        while True:
+            await device.wait()
+            for name in await device.catch_up():
+                if name in self._created_s:
+                    self.delays_s.append(time.monotonic() - self._created_s[name])
+                    self._arrival.set()
+
+    async def change(self, client: Client, each_s: float) -> None:
+        """Create files for one period. Returns when all devices have got theirs."""
+        self.delays_s.clear()
+        began_s, count = trio.current_time(), int(PERIOD_S * each_s) if self._homes else 0
+        for number, home in enumerate(Random(1).choices(self._homes, k=count)):
+            await trio.sleep_until(began_s + number / each_s)
+            name = b"new-%d" % len(self._created_s)
+            self._created_s[name] = time.monotonic()
+            await client.perform(Create(home, name, 0o644, True, ROOT))
+            await client.commit()
+        await trio.sleep_until(began_s + PERIOD_S)
+        with trio.fail_after(PATIENCE_S):
+            while len(self.delays_s) < count * DEVICES_EACH:
+                self._arrival = trio.Event()
+                await self._arrival.wait()
+
+
+@contextmanager
+def sharing(*processes: int) -> Iterator[list[float]]:
+    """A context after which the list has the part of a core that each process has used in it."""
+    began_s, before_s, shares = time.monotonic(), list(map(processor_s, processes)), list[float]()
+    yield shares
+    for process, used_s in zip(processes, before_s, strict=True):
+        shares.append((processor_s(process) - used_s) / (time.monotonic() - began_s))
+
+
+def peak_mib(process: int) -> float:
+    return int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{process}/status").read_text())[0]) / 1024
+
+
+@contextmanager
+def gateway(root: Path, port: int, *, has_tls: bool) -> Iterator[tuple[int, ssl.SSLContext | None]]:
+    """Run a web gateway. Yields its process, and how to connect to it."""
+    settings, chain, key = root / "gateway.toml", root / "chain.pem", root / "key.pem"
+    settings.write_text((root / "client.toml").read_text() + TLS_BUDGET * has_tls)
+    words: list[object] = ["--config", settings, "--listen", f"127.0.0.1:{port}"]
+    if has_tls:
+        new = "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=localhost"
+        files = "-keyout", str(key), "-out", str(chain)
+        subprocess.run(["openssl", *new, *files], check=True, capture_output=True)
+        words += "--tls-cert", chain, "--tls-key", key
+    with running(sys.executable, "-m", "dfs.cli.main", "web", "run", *words) as process:
+        until(lambda: is_listening(port), pause_s=0.1)
+        yield process, ssl.create_default_context(cafile=chain) if has_tls else None
+
+
+async def measure(root: Path, asked: argparse.Namespace) -> list[Figures]:
+    settings = config.load(config.Client, str(root / "client.toml"))
+    port, leader, found = free_port(), leader_pid(root), list[Figures]()
+    with gateway(root, port, has_tls=asked.tls) as (process, tls):
+        async with open_router(RealEnv("bench"), settings, "accounts", sync=False) as client:
+            people = await make_people(client, max(asked.devices) // DEVICES_EACH)
+        async with (
+            open_router(RealEnv("bench"), settings, "writer", sync=False) as client,
+            trio.open_nursery() as nursery,
+        ):
+            gc.disable()  # its pauses here would count as delays
+            fleet = Fleet(nursery, port, tls)
+            for count in sorted(asked.devices):
+                await fleet.grow_to(people[: count // DEVICES_EACH])
+                print(f"{count} devices wait at process {process}", file=sys.stderr)
+                with sharing(process, leader) as quiet:
+                    await trio.sleep(PERIOD_S)
+                with sharing(process) as busy:
+                    await fleet.change(client, asked.changes)
+                delays_s = fleet.delays_s
+                delays = (statistics.median(delays_s), max(delays_s)) if delays_s else (None, None)
+                found.append(
+                    Figures(count, peak_mib(process), quiet[0], busy[0], quiet[1], *delays)
+                )
+            nursery.cancel_scope.cancel()
+    return found
+
+
+def report(found: list[Figures], changes: float) -> None:
+    head = ["devices", "memory at the peak, MiB", "% of a core"]
+    head += [f"with {changes:g} changes a second", "shard 0's leader, quiet"]
+    rows = [[*head, "median delay, s", "longest delay, s"], ["---:"] * 7]
+    for one in found:
+        percents = (100 * share for share in (one.quiet_share, one.busy_share, one.leader_share))
+        values = one.peak_mib, *percents, one.median_delay_s, one.longest_delay_s
+        rows.append([f"{one.devices:,}", *map(shown, values)])
+    print(markdown(rows))
+
+
+def meets_targets(one: Figures) -> bool:
+    is_small = one.peak_mib < MIB_MAX and one.quiet_share < SHARE_MAX
+    return is_small and (one.longest_delay_s or 0) < DELAY_MAX_S
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument(
+        "--devices", type=lambda text: list(map(int, text.split(","))), default=[1000, 10_000]
+    )
+    parser.add_argument("--shards", type=int, default=1)
+    parser.add_argument("--tls", action="store_true", help="the gateway does HTTPS itself")
+    parser.add_argument("--changes", type=float, default=5, help="new files in a second")
+    parser.add_argument("--work", help="the directory for the cluster's data")
+    asked = parser.parse_args()
+    most_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    if most_files < max(asked.devices) + 1000:
+        parser.error(f"a process may open only {most_files} files: raise `ulimit -Hn`")
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
+    with tempfile.TemporaryDirectory(dir=asked.work) as work:
+        root = Path(work, "root")
+        try:
+            local(root, "up", "--shards", str(asked.shards), "--masters", "1")
+            found = trio.run(measure, root, asked)
+        finally:
+            local(root, "down", "--force", "--purge", "--yes")
+    report(found, asked.changes)
+    return 0 if all(map(meets_targets, found)) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
