@@ -1,6 +1,12 @@
-"""The compiled parts, each described at the top of its source. All else is in pyproject.toml."""
+"""The compiled parts, each described at the top of its source, and the editor's bundle.
+
+All else is in pyproject.toml.
+"""
+
+import subprocess
 
 from setuptools import Extension, setup
+from setuptools.command.build_py import build_py
 
 CALLS = Extension(
     "fuse._calls",
@@ -22,4 +28,13 @@ TLS = Extension(
     optional=True,  # its twin in Python is slower
 )
 
-setup(ext_modules=[CALLS, RUNS, TLS])
+
+class BuildWithEditor(build_py):
+    """Bundles CodeMirror first. If that fails, it says why, and the pages keep a plain editor."""
+
+    def run(self) -> None:
+        subprocess.run(["env", "bash", "packaging/editor/build"], check=False)
+        super().run()
+
+
+setup(ext_modules=[CALLS, RUNS, TLS], cmdclass={"build_py": BuildWithEditor})

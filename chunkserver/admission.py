@@ -19,18 +19,20 @@ from typing import Any, NoReturn
 
 import trio
 
+from chunkserver.ended_writes import EndedWrites
 from chunkserver.fence import Fence
 from chunkserver.packs.reader import Ask
 from chunkserver.token_checks import CHANGES, TokenChecker
 from dfs.chunk import tokens
 from dfs.config.key_file import CREDENTIAL_NAME
 from dfs.errors import Code, Failure
-from dfs.layout import CHUNK_BYTES
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages import roles
 from dfs.messages.batched_reads import ReadChunks
-from dfs.messages.chunks import CheckBlocks, InspectReplica, ReadChunk
+from dfs.messages.chunks import CheckBlocks, ClearBlocks, Clearing, InspectReplica, ReadChunk
 from dfs.messages.credentials import (
     ADMISSION_S,
+    ALLOCATED_PER_BYTE,
     Admissions,
     Admitted,
     Credential,
@@ -73,6 +75,8 @@ class ChunkserverAdmission:
         self._founding = 0
         self._frontier = 0
         self._changes: dict[trio.Event, None] = {}  # in progress; each is set at its end
+        self._started_at = self._clock.boottime()
+        self.ended_writes = EndedWrites()
 
     # -- leases
 
@@ -128,6 +132,8 @@ class ChunkserverAdmission:
             self._leases.clear()
         self._founding = answer.founding
         self._frontier = max(self._frontier, answer.frontier)
+        present_s = self._clock.boottime() - max(self._started_at, self._fence.returned_at())
+        self.ended_writes.present_since_s = int(answer.now_ns / 10**9 - present_s)
         by_name = {one.record.credential.name: one for one in answer.admitted}
         for name in used:
             if name in by_name and by_name[name].record.is_active:
@@ -143,7 +149,7 @@ class ChunkserverAdmission:
         credential = admitted.record.credential
         lease = self._lease_of(credential)
         if lease is None:
-            checker = TokenChecker(self._endpoint.identity.address)
+            checker = TokenChecker(self._endpoint.identity.address, ended=self.ended_writes)
             lease = _Lease(admitted.record, checker, Throttle(self._clock))
             self._leases[credential.name] = lease
             self._has_leases.set()
@@ -233,4 +239,6 @@ def _cost_bytes(request: Request) -> int:
         count = message.length_bytes
     elif isinstance(message, ReadChunks):
         count = sum(max(read.length_bytes, REQUEST_MIN_BYTES) for read in message.reads)
+    elif isinstance(message, ClearBlocks) and message.clearing != Clearing.HOLE:
+        count += message.count * BLOCK_BYTES // ALLOCATED_PER_BYTE
     return min(max(count, REQUEST_MIN_BYTES), CHUNK_BYTES)

@@ -397,6 +397,8 @@ class DataPath:
 
     def _with_version(self, handle: int, version: int) -> ReplicaEntry:
         entry = self._store.find(handle)
+        if version > entry.version:
+            self._store.note_behind(handle)
         self._check(partial(chain.check_version, entry, version))
         return entry
 

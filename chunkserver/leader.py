@@ -6,18 +6,23 @@ and those that `resync` executes). Heartbeats have an event loop and a connectio
 (`Env.run_beside`), so that a slow disk never delays them. The two loops share a `Board` of plain
 values. If the leader refuses a heartbeat, the control connection looks for the leader again.
 
+A full report of several pages begins with the replicas that are not in order. The leader may ask
+for a pause after each further page. Such a report can take hours, so all other work with the leader
+begins at the first pause.
+
 This server never decides by itself to delete anything. Replicas that the leader does not know are
 reported again after `unknown_grace_s`. They are deleted if it still does not know them.
 """
 
 from __future__ import annotations
 
+import heapq
 import logging
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 import trio
 
@@ -43,12 +48,14 @@ from dfs.messages.cluster import (
     RegisterServer,
     ReplicaReport,
     ReportAnswer,
+    ReportChunk,
     ReportReplicas,
     ReportSuspicions,
     Setup,
     TellEpochs,
 )
 from dfs.messages.common import Done
+from dfs.messages.erasure import CleanQuarantine, Remains
 from dfs.rpc import Backoff, Connection, Endpoint, Handlers, Request, connect
 from dfs.rpc.codec import Message
 from dfs.rpc.master_addresses import KnownMasters
@@ -57,6 +64,10 @@ from dfs.runtime import Env
 from dfs.upgrade.levels import OURS
 
 log = logging.getLogger(__name__)
+
+T = TypeVar("T")
+
+UNKNOWN_LISTED = 4096  # replicas in `Remains`
 
 LOG_AFTER_S = 10.0
 ANSWERED_S = 0.1  # until the answer to a command has left
@@ -186,7 +197,7 @@ class ControlConnection:
                 self._log_missing_disks()
                 self._connection, registered, self._refusal = connection, True, ""
                 self._unregistered_since = None
-                await self._report_all(connection, address)
+                await nursery.start(self._report_all, connection, address)
                 nursery.start_soon(self._keep_tidy, connection)
                 nursery.start_soon(self._report_damage, connection)
                 nursery.start_soon(self._follow_masters, connection)
@@ -339,39 +350,89 @@ class ControlConnection:
         self._board.registered_at = sent_at
         follow = partial(self._remembered.follow, answer.lineage)
         await self._env.run_blocking(follow, "masters")
-        belong = partial(self._remembered.belong, answer.born_ns)
+        belong = partial(self._remembered.belong, answer.born_ns, config.shard)
         await self._env.run_blocking(belong, "masters")
         await self._epochs.judged(answer.old, directories)
         self._board.heartbeat_s = answer.heartbeat_s
         self.on_registered(answer)
 
-    async def _report_all(self, connection: Connection, address: str) -> None:
-        """Report all replicas. Heartbeats begin first, since this may take a while."""
-        self._board.refused_by, self._board.leader = "", address
-        self._store.take_unreported()  # new replicas are part of the full report
-        reports = self._store.reports()
-        pages = self._pages(reports) or [()]
-        self._unknown.clear()
-        for i, replicas in enumerate(pages):
-            await self._report(connection, replicas, last=i == len(pages) - 1)
-        name, count = self._env.name, len(reports)
-        log.info("%s: registered with the master at %s, %d replicas", name, address, count)
+    async def _report_all(
+        self, connection: Connection, address: str, task_status: trio.TaskStatus[None]
+    ) -> None:
+        """Report all replicas. Has started at the end, or when the leader first asks for a pause.
 
-    def _pages(self, reports: Sequence[ReplicaReport]) -> list[tuple[ReplicaReport, ...]]:
+        Heartbeats begin first, since this may take a while.
+        """
+        store = self._store
+        self._board.refused_by, self._board.leader = "", address
+        store.take_unreported()  # new replicas are part of the full report
+        self._unknown.clear()
+        urgent, others = self._full_report()
+        pages = urgent + others or [()]
+        try:
+            for sent, handles in enumerate(pages, 1):
+                answer = await self._send_page(connection, handles, is_last=sent == len(pages))
+                if answer.pause_s and sent >= len(urgent):
+                    if not store.is_reporting:
+                        store.is_reporting = True
+                        task_status.started()
+                    await self._env.clock.sleep(answer.pause_s)
+        finally:
+            has_started, store.is_reporting = store.is_reporting, False
+        name, count = self._env.name, sum(map(len, pages))
+        log.info("%s: registered with the master at %s, %d replicas", name, address, count)
+        if not has_started:
+            task_status.started()
+
+    async def _send_page(
+        self, connection: Connection, handles: Sequence[int], *, is_last: bool
+    ) -> ReportAnswer:
+        """Send a page. A report that has paused is too long to begin anew after each failure."""
+        is_repeated = False
+        while True:
+            replicas = tuple(self._store.reports(list(handles)))
+            message = ReportReplicas(self._config.id, replicas, is_last, is_extra=is_repeated)
+            try:
+                return await self._send_report(connection, message)
+            except Failure as error:
+                if not self._store.is_reporting:
+                    raise
+                log.info("%s: a page of the report is repeated: %s", self._env.name, error.message)
+            is_repeated = True
+            await self._env.clock.sleep(self._board.heartbeat_s)
+
+    def _full_report(self) -> tuple[list[tuple[int, ...]], list[tuple[int, ...]]]:
+        """The pages of handles that need no pause, and the others.
+
+        After a failover all servers send their first page at once, so it has only what is urgent.
+        """
+        handles = self._store.handles()
+        if len(handles) <= self._limits.report_page:
+            return self._pages(handles), []
+        troubled = dict.fromkeys(self._store.troubled())
+        others = [handle for handle in handles if handle not in troubled]
+        return self._pages(sorted(troubled)) or [()], self._pages(others)
+
+    def _pages(self, items: Sequence[T]) -> list[tuple[T, ...]]:
         page = self._limits.report_page
-        return [tuple(reports[i : i + page]) for i in range(0, len(reports), page)]
+        return [tuple(items[i : i + page]) for i in range(0, len(items), page)]
 
     async def _report(
-        self, connection: Connection, replicas: tuple[ReplicaReport, ...], *, last: bool
+        self, connection: Connection, replicas: tuple[ReplicaReport, ...]
     ) -> tuple[int, ...]:
-        """Report some replicas. Returns those that the master does not know, and remembers them."""
-        message = ReportReplicas(self._config.id, replicas, last)
+        """Report replicas outside of the full report. Returns those that the master lacks."""
+        is_extra = self._store.is_reporting
+        message = ReportReplicas(self._config.id, replicas, last=not is_extra, is_extra=is_extra)
+        return (await self._send_report(connection, message)).delete
+
+    async def _send_report(self, connection: Connection, message: ReportReplicas) -> ReportAnswer:
+        """Send a report, and remember the replicas that the master does not know."""
         answer: ReportAnswer = await self._call(connection, message)
         now = self._env.clock.monotonic()
         extra_s = max(0.0, answer.grace_s - self._limits.unknown_grace_s)
         for handle in answer.delete:
             self._unknown.setdefault(handle, now + extra_s)
-        return answer.delete
+        return answer
 
     async def _keep_tidy(self, connection: Connection) -> None:
         """Report new replicas, and delete those that the master does not know, while connected.
@@ -430,7 +491,7 @@ class ControlConnection:
         """Report replicas made since the full report. Returns whether that succeeded."""
         try:
             for replicas in self._pages(self._store.reports(handles)):
-                await self._report(connection, replicas, last=True)
+                await self._report(connection, replicas)
         except Failure as error:
             log.info("%s: new replicas not reported yet: %s", self._env.name, error)
             return False
@@ -447,7 +508,7 @@ class ControlConnection:
             del self._unknown[handle]  # an answer that it is unknown begins a new grace period
         for replicas in self._pages(self._store.reports(sorted(due))):
             try:
-                unknown = await self._report(connection, replicas, last=True)
+                unknown = await self._report(connection, replicas)
                 reported = {replica.handle: replica.version for replica in replicas}
                 idle = [h for h in unknown if h not in self._copying]
                 idle = [h for h in idle if not self._store.is_changing(h)]
@@ -461,8 +522,29 @@ class ControlConnection:
     # -- orders
 
     def _orders(self) -> Handlers:
-        own: Handlers = {DeleteReplicas: self._delete_replicas, AcceptDisk: self._accept_disk}
-        return {**own, **self._other_handlers}
+        return {
+            DeleteReplicas: self._delete_replicas,
+            AcceptDisk: self._accept_disk,
+            CleanQuarantine: self._clean_quarantine,
+            ReportChunk: self._report_chunk,
+            **self._other_handlers,
+        }
+
+    def _report_chunk(self, request: Request) -> ReplicaReport:
+        handle = request.message.handle
+        return next(iter(self._store.reports([handle])), ReplicaReport(handle, 0, 0))
+
+    async def _clean_quarantine(self, request: Request) -> Remains:
+        gone, left = frozenset(request.message.handles), list[int]()
+        for directory in self._store.directories:
+            work = partial(directory.quarantine.remove_chunks, gone)
+            if directory.writable:  # the leader reports the other disks as failed
+                try:
+                    await self._env.run_blocking(work, directory.path)
+                except OSError as error:
+                    raise Failure(Code.DISK, f"{directory.quarantine.path}: {error}") from None
+                left += directory.quarantine.handles()
+        return Remains(tuple(left), tuple(heapq.nsmallest(UNKNOWN_LISTED, self._unknown)))
 
     async def _accept_disk(self, request: Request) -> Done:
         await self._disks.accept(request.message.disk)

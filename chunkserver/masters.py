@@ -6,6 +6,8 @@
                     server belongs to; 0 without the file
     DIR/cluster     "dfscluster 1 ", the number in decimal, a newline: when the cluster began whose
                     data is here (ns since 1970); missing if the server has not joined a cluster
+    DIR/shard       "dfsshard 1 ", the number in decimal, a newline: the shard whose data is here.
+                    It is written before DIR/cluster. Shard 0 has no such file
 
 The configuration has the masters' addresses at the time when it was written. All of them may have
 been replaced since. If the list is lost, one valid master in the configuration is enough.
@@ -32,6 +34,7 @@ log = logging.getLogger(__name__)
 _ADDRESSES, _ADDRESSES_MAGIC = "masters", b"dfsmasters 1\n"
 _LINEAGE, _LINEAGE_MAGIC = "lineage", b"dfslineage 1 "
 _CLUSTER, _CLUSTER_MAGIC = "cluster", b"dfscluster 1 "
+_SHARD, _SHARD_MAGIC = "shard", b"dfsshard 1 "
 
 
 class RememberedMasters:
@@ -102,10 +105,30 @@ class RememberedMasters:
             raise Failure(Code.CONFIG, text)
         return next(iter(found), 0)
 
-    def belong(self, born_ns: int) -> None:
+    def belong(self, born_ns: int, shard: int = 0) -> None:
         """Note on all disks, new ones included, that this server belongs to that cluster."""
         if born_ns and any(self._stored_cluster(d) != born_ns for d in self._directories):
+            if shard:
+                self._write(_SHARD, _SHARD_MAGIC + b"%d\n" % shard)
             self._write(_CLUSTER, _CLUSTER_MAGIC + b"%d\n" % born_ns)
+
+    def check_shard(self, shard: int) -> None:
+        """Raise Failure(CONFIG) if a directory has the data of another shard.
+
+        A server that no leader has taken yet belongs to none: its configuration can be corrected.
+        """
+        for directory in self._directories:
+            stored = self._read_number(directory, _SHARD, _SHARD_MAGIC)
+            if stored != shard and (stored or self._is_of_shard_0(directory)):
+                text = (
+                    f"data directory {directory} belongs to shard {stored}, and the configuration"
+                )
+                raise Failure(Code.CONFIG, f"{text} says shard {shard}: correct one of the two")
+
+    def _is_of_shard_0(self, directory: str) -> bool:
+        """A file that cannot be read does not count as missing. The leader checks the cluster."""
+        has_joined = self._stored_cluster(directory) > 0
+        return has_joined and not self._env.disk.exists(f"{directory}/{_SHARD}")
 
     def _stored_cluster(self, directory: str) -> int:
         return self._read_number(directory, _CLUSTER, _CLUSTER_MAGIC)

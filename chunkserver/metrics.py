@@ -109,6 +109,8 @@ class ChunkserverMetrics:
             {one.name: int(not one.problem) for one in buckets},
             ("bucket",),
         )
+        if packs:
+            yield from packs.storage.wrapped_keys.collect()
 
     def _replicas(self) -> Iterator[Metric]:
         store = self._store

@@ -34,6 +34,7 @@ from dfs.config.key_file import Keyring
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReadTables
 from dfs.messages.cluster import FenceFresh, FetchReplica, SettleChunk
+from dfs.messages.credentials import EndWrites
 from dfs.messages.snapshots import SyncFrozen
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
@@ -55,7 +56,7 @@ class ChunkServer:
         """`address`: where others find it, if not where the configuration says."""
         self._env, self._config = env, config
         self._address = address or config.advertise or config.listen
-        identity = Identity("chunkserver", config.id, self._address)
+        identity = Identity("chunkserver", config.id, self._address, config.shard, config.region)
         self._endpoint = Endpoint(env, key, identity, config.rpc, config.encrypt)
         self.store = Store(env, config, self._address)
         self.metrics = ChunkserverMetrics(env, self._endpoint.meter, self.store)
@@ -105,6 +106,7 @@ class ChunkServer:
                     FenceFresh: member.fence_fresh,
                     FetchReplica: copier.handle,
                     SyncFrozen: partial(admission.freezing, sync_replicas),
+                    EndWrites: admission.ended_writes.end,
                     **data_path.fence.handlers(),
                     **packs.orders(copier),
                 },

@@ -6,14 +6,15 @@ Invariants for a request that passes:
 - A change names a session, so the fence applies, and concerns no chunk that a snapshot has frozen.
 
 A bad token gives STALE_VERSION, on which clients ask the leader again. An honest client has one
-after the cluster key was replaced, or the masters' clocks were set forward.
+after the cluster key was replaced, the masters' clocks were set forward, or this server was away.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
+from chunkserver.ended_writes import EndedWrites
 from dfs.chunk import tokens
 from dfs.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION
 from dfs.errors import Code, Failure
@@ -33,6 +34,7 @@ class TokenChecker:
     address: str
     keys: tuple[bytes, ...] = ()
     now_ns: int = 0  # the masters' time, as of the credential's lease
+    ended: EndedWrites = field(default_factory=EndedWrites)
 
     def check(self, message: Any, frontier: int) -> None:
         """Raise Failure unless the request is allowed."""
@@ -57,6 +59,8 @@ class TokenChecker:
                 raise self._stale(part.handle, "its token has expired")
             if part.handle < frontier:
                 raise self._stale(part.handle, "a snapshot has frozen it")
+            if self.ended.has_ended(part.handle, tokens.issued_s(part.token), self.now_ns):
+                raise self._stale(part.handle, "its token has ended")
         if isinstance(message, CreateChunks):
             for chunk in message.chunks:
                 self._check_servers(chunk, message.chain)

@@ -23,6 +23,7 @@ chunkserver control=leader frozen=snapshot_sync neighbours=local_reads
     own_address=advertised_address settling=resync waiting=chain_waits
 chunkserver.disk arrivals=incoming lane=io_threads streams=background_sync told_end=deferred_size
     turns=chunk_queues
+chunkserver.packs>dfs.http http_client=client
 chunkserver.scrub pace=throttle survey=precheck
 chunkserver>chunkserver.disk block_table damage datadir format headers lane=io_threads quarantine
     replica sectors store

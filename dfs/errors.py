@@ -41,8 +41,12 @@ class Code(enum.IntEnum):
 LEADS = "leads"  # as `detail`: the peer is the leader, so do not ask other masters
 LANDING = "landing"  # as `detail`: a mirror applies a round, which may take minutes but ends
 REPORT_AGAIN = "report again"  # as `detail`: a new leader takes the next report of leases
-THROTTLED = "throttled"  # as `detail`: a rate limit has refused it, so repeat it without end
+THROTTLED = "throttled"  # as `detail`: a rate limit has refused it, so repeat it
+OTHER_SHARD = "other shard"  # as `detail`: the peer belongs to another shard or region
+IS_JUNCTION = "junction"  # as `detail`: the name leads to a volume of another shard
+NO_SNAPSHOT = "no snapshot"  # as `detail`: the volume's shard does not have that snapshot of it
 INSUFFICIENT = "insufficient"  # as `detail`: the role of the credential does not allow it
+KEY_WITHHELD = "key withheld"  # as `detail`: the data is sound, but its key cannot be unwrapped
 
 RETRYABLE = frozenset(
     {

@@ -1,4 +1,6 @@
-"""`dfs://path` for fsspec, and so for pandas, pyarrow and Dask. An entry point registers it.
+"""`dfs://path` and `crypt://NAME/path` for fsspec, and so for pandas, pyarrow and Dask.
+
+Entry points register both.
 
 Nothing is cached here, so each call sees what other clients have done. Files that are written
 appear whole when they are closed, and their missing directories are made.
@@ -9,6 +11,7 @@ files. They replace those of fsspec's generic methods that pass over errors or r
 
 from __future__ import annotations
 
+import dataclasses
 import errno
 import functools
 import io
@@ -411,6 +414,30 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         if not include_password:
             described.pop("token", None)
         return described
+
+
+class EncryptedFileSystem(DfsFileSystem):
+    """An encrypted folder that is unlocked on this device: `crypt://NAME/a` is the path /NAME/a.
+
+    The storage options are `folder` (the NAME, which a URL provides), `token` and `timeout`.
+    """
+
+    protocol = "crypt"
+
+    def __init__(
+        self,
+        folder: str = "",
+        token: str | None = None,
+        timeout: float | None = None,
+        **options: Any,
+    ) -> None:
+        AbstractFileSystem.__init__(self, **options)
+        location = aio.connection_to(f"crypt://{folder}", token, timeout).location
+        self.fs = _shared(dataclasses.replace(location, prefix=f"/{folder}".encode()), timeout)
+
+    @classmethod
+    def _get_kwargs_from_urls(cls, path: str) -> dict[str, str]:
+        return {"folder": cls._strip_protocol(path).split("/")[1]}
 
 
 class _Mapping(FSMap):  # type: ignore[misc]

@@ -234,8 +234,8 @@ class Backend(Protocol):
 
     def is_open(self, inode: int) -> bool: ...
 
-    async def commit(self) -> None:
-        """Make all changes of names and attributes durable that this client has made."""
+    async def commit(self, inode: int = 0) -> None:
+        """Make this client's changes of names and attributes durable: all, or the inode's."""
         ...
 
     async def sync_all(self) -> None:

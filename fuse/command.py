@@ -120,6 +120,7 @@ def mount(
     )
     config = reloading.config
     place = _place(directory, config.cluster, asked)
+    place = replace(place, credential=_credential_in(config.key_file))
     if _is_mounted(place):
         click.echo(f"{place.cluster} is mounted at {place.mountpoint} already")
         return
@@ -204,6 +205,18 @@ def _place(directory: str, cluster: str, asked: Options) -> MountOptions:
     )
 
 
+def _credential_in(key_file: str) -> str:
+    """Describe the file's credential, if it has one. A new one may have a revoked one's name."""
+    from dfs.config.key_file import credential_name, fingerprint, read_keys
+
+    try:
+        key = read_keys(key_file)[0]
+    except Failure:  # the mount's process reports it
+        return ""
+    name = credential_name(key)
+    return f"{name} ({fingerprint(key)})" if name else ""
+
+
 def _remount(directory: str, texts: tuple[str, ...], *, sync: bool) -> None:
     """Change the kernel's options of an existing mount, as far as they are named."""
     from fuse.options import parse
@@ -236,8 +249,19 @@ def _is_mounted(place: MountOptions) -> bool:
         fail(f"{place.mountpoint}: mounted already, {'without' if place.sync else 'with'} --sync")
     if about is not None:
         _check_snapshots(place.mountpoint, place.snapshots, about)
+        _check_credential(place, about)
+        if about.get("credential_read_only"):
+            place = replace(place, kernel_options=place.kernel_options | {"ro"})
         _check_options(place, mounted)
     return about is not None
+
+
+def _check_credential(place: MountOptions, about: dict[str, str | int]) -> None:
+    """Fail if the existing mount has another credential, and so perhaps another volume."""
+    credential = about.get("credential", "")
+    if credential != place.credential:
+        key = f"another credential, {credential}" if credential else "the cluster key"
+        fail(f"{place.mountpoint}: mounted already, with {key}; unmount it first")
 
 
 def _check_snapshots(mountpoint: str, asked: bytes, about: dict[str, str | int]) -> None:

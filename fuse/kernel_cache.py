@@ -32,6 +32,7 @@ import msgspec
 import pyfuse3
 import trio
 
+from dfs.client.rows.dependent_caches import Chosen, every
 from dfs.config import Mount
 from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes
@@ -339,12 +340,12 @@ class KernelCache:
 
     async def _invalidate_names_of(self, directories: Collection[int]) -> None:
         """Return when the kernel has invalidated all names in these directories."""
-        every = [Changing(directory, wholly=True) for directory in directories]
-        names = {rows.inode: cached for rows in every if (cached := self._cached_of(rows))}
+        whole = [Changing(directory, wholly=True) for directory in directories]
+        names = {rows.inode: cached for rows in whole if (cached := self._cached_of(rows))}
         if names:
             with self.restarts.wanting(names):
                 async with trio.open_nursery() as nursery:
-                    for rows in every:
+                    for rows in whole:
                         for name, until in names.get(rows.inode, ()):
                             nursery.start_soon(self._invalidate_name, rows, name, until)
 
@@ -420,36 +421,35 @@ class KernelCache:
         if self._attributes.get(inode) == until:
             del self._attributes[inode]
 
-    def invalidate_all(self) -> None:
-        """Invalidate everything that the kernel has cached.
+    def invalidate_all(self, chosen: Chosen = every) -> None:
+        """Invalidate everything that the kernel has cached of these inodes, and their names.
 
         Normally all of it has expired. But if the machine has slept, the kernel's clock stood
         still, and so did the one that is read here.
         """
         now = self._clock.monotonic()
         self._drop_old(now)
+        names = [(at, name) for at in filter(chosen, self._names) for name in self._names[at]]
         self.names.submit_all(
-            InvalidateName(directory, name, look_again=(directory, name) in self._of_directories)
-            for directory, names in self._names.items()
-            for name in names
+            InvalidateName(*place, look_again=place in self._of_directories) for place in names
         )
         self.pages.submit_all(
             InvalidateInode(inode)
-            for inode in self._lookups
+            for inode in filter(chosen, self._lookups)
             if self._attributes.get(inode, now) > now or self._backend.is_open(inode)
         )
-        self._names.clear()
-        self._of_directories.clear()
-        self._attributes.clear()
+        for place in names:
+            self._drop_name(*place)
+        self._attributes = {i: until for i, until in self._attributes.items() if not chosen(i)}
         self.without_capability.clear()
 
     async def take_size(self, size: NewSize) -> bool:
         """Give the kernel a file's new size. Returns whether it needs the next one, too."""
         return not self._is_over and await self.sizes.take(size)
 
-    def doubt_sizes(self) -> None:
+    def doubt_sizes(self, chosen: Chosen = every) -> None:
         """Fetch the sizes of all open files, in the background."""
-        self.sizes.doubt(filter(self._backend.is_open, self._lookups))
+        self.sizes.doubt(filter(self._backend.is_open, filter(chosen, self._lookups)))
 
 
 def _loses_set_id_bits(mode: int) -> bool:

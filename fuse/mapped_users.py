@@ -19,7 +19,6 @@ from dfs.namespace import rights
 from dfs.namespace.permissions import EXECUTE, READ, may
 from fuse import callers
 from fuse.errors import handler, refusal
-from fuse.killed_callers import killable
 from fuse.operations import Operations
 
 FOR_EXECUTION = 0x20  # FMODE_EXEC among the flags of an open
@@ -55,10 +54,9 @@ class MappedOperations(Operations):
         credential = self._sessions.credential
         if credential is None or not rights.limits_users(credential):
             return False
-        acting = rights.mapped(credential, callers.caller_of(ctx))
+        acting = credential.user or rights.mapped(credential, callers.caller_of(ctx))
         return (acting.uid, acting.gid) != (ctx.uid, ctx.gid)
 
-    @killable
     async def _must_permit(self, inode: int, ctx: Ctx, want: int) -> None:
         credential = self._sessions.credential
         assert credential is not None

@@ -29,11 +29,14 @@ import pyfuse3
 import trio
 
 from dfs import config as configuration
-from dfs.client import Client, open_client
+from dfs.client import Client
 from dfs.client.access_times import Policy
 from dfs.client.metrics import ClientMetrics, reasons
+from dfs.client.shards.router import open_router
+from dfs.client.tree import Tree
 from dfs.daemon.mountinfo import source_of
 from dfs.errors import Code, Failure, os_failure
+from dfs.messages.common import ROOT
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.namespace import snapshot_inodes
@@ -70,12 +73,16 @@ class MountOptions:
     background: bool = False  # without a master, mount all the same: programs wait
     snapshots: bytes = snapshot_inodes.NAME  # the name that leads to the snapshots; b"" for none
     root: int = pyfuse3.ROOT_INODE  # the directory that is shown
+    credential: str = ""  # its name and fingerprint; "" for the cluster key
+    is_credential_read_only: bool = False
 
     @property
     def options(self) -> set[str]:
         """The options for libfuse. `df` and `mount` show the cluster as the source."""
         options = {"default_permissions", f"fsname={source_of(self.cluster)}", "subtype=dfs"}
         options |= self.kernel_options
+        if self.is_credential_read_only:
+            options.add("ro")
         # Libfuse would set the opposites; fusermount3 insists on them for other users.
         if os.geteuid() == 0:
             options |= {option for option in ("dev", "suid") if f"no{option}" not in options}
@@ -97,7 +104,7 @@ async def run(
     description = f"{os.uname().nodename} pid {os.getpid()} {place.mountpoint}"
     is_left(place.mountpoint)
     begin_after_s = config.mount.background_after_s if place.background else None
-    async with open_client(
+    async with open_router(
         env,
         config,
         description,
@@ -113,10 +120,11 @@ async def run(
         client.snapshots_name = place.snapshots
         operations: Callable[..., Operations] = Operations
         if client.rights is not None or client.root_inode != place.root:
-            place = _for_volume(place, client)
-            operations = MappedOperations
+            place = await _for_volume(place, client)
+            if client.rights is None or client.rights.limits_users:  # None: not known yet
+                operations = MappedOperations
         mounting = Mounting(env, client, config.mount, place, hurry, operations)
-        client.shared.leases.caches = mounting.kernel_cache
+        client.use_caches(mounting.kernel_cache)
         async with trio.open_nursery() as nursery:
             await nursery.start(_monitor(env, config, client, mounting).run)
             known = None if client.shared.sessions.id else client.known
@@ -124,12 +132,15 @@ async def run(
             nursery.cancel_scope.cancel()
 
 
-def _for_volume(place: MountOptions, client: Client) -> MountOptions:
+async def _for_volume(place: MountOptions, client: Client) -> MountOptions:
     """Have the mount show the volume of the client's credential."""
     credential = client.shared.sessions.credential  # unknown until a master has answered
     if credential is not None and not credential.volume:
         text = f"the credential {credential.name!r} opens no volume: mount with one that does"
         raise Failure(Code.CONFIG, text)
+    if credential is not None:
+        await Tree(client, ROOT).find(b"/")  # fails if the volume was removed
+        place = replace(place, is_credential_read_only=credential.read_only)
     set_root(client.root_inode)
     return replace(place, root=client.root_inode)
 
@@ -192,6 +203,9 @@ class Mounting:
             "sync": place.sync,
             "snapshots": os.fsdecode(place.snapshots),
         }
+        if place.credential:
+            about["credential"] = place.credential
+            about["credential_read_only"] = place.is_credential_read_only
         self._kernel = MountedKernel(
             partial(mountpoints.look_at_inode, place.mountpoint), place.root
         )

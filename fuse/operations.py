@@ -532,8 +532,7 @@ class Operations(pyfuse3.Operations):
     @handler
     @killable
     async def fsyncdir(self, fh: FileHandleT, datasync: bool) -> None:
-        self._directory(fh)
-        await self._backend.commit()
+        await self._backend.commit(self._directory(fh).inode)
 
     def stacktrace(self) -> None:
         """Log where every task stands.

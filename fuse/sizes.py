@@ -25,6 +25,7 @@ import trio
 
 from dfs.errors import Failure
 from dfs.messages.sizes import NewSize
+from dfs.namespace.shard_inodes import shard_of
 from dfs.runtime import Clock
 from fuse.backend import Backend, BackendFile
 from fuse.invalidation import AskSize, Grow, Invalidation, Notice
@@ -54,6 +55,7 @@ class Sizes:
         # Whether programs can do nothing with the file but append to it.
         self.only_appends: Callable[[int], bool] = lambda _: False
         self._doubted: dict[int, None] = {}  # open files whose announcements may have been missed
+        self._fetching: dict[int, dict[int, None]] = {}  # those that wait for its task, by shard
         self._wake = trio.Event()
 
     def begin_write(self, inode: int) -> None:
@@ -103,12 +105,24 @@ class Sizes:
 
     async def run(self) -> None:
         """Fetch the sizes that are in doubt, until cancelled."""
-        while True:
-            await self._wake.wait()
-            self._wake = trio.Event()
-            doubted, self._doubted = self._doubted, {}
-            for inode in doubted:
+        async with trio.open_nursery() as nursery:
+            while True:
+                await self._wake.wait()
+                self._wake = trio.Event()
+                doubted, self._doubted = self._doubted, {}
+                for inode in doubted:
+                    shard = shard_of(inode)
+                    if shard not in self._fetching:
+                        nursery.start_soon(self._fetch_all, shard)
+                    self._fetching.setdefault(shard, {})[inode] = None
+
+    async def _fetch_all(self, shard: int) -> None:
+        """Each shard has its own task, since one may be away for long."""
+        while inodes := self._fetching[shard]:
+            self._fetching[shard] = {}
+            for inode in inodes:
                 await self._fetch(inode)
+        del self._fetching[shard]
 
     async def _fetch(self, inode: int) -> None:
         while self._backend.is_open(inode):

@@ -12,7 +12,7 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT, ID
-from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.cli.target import CommandSession, Target, in_each_shard, in_shard, shard_options
 from dfs.config import Master, load
 from dfs.errors import Failure
 from dfs.messages.cluster import (
@@ -57,7 +57,7 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
 
 @master.command("list")
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
-@in_session
+@in_each_shard
 async def list_masters(session: CommandSession, as_json: bool) -> None:
     """Show the members of the group, as the leader sees them."""
     status = await session.client.cluster_call(GetClusterStatus(), ClusterStatus)
@@ -72,7 +72,7 @@ async def list_masters(session: CommandSession, as_json: bool) -> None:
 @master.command()
 @click.argument("id", type=ID)
 @click.argument("address")
-@in_session
+@in_shard
 async def add(session: CommandSession, id: int, address: str) -> None:
     """Add the running master ID at ADDRESS (host:port) to the group.
 
@@ -99,12 +99,14 @@ async def add(session: CommandSession, id: int, address: str) -> None:
             announced = announced or catches_up
         else:
             click.echo(f"master {id} at {address} is a member")
+            if session.client.shard:
+                output.remark("`dfs shard sync` tells shard 0, and so the clients")
             return
 
 
 @master.command()
 @click.argument("id", type=ID)
-@cluster_options
+@shard_options
 def remove(target: Target, id: int) -> int:
     """Take master ID out of the group; its id is never used again."""
     return _ask(target, RemoveMaster(id), f"master {id} removed")
@@ -112,21 +114,21 @@ def remove(target: Target, id: int) -> int:
 
 @master.command()
 @click.argument("id", type=COUNT, default=0)
-@cluster_options
+@shard_options
 def transfer(target: Target, id: int) -> int:
     """Hand leadership to master ID, or to the most up-to-date other one."""
     return _ask(target, TransferLeadership(id), "leadership handed over")
 
 
 @master.command()
-@cluster_options
+@shard_options
 def compact(target: Target) -> int:
     """Have the leader write its state to disk and shorten its log."""
     return _ask(target, CreateSnapshot(), "log shortened")
 
 
 @master.command(hidden=True)
-@cluster_options
+@shard_options
 def snapshot(target: Target) -> int:
     """The earlier name of `dfs master compact`. For snapshots of files see `dfs snapshot`."""
     return _ask(target, CreateSnapshot(), "snapshot written")

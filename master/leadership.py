@@ -22,10 +22,13 @@ are:
     feed          lists what has changed
     audit         moves the records of the audit trail into files
     search        knows which search processes run
+    gateway_keys  knows which S3 gateways cannot unwrap their keys
     snapshots     takes and removes them, as asked or scheduled
     access        confines credentials to their volumes
     usage         counts who fills the cluster
     mirror        serves a second site, or follows one
+    erasure       takes files and people out of the present and all history
+    shards        adds other shards, and lists the junctions that lead to them
     recovery      rebuilds the chunk map after a loss of all masters
     checking      runs `dfs fsck`
     timekeeping   keeps the state's time in step with the clocks
@@ -73,6 +76,7 @@ from dfs.messages.metadata import CloseInode, GetChunks, OpenInode, RegisterOpen
 from dfs.messages.names import GetNames
 from dfs.messages.snapshots import GetParents, ListTouched, ReadEntries
 from dfs.rpc import Handlers, Pool, Request
+from master.access.removed_files import RemovedFiles
 from master.access.service import VolumeAccess
 from master.access.volumes import VolumeService
 from master.check.service import CheckService
@@ -95,6 +99,9 @@ from master.clients.requests import Clients
 from master.clients.sessions import LiveSessions
 from master.connections import check_connected
 from master.credentials.service import CredentialService
+from master.erasure.cleaning import Parts
+from master.erasure.service import ErasureService
+from master.gateway_keys import GatewayKeyReports
 from master.history.audit import AuditService
 from master.history.feed import FeedReader
 from master.history.snapshots.service import SnapshotService
@@ -111,6 +118,8 @@ from master.operators import Maintenance
 from master.packs.idleness import Idleness
 from master.packs.service import PackService
 from master.search import SearchDirectory
+from master.shards.holds import HoldService
+from master.shards.service import ShardService
 from master.shared import Shared
 from master.state import queries
 from master.state.mirror.records import must_be_whole
@@ -140,6 +149,7 @@ class Leadership:
         self.lock_table = LockTable()
         self.locks = LockService(shared, self.sessions, self.leases, self.lock_table)
         self.reaper = Reaper(shared, self.sessions, self.leases)
+        self.reaper.removed_files = RemovedFiles(shared, self.leases, self.chunkservers)
         self.work_queue = WorkQueue(shared.env, shared.limits, shared.may_change_chunks)
         self.resync = Resync(shared, self.chunkservers, self.work_queue)
         self.resync.on_resynced = self.leases.size_recovery.note_resynced
@@ -151,6 +161,7 @@ class Leadership:
         self.audit = AuditService(shared, self.leases, self._names.want)
         self.credentials = CredentialService(shared, self.leases)
         self.search = SearchDirectory(shared, self.leases)
+        self.gateway_keys = GatewayKeyReports(shared.env)
         parts = self.sessions, self.leases, self.chunkservers, self.resync
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
@@ -161,6 +172,7 @@ class Leadership:
         self.packs = PackService(shared, self.chunkservers, self.resync, self.repair)
         self.idleness = Idleness(shared, self.leases)
         self._connect_packs()
+        self.erasure = self._made_erasure(shared)
         self.usage = UsageService(shared, self.leases, self.chunkservers)
         self.access = VolumeAccess(
             shared,
@@ -181,18 +193,27 @@ class Leadership:
         self._timekeeping = Timekeeping(shared)
         self.upgrade = Upgrade(shared, self.chunkservers, self.sessions)
         self.upgrade.has_packs = lambda: self.packs.search.has_packs
-        self._handlers = self.upgrade.guarding(self._made_handlers(shared))
+        self._shards = ShardService(shared, self.sessions, self.leases)
+        self._handlers = self._shards.guarding(self.upgrade.guarding(self._made_handlers(shared)))
         self.chunkservers.on_heartbeat = self._heard
         self.chunkservers.on_returned = self._returned
         self.jobs = (
             self.feed.job,
             self.audit.job,
+            self.erasure.job,
             self.idleness.walks,
             self.trash.limits.job,
             *self.packs.walks,
             *self.packs.polls,
         )
         check_connected(self)
+
+    def _made_erasure(self, shared: Shared) -> ErasureService:
+        asked = self.sessions, self.reaper, self.chunkservers, self.packs, self.search, self.audit
+        erasure = ErasureService(shared, self.leases, Parts(*asked))
+        erasure.release_from_mirror = self.mirror.source.release
+        self.mirror.source.on_erased = erasure.note_confirmed
+        return erasure
 
     def _connect_packs(self) -> None:
         packs, limits = self.packs, self.trash.limits
@@ -208,7 +229,7 @@ class Leadership:
     def _made_handlers(self, shared: Shared) -> Handlers:
         recovery = self._recovery = Recovery(shared, self.chunkservers, self.packs.search)
         reports = self._reports = Reports(shared, self.chunkservers, self.resync, recovery)
-        reports.on_reported = self._reported
+        reports.on_ready, reports.on_reported = self._ready, self._reported
         clients = self._clients = Clients(
             shared, self.sessions, self.leases, self.reaper, self.chunkservers
         )
@@ -237,6 +258,8 @@ class Leadership:
             **self.feed.handlers(),
             **self.audit.handlers(),
             **self.search.handlers(),
+            **self.gateway_keys.handlers(),
+            **self.erasure.handlers(),
             **self.credentials.handlers(),
             **self.snapshots.handlers(),
             **self.mirror.handlers(),
@@ -244,6 +267,8 @@ class Leadership:
             **self._timekeeping.handlers(),
             **AccessTimes(shared, self.leases).handlers(),
             **self.usage.handlers(),
+            **self._shards.handlers(),
+            **HoldService(shared, self.leases).handlers(),
             **VolumeService(shared, self.leases, self.access.space).handlers(),
             **QuotaOverview(shared).handlers(),
             **LocksOverview(shared, self.locks, self.lock_table).handlers(),
@@ -292,6 +317,7 @@ class Leadership:
                 nursery.start_soon(self.trash.run)
                 nursery.start_soon(self.feed.job.run)
                 nursery.start_soon(self.audit.job.run)
+                nursery.start_soon(self.erasure.job.run)
                 nursery.start_soon(self.snapshots.run)
                 nursery.start_soon(self.mirror.run)
                 nursery.start_soon(self.access.run)
@@ -312,10 +338,13 @@ class Leadership:
 
     # -- events of chunkservers, passed on to other parts
 
-    def _reported(self, server: int, handles: array[int]) -> None:
+    def _ready(self, server: int) -> None:
         self.resync.server_reported(server)
         self.repair.wake()
         self.packs.wake()
+
+    def _reported(self, server: int, handles: array[int]) -> None:
+        self._ready(server)
         self._replica_audit.reported(server, handles)
 
     def _returned(self, server: int) -> None:

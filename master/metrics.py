@@ -15,6 +15,7 @@ from typing import NoReturn
 from prometheus_client.core import Metric
 
 from dfs.messages.cluster import RepairStatus
+from dfs.messages.erasure import ErasureStatus
 from dfs.messages.mirror import Role
 from dfs.metrics.families import Values, counter, gauge, histogram
 from dfs.metrics.jobs import JobMetrics
@@ -189,6 +190,15 @@ class MasterMetrics:
     # -- known only to the leader
 
     def _services(self, leadership: Leadership) -> Iterator[Metric]:
+        erasures = leadership.erasure.status() or ErasureStatus()
+        yield gauge(
+            "dfs_master_erasures_pending", "Erasures that are not finished.", erasures.pending
+        )
+        about = "Unfinished erasures whose cleaning was due more than a day ago."
+        yield gauge("dfs_master_erasures_late", about, erasures.late)
+        yield gauge(
+            "dfs_master_erasure_oldest_seconds", "Age of the oldest one.", erasures.oldest_s
+        )
         audit, search = leadership.audit.status(), leadership.search.status()
         yield counter("dfs_audit_records", "Records of the audit trail.", audit.last)
         about = "Records that wait for their file."

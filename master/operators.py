@@ -39,6 +39,8 @@ from dfs.messages.cluster import (
     TransferLeadership,
 )
 from dfs.messages.common import Done, Refused
+from dfs.messages.erasure import ErasureStatus
+from dfs.messages.kms import GatewayKeys
 from dfs.messages.mirror import MirrorStatus
 from dfs.messages.search import SearchStatus
 from dfs.rpc import Handlers, Request
@@ -57,6 +59,7 @@ from master.connections import required
 from master.history.snapshots import scheduling
 from master.history.snapshots.summary import summary
 from master.mirror.site import status_of
+from master.shards.status import shard_status
 from master.shared import Shared
 from master.state import clock_jumps, queries, recovery, snapshots
 from master.state.commands import SetMode, StrikeServer
@@ -86,8 +89,11 @@ class Operators:
             None,
         ),
         blocked_volumes: Callable[[], int] = int,
+        gateway_keys: Callable[[], tuple[GatewayKeys, ...]] = tuple,
     ) -> None:
+        self._gateway_keys = gateway_keys
         self._services = services
+        self.erasures: Callable[[], ErasureStatus | None] = lambda: None
         self._blocked_volumes = blocked_volumes
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._cluster, self._limits = shared.config.cluster, shared.limits
@@ -155,11 +161,14 @@ class Operators:
             mirror=self._mirror(),
             audit=audit,
             search=search,
+            erasures=self.erasures(),
             blocked_volumes=self._blocked_volumes(),
+            gateway_keys=self._gateway_keys(),
             fits_bytes=heard.space()[1] if heard else None,
             spare_machines=margins.spare_machines(self._tables, heard, self._limits.chunk_replicas)
             if heard
             else None,
+            shard=shard_status(self._shared),
         )
 
     def _mirror(self) -> MirrorStatus | None:

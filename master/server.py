@@ -17,6 +17,8 @@ from dfs.config import Master
 from dfs.config.key_file import Keyring
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus
+from dfs.messages.erasure import ErasureStatus
+from dfs.messages.kms import GatewayKeys
 from dfs.messages.metadata import Submit, SubmitDone
 from dfs.messages.search import SearchStatus
 from dfs.metrics.monitor import Monitor
@@ -30,6 +32,7 @@ from master.backup.opening import open_store
 from master.check.audit import remove_copy
 from master.chunks.servers import Chunkservers
 from master.credentials.admission import MasterAdmission
+from master.erasure.own_files import OwnFiles
 from master.leadership import Leadership
 from master.leases.dry_run import dry_run
 from master.metrics import MasterMetrics, reasons
@@ -48,7 +51,7 @@ class MasterServer:
 
     def __init__(self, env: Env, config: Master, key: bytes | Keyring) -> None:
         address = config.advertise or config.listen
-        identity = Identity("master", config.id, address)
+        identity = Identity("master", config.id, address, config.shard, config.region)
         endpoint = Endpoint(env, key, identity, config.rpc, config.encrypt)
         store = open_store(env, config)
         self.tables: Tables = store
@@ -60,8 +63,12 @@ class MasterServer:
         self.admission = MasterAdmission(self._shared)
         self._dumps = Dumps(env, self.raft, store, config)
         self._dumps.around = partial(holding_marks, self._shared)
+        self._own_files = OwnFiles(self._shared, self._dumps)
         of_leader = self._chunkservers, self._level_awaits, self._pack_status, self._services
-        self._operators = Operators(self._shared, *of_leader, self._blocked_volumes)
+        self._operators = Operators(
+            self._shared, *of_leader, self._blocked_volumes, self._gateway_keys
+        )
+        self._operators.erasures = self._erasure_status
         metrics = MasterMetrics(self._shared, lambda: self.leadership)
         self._monitor = Monitor(
             env,
@@ -82,8 +89,14 @@ class MasterServer:
     def _pack_status(self) -> PackStatus | None:
         return None if self.leadership is None else self.leadership.packs.status()
 
+    def _erasure_status(self) -> ErasureStatus | None:
+        return None if self.leadership is None else self.leadership.erasure.status()
+
     def _blocked_volumes(self) -> int:
         return 0 if self.leadership is None else self.leadership.access.space.blocked_count()
+
+    def _gateway_keys(self) -> tuple[GatewayKeys, ...]:
+        return () if self.leadership is None else self.leadership.gateway_keys.recent()
 
     def _services(self) -> tuple[AuditStatus | None, SearchStatus | None]:
         if self.leadership is None:
@@ -96,6 +109,7 @@ class MasterServer:
         own = {
             **self.raft.handlers(),
             **self._dumps.handlers(),
+            **self._own_files.handlers(),
             **self._operators.handlers(),
             **key_handlers(self._shared.endpoint),
             **load_handlers(self._shared.endpoint),
@@ -141,6 +155,7 @@ class MasterServer:
             address: str = await self._nursery.start(listening)
             await self._nursery.start(self.raft.run)
             self._nursery.start_soon(self._dumps.run)
+            self._nursery.start_soon(self._own_files.job.run)
             log.info("%s: serving on %s", env.name, address)
             task_status.started(address)
             await stop.wait()

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 import trio
 
 from dfs.config import Master, MasterLimits
+from dfs.errors import Failure
 from dfs.rpc import Endpoint
 from dfs.runtime import Env
 from master.meter import MasterMeter
@@ -43,6 +44,11 @@ class Shared:
     def may_change_chunks(self) -> bool:
         """Whether the chunk map can be relied on: Raft has its lease, and no recovery runs."""
         return self.raft.may_read() and recovering(self.store) is None
+
+    def exit_if_dispensable(self, unreadable: Failure) -> None:
+        """Leave an unreadable row to other masters, if they have a majority without this one."""
+        if self.raft.is_dispensable():
+            self.env.fatal(f"this master cannot read its own state: {unreadable.message}")
 
     def retention_ns(self) -> int:
         """The time by which kept things expire. A recent clock jump does not count."""

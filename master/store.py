@@ -63,6 +63,8 @@ class Store:
         self._flushing_since = 0.0  # monotonic
         self._copying = trio.Lock()  # the file must not be replaced while it is copied
         self.on_damage: Callable[[Failure], None] = lambda _: None  # when the file cannot be read
+        self.on_flushed: Callable[[WriteBatch], None] | None = None  # while it is rewritten
+        self.replacements = 0  # how often another file has become the store
         self.flushes = 0
         self.flush_timings = Timings()
 
@@ -194,6 +196,8 @@ class Store:
         if len(self._sealed) > 1 or JOURNAL not in self._sealed:
             self._forget_reads()
         self._empty_tables.discard(JOURNAL)
+        if self.on_flushed is not None:
+            self.on_flushed(WriteBatch(dict(self._sealed)))
         self._sealed = {}
         self.flushes += 1
 
@@ -246,8 +250,28 @@ class Store:
         assert not self._sealed, "no flush may be in progress"
         async with self._copying:
             self._active, self._active_bytes = {}, 0
+            self.replacements += 1
             await env.run_blocking(partial(self._key_value.replace_with, path), "raft")
             self._forget_reads()
+
+    # -- rewriting (`master.store_rewriting`)
+
+    async def durable_page(self, table: str, start: bytes, length: int) -> list[Pair]:
+        """Return so many pairs from `start` on, as they are on disk."""
+        async with self._copying:
+            return list(islice(self._key_value.scan(table, start), length))
+
+    @property
+    def is_copied(self) -> bool:
+        return self._copying.locked()
+
+    def swap(self, path: str) -> None:
+        """Replace the file by one with the same rows. Pending writes stay. Blocks."""
+        assert not self._sealed, "no flush may be in progress"
+        assert not self.is_copied, "the file must not be replaced while it is copied"
+        self.replacements += 1
+        self._key_value.replace_with(path)
+        self._forget_reads()
 
     def used_bytes(self) -> int:
         return self._key_value.used_bytes()

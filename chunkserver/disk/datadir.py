@@ -9,7 +9,7 @@
     DIR/quarantine/            files that cannot be used, kept for operators; see `quarantine`
     DIR/scrub.json             the progress of the scrub; see `scrub.state`
     DIR/damaged                blocks that are known to be damaged; see `scrub.damage_file`
-    DIR/masters, DIR/lineage, DIR/cluster
+    DIR/masters, DIR/lineage, DIR/cluster, DIR/shard
                                what the server knows of its masters, see `masters`
     DIR/epoch                  "dfsepoch 1 ", a number that rises, a newline; 0 without the file:
                                it identifies an old copy of the directory, see `epochs`

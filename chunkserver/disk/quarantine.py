@@ -20,7 +20,7 @@ import itertools
 import json
 import logging
 import re
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from contextlib import closing
 from dataclasses import dataclass
 
@@ -170,6 +170,17 @@ class Quarantine:
         except (ValueError, KeyError, TypeError):
             return 0, "(its note cannot be read)"
         return 0, "(its note is of another format)"
+
+    def handles(self) -> list[int]:
+        return [kept.handle for kept in self._all()]
+
+    def remove_chunks(self, handles: Container[int]) -> None:
+        """Delete the files of these chunks, which no longer exist."""
+        gone = [kept for kept in self._all() if kept.handle in handles]
+        for kept in gone:
+            self._remove(kept)
+        if gone:
+            self._env.disk.sync_directory(self.path)
 
     def clear(self) -> tuple[int, int]:
         """Delete everything, as an operator has ordered. Returns the number of files and bytes."""

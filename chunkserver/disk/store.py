@@ -38,6 +38,7 @@ from chunkserver.disk.format import Header, block_bits, block_count
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.open_replicas import OpenReplicas
 from chunkserver.disk.replica import Replica
+from chunkserver.masters import RememberedMasters
 from chunkserver.meter import StoreMeter
 from dfs.chunk.checksums import piece_checksums
 from dfs.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION, number_of
@@ -63,6 +64,7 @@ class Store:
     def __init__(self, env: Env, config: Chunkserver, address: str) -> None:
         self._env, self._limits, self._address = env, config.limits, address
         self._cluster, self._server = config.cluster, config.id
+        self._shard = config.shard
         self._accepts_empty = config.accept_empty_disks
         self.turns, self.meter = ChunkQueues(), StoreMeter()
         self.directories = [DataDir(env, p, config.limits, address) for p in config.data_dirs]
@@ -76,6 +78,7 @@ class Store:
         self._spares: dict[int, list[DataDir]] = {}
         self._unreported: dict[int, None] = {}  # replicas that the leader does not know of yet
         self.has_unreported = trio.Event()  # set when there are some; replaced when they are taken
+        self.is_reporting = False  # whether a full report pauses between its pages
         # The states of the disks that were reported.
         self._reported_states = {d.path: DiskState.WORKS for d in self.directories}
         self.client_bytes = 0  # read and written for clients since the start
@@ -100,6 +103,10 @@ class Store:
         """Claim these directories (`DataDir.claim`), and read their replicas. Raises as `start`."""
         claimed = []
         for directory in directories:
+            remembered = RememberedMasters(self._env, (directory.path,))
+            await self._env.run_blocking(
+                partial(remembered.check_shard, self._shard), directory.path
+            )
             claim = partial(directory.claim, self._cluster, self._server, if_empty=if_empty)
             if await self._env.run_blocking(claim, directory.path):
                 claimed.append(directory)
@@ -220,6 +227,17 @@ class Store:
                 is_cut=e.generation == CUT_GENERATION,
             )
             for e in found
+        ]
+
+    def troubled(self) -> list[int]:
+        """Return the replicas that are not in order, as far as this server can tell."""
+        damaged = self.damage.known()
+        return [
+            handle
+            for handle, entry in self._index.items()
+            if entry.state is not ReplicaState.SETTLED
+            or handle in damaged
+            or entry.directory.state != DiskState.WORKS
         ]
 
     def joining(self) -> list[int]:
@@ -452,6 +470,11 @@ class Store:
         self._unreported.update(dict.fromkeys(handles))
         if self._unreported:
             self.has_unreported.set()
+
+    def note_behind(self, handle: int) -> None:
+        """A client knows a newer version. A new leader must not learn that only hours later."""
+        if self.is_reporting:
+            self._queue_reports((handle,))
 
     def take_unreported(self) -> list[int]:
         """Return the replicas that were created, or whose disk has failed, since the last call."""

@@ -158,6 +158,7 @@ class PackReader:
                 found[key] = item
                 if self._ahead_bytes:
                     self.cache.put(("item", key), item._replace(data=bytes(data)), len(data))
+        self._storage.key(index.key_digest)  # if it has gone meanwhile, nothing may be cached
         return found
 
     async def _run(self, place: Place, index: Index, first: int, stop: int) -> list[memoryview]:

@@ -101,6 +101,8 @@ class PackService:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.storage.run)
             nursery.start_soon(self.busy.run)
+            for job in self.storage.wrapped_keys.jobs:
+                nursery.start_soon(job.run)
 
     # -- requests of clients and other servers
 

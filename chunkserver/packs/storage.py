@@ -3,7 +3,7 @@
 Both are files in directories of this machine, and are read again every few seconds. Masters learn
 only names, digests, and whether a bucket works.
 
-    keys_dir/NAME.key         64 hexadecimal digits
+    keys_dir/NAME.key         64 hexadecimal digits, or a wrapped key (`dfs.kms.wrapped`)
     buckets_dir/NAME.toml     `bucket.BucketSettings`
 
 In a bucket everything of one cluster has a common prefix:
@@ -24,8 +24,12 @@ from functools import partial
 
 from chunkserver.packs.bucket import Bucket, BucketSettings, parse_settings
 from dfs.chunk.segments import key_digest
-from dfs.config import Chunkserver, text_file
+from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
+from dfs.kms.cache import KeyCache
+from dfs.kms.settings import path_in
+from dfs.kms.wrapped import KEY_BYTES as KEY_BYTES
+from dfs.kms.wrapped import WrappedKey, parse_key_file
 from dfs.messages.classes import BucketState, Storage
 from dfs.runtime import Env
 
@@ -36,7 +40,6 @@ OUTAGE_S = 45.0  # from then on reads fail at once, until a probe reaches the bu
 LABEL = ".label"
 FAILED_S, FAILED_MAX = 30.0, 64  # for how long packs with a failed read are reported, and how many
 _MARKER = b"This prefix has packs of a dfs cluster. Do not change or delete anything in it.\n"
-KEY_BYTES = 32
 
 
 class PackStorage:
@@ -48,19 +51,23 @@ class PackStorage:
         self._keys_dir = config.keys_dir or beside("keys")
         self._buckets_dir = config.buckets_dir or beside("buckets")
         self._keys: dict[bytes, bytes] = {}  # by digest
-        self._names: tuple[tuple[str, bytes], ...] = ()
+        self._names: dict[str, bytes] = {}  # their digests
+        self.wrapped_keys = KeyCache(env, path_in(config))
         self._buckets: dict[str, tuple[BucketSettings, Bucket]] = {}
         self._problems: dict[str, str] = {}  # of every bucket with a file; "" if it works
         self._away_since: dict[str, float] = {}  # by bucket; monotonic
         self._failed: dict[int, float] = {}  # by pack: until when it is reported
         self.born_ns = 0
         self.on_key_removed: Callable[[], None] = lambda: None
+        self.wrapped_keys.on_dropped = lambda: self.on_key_removed()
 
     def report(self) -> Storage:
         buckets = tuple(BucketState(*one) for one in sorted(self._problems.items()))
         now = self._env.clock.monotonic()
         self._failed = {pack: until for pack, until in self._failed.items() if until > now}
-        return Storage(self._config.tier, self._names, buckets, tuple(self._failed))
+        keys = tuple(sorted((self._names | self.wrapped_keys.held()).items()))
+        wrapped = tuple(self.wrapped_keys.states())
+        return Storage(self._config.tier, keys, buckets, tuple(self._failed), wrapped)
 
     def note_failed_read(self, pack: int) -> None:
         """Have the leader check a pack (`master.packs.read_checks`)."""
@@ -69,10 +76,12 @@ class PackStorage:
 
     def key(self, digest: bytes) -> bytes:
         """Return the key with that digest; b"" for none. Raises Failure DISK if it is missing."""
-        if any(digest) and digest not in self._keys:
-            text = f"{self._env.name} lacks the key {digest.hex()[:8]}: put its file back"
-            raise Failure(Code.DISK, f"{text} into {self._keys_dir}", errno=errno.EIO)
-        return self._keys.get(digest, b"")
+        if not any(digest):
+            return b""
+        if key := self._keys.get(digest) or self.wrapped_keys.find(digest):
+            return key
+        text = f"{self._env.name} lacks the key {digest.hex()[:8]}: put its file back"
+        raise Failure(Code.DISK, f"{text} into {self._keys_dir}", errno=errno.EIO)
 
     def bucket(self, name: str) -> Bucket:
         """Raises Failure DISK if this server has no valid settings for it."""
@@ -124,14 +133,14 @@ class PackStorage:
                 bucket.close()
 
     async def load(self) -> None:
-        """Read both directories."""
+        """Read both directories, and unwrap new keys."""
         try:
             keys, buckets = await self._env.run_blocking(self._read_files, "storage")
         except OSError as error:
             log.warning("%s: keys and buckets are not read: %s", self._env.name, error)
             return
-        self._take_keys(keys)
         self._take_buckets(buckets)
+        await self._take_keys(keys)
 
     def _read_files(self) -> tuple[dict[str, bytes], dict[str, bytes]]:
         return self._files(self._keys_dir, ".key"), self._files(self._buckets_dir, ".toml")
@@ -146,18 +155,23 @@ class PackStorage:
                     log.warning("%s: %s/%s: %s", self._env.name, directory, name, error.strerror)
         return found
 
-    def _take_keys(self, files: dict[str, bytes]) -> None:
-        keys = {}
+    async def _take_keys(self, files: dict[str, bytes]) -> None:
+        keys, wrapped = dict[str, bytes](), dict[str, WrappedKey]()
         for name, text in files.items():
-            if key := _parse_key(text):
+            key = parse_key_file(text)
+            if isinstance(key, WrappedKey):
+                wrapped[name] = key
+            elif key:
                 keys[name] = key
             else:
-                warning = "%s: %s/%s.key is no key: a key has 64 hexadecimal digits"
+                warning = "%s: %s/%s.key is no key: a key has 64 hexadecimal digits, or is wrapped"
                 log.warning(warning, self._env.name, self._keys_dir, name)
-        before, self._keys = self._keys, {key_digest(key): key for key in keys.values()}
-        self._names = tuple((name, key_digest(key)) for name, key in keys.items())
-        if any(digest not in self._keys for digest in before):
+        before = {name: self._keys[digest] for name, digest in self._names.items()}
+        self._keys = {key_digest(key): key for key in keys.values()}
+        self._names = {name: key_digest(key) for name, key in keys.items()}
+        if any(key_digest(key) not in self._keys for key in before.values()):
             self.on_key_removed()
+        await self.wrapped_keys.keep(wrapped, plain=before)
 
     def _take_buckets(self, files: dict[str, bytes]) -> None:
         before, problems, self._buckets = self._buckets, {}, {}
@@ -193,12 +207,3 @@ class PackStorage:
                 problem = f"bucket {name} lacks {marker}: it was emptied, or is another one"
         if name in self._problems:
             self._problems[name] = problem
-
-
-def _parse_key(data: bytes) -> bytes:
-    """Return the key in a file as any editor saves it, or b"". White space does not count."""
-    try:
-        key = bytes.fromhex("".join(text_file.decode(data).split()))
-    except ValueError:
-        return b""
-    return key if len(key) == KEY_BYTES else b""

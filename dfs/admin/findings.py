@@ -45,14 +45,20 @@ class Finding:
 
 @dataclass(frozen=True)
 class Health:
-    """The state and the findings, worst first. `is_seen`: a leader has answered."""
+    """The state and the findings, worst first. `is_seen`: a leader has answered.
+
+    With several shards, `is_seen` needs all their leaders. `is_partial`: some shards work.
+    """
 
     state: State
     findings: tuple[Finding, ...]
     is_seen: bool = True
+    is_partial: bool = False
 
     @property
     def meaning(self) -> str:
+        if self.is_partial and self.state is State.UNAVAILABLE:
+            return "the volumes of some shards cannot be read or changed"
         is_known = self.is_seen or self.state is State.UNAVAILABLE
         return self.state.meaning if is_known else "its state cannot be seen from this machine"
 

@@ -5,6 +5,7 @@ It also has the one sentence that both `dfs status` and a refused write say.
 
 from __future__ import annotations
 
+import unicodedata
 from collections.abc import Sequence
 
 _UNITS = ("B", "K", "M", "G", "T", "P", "E")
@@ -26,15 +27,24 @@ def table(rows: Sequence[Sequence[str]], right: frozenset[int] = frozenset()) ->
 
     `right`: right-aligned columns.
     """
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)] if rows else []
+    widths = [max(map(_width, column)) for column in zip(*rows, strict=True)] if rows else []
     return ["  ".join(_aligned(row, widths, right)).rstrip() for row in rows]
 
 
 def _aligned(row: Sequence[str], widths: list[int], right: frozenset[int]) -> list[str]:
-    return [
-        cell.rjust(width) if i in right else cell.ljust(width)
-        for i, (cell, width) in enumerate(zip(row, widths, strict=True))
-    ]
+    cells = []
+    for i, (cell, width) in enumerate(zip(row, widths, strict=True)):
+        blanks = " " * (width - _width(cell))
+        cells.append(blanks + cell if i in right else cell + blanks)
+    return cells
+
+
+def _width(text: str) -> int:
+    """Return the columns on a terminal: two for a Chinese character, none for an accent."""
+    if text.isascii():
+        return len(text)
+    letters = (one for one in text if unicodedata.category(one) not in ("Mn", "Me", "Cf"))
+    return sum(2 if unicodedata.east_asian_width(one) in ("W", "F") else 1 for one in letters)
 
 
 def duration(seconds: float) -> str:

@@ -10,6 +10,7 @@ These functions use only the masters' answers. The cluster has the worst state t
                  with data on it, blocks that match their checksums, free space. Or names or data
                  cannot be written, a server is not who it claims to be, or a schedule does not run.
                  Or a second site is not kept up to date, or the audit trail loses records.
+                 Or a key management service does not unwrap keys.
                  Or the cluster may well work, but its leader does not answer this machine.
     safe         nothing of all that. A cluster without any chunkserver yet is safe, too.
 
@@ -19,7 +20,7 @@ an empty server that may be removed. A dead server or a failed disk without chun
 since the data does not need it.
 
 This module judges chunks and chunkservers; `master_health`, `pack_health`, `mirror_health`,
-`service_health` and `setup_health` judge the rest.
+`kms_health`, `service_health` and `setup_health` judge the rest.
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ from collections.abc import Iterator, Sequence
 
 from dfs.admin import (
     chunkservers,
+    kms_health,
     master_health,
     mirror_health,
     pack_health,
@@ -60,8 +62,10 @@ def judge(answers: Sequence[Answer]) -> Health:
         status, repair = leader.status, leader.repair
         found += master_health.of_leader(answers, status)
         found += [*_repair(leader), *_writing(status, repair), *_chunks(status, repair)]
+        found += kms_health.of_keys(status)
         found += mirror_health.of_site(status.mirror)
         found += [*service_health.of_audit(status.audit), *service_health.of_search(status.search)]
+        found += service_health.of_erasures(status.erasures)
         for server in chunkservers.joined(status, repair):
             found += _server(server, is_stuck=bool(repair and repair.stuck))
     if view is not None:

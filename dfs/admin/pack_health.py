@@ -38,6 +38,7 @@ def of_classes(packs: PackStatus) -> Iterator[Finding]:
         yield Finding(State.SAFE, "NOT_ENCRYPTED", f"class {note.name}: {note.text}")
     for problem in packs.problems:
         code, remedy = _PROBLEMS.get(problem.kind, _PROBLEMS["jobs"])
+        remedy = f"; {problem.remedy}" if problem.remedy else remedy
         if problem.kind == "data":
             state, effect = State.ENDANGERED, "some of its files cannot be read: "
         elif problem.is_unreadable:

@@ -9,11 +9,15 @@ from __future__ import annotations
 
 import errno
 import stat
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from dfs.client.paging import Pages
+from dfs.client.shards import places
 from dfs.client.tree import PAGE_ENTRIES, naming
-from dfs.errors import Failure, os_failure, quoted
+from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.messages.operations import InheritQuota, QuotaState, SetQuota
 from dfs.messages.quotas import GetQuotas, Quotas, QuotaStatus
 
@@ -26,6 +30,9 @@ async def set_quota(session: Operator, path: bytes, size: int | None, files: int
     """Set limits for the directory. None keeps the present value. Raises Failure."""
     inode = await _directory(session, path)
     old = await quota_of(session, inode)
+    if old is None and await places.junctions_below(session.client, inode):
+        text = f"{quoted(path)} has volumes of other shards below it, and a quota ends at its shard"
+        raise Failure(Code.CONFIG, f"{text}: give each of them a quota")
     files_max = (old.files_max if old else 0) if files is None else files
     bytes_max = (old.bytes_max if old else 0) if size is None else size
     is_known = old is not None and old.state == QuotaState.IN_FORCE
@@ -46,19 +53,28 @@ async def remove_quota(session: Operator, path: bytes) -> None:
         await _pass_on(session.client, inode)
 
 
-async def all_quotas(session: Operator) -> list[QuotaStatus]:
-    """Return the quotas of all directories, by path."""
-    pages: Pages[GetQuotas, Quotas] = Pages(
-        session.client.cluster_call,
-        GetQuotas(0),
-        lambda _, page: None if page.ends else GetQuotas(page.quotas[-1].inode),
-    )
-    found = [quota async for page in pages for quota in page.quotas]
+async def all_quotas(
+    session: Operator, on_failure: Callable[[Failure], None] | None = None
+) -> list[QuotaStatus]:
+    """Return the quotas of all directories, by path. `on_failure`: see `Client.clients`."""
+    known, found = await places.Places.of(session.client), []
+    for shard in await session.client.clients(on_failure):
+        pages: Pages[GetQuotas, Quotas] = Pages(
+            shard.cluster_call,
+            GetQuotas(0),
+            lambda _, page: None if page.ends else GetQuotas(page.quotas[-1].inode),
+        )
+        found += [
+            replace(quota, path=await known.path(shard, quota.path, quota.inode))
+            async for page in pages
+            for quota in page.quotas
+        ]
     return sorted(found, key=lambda quota: quota.path)
 
 
 async def quota_of(session: Operator, inode: int) -> QuotaStatus | None:
-    page = await session.client.cluster_call(GetQuotas(inode - 1), Quotas)
+    shard = await session.client.client_of(inode)
+    page = await shard.cluster_call(GetQuotas(inode - 1), Quotas)
     return next((quota for quota in page.quotas if quota.inode == inode), None)
 
 

@@ -1,4 +1,4 @@
-"""Judges the audit trail and the search processes, for `dfs.admin.health`."""
+"""Judges the audit trail, the search processes and erasures, for `dfs.admin.health`."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dfs.admin.findings import Finding, State
 from dfs.admin.formatting import counted
 from dfs.messages.audit import QUEUE_MAX, AuditStatus
+from dfs.messages.erasure import ErasureStatus
 from dfs.messages.search import SearchStatus
 
 
@@ -29,3 +30,13 @@ def of_search(status: SearchStatus | None) -> Iterator[Finding]:
         if report.problem:
             text = f"the search process {report.address} does not index: {report.problem}"
             yield Finding(State.SAFE, "SEARCH_STOPPED", text)
+
+
+def of_erasures(status: ErasureStatus | None) -> Iterator[Finding]:
+    """No data is at risk, so these are notes."""
+    if status and status.late:
+        text = f"{counted(status.late, 'erasure')} should be finished: {status.problem}"
+        yield Finding(State.SAFE, "ERASURE_LATE", text)
+    elif status and status.pending:
+        text = f"{counted(status.pending, 'erasure')} not finished yet: see `dfs erasure`"
+        yield Finding(State.SAFE, "ERASURE_PENDING", text)

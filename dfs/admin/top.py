@@ -12,6 +12,8 @@ from dataclasses import dataclass
 import trio
 from msgspec.structs import replace
 
+from dfs.admin.credentials import volume_paths
+from dfs.admin.operator import Operator
 from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
@@ -73,23 +75,38 @@ class Top:
 
 async def take_sample(client: Client) -> Sample:
     """Ask all servers at the same time. Raises Failure if no master answers."""
-    status: ClusterStatus = await client.cluster_call(GetClusterStatus())
+    silent: list[Failure] = []
+    statuses = {
+        shard: await shard.cluster_call(GetClusterStatus(), ClusterStatus)
+        for shard in await client.clients(silent.append)
+    }
     sample = Sample(client.shared.env.clock.monotonic(), {}, {})
+    if silent:
+        sample.problems["some shards"] = "; ".join(failure.message for failure in silent)
 
-    async def ask(server: str, address: str) -> None:
+    async def ask(shard: Client, server: str, address: str) -> None:
+        server += f" of shard {shard.shard}" * (len(client.shards) > 1)
         try:
-            received = await client.shared.pool.call(address, GetLoad(), timeout_s=ASK_S)
+            received = await shard.shared.pool.call(address, GetLoad(), timeout_s=ASK_S)
             sample.loads[server] = received.message.clients
         except Failure as failure:
             is_old = failure.code is Code.BAD_MESSAGE
             sample.problems[server] = "it is older than dfs 0.12.0" if is_old else failure.message
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(ask, f"master {status.leader}", status.leader_address)
-        for server in status.servers:
-            if server.alive:
-                nursery.start_soon(ask, f"chunkserver {server.id}", server.address)
+        for shard, status in statuses.items():
+            nursery.start_soon(ask, shard, f"master {status.leader}", status.leader_address)
+            for server in status.servers:
+                if server.alive:
+                    nursery.start_soon(ask, shard, f"chunkserver {server.id}", server.address)
     return sample
+
+
+async def name_new_volumes(session: Operator, sample: Sample, paths: dict[int, str]) -> None:
+    """Add to `paths` if the sample has a volume that it lacks."""
+    volumes = (load.volume for loads in sample.loads.values() for load in loads)
+    if new := {inode: f"inode {inode}" for inode in volumes if inode and inode not in paths}:
+        paths.update(new | await volume_paths(session))
 
 
 def between(

@@ -3,13 +3,23 @@
 from __future__ import annotations
 
 import statistics
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
 
 from dfs.admin.formatting import counted, human_bytes
 from dfs.admin.volumes import must_have_level
+from dfs.client.shards.places import Places
 from dfs.errors import quoted
-from dfs.messages.usage import AGES_DAYS, GetUsage, SpaceSample, UsageGroup, UsageProgress
+from dfs.messages.usage import (
+    AGES_DAYS,
+    GetUsage,
+    SpaceSample,
+    UsageCount,
+    UsageGroup,
+    UsageProgress,
+)
 
 if TYPE_CHECKING:
     from dfs.client import Client
@@ -18,6 +28,7 @@ DAY_NS = 86_400 * 10**9
 TREND_DAYS = 14  # whole weeks, so that weekends do not tilt the line
 TREND_DAYS_MIN = 0.25
 HORIZON_DAYS = 3650
+_AMOUNTS = ("files", "size_bytes", "trash_bytes", "snapshot_bytes")
 
 
 class Forecast(NamedTuple):
@@ -45,6 +56,36 @@ async def fresh(client: Client, on_progress: Callable[[UsageProgress], None]) ->
         on_progress(answer)
 
 
+async def summed(client: Client, counts: Mapping[Client, UsageCount]) -> UsageCount:
+    """Add up the counts of several shards. Volumes get their paths, and classes go by name."""
+    places, volumes = await Places.of(client), []
+    for shard, count in counts.items():
+        volumes += [
+            replace(one, name=await places.path(shard, one.name, one.key)) for one in count.volumes
+        ]
+    each = counts.values()
+    return UsageCount(
+        began_ns=min(count.began_ns for count in each),
+        volumes=_added(volumes),
+        owners=_added(one for count in each for one in count.owners),
+        classes=_added((one for count in each for one in count.classes), by_name=True),
+        ages=tuple(
+            sorted(_added(one for count in each for one in count.ages), key=lambda g: g.key)
+        ),
+    )
+
+
+def _added(groups: Iterable[UsageGroup], *, by_name: bool = False) -> tuple[UsageGroup, ...]:
+    """Return one group for each key or name, the largest first."""
+    found: dict[object, UsageGroup] = {}
+    for one in groups:
+        which = one.name if by_name else one.key
+        if (so_far := found.get(which)) is not None:
+            one = replace(so_far, **{f: getattr(so_far, f) + getattr(one, f) for f in _AMOUNTS})
+        found[which] = one
+    return tuple(sorted(found.values(), key=lambda one: -one.size_bytes))
+
+
 def forecast(samples: Sequence[SpaceSample]) -> Forecast | None:
     """Return None if the samples cover too short a time."""
     now = samples[-1]
@@ -57,10 +98,10 @@ def forecast(samples: Sequence[SpaceSample]) -> Forecast | None:
     return Forecast(slope, free_bytes / slope if slope * HORIZON_DAYS > free_bytes else None)
 
 
-def outlook(samples: Sequence[SpaceSample]) -> str:
+def outlook(samples: Sequence[SpaceSample], size: Callable[[int], str] = human_bytes) -> str:
     """Return the used space and the forecast in words."""
     now, trend = samples[-1], forecast(samples)
-    used = f"{human_bytes(now.used_bytes)} of {human_bytes(now.total_bytes)} are used."
+    used = f"{size(now.used_bytes)} of {size(now.total_bytes)} are used."
     if trend is None:
         return f"{used} A forecast needs samples of {24 * TREND_DAYS_MIN:.0f} hours."
     if trend.days_left is None:
@@ -68,7 +109,7 @@ def outlook(samples: Sequence[SpaceSample]) -> str:
     when = (
         f"in {counted(round(trend.days_left), 'day')}" if trend.days_left >= 1 else "within a day"
     )
-    return f"{used} At {human_bytes(trend.bytes_per_day)} a day the disks are full {when}."
+    return f"{used} At {size(trend.bytes_per_day)} a day the disks are full {when}."
 
 
 def volume_label(group: UsageGroup) -> str:
@@ -77,8 +118,11 @@ def volume_label(group: UsageGroup) -> str:
     return quoted(group.name) if group.name else f"inode {group.key}"
 
 
-def owner_label(group: UsageGroup) -> str:
-    return f"uid {group.key}" if group.key >= 0 else "(all others)"
+def owner_label(group: UsageGroup, names: Mapping[int, str]) -> str:
+    """`names` are those of the accounts, by uid."""
+    if group.key < 0:
+        return "(all others)"
+    return names.get(group.key, f"uid {group.key}" if group.key else "root")
 
 
 def class_label(group: UsageGroup) -> str:

@@ -11,17 +11,27 @@ import errno
 import stat
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple
 
-from dfs.admin import quota_trees
+from msgspec.structs import replace
+
+from dfs.admin import junctions, placement, quota_trees, shards
 from dfs.admin.formatting import counted
 from dfs.client.paging import Pages, entries_of
+from dfs.client.shards import moves
+from dfs.client.shards.clients import naming_shard
+from dfs.client.shards.moves import Stage
+from dfs.client.shards.places import Places, volume_roots
 from dfs.client.snapshots import has_level
-from dfs.client.tree import join, naming
-from dfs.errors import Code, Failure, ignoring, quoted
+from dfs.client.tree import Place, base_name, join, naming
+from dfs.errors import Code, Failure, ignoring, os_failure, quoted
+from dfs.messages.common import Attributes
 from dfs.messages.operations import MakeDirectory, SetAttributes
+from dfs.messages.shards import BindVolume
 from dfs.messages.volumes import GetVolumes, SetVolume, Volumes, VolumeStatus, VolumeStep
 from dfs.namespace.rights import check_volume_place
+from dfs.namespace.shard_inodes import shard_of
 from dfs.upgrade.levels import LEVELS, TENANTS
 
 if TYPE_CHECKING:
@@ -29,7 +39,19 @@ if TYPE_CHECKING:
     from dfs.client import Client
 
 LINKS_SHOWN = 10
+PRIVATE = 0o700
 OnEntry = Callable[[], object]
+
+
+class Terms(NamedTuple):
+    """The arguments of `create` that say how a volume shall be."""
+
+    size: int | None = None
+    files: int | None = None
+    retained: int | None = None
+    owner: tuple[int, int] | None = None
+    region: str | None = None
+    on_entry: OnEntry = lambda: None
 
 
 async def create(
@@ -41,20 +63,108 @@ async def create(
     retained: int | None = None,
     owner: tuple[int, int] | None = None,
     on_entry: OnEntry = lambda: None,
+    shard: int | None = None,
+    region: str | None = None,
 ) -> int:
-    """Make a new or existing directory a volume, or change its limits. Returns its inode."""
+    """Make a new or existing directory a volume, or change its limits. Returns its inode.
+
+    `region` binds it to one; "" ends that, and None leaves it as it is.
+    """
     await must_have_level(session.client, "volumes")
+    _must_be_root(session)
+    existing = await session.tree.find_or_none(path)
+    if existing is None:
+        above = await _nearest_directory(session, path)
+        placed = await placement.choose(session.client, above, path, shard=shard, region=region)
+        is_elsewhere, region = placed.shard != shard_of(above.inode), placed.region or None
+    else:
+        check_volume_place(existing.inode)
+        if not stat.S_ISDIR(existing.mode):
+            raise os_failure(errno.ENOTDIR, quoted(path))
+        placement.must_stay(path, shard_of(existing.inode), shard, "it exists already")
+        if region is None and await find(session.client, existing.inode) is None:
+            above = await session.client.lookup(existing.inode, b"..")
+            region = await placement.spread_of(session.client, above.inode) or None
+        await placement.must_be_in(await session.client.client_of(existing.inode), region or "")
+        is_elsewhere = False
+
+    terms = Terms(size, files, retained, owner, region, on_entry)
+    if is_elsewhere:
+        return await create_in(session, path, placed.shard, terms)
+    await _make_directories(session, path, junctions.MODE)
+    return await set_up(session, path, terms)
+
+
+async def set_up(session: Operator, path: bytes, terms: Terms) -> int:
+    """Make the directory at that path a volume. Returns its inode."""
+    await quota_trees.set_quota(session, path, terms.size, terms.files)
+    inode = await prepare(session, path, retained=terms.retained, on_entry=terms.on_entry)
+    if terms.region is not None:
+        await shards.must_have_level(session.client)
+        await session.client.cluster_call(BindVolume(inode, terms.region))
+    if terms.owner is not None:
+        uid, gid = terms.owner
+        await session.client.perform(SetAttributes(inode, session.caller, uid=uid, gid=gid))
+    return inode
+
+
+async def create_in(
+    session: Operator, path: bytes, number: int, terms: Terms, mode: int = junctions.MODE
+) -> int:
+    """Make a new volume in another shard. If a step is refused, the root is removed again."""
+    shard = await session.client.client_in(number)
+    await _make_directories(session, _above(path), PRIVATE)
+    place = await session.tree.place(path)
+    with naming_shard(shard):
+        own_path, root = await junctions.make_root(session, shard, place, mode)
+    try:
+        await set_up(junctions.InShard(shard, session.caller), own_path, terms)
+        await junctions.attach(session, place, root)
+    except Failure as failure:
+        if failure.code in (Code.ERRNO, Code.CONFIG):  # otherwise the junction may exist
+            with suppress(Failure):
+                await junctions.remove_root(shard, root, session.caller)
+        raise
+    return root
+
+
+async def attach(session: Operator, root: int, path: bytes) -> None:
+    """Have a new name lead to a volume that has no junction."""
+    _must_be_root(session)
+    shard = await session.client.client_of(root)
+    names = await junctions.detached(session.client, shard) if shard.shard else {}
+    if root not in names:
+        raise Failure(Code.CONFIG, f"{root} is no detached volume: `dfs volume list` shows them")
+    await _make_directories(session, _above(path), PRIVATE)
+    await junctions.attach(session, await session.tree.place(path), root)
+    if not shard.shared.sessions.serves_until_ns:  # its creation may have ended early
+        await create(junctions.InShard(shard, session.caller), b"/" + names[root])
+
+
+async def detach(session: Operator, path: bytes) -> int:
+    """Remove a volume's junction, and return its root. Its shard need not answer."""
+    place = await session.tree.place(path)
+    root = await junctions.root_at(session, place)
+    if not root:
+        raise Failure(Code.CONFIG, f"{quoted(path)} is no volume of another shard than 0")
+    await junctions.detach(session, place, root)
+    return root
+
+
+def _must_be_root(session: Operator) -> None:
     if session.caller.uid != 0:
         raise Failure(Code.ERRNO, "only root makes volumes", errno=errno.EPERM)
-    await _make_directories(session, path, 0o755)
-    check_volume_place((await session.tree.find(path)).inode)
-    await quota_trees.set_quota(session, path, size, files)
-    inode = await prepare(session, path, retained=retained, on_entry=on_entry)
-    if owner is not None:
-        await session.client.perform(
-            SetAttributes(inode, session.caller, uid=owner[0], gid=owner[1])
-        )
-    return inode
+
+
+async def _nearest_directory(session: Operator, path: bytes) -> Attributes:
+    """Return the last directory on the path that exists."""
+    while (found := await session.tree.find_or_none(path := _above(path))) is None:
+        pass
+    return found
+
+
+def _above(path: bytes) -> bytes:
+    return path.rstrip(b"/").rpartition(b"/")[0]
 
 
 async def prepare(
@@ -77,29 +187,72 @@ async def prepare(
 
 
 async def remove(session: Operator, path: bytes) -> None:
-    """Make a volume a directory with a quota again. Its files stay."""
+    """Make a volume a directory with a quota again. Its files stay.
+
+    Behind a junction there can only be a volume. So such a one must be empty, and goes altogether.
+    """
     await must_have_level(session.client, "volumes")
+    if base_name(path) not in (b"", b".", b".."):
+        place = await session.tree.place(path)
+        if root := await junctions.root_at(session, place):
+            await remove_with_junction(session, place, root)
+            return
     inode = (await session.tree.find(path)).inode
     if await find(session.client, inode) is None:
         raise Failure(Code.CONFIG, f"{quoted(path)} is no volume: `dfs volume list` shows all")
     await session.client.cluster_call(SetVolume(inode, VolumeStep.REMOVE))
 
 
-async def listed(client: Client) -> list[VolumeStatus]:
-    """Return all volumes, by path."""
+async def must_have_no_credentials(client: Client, root: int) -> None:
+    if (known := await find(client, root)) is not None and known.credentials:
+        text = f"the volume has credentials: revoke {', '.join(known.credentials)} first"
+        raise Failure(Code.CONFIG, text, errno=errno.EBUSY)
+
+
+async def remove_with_junction(session: Operator, place: Place, root: int) -> None:
+    _must_be_root(session)
+    shard = await session.client.client_of(root)
+    await must_have_no_credentials(shard, root)
+    if root not in (await volume_roots(shard)).values():
+        for move in await moves.listed(session.client):
+            if move.target == root and move.stage is not Stage.DISCARDED:
+                text = f"{quoted(place.path)} is lost here, but its move has left an old copy"
+                raise Failure(Code.CONFIG, f"{text}: `dfs volume move --abort` brings that back")
+    try:
+        await junctions.remove_root(shard, root, session.caller)
+    except Failure as failure:
+        if failure.errno != errno.ENOTEMPTY:
+            raise
+        text = f"{quoted(place.path)} is in shard {shard.shard}, where files need a volume"
+        raise Failure(
+            Code.CONFIG, f"{text}: move or remove them first", errno=failure.errno
+        ) from None
+    await junctions.detach(session, place, root)
+
+
+async def listed(
+    client: Client, on_failure: Callable[[Failure], None] | None = None
+) -> list[VolumeStatus]:
+    """Return all volumes, by path. `on_failure`: see `Client.clients`."""
     if not await has_level(client, TENANTS):
         return []
-    pages: Pages[GetVolumes, Volumes] = Pages(
-        client.cluster_call,
-        GetVolumes(),
-        lambda _, page: None if page.ends else GetVolumes(page.volumes[-1].inode),
-    )
-    found = [volume async for page in pages for volume in page.volumes]
+    known, found = await Places.of(client), []
+    for shard in await client.clients(on_failure):
+        pages: Pages[GetVolumes, Volumes] = Pages(
+            shard.cluster_call,
+            GetVolumes(),
+            lambda _, page: None if page.ends else GetVolumes(page.volumes[-1].inode),
+        )
+        found += [
+            replace(volume, path=await known.path(shard, volume.path, volume.inode))
+            async for page in pages
+            for volume in page.volumes
+        ]
     return sorted(found, key=lambda volume: volume.path)
 
 
 async def find(client: Client, inode: int) -> VolumeStatus | None:
-    page: Volumes = await client.cluster_call(GetVolumes(inode - 1))
+    page: Volumes = await (await client.client_of(inode)).cluster_call(GetVolumes(inode - 1))
     return next((volume for volume in page.volumes if volume.inode == inode), None)
 
 
@@ -113,7 +266,7 @@ async def _make_directories(session: Operator, path: bytes, mode: int) -> None:
     """Missing directories above a volume are private, since its clients may act as any user."""
     if await session.tree.find_or_none(path) is not None:
         return
-    await _make_directories(session, path.rstrip(b"/").rpartition(b"/")[0], 0o700)
+    await _make_directories(session, _above(path), PRIVATE)
     place = await session.tree.place(path)
     with naming(path):
         await session.client.perform(MakeDirectory(place.parent, place.name, mode, session.caller))

@@ -2,6 +2,8 @@
 
 Strangers can cause refusals without end, and would fill the queue. So only `REFUSALS_PER_S` of them
 are sent, and the next one says how many were left out.
+
+An event goes to the shard of its file. If that is away, shard 0 records it without a path.
 """
 
 from __future__ import annotations
@@ -9,11 +11,17 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
+from itertools import groupby
+
+from msgspec.structs import replace
 
 from dfs.client import Client
 from dfs.client.origin import Origin, current, working_for
+from dfs.client.shards.isolation import unless_away
 from dfs.errors import Failure
 from dfs.messages.audit import EVENTS_MAX, Event, RecordEvents
+from dfs.namespace.shard_inodes import shard_of
 
 log = logging.getLogger(__name__)
 
@@ -61,13 +69,21 @@ class EventSender:
             if action in REFUSALS and self._left_out:
                 detail, self._left_out = f"{detail}; {self._left_out} more are not recorded", 0
             events.append(Event(origin.uid, action, origin.address, inode, name, detail))
+        for shard, neighbours in groupby(events, lambda one: shard_of(one.inode)):
+            own = list(neighbours)
+            sending = partial(self._send_to, shard, own)
+            if await unless_away(self._client, own[0].inode, sending, instead=True):
+                await self._send_to(0, [_without_file(one) for one in own])
+
+    async def _send_to(self, shard: int, events: list[Event]) -> None:
         for start in range(0, len(events), EVENTS_MAX):
             some = tuple(events[start : start + EVENTS_MAX])
             try:
-                await self._client.cluster_call(
-                    RecordEvents(self._env.random.token(8), self._via, some)
-                )
+                client = await self._client.client_in(shard)
+                await client.cluster_call(RecordEvents(self._env.random.token(8), self._via, some))
             except Failure as failure:
+                if shard:
+                    raise
                 text = "%s: the audit trail may lack %r: %s"
                 log.warning(text, self._env.name, some, failure.message)
 
@@ -77,3 +93,8 @@ class EventSender:
         self._refusals += 1
         self._left_out += self._refusals > REFUSALS_PER_S
         return self._refusals <= REFUSALS_PER_S
+
+
+def _without_file(event: Event) -> Event:
+    file = f"inode {event.inode} of shard {shard_of(event.inode)}"
+    return replace(event, inode=0, name=b"", detail=f"{file}; {event.detail}".removesuffix("; "))

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import csv
 import io
+from collections import deque
 from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from contextlib import AsyncExitStack, aclosing
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
 import msgspec
@@ -13,6 +15,7 @@ import trio
 
 from dfs.audit import records
 from dfs.audit.files import Entry, TrailFiles
+from dfs.audit.paths import VolumePaths
 from dfs.audit.records import Record
 from dfs.client import Client
 from dfs.errors import Code, Failure, printable
@@ -23,6 +26,9 @@ FOLLOW_S, MOVE_S = 0.5, 30.0
 NEWEST_MAX = 50_000
 CSV_HEAD = "time,user,uid,action,path,to,detail,address,via"
 _FORMULA = ("=", "+", "-", "@")
+
+Pages = AsyncGenerator[list[Record], None]
+OnFailure = Callable[[Failure], None] | None
 
 
 @dataclass(frozen=True)
@@ -64,53 +70,113 @@ async def status_of(
 
 
 async def oldest_first(
-    client: Client, question: Question, *, follows: bool = False
-) -> AsyncGenerator[list[Record], None]:
-    """Yield the records that fit, each once. Other sites' trails come first."""
-    files, status = TrailFiles(client), await status_of(client)
-    done, end = 0, status.last
-    for entry in await files.entries():
-        if entry.trail != status.trail and _may_fit(entry, question):
-            yield question.among((await files.read(entry.name, entry.inode)).lines)
-    while follows or done < end:
-        status = await status_of(client, done)
-        if done < status.moved:
-            own = sorted(
-                (one for one in await files.entries() if one.trail == status.trail), key=_first
-            )
-            for entry, following in zip(
-                own, (*map(_first, own[1:]), status.moved + 1), strict=False
-            ):
-                if (
-                    done < following - 1
-                    and entry.first <= status.moved
-                    and _may_fit(entry, question)
-                ):
-                    lines = (await files.read(entry.name, entry.inode)).lines
-                    yield [one for one in question.among(lines) if one.number > done]
-        yield question.among(status.lines)
-        done = max(done, status.moved) + len(status.lines)
-        if not status.lines:
-            if not follows:
-                return
+    client: Client, question: Question, *, follows: bool = False, on_failure: OnFailure = None
+) -> Pages:
+    """Yield the records that fit, each once. Other sites' trails come first.
+
+    Those of several shards are merged by their times. `on_failure`: see `Client.clients`.
+    """
+    trails = [_Trail(client, shard, question) for shard in await client.clients(on_failure)]
+    pending = [[trail.of_other_sites() for trail in trails], [trail.unread() for trail in trails]]
+    while pending:
+        async with aclosing(_merged(pending.pop(0), _time_ns)) as pages:
+            async for page in pages:
+                yield page
+        if follows and not pending:
             await client.shared.env.clock.sleep(FOLLOW_S)
+            pending.append([trail.unread() for trail in trails])
 
 
-async def newest_first(client: Client, question: Question) -> AsyncGenerator[list[Record], None]:
+async def newest_first(client: Client, question: Question, on_failure: OnFailure = None) -> Pages:
     """Yield the records that fit, as far as they exist now. `NEWEST_MAX` of them are sure."""
-    files, status, waiting = TrailFiles(client), await status_of(client), list[Record]()
-    done, moved, end = status.moved, status.moved, status.last
-    while done < end:
-        status = await status_of(client, done)
-        if status.moved > done:  # the leader has moved them meanwhile
-            waiting, moved = [], status.moved
-        waiting = [*waiting, *question.among(status.lines)][-NEWEST_MAX:]
-        done = max(done, status.moved) + len(status.lines) if status.lines else end
-    yield waiting[::-1]
-    for entry in reversed(await files.entries()):
-        if (entry.trail != status.trail or entry.first <= moved) and _may_fit(entry, question):
-            yield question.among((await files.read(entry.name, entry.inode)).lines)[::-1]
-            await trio.lowlevel.checkpoint()
+    trails = [_Trail(client, shard, question) for shard in await client.clients(on_failure)]
+    streams = [trail.newest_first() for trail in trails]
+    async with aclosing(_merged(streams, lambda one: -one.time_ns)) as pages:
+        async for page in pages:
+            yield page
+
+
+class _Trail:
+    """The records of one shard that fit a question. `whole` is a client of all shards."""
+
+    def __init__(self, whole: Client, shard: Client, question: Question) -> None:
+        self._client, self._files, self._question = shard, TrailFiles(shard), question
+        self._paths = VolumePaths(whole, shard)
+        self._done = 0  # the last record that `unread` has read
+
+    async def _among(self, lines: Iterable[bytes]) -> list[Record]:
+        found = await self._paths.of(replace(self._question, path="").among(lines))
+        return [one for one in found if self._question.fits(one)]
+
+    async def _in(self, entry: Entry) -> list[Record]:
+        if not _may_fit(entry, self._question):
+            return []
+        return await self._among((await self._files.read(entry.name, entry.inode)).lines)
+
+    async def of_other_sites(self) -> Pages:
+        trail = (await status_of(self._client)).trail
+        for entry in await self._files.entries():
+            if entry.trail != trail:
+                yield await self._in(entry)
+
+    async def unread(self) -> Pages:
+        """Yield the records of this site that have come since the last call."""
+        status = await status_of(self._client, self._done)
+        end = status.last
+        self._paths.forget()
+        while self._done < end:
+            done = self._done
+            for entry in await self._files_after(done, status):
+                yield [one for one in await self._in(entry) if one.number > done]
+            yield await self._among(status.lines)
+            self._done = max(done, status.moved) + len(status.lines)
+            if not status.lines or self._done >= end:
+                return
+            status = await status_of(self._client, self._done)
+
+    async def _files_after(self, done: int, status: AuditStatus) -> list[Entry]:
+        if done >= status.moved:
+            return []
+        entries = await self._files.entries()
+        own = sorted((one for one in entries if one.trail == status.trail), key=_first)
+        ends = *map(_first, own[1:]), status.moved + 1
+        pairs = zip(own, ends, strict=False)
+        return [one for one, end in pairs if done < end - 1 and one.first <= status.moved]
+
+    async def newest_first(self) -> Pages:
+        status, waiting = await status_of(self._client), list[Record]()
+        done, moved, end = status.moved, status.moved, status.last
+        while done < end:
+            status = await status_of(self._client, done)
+            if status.moved > done:  # the leader has moved them meanwhile
+                waiting, moved = [], status.moved
+            waiting = [*waiting, *await self._among(status.lines)][-NEWEST_MAX:]
+            done = max(done, status.moved) + len(status.lines) if status.lines else end
+        yield waiting[::-1]
+        for entry in reversed(await self._files.entries()):
+            if entry.trail != status.trail or entry.first <= moved:
+                yield (await self._in(entry))[::-1]
+                await trio.lowlevel.checkpoint()
+
+
+async def _merged(streams: list[Pages], key: Callable[[Record], int]) -> Pages:
+    """Merge streams, and close them. Each keeps its own order, even if a clock has stepped back."""
+    async with AsyncExitStack() as stack:
+        heads = {await stack.enter_async_context(aclosing(one)): deque[Record]() for one in streams}
+        while heads:
+            for stream, head in list(heads.items()):
+                while not head and (page := await anext(stream, None)) is not None:
+                    head += page
+                if not head:
+                    del heads[stream]
+            merged = list[Record]()
+            while heads and all(heads.values()):
+                merged.append(min(heads.values(), key=lambda head: key(head[0])).popleft())
+            yield merged
+
+
+def _time_ns(one: Record) -> int:
+    return one.time_ns
 
 
 def _first(entry: Entry) -> int:
@@ -129,10 +195,25 @@ class Verdict:
     problems: list[str] = field(default_factory=list)
     digests: list[str] = field(default_factory=list)
     last: str = ""
+    lasts: dict[int, str] = field(default_factory=dict)  # by shard
 
 
 async def verify(client: Client) -> Verdict:
-    """Have all records moved into files, and check these against each other and the masters."""
+    """Have all records moved into files, and check these against each other and the masters.
+
+    Each shard has a chain of its own. `last` is that of the first one.
+    """
+    whole, *others = [await _verify(shard) for shard in await client.clients()]
+    whole.lasts[client.shards[0]] = whole.last
+    for shard, own in zip(client.shards[1:], others, strict=True):
+        whole.records += own.records
+        whole.problems += (f"shard {shard}: {problem}" for problem in own.problems)
+        whole.digests += own.digests
+        whole.lasts[shard] = own.last
+    return whole
+
+
+async def _verify(client: Client) -> Verdict:
     status, clock, verdict = await status_of(client, moves=True), client.shared.env.clock, Verdict()
     with clock.move_on_after(MOVE_S):
         end = status.last

@@ -9,7 +9,8 @@ ACTIONS = (
     *("hide", "link", "symlink", "chmod", "chown", "chattr", "touch", "acl", "xattr", "quota"),
     *("class", "restore", "purge", "read", "share", "share-change", "unshare", "comment"),
     *("login", "login-failed", "logout", "password", "password-request", "second-factor"),
-    *("token", "provider", "refused", "bucket", "command", "admin", "gap"),
+    *("token", "provider", "refused", "bucket", "command", "admin", "erase", "gap"),
+    "volume-move",
 )
 
 
@@ -17,7 +18,8 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """`uid` has done it; through a share, with the rights of `as_uid`. `via` names the client.
 
     `to` is the new path of a rename or a link. `address` is that of a gateway's user, and
-    `link` the id of the public link that a visitor has used.
+    `link` the id of the public link that a visitor has used. `shard` is not stored: each shard has
+    its own trail and numbers.
     """
 
     number: int
@@ -31,6 +33,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     via: str = ""
     as_uid: int | None = None
     link: str = ""
+    shard: int = 0
 
     @property
     def source(self) -> str:

@@ -54,6 +54,11 @@ def write_left_s(token: bytes, now_ns: int) -> int:
     return int.from_bytes(token[1:_MAC_AT]) - now_ns // 10**9
 
 
+def issued_s(token: bytes) -> int:
+    """Return when a write token was made."""
+    return int.from_bytes(token[1:_MAC_AT]) - WRITE_S
+
+
 def needs_renewal(token: bytes, now_ns: Callable[[], int]) -> bool:
     """Whether this is a write token in the second half of its life."""
     return token.startswith(_WRITE) and write_left_s(token, now_ns()) < WRITE_S / 2

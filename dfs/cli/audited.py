@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from dfs.crypt import marks
 from dfs.errors import Failure
 
 if TYPE_CHECKING:
@@ -23,7 +24,8 @@ ASK_S = 1.0
 _CHANGING = re.compile(
     r"(s3 \w+|web share|user( provider)?|node|disk|clock|session|quota|snapshot|mirror|class|scrub"
     r"|master|meta|audit|search|web mail) (?!list|status|run|diff|export|show|find|check|dumps)\w+"
-    r"|volume (create|remove)|web links|trash (empty|keep)"
+    r"|kms (?!status)\w+"
+    r"|(volume|shard) (?!list)\w+|web links|trash (empty|keep)"
     r"|credential (?!list)\w+"
 )
 _SECRET = ("secret", "password", "token")
@@ -50,7 +52,9 @@ def is_audited(context: click.Context) -> bool:
 
 
 def _text(value: object) -> str:
-    return os.fsdecode(value) if isinstance(value, bytes) else str(value)
+    """No plain name of an encrypted folder may reach the cluster, even in a command that fails."""
+    text = os.fsdecode(value) if isinstance(value, bytes) else str(value)
+    return f"{marks.SCHEME}…" if marks.is_meant(text) else text
 
 
 def _line(context: click.Context) -> str:

@@ -28,6 +28,7 @@ from dfs.cli.target import CommandSession, Target, cluster_options, default_conf
 from dfs.client.disk_cache import writing
 from dfs.client.disk_cache.file import CacheFile
 from dfs.client.disk_cache.format import FILE_NAME, Header
+from dfs.client.disk_cache.updater import Updater
 from dfs.client.snapshots import has_level
 from dfs.client.tree import naming, require
 from dfs.errors import Code, Failure, first_failure
@@ -160,9 +161,10 @@ class _Warming:
         if not await has_level(self._session.client, SPEED):
             text = f"nothing is cached until all servers run dfs {LEVELS[SPEED].release} or newer"
             raise Failure(Code.CONFIG, f"{text}: see `dfs status`")
-        self._updater.warming_since_ms = self._session.env.clock.wall_ns() // 10**6
+        for updater in self._updaters():
+            updater.warming_since_ms = self._session.env.clock.wall_ns() // 10**6
         self._updater.start()
-        await self._wait_for(self._updater.flush)
+        await self._wait_for(Updater.flush)
         try:
             async with trio.open_nursery() as nursery:
                 for start in starts:
@@ -175,8 +177,13 @@ class _Warming:
         except* Failure as group:
             failure = first_failure(group)
         else:
-            return await self._wait_for(self._updater.flush)
+            return await self._wait_for(Updater.flush)
         raise failure
+
+    def _updaters(self) -> list[Updater]:
+        """Return that of each shard. They have one meter."""
+        caches = (client.shared.disk_cache for client in self._session.client.open_clients())
+        return [cache.updater for cache in caches if cache]
 
     def summary(self) -> list[str]:
         files, added = counted(self.outcome.done, "file"), self._updater.meter.stored_bytes
@@ -215,20 +222,21 @@ class _Warming:
                     length_bytes = len(await file.read(offset, READ_BYTES))
                 self._read_bytes += length_bytes
                 self._progress.advance(length_bytes)
-                await self._wait_for(self._updater.until_room)
+                await self._wait_for(Updater.until_room)
         finally:
             await file.close()
         self.outcome.succeed()
 
-    async def _wait_for(self, wait: Callable[[], Awaitable[None]]) -> None:
+    async def _wait_for(self, wait: Callable[[Updater], Awaitable[None]]) -> None:
         """Wait for the cache's disk. Raises if anything was not stored."""
         settings = self._session.settings
         with self._session.env.clock.move_on_after(settings.limits.retry_for_s) as scope:
-            await wait()
+            for updater in self._updaters():
+                await wait(updater)
         if scope.cancelled_caught:
             text = f"cache_dir {settings.cache_dir}: its disk hangs, or a process keeps it locked"
-        elif self._updater.problem:
-            text = self._updater.problem
+        elif problems := [updater.problem for updater in self._updaters() if updater.problem]:
+            text = problems[0]
         elif self._updater.meter.skipped_bytes:
             text = (
                 f"the cache is full after {human_bytes(self._updater.meter.used_bytes)}: raise"

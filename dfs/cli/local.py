@@ -14,6 +14,7 @@ import trio
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
+from dfs.layout import LAST_SHARD
 from dfs.local import down, report
 from dfs.local.layout import MOUNT, Root, default_root
 from dfs.local.report import Row
@@ -65,6 +66,11 @@ def _tiers(
 @click.option("--masters", type=click.IntRange(1, MASTERS_MAX), help="At the first start; 3.")
 @click.option(
     "--chunkservers", type=click.IntRange(1, CHUNKSERVERS_MAX), help="3; more may follow later."
+)
+@click.option(
+    "--shards",
+    type=click.IntRange(1, LAST_SHARD + 1),
+    help="1; more may follow later. Each has that many masters and chunkservers.",
 )
 @click.option(
     "--tier",
@@ -141,7 +147,8 @@ def _run(work: Callable[[Env], Awaitable[R]]) -> R:
 
 def _greet(root: Root, state: State) -> None:
     """Print what is running now, and how to use it."""
-    output.line(f"{state.masters} masters and {state.chunkservers} chunkservers run.")
+    shards = f" in shard 0, one of {state.shards} shards" * (state.shards > 1)
+    output.line(f"{state.masters} masters and {state.chunkservers} chunkservers run{shards}.")
     for directory in state.mounts.values():
         output.line(f"mounted at {directory}")
     if state.s3:
@@ -193,5 +200,6 @@ def _table(rows: list[Row]) -> list[str]:
         name = "mounted" if row.role == MOUNT else "leader" if row.leader else "running"
         pid, state = str(row.pid or "-"), name if row.alive else "NOT RUNNING"
         metrics = f"http://{row.metrics}/metrics" if row.metrics else ""
-        made.append([f"{row.role}-{row.id}", pid, row.address, state, metrics])
+        shard = f"shard-{row.shard}/" * bool(row.shard)
+        made.append([f"{shard}{row.role}-{row.id}", pid, row.address, state, metrics])
     return output.table(made, right=frozenset({1}))

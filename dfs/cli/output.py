@@ -11,8 +11,9 @@ import datetime
 import json
 import os
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any
 
 import click
@@ -25,6 +26,7 @@ from dfs.errors import printable, text_of
 from dfs.library.records import kind as kind
 
 STANDARD = "standard output"  # its name in error messages
+_REWORD = ContextVar[Callable[[str], str]]("reword", default=str)
 
 
 def open_missing() -> None:
@@ -91,16 +93,26 @@ def _fields(message: Any) -> object:
     return message.hex() if isinstance(message, bytes) else msgspec.structs.asdict(message)
 
 
+@contextmanager
+def rewording(reword: Callable[[str], str]) -> Iterator[None]:
+    """A context in which errors and remarks pass through a function, as to decrypt their paths."""
+    token = _REWORD.set(reword)
+    try:
+        yield
+    finally:
+        _REWORD.reset(token)
+
+
 def complain(text: str) -> None:
     """Print an error to standard error, as one line `dfs: ...`."""
-    one_line = " ".join(text.split("\n"))
+    one_line = " ".join(_REWORD.get()(text).split("\n"))
     sys.stderr.write(f"dfs: {printable(one_line)}\n")
     sys.stderr.flush()
 
 
 def remark(text: str) -> None:
     """Print a line to standard error that is no error: progress or a warning."""
-    sys.stderr.write(f"{printable(text)}\n")
+    sys.stderr.write(f"{printable(_REWORD.get()(text))}\n")
     sys.stderr.flush()
 
 

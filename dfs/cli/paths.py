@@ -2,6 +2,7 @@
 
     relative, in a mount          from the working directory, as for any other program
     with a mount point in front   what is there on that mount
+    crypt://NAME/PATH             in that encrypted folder (`dfs.cli.encrypted_session`)
     otherwise                     from the cluster's root
 
 If the cluster itself has a directory with the mount point's path, an absolute path means that one:
@@ -20,7 +21,8 @@ from contextlib import suppress
 from typing import Any, Literal
 
 from dfs.cli.output import remark
-from dfs.cli.target import FileSession, WebSession
+from dfs.cli.target import EncryptedSession, FileSession, PlainSession, WebSession
+from dfs.crypt import marks
 from dfs.daemon.mountinfo import Mounted, mount_table, source_of
 from dfs.errors import Code, Failure, printable
 from dfs.library.trees import find_or_none
@@ -34,6 +36,10 @@ LINKS_MAX = 40
 
 async def in_cluster(session: FileSession, text: str, use: Use = "plain") -> bytes:
     """Return the cluster's path for an argument. Raises Failure."""
+    if isinstance(session, EncryptedSession):
+        return os.fsencode(text)
+    if marks.is_meant(text):
+        raise _refusal("this command cannot use crypt://: give what `dfs crypt path` prints for it")
     mounts = _mounts()
     here = _working_directory()
     is_inside = _mount_of(here, mounts) is not None
@@ -143,7 +149,7 @@ def _about(mount: Mounted) -> dict[str, Any]:
 
 
 async def _is_literal(
-    session: FileSession,
+    session: PlainSession,
     text: str,
     found: tuple[Mounted, str, list[str]],
     use: Use,
@@ -167,7 +173,7 @@ async def _is_literal(
     return is_there
 
 
-async def _is_in_trash(session: FileSession, path: bytes) -> bool:
+async def _is_in_trash(session: PlainSession, path: bytes) -> bool:
     if isinstance(session, WebSession):
         return any(one.how != "snapshot" for one in await session.fs.versions(path))
     from dfs.client.trash import TrashCan
@@ -175,7 +181,7 @@ async def _is_in_trash(session: FileSession, path: bytes) -> bool:
     return bool(await TrashCan(session.client, session.caller).versions(path))
 
 
-async def _must_be_ours(session: FileSession, mount: Mounted, text: str) -> None:
+async def _must_be_ours(session: PlainSession, mount: Mounted, text: str) -> None:
     about = _about(mount)
     if isinstance(session, WebSession):
         born_ns, is_named_alike = session.fs.born_ns, False
@@ -184,7 +190,8 @@ async def _must_be_ours(session: FileSession, mount: Mounted, text: str) -> None
         is_named_alike = mount.source == source_of(session.settings.cluster)
     if about.get("born_ns") == born_ns or (is_named_alike and not about.get("born_ns")):
         return
-    raise _refusal(f"{text} is on a mount of another cluster: name that one with --config FILE")
+    text += " is on a mount of another cluster or volume"
+    raise _refusal(f"{text}: name that mount's configuration with --config FILE")
 
 
 def _refusal(text: str) -> Failure:

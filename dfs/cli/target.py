@@ -5,10 +5,15 @@ up` in its default directory. File commands can use a web gateway instead (`dfs.
 A command's work is an async function of a `CommandSession`; `Target.run` reads the configuration,
 opens a session and returns the exit code that the work returns. A command that has nothing to check
 before it connects is that function itself, with the decorator `in_session`.
+
+Such a session reaches all shards, and `shard_filter` adds `--shard` to limit it to one. A command
+about servers talks to one shard alone, also while shard 0 has no leader: `shard_options`,
+`in_shard`. With `each_shard_options` and `in_each_shard` it runs for each, unless one is given.
 """
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import errno
 import functools
@@ -21,10 +26,12 @@ import click
 
 from dfs import config
 from dfs.cli import audited
-from dfs.cli.exits import Exit
+from dfs.cli.exits import Exit, exit_for_answers
 from dfs.cli.numbers import Seconds
-from dfs.cli.output import remark
-from dfs.errors import Code, Failure
+from dfs.cli.output import complain, line, remark
+from dfs.crypt import marks
+from dfs.errors import Code, Failure, ignoring
+from dfs.layout import LAST_SHARD
 from dfs.library import location
 from dfs.library.access import Access, acting_user, current_umask
 from dfs.library.location import MACHINE_CONFIG as MACHINE_CONFIG
@@ -32,12 +39,16 @@ from dfs.library.location import default_config as default_config
 
 if TYPE_CHECKING:
     from dfs.library.cluster import ClusterBackend
+    from dfs.library.encrypted import EncryptedBackend
     from dfs.library.web import WebBackend
+    from dfs.messages.shards import Shards
     from dfs.runtime import Env
 
 P = ParamSpec("P")
 R = TypeVar("R")
 PATIENCE_S = 15.0  # many times the duration of a failover, but no longer than a user would wait
+ASK_S = 3.0  # for a master to say which shards there are
+SHARD = click.IntRange(0, LAST_SHARD)
 WITHOUT_KEY = (
     "this command needs the cluster's key. Without it, earlier files are in .snapshots on a mount,"
     " and in the trash of the web gateway"
@@ -64,7 +75,20 @@ class WebSession:
     fs: WebBackend
 
 
-FileSession = CommandSession | WebSession
+PlainSession = CommandSession | WebSession
+
+
+@dataclass(frozen=True)
+class EncryptedSession:
+    """What a file command has for `crypt://NAME`. `plain` sees only the ciphertext."""
+
+    env: Env
+    fs: EncryptedBackend
+    plain: PlainSession
+
+
+FileSession = PlainSession | EncryptedSession
+Work = Callable[Concatenate[CommandSession, P], Awaitable[int | None]]
 
 
 @dataclass(frozen=True)
@@ -73,6 +97,10 @@ class Target:
 
     config_path: str | None
     timeout_s: float
+    shard: int | None = None  # as given by `--shard`
+    is_direct: bool = False  # it talks to one shard alone, and does not follow junctions
+    # The shards beside shard 0, once a session has learnt of them.
+    seen: list[Shards] = dataclasses.field(default_factory=list, compare=False)
 
     def settings(self, **instead: str | None) -> config.Client:
         """Return the cluster's client configuration, as `config.load` does.
@@ -81,7 +109,30 @@ class Target:
         """
         found = config.load(config.Client, self.config_path or default_config(), **instead)
         limits = dataclasses.replace(found.limits, retry_for_s=self.timeout_s)
-        return dataclasses.replace(found, limits=limits)
+        found = dataclasses.replace(found, limits=limits)
+        if not self.is_direct or self.shard in (None, found.shard):
+            return found
+        import trio
+
+        from dfs.admin import shards
+        from dfs.runtime.real import RealEnv
+
+        _quiet_logs()
+        return trio.run(shards.find, RealEnv("cli"), found, self.shard, min(ASK_S, self.timeout_s))
+
+    def other_shards(self) -> list[int]:
+        """Return the shards that shard 0 knows of; none if that cannot be found out."""
+        import trio
+
+        from dfs.admin import shards
+        from dfs.client.masters.direct_queries import cluster_view
+        from dfs.runtime.real import RealEnv
+
+        if not self.seen:
+            with contextlib.suppress(Failure):
+                asked = RealEnv("cli"), self.settings(), min(ASK_S, self.timeout_s)
+                self.seen.append(shards.others_in(trio.run(cluster_view, *asked)))
+        return [shard.number for known in self.seen[-1:] for shard in known.shards]
 
     @property
     def is_gateway(self) -> bool:
@@ -90,13 +141,25 @@ class Target:
             not self.config_path and location.gateway_url()
         )
 
-    def run_on_files(self, work: Callable[[FileSession], Awaitable[R]]) -> R:
-        """Like `run`, but through the environment's gateway if no cluster is configured."""
+    def run_on_files(self, work: Callable[[FileSession], Awaitable[R]], *paths: str) -> R:
+        """Like `run`, but through the environment's gateway if no cluster is configured.
+
+        `paths` are the arguments for the cluster. They may be in an encrypted folder.
+        """
+        if any(map(marks.is_meant, paths)):
+            from dfs.cli import encrypted_session
+
+            return encrypted_session.run(self, work, paths)
         if not self.is_gateway:
             return self.run(work)
+        return self.run_at(location.locate(self.config_path), work)
+
+    def run_at(self, found: location.Location, work: Callable[[PlainSession], Awaitable[R]]) -> R:
+        """Like `run`, at this cluster or gateway instead of the chosen one."""
+        if not found.url:
+            return dataclasses.replace(self, config_path=found.config).run(work)
         import trio
 
-        found = location.locate(self.config_path)
         return trio.run(_on_gateway, found, self.timeout_s, work)
 
     def run(self, work: Callable[[CommandSession], Awaitable[R]]) -> R:
@@ -109,11 +172,14 @@ class Target:
 
         _quiet_logs()
         try:
-            return trio.run(_on_cluster, RealEnv("cli"), self.settings(), work)
+            return trio.run(_on_cluster, RealEnv("cli"), self.settings(), work, self)
         except Failure as failure:
             if failure.code is Code.CONFIG and failure.message.endswith(os.strerror(errno.EACCES)):
                 raise Failure(Code.CONFIG, f"{failure.message}; {WITHOUT_KEY}") from None
             raise
+
+
+Command = Callable[Concatenate[Target, P], int | None]
 
 
 def _quiet_logs() -> None:
@@ -125,14 +191,22 @@ def _quiet_logs() -> None:
 
 
 async def _on_cluster(
-    env: Env, settings: config.Client, work: Callable[[CommandSession], Awaitable[R]]
+    env: Env,
+    settings: config.Client,
+    work: Callable[[CommandSession], Awaitable[R]],
+    target: Target | None = None,
 ) -> R:
     from dfs.client import open_client
+    from dfs.client.shards.router import open_router
     from dfs.client.tree import Tree
 
-    caller = acting_user()
+    caller, target = acting_user(), target or Target(None, PATIENCE_S)
     description = f"dfs command line, pid {os.getpid()}"
-    async with open_client(env, settings, description, sync=False) as client:
+    opening = open_client if target.is_direct else open_router
+    async with opening(env, settings, description, sync=False) as client:
+        target.seen.append(client.shared.sessions.shards)
+        if target.shard is not None:
+            client.narrow(target.shard)
         caller = client.act_for(caller)
         tree = Tree(client, caller)
         if client.shared.sessions.other_cluster:
@@ -143,7 +217,7 @@ async def _on_cluster(
 
 
 async def _on_gateway(
-    found: location.Location, timeout_s: float, work: Callable[[FileSession], Awaitable[R]]
+    found: location.Location, timeout_s: float, work: Callable[[PlainSession], Awaitable[R]]
 ) -> R:
     from dfs.cli.portable_env import PortableEnv
     from dfs.library.web import open_web
@@ -157,9 +231,10 @@ def cluster_options(command: Callable[Concatenate[Target, P], R]) -> Callable[P,
 
     @click.pass_context
     def with_target(ctx: click.Context, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        target = Target(ctx.meta[_CONFIG], ctx.meta[_TIMEOUT])
+        target = Target(ctx.meta[_CONFIG], ctx.meta[_TIMEOUT], ctx.meta.get(_SHARD))
         if audited.is_audited(ctx) and not target.is_gateway:
-            audited.record(ctx, target.settings())
+            with ignoring(Code.CONFIG):  # a command that needs the configuration reports this
+                audited.record(ctx, target.settings())
         return command(target, *args, **kwargs)
 
     named = functools.update_wrapper(with_target, command)
@@ -169,18 +244,77 @@ def cluster_options(command: Callable[Concatenate[Target, P], R]) -> Callable[P,
 
 
 def in_session(
-    work: Callable[Concatenate[CommandSession, P], Awaitable[int | None]],
+    work: Work[P],
 ) -> Callable[P, int]:
     """Decorator: like `cluster_options`, but with an open session. The result None is success."""
+    return cluster_options(_with_session(work))
 
+
+def _with_session(work: Work[P]) -> Callable[Concatenate[Target, P], int]:
     @functools.wraps(work)
     def command(target: Target, /, *args: P.args, **kwargs: P.kwargs) -> int:
         return target.run(lambda session: work(session, *args, **kwargs)) or Exit.OK
 
-    return cluster_options(command)
+    return command
 
 
-_CONFIG, _TIMEOUT = "dfs.config", "dfs.timeout"  # keys of click's Context.meta
+# -- shards
+
+
+def shard_options(command: Command[P], *, repeats: bool = False) -> Callable[P, int]:
+    """Decorator: like `cluster_options`, for one shard. Without `--shard` that is shard 0."""
+
+    @functools.wraps(command)
+    def directly(target: Target, /, *args: P.args, **kwargs: P.kwargs) -> int:
+        target = dataclasses.replace(target, is_direct=True)
+        exit_code = command(target, *args, **kwargs) or Exit.OK
+        others = target.other_shards() if target.shard is None and not kwargs.get("offline") else []
+        if others and (not repeats or kwargs.get("as_json")):
+            remark(f"note: this was shard 0 of {len(others) + 1}; --shard names another")
+            return exit_code
+        for shard in others:
+            line(f"\nshard {shard}:")
+            try:
+                found = command(dataclasses.replace(target, shard=shard), *args, **kwargs)
+            except Failure as failure:
+                complain(failure.message)
+                found = Exit.PARTIAL
+            exit_code = exit_code or found or Exit.OK
+        return exit_code
+
+    return shard_filter(cluster_options(directly))
+
+
+def each_shard_options(command: Command[P]) -> Callable[P, int]:
+    """Decorator: like `shard_options`, but by default the command runs for each shard in turn."""
+    return shard_options(command, repeats=True)
+
+
+def in_shard(work: Work[P]) -> Callable[P, int]:
+    """Decorator: like `shard_options`, but with an open session."""
+    return shard_options(_with_session(work))
+
+
+def in_each_shard(work: Work[P]) -> Callable[P, int]:
+    """Decorator: like `each_shard_options`, but with an open session."""
+    return each_shard_options(_with_session(work))
+
+
+class SilentShards:
+    """The shards that a listing has to do without. Each gets a line."""
+
+    def __init__(self, session: CommandSession) -> None:
+        self._asked, self._count = len(session.client.shards), 0
+
+    def add(self, failure: Failure) -> None:
+        complain(failure.message)
+        self._count += 1
+
+    def exit_code(self) -> Exit:
+        return exit_for_answers(self._count, self._asked)
+
+
+_CONFIG, _TIMEOUT, _SHARD = "dfs.config", "dfs.timeout", "dfs.shard"  # keys of click's Context.meta
 
 
 def _remember(key: str) -> Callable[[click.Context, click.Parameter, object], object]:
@@ -198,6 +332,14 @@ _config_option = click.option(
     expose_value=False,
     callback=_remember(_CONFIG),
     help="client.toml of the cluster (or DFS_CONFIG).",
+)
+shard_filter = click.option(
+    "--shard",
+    type=SHARD,
+    metavar="N",
+    expose_value=False,
+    callback=_remember(_SHARD),
+    help="In a cluster of several shards: only this one.",
 )
 _timeout_option = click.option(
     "--timeout",

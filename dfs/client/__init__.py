@@ -8,6 +8,7 @@ bounds of `dfs.config.ClientLimits`. Leaves to its users: kernel caches, umask, 
 the permission checks of lookups and opens.
 
 `prefetch` reads ahead across files, and `disk_cache` keeps blocks on the client's own disk.
+`shards` joins the clients of several shards.
 """
 
 from dfs.client.client import Client, open_client

@@ -8,9 +8,9 @@ from __future__ import annotations
 from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING, NamedTuple
 
+from dfs.client.chunks.holes import next_chunks
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.common import ROOT
-from dfs.messages.metadata import CHUNKS_MAX
 
 if TYPE_CHECKING:
     from dfs.client import Client, OpenFile
@@ -48,10 +48,12 @@ async def changed_ranges(client: Client, old: int, new: int) -> Delta:
 
 async def _other_chunks(client: Client, old: int, new: int, size_bytes: int) -> list[int]:
     """The first chunk always counts if it has no handle, since the masters may have its bytes."""
+    await client.commit()
     sides = dict[int, object](), dict[int, object]()
     for inode, side in zip((old, new), sides, strict=True):
-        for first in range(0, -(-size_bytes // CHUNK_BYTES), CHUNKS_MAX):
-            found = await client.chunk_map(inode, first, CHUNKS_MAX)
+        index = 0
+        while index * CHUNK_BYTES < size_bytes:
+            found, index = await next_chunks((await client.client_of(inode)).shared, inode, index)
             for one in found.chunks:
                 length = min(CHUNK_BYTES, found.size_bytes - one.index * CHUNK_BYTES)
                 side[one.index] = one.handle, one.cut_bytes, length

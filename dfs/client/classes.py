@@ -11,6 +11,8 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
+from msgspec.structs import replace
+
 from dfs.client import snapshots
 from dfs.client.client import Client
 from dfs.errors import Code, Failure, ignoring
@@ -26,14 +28,17 @@ from dfs.messages.classes import (
     StorageClass,
     Unapplied,
 )
-from dfs.messages.common import Credentials
+from dfs.messages.common import Attributes, Credentials
 from dfs.messages.metadata import Answer, ClassSet
 from dfs.messages.operations import Operation, SetClass
+from dfs.namespace.shard_inodes import shard_of
+from dfs.namespace.storage_classes import key_of
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import AT_REST
 
 AGAIN_S = 0.25
 STUCK_S = 60.0  # without progress, while jobs fail
+_AMOUNTS = ("plain_bytes", "waiting_bytes", "packed_bytes", "stored_bytes", "dead_bytes", "packs")
 _FREEZING = re.compile(rb"class-apply-[0-9a-f]{8}")
 
 Progress = Callable[[Remaining], None]
@@ -55,6 +60,62 @@ async def names(client: Client) -> dict[int, str]:
     """Return the names of the classes by number; none in a cluster that has no classes yet."""
     found = (await listed(client)).classes if await snapshots.has_level(client, AT_REST) else ()
     return {one.number: one.name for one in found}
+
+
+class Names:
+    """Finds the names of files' classes. Each shard is asked once."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._known: dict[int, dict[int, str]] = {}
+
+    async def of(self, file: Attributes) -> str | None:
+        """Return None in a cluster that has no classes yet."""
+        shard = await self._client.client_of(file.inode)
+        if shard.shard not in self._known:
+            self._known[shard.shard] = await names(shard)
+        known = self._known[shard.shard]
+        return known.get(file.storage_class, str(file.storage_class)) if known else None
+
+
+async def number_in(client: Client, like: Attributes, shard: int) -> int:
+    """Return the number that the inode's class has in that shard. Each numbers its own."""
+    return await translated(client, like.storage_class, shard_of(like.inode), shard)
+
+
+async def translated(client: Client, number: int, source: int, shard: int) -> int:
+    """Like `number_in`, for a class with that number in the shard `source`."""
+    if client.first_client is client or source == shard:
+        return number
+    name = (await names(await client.client_in(source)))[number]
+    return await number_of(await client.client_in(shard), name)
+
+
+async def protection_in(client: Client, like: Attributes, shard: int) -> int:
+    """Like `number_in` for a class that has a key; 0 for any other."""
+    return await number_in(client, like, shard) if key_of(like.storage_class) else 0
+
+
+async def number_of(client: Client, name: str) -> int:
+    """Return the number of a class in the client's shard. Raises Failure(CONFIG)."""
+    for number, known in (await names(client)).items():
+        if known.lower() == name.lower():
+            return number
+    raise Failure(Code.CONFIG, f"shard {client.shard} lacks the class {name}: run `dfs shard sync`")
+
+
+async def summed(client: Client) -> Classes:
+    """Like `available` with counts. What all shards hold is added up by the classes' names."""
+    first, *others = [await available(one, counts=True) for one in await client.clients()]
+    uses = {one.name.lower(): use for one, use in zip(first.classes, first.uses, strict=True)}
+    for known in others:
+        for one, use in zip(known.classes, known.uses, strict=True):
+            if (so_far := uses.get(one.name.lower())) is not None:
+                sums = {field: getattr(so_far, field) + getattr(use, field) for field in _AMOUNTS}
+                uses[one.name.lower()] = replace(
+                    so_far, problem=so_far.problem or use.problem, **sums
+                )
+    return replace(first, uses=tuple(uses.values()))
 
 
 async def define(

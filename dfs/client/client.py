@@ -6,6 +6,7 @@ sync are repeated without end. `Files`, the base class, tracks the open files.
 
 from __future__ import annotations
 
+import dataclasses
 import errno
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -22,11 +23,12 @@ from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.open_file import OpenFile
 from dfs.client.files import Files
-from dfs.client.masters.session import ClientSession, expired
+from dfs.client.masters.session import ClientSession, ShardSteps, Steps, cut_off, expired
 from dfs.client.rights import ClientRights
+from dfs.client.rows.dependent_caches import Caches
 from dfs.client.rows.reader import by_halves
 from dfs.client.snapshot_names import link_target
-from dfs.config.key_file import Keyring, credential_volume
+from dfs.config.key_file import Keyring, credential_masters, credential_volume
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import CONTENTS_MAX_BYTES, ROOT_INODE
 from dfs.messages.chunks import InspectReplica, ReplicaInfo
@@ -53,6 +55,7 @@ from dfs.messages.operations import (
 )
 from dfs.messages.rows import Wanted
 from dfs.namespace import queries, read_only, snapshot_inodes
+from dfs.namespace.shard_inodes import shard_of
 from dfs.rpc import Endpoint, Identity
 from dfs.rpc.codec import Message
 from dfs.runtime import Env
@@ -83,6 +86,104 @@ class Client(Files):
     def rights(self) -> ClientRights | None:
         """The limits of this client's credential; None with the cluster key."""
         return self.shared.leases.rights
+
+    # -- shards. A `dfs.client.shards.router.Router` has several; this client has one.
+
+    @property
+    def shard(self) -> int:
+        """The shard of this client's session."""
+        return self.shared.config.shard
+
+    @property
+    def shards(self) -> tuple[int, ...]:
+        """The shards that a command of the whole cluster concerns."""
+        return (self.shard,)
+
+    @property
+    def first_client(self) -> Client:
+        """The client of `shard` alone. It does not follow junctions."""
+        return self
+
+    def narrow(self, shard: int) -> None:
+        """Have `shards` be only that one from now on. Raises Failure if there is none."""
+        if shard != self.shard:
+            raise no_shard(shard)
+
+    async def clients(self, on_failure: Callable[[Failure], None] | None = None) -> list[Client]:
+        """Return a client for each of `shards`, once all have answered. Raises Failure.
+
+        With `on_failure`, those that do not answer soon are reported to it and left out.
+        """
+        return [self]
+
+    def open_clients(self) -> Iterator[Client]:
+        """Yield the client of each shard that has been used."""
+        yield self
+
+    async def client_in(self, shard: int) -> Client:
+        """Return the client of that shard alone. Raises Failure."""
+        if shard != self.shard:
+            raise no_shard(shard)
+        return self
+
+    async def client_of(self, inode: int) -> Client:
+        """Return the client whose session and leader concern that inode. Raises Failure."""
+        return self
+
+    async def unready_client(self, shard: int) -> Client:
+        """Like `client_in`, without waiting for that shard."""
+        return await self.client_in(shard)
+
+    def known_client(self, inode: int) -> Client:
+        """Like `client_of`, for an inode that has just been used."""
+        return self
+
+    async def in_snapshot(self, root: int, inode: int) -> int:
+        """Return the number that an inode has in the snapshot with that root. Raises Failure."""
+        slot = snapshot_inodes.slot_of(root)
+        return snapshot_inodes.in_slot(slot, snapshot_inodes.present_of(inode))
+
+    def use_caches(self, caches: Caches) -> None:
+        """Have these caches invalidated before rows are given back."""
+        self.shared.leases.caches = caches
+
+    def take_after(self, first: Client) -> None:
+        """Work like the client of shard 0 of the same router, and share its memory."""
+        shared, other = self.shared, first.shared
+        shared.hard, shared.sync, shared.kernel_caches = other.hard, other.sync, other.kernel_caches
+        shared.cache, shared.buffers = other.cache, other.buffers
+        shared.leader.waits_for_landings = other.leader.waits_for_landings
+        shared.sessions.follows_sizes = other.sessions.follows_sizes
+        shared.sessions.patience_s = other.sessions.patience_s
+        shared.leases.held.most_bytes = other.leases.held.most_bytes
+        self.locking.up_to_date = first.locking.up_to_date
+        self.loss_level, self.use.counts = first.loss_level, first.use.counts
+        shared.meter.operations = other.meter.operations
+        if shared.disk_cache and (cache := other.disk_cache):
+            updater = shared.disk_cache.updater  # it stays apart, for its own shard's erasures
+            updater.meter = shared.disk_cache.meter = cache.meter
+            updater.warming_since_ms = cache.updater.warming_since_ms
+
+    def start(self) -> None:
+        """Begin the work in the background."""
+        shared = self.shared
+        for work in (
+            shared.sessions.keep,
+            shared.access_times.run,
+            shared.quotas.run,
+            self.use.run,
+        ):
+            shared.nursery.start_soon(work)
+        if shared.hard and shared.disk_cache:  # a mount reports a wrong directory at its start
+            shared.disk_cache.updater.start()
+
+    async def stop(self) -> None:
+        """Write out what is left, and end the session."""
+        await self.end()
+        if self.shared.disk_cache:
+            await self.shared.disk_cache.updater.end()
+
+    # -- users and time
 
     def act_for(self, caller: Credentials) -> Credentials:
         """Have this client work for one user. Returns as whom its credential lets that user act."""
@@ -203,8 +304,12 @@ class Client(Files):
 
     async def read_link(self, inode: int) -> bytes:
         """The target of a symlink. EINVAL."""
-        target = await self.shared.rows.ask(partial(queries.read_link, inode=inode), Wanted(inode))
+        target = await self.stored_link(inode)
         return await link_target(self, inode, target) if snapshot_inodes.is_link(inode) else target
+
+    async def stored_link(self, inode: int) -> bytes:
+        """The same, but of a link in a list of snapshots only the snapshot's name."""
+        return await self.shared.rows.ask(partial(queries.read_link, inode=inode), Wanted(inode))
 
     async def get_xattr(self, inode: int, name: bytes, caller: Credentials) -> bytes:
         """An extended attribute's value. ENODATA."""
@@ -267,9 +372,7 @@ class Client(Files):
 
     # -- changes
 
-    async def perform(
-        self, operation: Operation, *, session: ClientSession | int | None = None
-    ) -> Answer:
+    async def perform(self, operation: Operation, *, session: Steps | int | None = None) -> Answer:
         """Carry out one change, exactly once over failovers. Raises Failure when refused.
 
         A caller that is cancelled does not know whether the change was made. A change that belongs
@@ -287,6 +390,10 @@ class Client(Files):
             if session not in (0, self.session):
                 raise expired()
             session = self.shared.sessions.current if session else None
+        elif isinstance(session, ShardSteps):
+            if session.are_lost(self.shard, self.shared.meter):
+                raise expired()
+            session = self.shared.sessions.current
         try:
             done = await self._perform_here(operation, session)
             if done is not None:
@@ -357,9 +464,22 @@ class Client(Files):
             return (await self.lookup(directory, name)).inode
         return 0  # the operation itself says what is wrong
 
-    async def commit(self) -> None:
-        """Return when every change of names and attributes is committed. Raises Failure."""
+    async def commit(self, inode: int = 0) -> None:
+        """Return when every change of names and attributes is committed. Raises Failure.
+
+        With an inode, those in its shard are enough.
+        """
         await self.shared.commit()
+
+    def begin_steps(self) -> Steps:
+        """Return the `session` for changes that belong together, and begin now."""
+        return self.shared.sessions.current
+
+    async def commit_steps(self, steps: Steps | None) -> None:
+        """Like `commit`, but it also raises Failure if any of these changes may be lost."""
+        await self.commit()
+        if isinstance(steps, ClientSession) and steps.is_over:
+            raise cut_off()
 
     async def set_attributes(self, operation: SetAttributes) -> Attributes:
         """chmod, chown, utimens and truncate, in order with this client's buffered writes."""
@@ -517,6 +637,12 @@ class Client(Files):
         return self.shared.leases.attributes(answer.inode) or answer
 
 
+def no_shard(number: int) -> Failure:
+    return Failure(
+        Code.CONFIG, f"there is no shard {number}: see `dfs shard list`", errno=errno.EIO
+    )
+
+
 def _is_of_nameless(operation: Operation) -> bool:
     """Whether the operation makes a file without a name, or gives it one.
 
@@ -526,6 +652,14 @@ def _is_of_nameless(operation: Operation) -> bool:
     if type(operation) is Create:
         return operation.nameless
     return type(operation) is MakeLink and operation.first
+
+
+def _for_credential(config: configuration.Client, key: bytes) -> configuration.Client:
+    """A volume's credential is known only in its shard. Its file says where that is."""
+    masters, shard = credential_masters(key), shard_of(credential_volume(key))
+    if not masters or shard == config.shard:
+        return config
+    return dataclasses.replace(config, shard=shard, masters=masters)
 
 
 @asynccontextmanager
@@ -542,6 +676,8 @@ async def open_client(
     kernel_caches: bool = False,
 ) -> AsyncIterator[Client]:
     """Open a session with the cluster and keep it; on exit flush everything and end the session.
+
+    It reaches one shard, and refuses junctions. `dfs.client.shards.router` follows them.
 
     With `sync`, each change is committed before its call returns. Without it, the caller commits
     when it needs to, by `commit` or by fsync of a file. `writes_behind` is an older name for that.
@@ -561,9 +697,9 @@ async def open_client(
     `limits.close_timeout_s`, but their errors are only logged: close files before.
     """
     keyring = Keyring.load(config.key_file)
-    endpoint = Endpoint(
-        env, keyring, Identity("client", 0, ""), config.rpc, config.encrypt, description
-    )
+    config = _for_credential(config, keyring.first)
+    identity = Identity("client", 0, "", config.shard)
+    endpoint = Endpoint(env, keyring, identity, config.rpc, config.encrypt, description)
     try:
         async with trio.open_nursery() as nursery:
             client = Client(env, config, endpoint, nursery, description)
@@ -579,17 +715,11 @@ async def open_client(
                 shared.sessions.patience_s = max(limits.retry_for_s, limits.metadata_timeout_s)
             try:
                 await shared.leader.begin(begin_after_s)
-                for work in (shared.sessions.keep, shared.access_times.run, shared.quotas.run):
-                    nursery.start_soon(work)
-                nursery.start_soon(client.use.run)
-                if hard and shared.disk_cache:  # a mount reports a wrong directory at its start
-                    shared.disk_cache.updater.start()
+                client.start()
                 yield client
             finally:
                 with trio.CancelScope(shield=True):
-                    await client.end()
-                    if shared.disk_cache:
-                        await shared.disk_cache.updater.end()
+                    await client.stop()
                 nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:
         if len(group.exceptions) > 1:

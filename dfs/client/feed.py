@@ -12,6 +12,10 @@ A directory that moves within the top is one name that is gone and one that is n
 comes from outside is reported with all that is below it. A follower that begins at a cursor cannot
 know where a directory came from, and takes it to be from outside, unless the top is the cluster's
 root.
+
+Each shard has its own feed, and its own moment. A follower reads that of shard 0, and those of the
+volumes that it has met. It takes its position in a shard before it looks at anything there. A
+junction stands for its volume's root. A shard that is away fails the round.
 """
 
 from __future__ import annotations
@@ -25,16 +29,21 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from dfs.client.paging import entries_of
+from dfs.client.shards.crossings import stand_in_for
+from dfs.client.shards.volume_index import VolumeIndex
 from dfs.client.tree import join
 from dfs.errors import Code, Failure, ignoring
-from dfs.layout import ROOT_INODE
+from dfs.layout import LAST_SHARD, ROOT_INODE
 from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, ChangedName, GetChanges
+from dfs.namespace.flags import JUNCTION, STAND_IN, check_not_junction
+from dfs.namespace.shard_inodes import shard_of
 
 if TYPE_CHECKING:
     from dfs.client import Client
 
 _CURSOR = re.compile(r"([1-9a-f][0-9a-f]{0,15})-([0-9]{1,18})")
+_POSITION = re.compile(r"(?:([1-9][0-9]?)_)?(0|[1-9a-f][0-9a-f]{0,15})-([0-9]{1,18})")
 _GONE = (errno.ENOENT, errno.ENOTDIR, errno.ESTALE)  # meanwhile; the feed will report it
 
 
@@ -52,9 +61,43 @@ class Cursor(NamedTuple):
         """Raises Failure CONFIG for other text."""
         found = _CURSOR.fullmatch(text)
         if found is None:
-            why = f"{text!r} is no cursor: use one that `dfs changes` has printed"
-            raise Failure(Code.CONFIG, why)
+            raise _no_cursor(text)
         return Cursor(int(found[1], 16), int(found[2]))
+
+
+Positions = dict[int, Cursor]  # in the feeds of several shards
+AWAY = Cursor(0, 0)  # the position of a shard that has not answered
+
+
+def positions_text(positions: Positions) -> str:
+    """Return the cursor of several feeds: `[SHARD_]FEED-NUMBER` for each, with dots between.
+
+    That of shard 0 alone is a `Cursor`.
+    """
+    return ".".join(f"{shard}_{at}" if shard else str(at) for shard, at in positions.items())
+
+
+def positions_in(text: str) -> Positions:
+    """Raises Failure CONFIG for other text."""
+    positions = Positions()
+    for part in text.split("."):
+        found = _POSITION.fullmatch(part)
+        if found is None or int(found[1] or 0) > LAST_SHARD:
+            raise _no_cursor(text)
+        shard, at = int(found[1] or 0), Cursor(int(found[2], 16), int(found[3]))
+        if shard in positions or not (at.feed or (shard and at == AWAY)):
+            raise _no_cursor(text)
+        positions[shard] = at
+    return positions
+
+
+def _of_other_shards() -> Failure:
+    text = "the cursor lacks a shard that has files there: begin without one"
+    return Failure(Code.STALE_VERSION, text)
+
+
+def _no_cursor(text: str) -> Failure:
+    return Failure(Code.CONFIG, f"{text!r} is no cursor: use one that `dfs changes` has printed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,33 +186,42 @@ class Follower:
     """
 
     def __init__(self, client: Client, top: bytes = b"/") -> None:
-        self._client, self._top = client, posixpath.normpath(b"/" + top.lstrip(b"/"))
+        self._client, self._home = client, client.first_client
+        self._top = posixpath.normpath(b"/" + top.lstrip(b"/"))
         self._known = _Known(self._top)
         self._route: list[Name] = []  # the names that lead to the top, as far as they exist
-        self.cursor = Cursor(0, 0)  # all changes up to here are reported
+        self.positions = Positions()  # all changes up to here are reported
+        self._read_to = Positions()
         self._knows_all = True
         # Of this round:
+        self._junctions: dict[Name, None] = {}  # that have got their names
         self._names: dict[Name, int] = {}  # to be reported, with the inodes that they last led to
         self._inodes: dict[int, None] = {}  # to be reported under all their names
         self._displaced: dict[int, None] = {}  # inodes that may have lost their last name
         self._counts: dict[int, int] = {}  # how many names directories have
 
-    async def begin(self, cursor: Cursor | None = None) -> AsyncIterator[Change]:
+    @property
+    def cursor(self) -> Cursor:
+        """The position in the feed of the client's own shard."""
+        return self.positions.get(self._home.shard, AWAY)
+
+    async def begin(self, cursor: Cursor | Positions | None = None) -> AsyncIterator[Change]:
         """Yield all names, or the changes after the cursor. `more` goes on.
 
         Raises STALE_VERSION for a cursor that is too old.
         """
         if cursor is None:
-            answer = await self._client.cluster_call(GetChanges(), Changed)
+            await self._join(self._home.shard)
             await self._find_top()
             await self._complete([_TOP])
-            end = await self._catch_up(Cursor(answer.feed, answer.number))
+            await self._catch_up()
         else:
-            end = await self._catch_up_anew(cursor, walks=False)
+            self._read_to = {self._home.shard: cursor} if isinstance(cursor, Cursor) else {**cursor}
+            await self._catch_up_anew(walks=False)
         for change in self._end_round():
             if cursor or change.attributes:
                 yield change
-        self.cursor = end
+        self.positions = dict(self._read_to)
 
     async def more(self, *, waits: bool = False) -> list[Change]:
         """Return the changes since the last call, if there are any. Raises STALE_VERSION.
@@ -177,9 +229,10 @@ class Follower:
         `waits`: for a moment, if there are none.
         """
         if self._knows_all:
-            self.cursor = await self._catch_up(self.cursor, waits)
+            await self._catch_up(waits)
         else:
-            self.cursor = await self._catch_up_anew(self.cursor, walks=True)
+            await self._catch_up_anew(walks=True)
+        self.positions = dict(self._read_to)
         return self._end_round()
 
     @property
@@ -189,23 +242,40 @@ class Follower:
 
     # -- the feed
 
-    async def _catch_up_anew(self, cursor: Cursor, *, walks: bool) -> Cursor:
+    async def _join(self, shard: int) -> None:
+        """Follow a shard's feed from now on, unless it is followed."""
+        if shard not in self._read_to:
+            now = await (await self._client.client_in(shard)).cluster_call(GetChanges(), Changed)
+            self._read_to[shard] = Cursor(now.feed, now.number)
+
+    async def _catch_up_anew(self, *, walks: bool) -> None:
         """Like `_catch_up`, without knowing where any directory was before."""
         self._known, self._knows_all = _Known(self._top), walks
+        given = dict(self._read_to)
         await self._find_top()
+        volumes = await self._find_volumes()
+        inodes = (*map(self._known.inode, volumes), *(directory for directory, _ in self._route))
+        needed = {self._home.shard, *map(shard_of, inodes)}
+        self._read_to = {shard: at for shard, at in self._read_to.items() if shard in needed}
+        if self._home.shard not in given:
+            raise _of_other_shards()
+        unfollowed = [one for one in volumes if shard_of(self._known.inode(one)) not in given]
         if walks:
             await self._complete([_TOP])
         self._names.clear()
-        cursor = await self._catch_up(cursor)
-        if not self._is_root:
-            self._note_all_below(self._within())
-        return cursor
+        await self._catch_up()
+        self._note_all_below(self._within(self._junctions if self._is_root else self._names))
+        if any(name not in self._names and self._known.path(name) for name in unfollowed):
+            raise _of_other_shards()
 
-    async def _catch_up(self, cursor: Cursor, waits: bool = False) -> Cursor:
-        """Learn the tree as it is at one moment. Returns the cursor of that moment."""
+    async def _catch_up(self, waits: bool = False) -> None:
+        """Learn the tree as it is at one moment in each shard."""
         while True:
-            cursor, is_top_changed, is_located = await self._read(cursor, waits)
-            waits = False
+            is_top_changed, is_located = False, True
+            for shard in list(self._read_to):
+                is_changed, has_paths = await self._read(shard, waits)
+                is_top_changed, is_located = is_top_changed or is_changed, is_located and has_paths
+                waits = False
             if is_top_changed:
                 await self._find_top()
             if not is_located:
@@ -213,32 +283,43 @@ class Follower:
                 await self._complete([_TOP])
                 self._names = noted
             elif not is_top_changed:
-                needs_none = self._is_root and not self._knows_all
-                if needs_none or not await self._complete(self._within()):
-                    return cursor
+                needs_few = self._is_root and not self._knows_all
+                new = self._within(self._junctions if needs_few else self._names)
+                if not await self._complete(new):
+                    return
 
-    async def _read(self, cursor: Cursor, waits: bool) -> tuple[Cursor, bool, bool]:
-        """Read the feed to its end.
+    async def _read(self, shard: int, waits: bool) -> tuple[bool, bool]:
+        """Read a shard's feed to its end.
 
-        Returns that, whether a name of the route has changed, and whether all paths are known.
+        Returns whether a name of the route has changed, and whether all paths are known.
         """
+        client = await self._client.client_in(shard)
+        private = 0 if client is self._home else ROOT_INODE
         is_top_changed, is_located, has_more = False, True, True
         while has_more:
-            message = GetChanges(
-                feed=cursor.feed, number=cursor.number, waits=waits, locates=not self._knows_all
-            )
-            answer = await self._client.cluster_call(message, Changed)
-            cursor, has_more, waits = Cursor(answer.feed, answer.number), answer.has_more, False
+            message = GetChanges(*self._read_to[shard], waits=waits, locates=not self._knows_all)
+            answer = await client.cluster_call(message, Changed)
+            self._read_to[shard] = Cursor(answer.feed, answer.number)
+            has_more, waits = answer.has_more, False
             is_located &= self._knows_all or answer.names is not None
             for one in answer.changes:
-                self._take(one)
-                is_top_changed |= (one.directory, one.name) in self._route
+                if not private or private not in (one.directory, one.inode):
+                    self._take(one)
+                    is_top_changed |= (one.directory, one.name) in self._route
             for one in answer.names or ():
-                if one.attributes:
-                    self._known.enter((one.directory, one.name), one.attributes)
-        return cursor, is_top_changed, is_located
+                if one.attributes and one.directory != private:
+                    self._known.enter((one.directory, one.name), self._shown(one.attributes))
+        return is_top_changed, is_located
+
+    def _shown(self, found: Attributes) -> Attributes:
+        """Return the root for a junction; until `_cross` has looked at it, a stand-in."""
+        if not found.flags & JUNCTION:
+            return found
+        return self._known.attributes.get(found.rdev) or stand_in_for(found, found.rdev)
 
     def _take(self, one: ChangedName) -> None:
+        if one.name and one.attributes and one.attributes.flags & JUNCTION:
+            self._junctions[one.directory, one.name] = None
         if one.name:
             self._set((one.directory, one.name), one.attributes, one.inode)
         elif one.attributes:
@@ -255,7 +336,7 @@ class Follower:
         if attributes is None:
             self._known.leave(name)
         else:
-            self._known.enter(name, attributes)
+            self._known.enter(name, self._shown(attributes))
 
     # -- the walk
 
@@ -266,9 +347,34 @@ class Follower:
             found = await self._client.attributes(self._client.root_inode)
             for name in filter(None, self._top.split(b"/")):
                 self._route.append((found.inode, name))
-                found = await self._client.lookup(found.inode, name)
+                found = await self._lookup(found.inode, name)
             top = found
         self._set(_TOP, top)
+
+    async def _lookup(self, directory: int, name: bytes) -> Attributes:
+        """Only the router tells a volume that its shard lacks from a name that is gone."""
+        found = await (await self._client.client_of(directory)).lookup(directory, name)
+        if not found.flags & JUNCTION:
+            return found
+        if self._client is self._home:
+            check_not_junction(found, found.inode)
+        await self._join(shard_of(found.rdev))
+        return await self._client.lookup(directory, name)
+
+    async def _find_volumes(self) -> list[Name]:
+        """Learn the way to each other shard's volume at or below the top. Returns their names."""
+        top, found = self._known.attributes.get(self._known.inode(_TOP)), list[Name]()
+        if top is None:
+            return []
+        for volume in await VolumeIndex(self._client).below(top):
+            at = top.inode
+            with ignoring(*_GONE):
+                for part in volume.path.split(b"/"):
+                    below = self._shown(await self._home.lookup(at, part))
+                    self._known.enter(name := (at, part), below)
+                    at = below.inode
+                found.append(name)
+        return [_TOP] if shard_of(top.inode) not in (0, self._home.shard) else found
 
     async def _complete(self, pending: list[Name]) -> bool:
         """Learn all that is below these names. Returns whether a directory had to be listed.
@@ -278,7 +384,10 @@ class Follower:
         """
         known, has_listed = self._known, False
         while pending:
-            inode = known.inode(pending.pop())
+            inode = known.inode(name := pending.pop())
+            if inode and known.attributes[inode].flags & STAND_IN:
+                await self._cross(name)
+                inode, has_listed = known.inode(name), True
             if known.is_directory(inode) and inode not in known.complete:
                 if len(known.entries.get(inode, ())) != self._counts.get(inode):
                     await self._list(inode)
@@ -287,16 +396,22 @@ class Follower:
                 pending += known.inside(inode)
         return has_listed
 
+    async def _cross(self, name: Name) -> None:
+        found = None
+        with ignoring(*_GONE):
+            found = await self._lookup(*name)
+        self._set(name, found)
+
     async def _list(self, directory: int) -> None:
         with ignoring(*_GONE):
-            async for entry in entries_of(self._client, directory):
+            async for entry in entries_of(await self._client.client_of(directory), directory):
                 self._set((directory, entry.name), entry.attributes)
 
     # -- reporting
 
-    def _within(self) -> list[Name]:
-        """Return the names of this round that are at or below the top."""
-        return [name for name in self._names if self._known.path(name)]
+    def _within(self, names: Iterable[Name]) -> list[Name]:
+        """Return those of the names that are at or below the top."""
+        return [name for name in names if self._known.path(name)]
 
     def _note_all_below(self, pending: list[Name]) -> None:
         while pending:
@@ -314,6 +429,7 @@ class Follower:
         outside = [known.leave(name) for name, path in paths.items() if not path]
         known.prune(filter(None, [*outside, *self._inodes, *self._displaced]))
         self._names, self._inodes, self._displaced, self._counts = {}, {}, {}, {}
+        self._junctions = {}
         return sorted(changes, key=lambda change: (change.attributes is not None, change.path))
 
     def _change(self, name: Name, path: bytes) -> Change:

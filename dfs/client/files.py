@@ -157,6 +157,8 @@ class Files:
         The next sync of such a file reports it: the program that wrote it may have closed it.
         """
         lost = dict(self._files)
+        if changed or not all(file.is_clean for file in lost.values()):
+            self.shared.note_lost()
         self._files.clear()  # others have a live view of it
         for inode, file in lost.items():
             file.lose()
@@ -222,6 +224,13 @@ class Files:
         for file in list(self._files.values()):
             file.send_all()
         self.shared.write_batches.send_now()
+
+    async def commit_closed(self, since: float) -> None:
+        """Return when all names are committed or lost, and the files closed since that time."""
+        closed_at = ((inode, file.history.closed_at) for inode, file in self._files.items())
+        await self.commit_inodes(
+            [inode for inode, at in closed_at if at is not None and at >= since]
+        )
 
     async def flush_all(self) -> None:
         """Return when nothing is left to be written, or cannot be."""

@@ -50,7 +50,7 @@ DISK_CACHE_GAUGES = {
 
 
 class ClientMetrics:
-    """The collector of one client."""
+    """The collector of one client. The figures of its shards are added up."""
 
     def __init__(self, client: Client) -> None:
         self._client, self._shared = client, client.shared
@@ -58,14 +58,14 @@ class ClientMetrics:
     def collect(self) -> Iterator[Metric]:
         meter = self._shared.meter
         for name, about in COUNTERS.items():
-            yield counter(PREFIX + name, about, getattr(meter, name))
+            yield counter(PREFIX + name, about, self._counted(name))
         for name, value, about in self._gauges():
             yield gauge(PREFIX + name, about, value)
         about = "Attempts that failed and were made anew, elsewhere or later."
         retries = {
-            "master": meter.master_retries,
-            "read": meter.failed_reads,
-            "write": meter.failed_writes,
+            "master": self._counted("master_retries"),
+            "read": self._counted("failed_reads"),
+            "write": self._counted("failed_writes"),
         }
         yield counter(PREFIX + "retries", about, retries, ("what",))
         about = "Changes of names and attributes, all attempts and failovers included."
@@ -77,22 +77,28 @@ class ClientMetrics:
         for name, about in DISK_CACHE_GAUGES.items():
             yield gauge(f"{PREFIX}disk_cache_{name}", about, getattr(of_cache, name))
 
+    def _counted(self, name: str) -> int:
+        return sum(getattr(one.shared.meter, name) for one in self._client.open_clients())
+
     def _gauges(self) -> Iterator[tuple[str, float, str]]:
-        shared, meter = self._shared, self._shared.meter
-        budget, changes = shared.dirty_budget, shared.sessions.commits.uncommitted
+        shared, each = self._shared, [one.shared for one in self._client.open_clients()]
+        dirty_bytes = sum(one.dirty_budget.taken_bytes for one in each)
+        limit_bytes = sum(one.dirty_budget.limit_bytes for one in each)
+        changes = sum(one.sessions.commits.uncommitted for one in each)
         yield "open_files", self._client.open_count, "Inodes open."
-        yield "dirty_bytes", budget.taken_bytes, "Written data that is not on its replicas yet."
-        yield "dirty_limit_bytes", budget.limit_bytes, "The dirty bytes at which writers wait."
-        yield "in_flight_bytes", meter.in_flight_bytes, "Dirty data in flight to chunkservers."
-        yield "in_flight_packets", meter.in_flight_packets, "The same in packets."
+        yield "dirty_bytes", dirty_bytes, "Written data that is not on its replicas yet."
+        yield "dirty_limit_bytes", limit_bytes, "The dirty bytes at which writers wait."
+        about = "Dirty data in flight to chunkservers."
+        yield "in_flight_bytes", self._counted("in_flight_bytes"), about
+        yield "in_flight_packets", self._counted("in_flight_packets"), "The same in packets."
         yield "cache_bytes", shared.cache.used_bytes, "Data kept of what was read."
-        yield "leased_inodes", len(shared.leases.held), "Inodes known here."
+        yield "leased_inodes", sum(len(one.leases.held) for one in each), "Inodes known here."
         yield "uncommitted_changes", changes, "Changes of names and attributes not committed yet."
         about = "For how long written data has waited for unavailable servers; 0 if none does."
-        yield "stalled_seconds", shared.stalls.seconds, about
+        yield "stalled_seconds", max(one.stalls.seconds for one in each), about
         yield "session", int(bool(shared.sessions.id)), "1 while it has a session."
         about = "For how long every request to the masters has failed; 0 if the last one did not."
-        yield "unanswered_seconds", _unanswered_s(shared), about
+        yield "unanswered_seconds", max(map(_unanswered_s, each)), about
 
 
 def reasons(client: Client) -> list[str]:

@@ -16,12 +16,14 @@ from typing import TYPE_CHECKING
 
 import trio
 
+from dfs.client.shards import places
 from dfs.client.trash import LostPath, TrashCan
 from dfs.client.tree import Place, base_name, join, naming
 from dfs.errors import Code, Failure, first_failure, os_failure, quoted
 from dfs.messages.common import Credentials
 from dfs.messages.trash import LEVEL, Missing, Phase, RestorePage, RestoreStep, StepTaken, Why
 from dfs.namespace.quotas import PROMISED
+from dfs.namespace.refusals import refusal
 
 if TYPE_CHECKING:
     from dfs.client import Client
@@ -61,6 +63,7 @@ class Restore:
         self._since_ns, self._removed_only = 0, False
         self._merges: dict[tuple[int, int], tuple[bytes, RestoreStep] | None] = {}  # None: taken
         self._slots = trio.Semaphore(AT_ONCE)
+        self._roots: dict[int, int] | None = None  # of all junctions
         self.report = Report()
 
     async def path(self, path: bytes, id: int | None = None, to: Place | None = None) -> Report:
@@ -176,7 +179,7 @@ class Restore:
 
     async def _take(self, path: bytes, step: RestoreStep) -> list[tuple[bytes, RestoreStep]]:
         """Take one step. Returns those that follow, with the paths of their directories."""
-        answers = list[StepTaken]()
+        answers, step = list[StepTaken](), await self._across_junction(step)
         try:
             await self._client.shared.quotas.patiently(partial(self._ask, path, step, answers))
         except Failure as failure:
@@ -193,6 +196,16 @@ class Restore:
             report.before_ns = min(report.before_ns or taken.before_ns, taken.before_ns)
         self._on_progress(report)
         return [(join(path, one.name) if one.name else path, one) for one in taken.following]
+
+    async def _across_junction(self, step: RestoreStep) -> RestoreStep:
+        """Shard 0 takes a junction for a directory. The restore goes on in its volume."""
+        if self._roots is None:
+            self._roots = {one.inode: one.root for one in await places.junctions(self._client)}
+        if step.directory not in self._roots:
+            return step
+        if self._client is self._client.first_client:
+            raise refusal(errno.EREMOTE, quoted(step.name))
+        return RestoreStep(self._roots[step.directory], step.name)
 
     async def _ask(self, path: bytes, step: RestoreStep, answers: list[StepTaken]) -> None:
         asked = RestorePage(step, self._caller, self._since_ns, self._removed_only)

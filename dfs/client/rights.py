@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from dfs.errors import INSUFFICIENT, Code, Failure
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.credentials import Credential
 from dfs.messages.operations import Operation
@@ -58,3 +59,9 @@ class ClientRights:
         if not rights.may_write(self.credential, file):
             flags.check(file, flags.IMMUTABLE, f"inode {number}")
             raise refusal(errno.EACCES, f"write to inode {number}")
+
+    def volume_removed(self) -> Failure:
+        """Return the error for any path after the volume's directory was removed."""
+        text = f"the credential {self.credential.name!r} opens a volume that was removed"
+        text += ": ask the cluster's administrator to restore it from the trash"
+        return Failure(Code.ERRNO, text, errno=errno.ENOENT, detail=INSUFFICIENT)

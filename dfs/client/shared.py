@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import math
 from collections.abc import Awaitable, Callable, Collection
 from typing import Protocol, TypeVar
 
@@ -58,6 +59,10 @@ class OpenFiles(Protocol):
 class Shared:
     """One per client; every part outlives every chunk and every file."""
 
+    # For `dfs.client.shards.removals`: when something was last made or closed, and when last
+    # something was lost that a program took for done (monotonic).
+    made_at = lost_at = -math.inf
+
     def __init__(
         self,
         env: Env,
@@ -70,6 +75,7 @@ class Shared:
         limits, rpc, meter = config.limits, config.rpc, ClientMeter()
         self.env, self.limits, self.rpc, self.meter = env, limits, rpc, meter
         self.config, self.nursery = config, nursery
+        self.endpoint, self.description = endpoint, description
         self.hard = False  # written data is kept while servers are unavailable, for however long
         self.kernel_caches = False  # a kernel keeps what was read, so this client need not
         self.sync = True  # changes are committed before they are answered
@@ -125,6 +131,8 @@ class Shared:
         if config.cache_dir:
             tables = TableFetcher(self.pool, self.servers, limits.read_timeout_s)
             self.disk_cache = DiskCache(env, config, nursery, tables, self.buffers)
+            updater = self.disk_cache.updater
+            sessions.on_cleaning, sessions.cleaned = updater.clean, lambda: updater.cleaned
 
     def _fit_buffers(self) -> None:
         """Buffer no more than the credential may send soon: recalls and snapshots wait for it."""
@@ -133,6 +141,14 @@ class Shared:
         self.dirty_budget.limit_bytes = min(most_bytes, self.limits.dirty_bytes)
         most_changes = int(BUFFERED_S * rates.requests_per_s) or self.limits.behind_changes
         self.sessions.commits.most_changes = min(most_changes, self.limits.behind_changes)
+
+    def note_made(self) -> float:
+        """Note that a name was made, or a written file closed. Returns the time."""
+        self.made_at = self.env.clock.monotonic()
+        return self.made_at
+
+    def note_lost(self) -> None:
+        self.lost_at = self.env.clock.monotonic()
 
     def backoff(self) -> Backoff:
         """Return the waits of a new series of attempts, which ends after `limits.retry_for_s`."""

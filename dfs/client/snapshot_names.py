@@ -80,16 +80,16 @@ async def link_target(client: Client, link: int, snapshot: bytes) -> bytes:
         if at == client.root_inode:
             return target
         parent = (await client.lookup(at, b"..")).inode
-        name = await _name_of(client, parent, at)
+        name = await name_of(client, parent, at)
         if name is not None:
             at, up, down = parent, up + b"../", b"/" + name + down
         elif (await client.lookup(at, b"..")).inode == parent:  # otherwise it has just been moved
             raise os_failure(errno.ENOENT, f"directory {at}")
 
 
-async def _name_of(client: Client, parent: int, directory: int) -> bytes | None:
+async def name_of(client: Client, parent: int, directory: int) -> bytes | None:
     """Return a directory's name. It is mostly held here, since a program has come that way."""
-    leases = client.shared.leases
+    leases = (await client.client_of(parent)).shared.leases
     if leases.valid() and (name := leases.held.name_of(parent, directory)) is not None:
         return name
     async with aclosing(entries_of(client, parent, DOTDOT_COOKIE)) as entries:

@@ -2,17 +2,23 @@
 
 A snapshot's files are read like others, from `Snapshot.root` on. `dfs.client.diff` compares
 snapshots. Every function raises Failure.
+
+A change goes to all shards, under the same name (S9). Shard 0 takes and removes a snapshot last.
+So it shows none that others have yet to take, and a removal that has ended early can be repeated.
 """
 
 from __future__ import annotations
 
 import errno
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from itertools import count
 from typing import Any
 
 from msgspec.structs import replace
 
 from dfs.client import Client
+from dfs.client.shards.clients import naming_shard, with_each
 from dfs.errors import Code, Failure, quoted
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.snapshots import (
@@ -28,6 +34,7 @@ from dfs.messages.snapshots import (
     Snapshot,
     Snapshots,
 )
+from dfs.namespace.shared_settings import name_at, schedule_terms
 from dfs.rpc.codec import Message
 
 LOOKS, LOOK_S = 40, 0.25  # while the level of a new cluster rises
@@ -36,7 +43,41 @@ LOOKS, LOOK_S = 40, 0.25  # while the level of a new cluster rises
 async def create(
     client: Client, name: bytes = b"", on_step: Callable[[str], None] = lambda _: None
 ) -> Creating:
-    """Take a snapshot, and return the answer that has it. `on_step` hears what takes long."""
+    """Take a snapshot, and return the answer that has it. `on_step` hears what takes long.
+
+    If a shard fails, the snapshot is removed from the others.
+    """
+    first, *others = await client.clients()
+    if not others:
+        return await _create(first, name, on_step)
+    name = name or await _unused_name(first, others)
+    made: dict[Client, Creating] = {}
+
+    async def create_in(shard: Client) -> None:
+        with naming_shard(shard):
+            made[shard] = await _create(shard, name, on_step)
+
+    try:
+        await with_each(others, create_in)
+        await create_in(first)
+    except Failure:
+        for shard in made:
+            with suppress(Failure):
+                await _remove_named(shard, name)
+        raise
+    silent = dict.fromkeys(who for answer in made.values() for who in answer.silent)
+    unended = [inode for answer in made.values() for inode in answer.unended]
+    return replace(made[first], silent=tuple(silent), unended=tuple(unended))
+
+
+async def _unused_name(first: Client, others: Sequence[Client]) -> bytes:
+    taken = {one.name for shard in (first, *others) for one in (await listed(shard)).snapshots}
+    stem = name_at(first.now_ns())
+    names = (stem + b"-%d" % number if number > 1 else stem for number in count(1))
+    return next(name for name in names if name not in taken)
+
+
+async def _create(client: Client, name: bytes, on_step: Callable[[str], None]) -> Creating:
     token, step = 1 + (int.from_bytes(client.shared.env.random.token(8)) >> 2), ""
     while True:
         answer: Creating = await _change(client, CreateSnapshot(token, name))
@@ -68,17 +109,44 @@ def named(found: Snapshots, name: bytes) -> Snapshot:
 
 async def remove(client: Client, snapshot: Snapshot) -> None:
     """Remove a snapshot. Its space is freed later."""
-    await _change(client, RemoveSnapshot(snapshot.number))
+    first, *others = await client.clients()
+    for shard in others:
+        await _remove_named(shard, snapshot.name)
+    await _change(first, RemoveSnapshot(snapshot.number))
+
+
+async def _remove_named(client: Client, name: bytes) -> None:
+    for one in (await listed(client)).snapshots:
+        if one.name == name:
+            await _change(client, RemoveSnapshot(one.number))
 
 
 async def schedule(client: Client, every_s: int, keep: int) -> None:
     """Add or change the schedule with that interval. `keep` 0 ends it."""
-    await _change(client, SetSchedule(Schedule(every_s, keep)))
+    first, *others = await client.clients()
+    await _change(first, SetSchedule(Schedule(every_s, keep)))
+    for shard in others:
+        await copy_settings(first, shard)
 
 
 async def set_access(client: Client, *, root_only: bool) -> None:
     """Say whether only root gets into snapshots."""
-    await _change(client, SetAccess(root_only))
+    for shard in await client.clients():
+        await _change(shard, SetAccess(root_only))
+
+
+async def copy_settings(source: Client, target: Client) -> None:
+    """Give a shard the schedules of another, due at the same times, and the same access."""
+    wanted, own = await listed(source), await listed(target)
+    intervals = [one.every_s for one in wanted.schedules]
+    for one in own.schedules:
+        if one.every_s not in intervals:
+            await _change(target, SetSchedule(Schedule(one.every_s, 0)))
+    for one in wanted.schedules:
+        if schedule_terms(one) not in map(schedule_terms, own.schedules):
+            await _change(target, SetSchedule(one))
+    if wanted.root_only != own.root_only:
+        await _change(target, SetAccess(wanted.root_only))
 
 
 async def _change(client: Client, message: Message) -> Any:

@@ -184,13 +184,16 @@ class TrashCan:
 
     async def empty(self, path: bytes | None) -> BroughtBack:
         """Purge what was lost in a directory; None: the whole trash."""
-        directories = [0] if path is None else [d.inode for d in await self._directories_at(path)]
         purged = 0
+        if path is None:
+            for shard in await self._client.clients():
+                with naming(b"/"):
+                    asked = EmptyTrash(0, self._caller)
+                    purged += (await shard.cluster_call(asked, may_last=True)).names
+            return BroughtBack(purged)
+        directories = [d.inode for d in await self._directories_at(path)]
         for directory in directories:
-            with (
-                naming(path or b"/"),
-                nullcontext() if directory == directories[0] else _unless_closed(),
-            ):
+            with naming(path), nullcontext() if directory == directories[0] else _unless_closed():
                 asked = EmptyTrash(directory, self._caller)
                 purged += (await self._client.cluster_call(asked, may_last=True)).names
         return BroughtBack(purged)

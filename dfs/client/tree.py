@@ -18,13 +18,14 @@ from typing import TYPE_CHECKING
 from dfs.client.paging import PAGE_ENTRIES as PAGE_ENTRIES
 from dfs.client.paging import entries_of
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
-from dfs.errors import INSUFFICIENT, Code, Failure, ignoring, os_failure, quoted
+from dfs.errors import INSUFFICIENT, IS_JUNCTION, Code, Failure, ignoring, os_failure, quoted
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.metadata import DirectoryEntry
 from dfs.namespace.paths import base_name as base_name
 from dfs.namespace.paths import join as join
 from dfs.namespace.permissions import EXECUTE, READ, may
+from dfs.namespace.refusals import refusal, stays_mounted
 
 if TYPE_CHECKING:
     from dfs.client import Client
@@ -47,6 +48,10 @@ def naming(path: bytes) -> Iterator[None]:
     try:
         yield
     except Failure as error:
+        if error.code is Code.ERRNO and error.errno == errno.EREMOTE:
+            raise refusal(errno.EREMOTE, quoted(path)) from None
+        if error.detail == IS_JUNCTION:
+            raise stays_mounted(quoted(path)) from None
         if error.code is Code.ERRNO and error.detail != INSUFFICIENT:
             raise os_failure(error.errno, quoted(path)) from None
         raise
@@ -113,10 +118,19 @@ class Tree:
             at = above
         return True
 
+    async def _top(self) -> Attributes:
+        client = self._client
+        if self._root or client.rights is None:
+            return await client.attributes(self._root or client.root_inode)
+        found = await _or_none(client.attributes(client.root_inode))
+        if found is None or not found.nlink:
+            raise client.rights.volume_removed()
+        return found
+
     async def _walk(self, components: list[bytes], follow: bool, path: bytes) -> Attributes:
         if len(path) >= PATH_MAX_BYTES:
             raise os_failure(errno.ENAMETOOLONG)
-        at = await self._client.attributes(self._root or self._client.root_inode)
+        at = await self._top()
         rest, links = components[::-1], 0
         while rest:
             self._enter(at, path)

@@ -17,11 +17,11 @@ from typing import NamedTuple
 from dfs.client import Client, snapshots
 from dfs.client.trash import TrashCan
 from dfs.client.tree import Tree
-from dfs.errors import Failure
+from dfs.errors import NO_SNAPSHOT, Failure
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import How
-from dfs.namespace.snapshot_inodes import in_slot, present_of, slot_of
+from dfs.namespace.snapshot_inodes import present_of
 
 _ABSENT = errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP, errno.ESTALE
 
@@ -94,7 +94,11 @@ async def by_trails(
 ) -> Frozen | None:
     """Return the first regular file at one of the trails that belongs to the caller."""
     for inode, name in trails:
-        then = in_slot(slot_of(snapshot.root), present_of(inode))
+        try:
+            then = await client.in_snapshot(snapshot.root, inode)
+        except Failure as failure:
+            _raise_unless_absent(failure)
+            continue
         found = await _file(Tree(client, ROOT, then), name)
         if found is not None and caller.uid in (0, found.uid):
             return Frozen(snapshot, found)
@@ -105,10 +109,14 @@ async def _file(tree: Tree, path: bytes) -> Attributes | None:
     try:
         found = await tree.find(path, follow=False)
     except Failure as failure:
-        if failure.errno not in _ABSENT:
-            raise
+        _raise_unless_absent(failure)
         return None
     return found if stat.S_ISREG(found.mode) else None
+
+
+def _raise_unless_absent(failure: Failure) -> None:
+    if failure.errno not in _ABSENT and failure.detail != NO_SNAPSHOT:
+        raise failure
 
 
 def _state(file: Attributes) -> tuple[int, int]:

@@ -51,6 +51,7 @@ class Rpc:
     # Data in one direction under one TLS key; then the connection is replaced.
     max_connection_bytes: int = 256 << 30
     encrypt_loopback: bool = False  # encrypt connections within this machine, too, for tests
+    throttled_s: float = 60.0  # time for repeating a call that a credential's rate limit refuses
 
 
 @dataclass(frozen=True)
@@ -226,6 +227,11 @@ class MasterLimits:
     quiet_s: float = 7 * 86_400.0  # a busy chunk is packed once it has been quiet for this long
     mark_gap_s: float = 2.0  # least time between two states that a mirror gets
     mark_gap_max_s: float = 900.0  # most time between them, if writers have to copy much after each
+    # So long after an erasure its data leaves packs, caches, dumps and the masters' files.
+    erasure_cleaning_s: float = 7 * 86_400.0
+    # Pages of the chunkservers' full reports that the leader takes each second, from all together.
+    # Six pages of 4,096 replicas take about a tenth of its time.
+    report_pages_per_s: float = 6.0
 
 
 @dataclass(frozen=True)
@@ -251,6 +257,9 @@ class Master:
     log: Log = field(default_factory=Log)
     debug_sync_delay_ms: float = 0.0  # makes every fsync slower by this time, for tests
     encrypt: bool = True  # encrypt the connections that this process makes to other machines
+    shard: int = 0  # the shard of this master and those in `masters`, from 0 to 48
+    # The region in which the shard's servers stand, for volumes that are bound to one; "": none.
+    region: str = ""
 
 
 @dataclass(frozen=True)
@@ -327,7 +336,7 @@ class Chunkserver:
     """The file for `dfs chunkserver run --config FILE`."""
 
     cluster: str  # the cluster's name, the same in all its files
-    id: int  # this chunkserver's number, unique in the cluster
+    id: int  # this chunkserver's number, unique in its shard
     listen: str  # host:port on which the server listens
     data_dirs: tuple[str, ...]  # directories for replicas, one on each disk
     key_file: str  # path of the file with the cluster's key
@@ -355,6 +364,11 @@ class Chunkserver:
     # A name that all chunkservers of one machine share. Together they get only one copy of a chunk
     # and one piece of a pack; "": this server counts as a machine of its own.
     machine: str = ""
+    # The settings of the key management service; "": `kms.toml` beside `key_file`.
+    kms_file: str = ""
+    shard: int = 0  # the shard of this chunkserver and of `masters`
+    # The region in which this server stands. Servers that name another one refuse it; "": none.
+    region: str = ""
 
 
 @dataclass(frozen=True)
@@ -499,6 +513,11 @@ class Client:
     cache_dir_bytes: int = 10 << 30  # most disk space that this cache takes; 16 MiB at least
     # Whether this cache also keeps files whose storage class has a key. It does not encrypt them.
     cache_dir_encrypted: bool = False
+    # The settings of the key management service, for S3 gateways and `dfs kms`; "": `kms.toml`
+    # beside `key_file`.
+    kms_file: str = ""
+    # The shard of `masters`. Only shard 0 leads to the others; a client of another sees that alone.
+    shard: int = 0
 
 
 def load_key(path: str) -> bytes:

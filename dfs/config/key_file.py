@@ -11,7 +11,8 @@ with it for years. A running process keeps the keys that it has.
 
 The file of a credential has one line: "dfs-credential-1", its name, and 64 hexadecimal digits, with
 a space between them. That of a volume ends with the volume's inode number, which a mount needs
-before any master answers.
+before any master answers. For a volume of another shard than 0 the line begins with
+"dfs-credential-2", and ends with the addresses of that shard's masters, with commas between them.
 The whole line is the secret. A running process keeps its credential.
 
 Invariant: a keyring has at least one key. An unusable file changes nothing.
@@ -25,6 +26,7 @@ import logging
 import os
 import re
 import stat
+from collections.abc import Sequence
 
 from dfs.config import text_file
 from dfs.errors import Code, Failure
@@ -38,7 +40,7 @@ CREDENTIAL_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 CREDENTIAL_NAME_RULE = "a name has up to 64 letters and digits; after the first, also . _ and -"
 _CREDENTIAL_MAGIC = b"dfs-credential-"
 _CREDENTIAL = re.compile(
-    rb"%s1 (%s) [0-9a-f]{64}(?: ([0-9]{1,18}))?"
+    rb"%s[12] (%s) [0-9a-f]{64}(?: ([0-9]{1,18})(?: ([!-~]{1,4096}))?)?"
     % (_CREDENTIAL_MAGIC, CREDENTIAL_NAME.pattern.encode())
 )
 _BYTE_ORDER_MARKS = codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE
@@ -110,10 +112,24 @@ class Keyring:
         return ""
 
 
-def credential_line(name: str, random_bytes: bytes, volume: int = 0) -> bytes:
+def credential_line(
+    name: str, random_bytes: bytes, volume: int = 0, masters: Sequence[str] = ()
+) -> bytes:
     """Return the contents of a credential's file."""
-    line = _CREDENTIAL_MAGIC + f"1 {name} {random_bytes.hex()}".encode()
-    return line + b" %d" % volume if volume else line
+    words = (
+        "2" if masters else "1",
+        name,
+        random_bytes.hex(),
+        str(volume or ""),
+        ",".join(masters),
+    )
+    return _CREDENTIAL_MAGIC + " ".join(filter(None, words)).encode()
+
+
+def credential_masters(key: bytes) -> tuple[str, ...]:
+    """Return the masters of the volume's shard when the secret was made; () for shard 0."""
+    found = _CREDENTIAL.fullmatch(key)
+    return tuple(found[3].decode().split(",")) if found and found[3] else ()
 
 
 def credential_volume(key: bytes) -> int:

@@ -11,12 +11,14 @@ import dataclasses
 import logging
 import math
 import os
+import re
 import types
 import typing
 from typing import Any, TypeVar
 
 from dfs.config import text_file, toml_text, units, unknown_keys
 from dfs.errors import Code, Failure
+from dfs.layout import LAST_SHARD
 
 log = logging.getLogger(__name__)
 
@@ -24,6 +26,8 @@ C = TypeVar("C")
 
 LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
+REGION = re.compile(r"[a-z0-9][a-z0-9._-]{0,63}")
+REGION_RULE = "a region has up to 64 small letters and digits; after the first, also . _ and -"
 _CALLED = {
     str: "text in quotes",
     bool: "true or false",
@@ -43,9 +47,12 @@ _MAY_BE_EMPTY = frozenset(
         "cache_dir",
         "cluster",
         "keys_dir",
+        "kms_file",
         "machine",
         "metrics_listen",
+        "namespace",
         "prefix",
+        "region",
         "zone",
     }
 )
@@ -76,6 +83,7 @@ _MAY_BE_ZERO = frozenset(
         "rest_after_s",
         "scrub_bytes_per_s",
         "scrub_first_s",
+        "shard",
         "slow_memory_s",
         "snapshot_interval_s",
         "unknown_grace_s",
@@ -106,6 +114,7 @@ def load(cls: type[C], path: str, **instead: str | None) -> C:
     _check_addresses(made, path)
     _check_choices(made, path)
     _check_cache_size(made, path)
+    _check_shard(made, path)
     made = _with_absolute_paths(made, os.path.dirname(os.path.abspath(os.path.expanduser(path))))
     _check_directories(getattr(made, "data_dirs", ()), path)
     return made
@@ -242,6 +251,14 @@ def _check_cache_size(made: object, about: str) -> None:
         raise Failure(Code.CONFIG, text)
 
 
+def _check_shard(made: object, about: str) -> None:
+    shard, region = getattr(made, "shard", 0), getattr(made, "region", "")
+    if shard > LAST_SHARD:
+        raise Failure(Code.CONFIG, f"{about}: shard: expected 0 to {LAST_SHARD}, not {shard}")
+    if region and not REGION.fullmatch(region):
+        raise Failure(Code.CONFIG, f"{about}: region: {region[:80]!r}: {REGION_RULE}")
+
+
 def _check_directories(paths: tuple[str, ...], about: str) -> None:
     """Raise Failure if two paths are the same directory, also through links or mounts."""
     seen: dict[object, str] = {}
@@ -277,8 +294,9 @@ def _with_absolute_paths(made: C, base: str) -> C:
             # Releases before 0.10.0 looked for these in the working directory.
             is_at_old_place = os.path.isdir(path) and not os.path.exists(resolved)
             changes[name] = os.path.abspath(path if is_at_old_place else resolved)
-    if cache_dir := getattr(made, "cache_dir", ""):
-        changes["cache_dir"] = text_file.absolute_path(cache_dir, base)
+    for name in ("cache_dir", "kms_file"):
+        if path := getattr(made, name, ""):
+            changes[name] = text_file.absolute_path(path, base)
     if hasattr(made, "data_dirs"):
         changes["data_dirs"] = tuple(_resolved(d, base) for d in made.data_dirs)
     return typing.cast(C, dataclasses.replace(typing.cast(Any, made), **changes))

@@ -61,6 +61,7 @@ CHANGEABLE = frozenset(
         "repair_floor_bytes_per_s",
         "repair_grace_s",
         "repair_share",
+        "report_pages_per_s",
         # chunkservers
         "drain_bytes_per_s",
         "max_open_replicas",

@@ -6,6 +6,7 @@ Calls with a stamp must not overlap.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any, TypeVar
 
 import msgspec
@@ -22,6 +23,15 @@ T = TypeVar("T")
 
 STAMP, REPAIRS = "stamp", "repairs"
 _NOT_SYNCED = {"link": "it is a symbolic link", "special": "it is no ordinary file"}
+ENCRYPTED = (
+    "it is an encrypted folder: `dfs drive add FOLDER crypt://NAME` syncs it elsewhere, "
+    "and `dfs drive exclude` ends this report"
+)
+AWAY = "its servers do not answer just now; syncing continues when they do"
+NOW_ENCRYPTED = (
+    "the cluster's folder is encrypted, so no plain file is sent to it: "
+    "`dfs drive remove` this folder, `dfs crypt unlock` that one, and add it again"
+)
 
 
 class _Needed(msgspec.Struct):
@@ -32,6 +42,8 @@ class _Needed(msgspec.Struct):
 def remote_of(node: messages.Node, problem: str = "") -> Remote:
     """Return a node for the remote tree."""
     problem = problem or _NOT_SYNCED.get(node.kind, "")
+    problem = problem or (ENCRYPTED if node.is_encrypted else "")
+    problem = problem or (AWAY if node.is_away else "")
     problem = problem or ("" if node.is_readable else "you may not read it")
     facts = node.id, node.version, node.size_bytes, node.mtime_ns, node.permissions
     return Remote(node.id if node.kind == "folder" else 0, *facts, problem, node.has_usual_acl)
@@ -45,9 +57,19 @@ def nonsense(what: object) -> Failure:
 class Api:
     """The calls for one synced folder."""
 
+    decrypts = False
+
     def __init__(self, transport: Transport, state: State, random: Random) -> None:
         self._transport, self._state = transport, state
         self._gap = 2**31 | int.from_bytes(random.token(4), "big")
+        self._away = {key: None for key, one in state.remote.folders.items() if one.problem == AWAY}
+
+    def _note_away(self, nodes: Iterable[messages.Node | None]) -> None:
+        for node in nodes:
+            if node is not None and node.is_away:
+                self._away[node.id] = None
+            elif node is not None and self._away:
+                self._away.pop(node.id, None)
 
     @property
     def top(self) -> int:
@@ -55,8 +77,11 @@ class Api:
 
     async def changes(self, cursor: str) -> messages.Changes:
         known = self._state.setting(REPAIRS, int, -1)
-        fields = cursor, None if known < 0 else known
+        fields = cursor, None if known < 0 else known, list(self._away)
         found = await self._stamped("changes", messages.GetChanges, messages.Changes, *fields)
+        if found.is_encrypted and not self.decrypts:
+            raise Failure(Code.CONFIG, NOW_ENCRYPTED)
+        self._note_away(entry.node for entry in found.entries)
         if found.made:
             self._state.set_setting(MADE, found.made)
         if known < 0:
@@ -68,6 +93,7 @@ class Api:
 
     async def list_folders(self, folders: list[tuple[int, bytes]]) -> list[messages.Listing]:
         found = await self._call("list", messages.List(self.top, folders), list[messages.Listing])
+        self._note_away(node for page in found for _, node in page.entries)
         return _counted(found, 1, len(folders))
 
     async def earlier_ids(self, files: list[tuple[int, bytes]]) -> list[list[int]]:
@@ -94,6 +120,18 @@ class Api:
             found = await self._call("holders", asked, list[messages.Entry | None])
             return _counted(found, len(identities), len(identities))
         return [None] * len(identities)
+
+    async def confirm(self, ids: list[int]) -> None:
+        with ignoring(Code.ERRNO):  # an older gateway, or a refusal: other devices ask their user
+            for some in _in_requests(ids):
+                await self._call("confirm", some, type(None))
+
+    async def confirmed(self, ids: list[int]) -> list[int]:
+        found = list[int]()
+        with ignoring(Code.ERRNO):  # an older gateway
+            for some in _in_requests(ids):
+                found += await self._call("confirmed", some, list[int])
+        return found
 
     async def fetch(self, files: list[messages.File], *, with_data: bool) -> list[messages.Fetched]:
         found = await self._stamped(
@@ -161,6 +199,11 @@ class Api:
     async def _call(self, route: str, request: object, answer: type[T]) -> T:
         data = await self._transport.send("POST", f"/sync/{route}", msgspec.msgpack.encode(request))
         return _decoded(msgspec.msgpack.decode, data, answer)
+
+
+def _in_requests(ids: list[int]) -> list[messages.Removals]:
+    most = messages.REMOVALS_MAX
+    return [messages.Removals(ids[start : start + most]) for start in range(0, len(ids), most)]
 
 
 def _upload(id: str) -> str:

@@ -28,6 +28,8 @@ SUSPECTED = (
     "it resembles a missing file that the rule {} ignores; "
     "name it in .dfsignore, with a leading ! to sync it"
 )
+RESERVED = "this device keeps accepted shares under that name: rename the one at the cluster"
+IGNORED_MAX = 1000  # identities for one rule
 EXCLUDED_IDS = "excluded"  # the setting of dfs 0.9.0: the given paths, by the ids of folders
 
 
@@ -55,18 +57,23 @@ class IgnoredFile(Struct):
     """A local file or folder that a rule has named by its whole path.
 
     `is_suspected`: it only resembles such a file, so the status reports it.
+    `is_foreign`: the rule is only that of a share, out of which the file was moved.
     """
 
     rule: str
     path: bytes
     identity: tuple[int, int]
     is_suspected: bool = False
+    is_foreign: bool = False
 
 
 class Followed(Struct):
+    """`ignored` has, by rule, the births of the inodes that it ignores only where they are."""
+
     exclusions: list[Exclusion] = []
     folders: list[RuledFolder] = []
     files: list[IgnoredFile] = []
+    ignored: dict[str, dict[int, int]] = {}
 
     def present_path(self, given: bytes) -> bytes:
         return next((one.path for one in self.exclusions if one.given == given), given)
@@ -88,7 +95,10 @@ def _applies(rules: Rules, folder: RuledFolder, name: bytes, *, is_folder: bool)
 
 
 class Choices:
-    """`copy` is what `keep` has got last."""
+    """`copy` is what `keep` has got last.
+
+    `neighbours` are those of the other engines in the same outer folder.
+    """
 
     def __init__(
         self,
@@ -101,13 +111,15 @@ class Choices:
         self._rules = rules
         self._keep = keep
         self._saved = b""
+        self.neighbours: list[Followed] = []
         self._other_names: dict[bytes, Place] = {}  # of excluded files, by the given path
         copy = copy or Followed()
         stored = state.setting(SETTING, Followed, copy)
         self._followed = Followed(
             exclusions=[self._exclusion(given, stored) for given in rules.excluded],
             folders=[one for one in stored.folders if one.rule in rules.lines],
-            files=[one for one in stored.files if one.rule in rules.lines],
+            files=[one for one in stored.files if one.is_foreign or one.rule in rules.lines],
+            ignored={rule: one for rule, one in stored.ignored.items() if rule in rules.lines},
         )
         samples = state.setting(SAMPLES, dict[str, Sample], {})
         self._samples = {rule: one for rule, one in samples.items() if rule in rules.lines}
@@ -269,6 +281,8 @@ class Choices:
         identity: tuple[int, int] = (0, 0),
     ) -> str:
         """Like `Rules.problem`. `identity` is that of a local file or folder."""
+        if self._rules.is_place_of_shares(path):
+            return RESERVED if side == REMOTE else IGNORED
         rule = self._rules.rule_for(path, is_folder=is_folder)
         if rule.startswith("!"):
             return self._rules.problem(path, is_folder=is_folder)
@@ -280,8 +294,31 @@ class Choices:
             return SUSPECTED.format(files[0].rule) if is_suspected else IGNORED
         for folder in self._ruled(side, place[0], path) if self._folders else ():
             if _applies(self._rules, folder, place[1], is_folder=is_folder):
+                self._publish(folder.rule, identity)
                 return IGNORED
+        if self.neighbours and (rule := self._rule_of_neighbour(identity)):
+            is_foreign = rule not in self._rules.lines
+            file = IgnoredFile(rule, path, identity, is_suspected=True, is_foreign=is_foreign)
+            self._followed.files.append(file)
+            return SUSPECTED.format(rule)
         return IGNORED if is_ignored_by_default(path, is_folder=is_folder) else ""
+
+    def _rule_of_neighbour(self, identity: tuple[int, int]) -> str:
+        """Return the rule that has ignored a file before it crossed a share's border, or ""."""
+        inode, birth = identity
+        for other in self.neighbours:
+            for rule, births in other.ignored.items():
+                if births.get(inode) == birth:
+                    return rule
+        return ""
+
+    def _publish(self, rule: str, identity: tuple[int, int]) -> None:
+        inode, birth = identity
+        if birth:
+            births = self._followed.ignored.setdefault(rule, {})
+            births[inode] = birth
+            if len(births) > IGNORED_MAX:
+                del births[next(iter(births))]
 
     def _ruled(self, side: int, key: int, path: bytes) -> list[RuledFolder]:
         for one in self._folders.pop((side, path.rpartition(b"/")[0]), ()):
@@ -298,6 +335,7 @@ class Choices:
         found = [one for one in files if one.path == path]
         for one in found:
             one.identity = identity
+            self._publish(one.rule, identity)
         return found
 
     def _move(self, file: IgnoredFile, path: bytes) -> None:
@@ -344,7 +382,10 @@ class Choices:
         self, rule: str, side: int, key: int, path: bytes, identity: tuple[int, int]
     ) -> None:
         if not depends_on_folder(rule):
+            if rule in self._rules.of_share_only:
+                self._publish(rule, identity)
             return
+        self._publish(rule, identity)
         above = path.rpartition(b"/")[0]
         if above and all(one.rule != rule for one in self._ruled(side, key, path)):
             folder = RuledFolder(rule, former=above, path=above, side=side, key=key)

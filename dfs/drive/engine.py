@@ -18,28 +18,35 @@ from typing import NoReturn
 import trio
 
 from dfs import backoff
+from dfs.crypt import marks
+from dfs.crypt.keys import Key
 from dfs.drive import follower, planner
+from dfs.drive.activity import Event
 from dfs.drive.api import REPAIRS, STAMP, Api
 from dfs.drive.choices import Choices, Followed
+from dfs.drive.confirmations import Confirmations
 from dfs.drive.copy_moves import PINNED
 from dfs.drive.doubtful_saves import DoubtfulSaves
+from dfs.drive.encrypted_api import EncryptedApi
+from dfs.drive.encrypted_transfers import EncryptedTransfers
 from dfs.drive.executor import Executor, changes_cluster
 from dfs.drive.file_moves import Arrival, Seen, Unexplained
 from dfs.drive.jobs import Jobs
 from dfs.drive.local_steps import LocalSteps
 from dfs.drive.mass_removals import MassRemovals
-from dfs.drive.names import Rules
+from dfs.drive.names import NAME_MAX_BYTES, Rules
 from dfs.drive.nodes import LOCAL, TOP, Pair, Place, Remote, Spot
 from dfs.drive.outcomes import Outcomes
 from dfs.drive.progress import Progress
 from dfs.drive.remote_steps import RemoteSteps
+from dfs.drive.removal_delay import RemovalDelay
 from dfs.drive.restless import KEEPS_CHANGING
 from dfs.drive.scanner import Scanner
 from dfs.drive.seams import Env, Folder, Transport
 from dfs.drive.state import State
 from dfs.drive.status import Phase, Status, Unsynced, all_unsynced
 from dfs.drive.steps import Step, Upload, Wait, undone
-from dfs.drive.transfers import Transfers
+from dfs.drive.transfers import Advance, Transfers
 from dfs.errors import Code, Failure
 from dfs.sync.messages import Stamp
 
@@ -52,6 +59,10 @@ TRANSFERS_MAX, SUMS_MAX = 256, 2048  # between two rounds
 IDENTITY, RULES, DOUBTED, UNDOING = "identity", "rules", "doubted", "undoing"
 VIEW_ONLY = "the folder is shared for viewing only"
 HELD = "its removal waits for `dfs drive confirm` or `dfs drive undo`"
+ENDED = (
+    "it is no longer shared with you, or was removed. Your files stay, and syncing continues "
+    "if it returns; `dfs drive remove` gives it up"
+)
 
 
 @dataclass(frozen=True)
@@ -60,6 +71,8 @@ class Setup:
 
     `find` returns the ids of the folders that a path of the cluster means now. `remember` stores
     the top's id and path outside of the database. So does `keep_followed` for `followed`.
+    `is_share`: it is an accepted share. `neighbours` is as in `Choices`, and `record` in `State`.
+    With a `key`, the cluster's folder is encrypted.
     """
 
     env: Env
@@ -75,6 +88,19 @@ class Setup:
     report: Callable[[Callable[[], Status]], None]
     followed: Followed | None = None
     keep_followed: Callable[[Followed], None] | None = None
+    is_share: bool = False
+    neighbours: Callable[[], list[Followed]] = list
+    record: Callable[[list[Event]], None] | None = None
+    key: Key | None = None
+
+
+def _connected(setup: Setup, state: State, advance: Advance) -> tuple[Api, Transfers]:
+    env, folder = setup.env, setup.folder
+    if setup.key is None:
+        api = Api(setup.transport, state, env.random)
+        return api, Transfers(env, state, folder, api, advance)
+    encrypted = EncryptedApi(setup.transport, state, env, setup.key)
+    return encrypted, EncryptedTransfers(env, state, folder, encrypted, advance, setup.key)
 
 
 class Engine:
@@ -83,7 +109,9 @@ class Engine:
     def __init__(self, setup: Setup, nursery: trio.Nursery) -> None:
         env, folder = setup.env, setup.folder
         self._setup, self._clock, self._nursery = setup, env.clock, nursery
-        self._state = state = State(setup.database, lambda: env.run_blocking(folder.sync))
+        self._state = state = State(
+            setup.database, lambda: env.run_blocking(folder.sync), setup.record
+        )
         self._woken, self._followed = trio.Event(), trio.Event()
         self._orders: list[Callable[[], None]] = []
         self._progress, self._tidied_s = Progress(lambda: setup.report(self.status)), -math.inf
@@ -98,21 +126,23 @@ class Engine:
             self._begin_anew(state.remote.top or setup.top)
             state.reset_local()
             state.set_setting(IDENTITY, folder.identity())
-        api, self._outcomes = Api(setup.transport, state, env.random), Outcomes(env.clock)
+        advance, self._outcomes = self._progress.advance, Outcomes(env.clock)
+        api, transfers = _connected(setup, state, advance)
         self._scanner = Scanner(
             env, state, folder, setup.rules, self._jobs(SUMS_AT_ONCE), self._choices
         )
         self._follower = follower.Follower(env, state, api, setup.rules, self._choices)
-        advance = self._progress.advance
-        transfers = Transfers(env, state, folder, api, advance)
         self._restless = transfers.restless
         parts = setup.device, self._scanner, transfers, self._outcomes, self._jobs(SUMS_AT_ONCE)
-        self._local = LocalSteps(env, state, folder, *parts)
+        name_max_bytes = marks.NAME_MAX_BYTES if setup.key else NAME_MAX_BYTES
+        self._local = LocalSteps(env, state, folder, *parts, name_max_bytes=name_max_bytes)
         self._remote = RemoteSteps(state, api, self._follower, transfers, self._outcomes)
         sides = self._local, self._remote
         work = transfers, self._jobs(TRANSFERS_AT_ONCE, TRANSFERS_MAX), self._sums, advance
         self._executor = Executor(env, state, folder, api, self._follower, sides, *work)
         self._removals = MassRemovals(env.clock, state)
+        self._confirmations = Confirmations(env.clock, api, self._removals)
+        self._delay = RemovalDelay()
         self._saves = DoubtfulSaves(state, folder, api)
         self._unexplained_files = Unexplained()
         self._possible_copies: list[tuple[Seen, Arrival]] = []
@@ -155,6 +185,7 @@ class Engine:
             self._scanner.scan_all_soon()
             self._outcomes.retry_all()
             self._restless.retry_all()
+            self._confirmations.ask_soon()
             self._follower.is_due = True
 
         self._order(order)
@@ -198,6 +229,8 @@ class Engine:
                 self.failure, self._follower.is_due = failure, True
                 phase = "offline" if failure.retryable else "stopped"
                 failures += 1
+                if self._has_share_ended:
+                    self._removals.set_wary(True)
                 sleep_s = backoff.delay_s(failures, first_s=OFFLINE_S, most_s=OFFLINE_MAX_S)
                 self._progress.restart()
                 await self._scanner.scan()  # so that the status names what is not synced
@@ -213,12 +246,18 @@ class Engine:
             with self._clock.move_on_after(sleep_s):
                 await self._woken.wait()
 
+    @property
+    def _has_share_ended(self) -> bool:
+        is_gone = self.failure is not None and self.failure.detail == "top_gone"
+        return is_gone and self._setup.is_share
+
     async def _round(self, *, is_watched: bool) -> tuple[Phase, float]:
         """Returns the phase, and for how long nothing is due."""
         clock, state = self._clock, self._state
         while self._orders:
             self._orders.pop(0)()
         self._setup.folder.identity()
+        self._choices.neighbours = self._setup.neighbours()
         await self._catch_up()
         self._follow_choices()
         if self._scanner.scans_all_next:
@@ -235,6 +274,9 @@ class Engine:
             due = self._plan()
         if await self._saves.check(due, self._unexplained_files):
             due = self._plan()
+        if not self._is_undoing and await self._confirmations.ask():
+            due = self._plan()
+        await self._confirmations.tell(due)
         self._progress.follow(due, began_s)
         is_looking = any(tree.incomplete or tree.detached for tree in state.trees)
         self._is_exhaustive = not (is_looking or self._orders or self._local.trash.is_busy)
@@ -261,8 +303,7 @@ class Engine:
             return "syncing", 0.0
         if due or self._scanner.is_busy:
             await clock.sleep(2 * planning_s)  # a large backlog of jobs must not keep it planning
-        due_s = min(self._scanner.next_due(), self._outcomes.next_due()) - clock.monotonic()
-        sleep_s = max(SLEEP_MIN_S, min(due_s, self._local.trash.seconds_until_due()))
+        sleep_s = self._seconds_until_due()
         is_trying = any(
             not isinstance(one, Wait) and not self._problem(one) for one in self._planned
         )
@@ -273,6 +314,16 @@ class Engine:
             return "incomplete", sleep_s
         self._restless.forget_all()
         return "synced", sleep_s
+
+    def _seconds_until_due(self) -> float:
+        due_s = min(
+            self._scanner.next_due(),
+            self._outcomes.next_due(),
+            self._confirmations.due_s,
+            self._delay.due_s,
+        )
+        left_s = min(due_s - self._clock.monotonic(), self._local.trash.seconds_until_due())
+        return max(SLEEP_MIN_S, left_s)
 
     def _follow_choices(self) -> None:
         if self._choices.save():
@@ -296,12 +347,15 @@ class Engine:
             steps = [step for step in self._planned if not changes_cluster(step)]
         outcomes.keep_only(self._planned)
         steps = self._removals.admit(steps)
+        if self._setup.is_share:
+            steps = self._delay.admit(steps, self._clock.monotonic())
         self._held = {step for held in self._removals.held for step in held}
         return [step for step in steps if not isinstance(step, Wait) and outcomes.is_due(step)]
 
     def _rest(self) -> None:
         """Forget what was needed only while there was work."""
         self._progress.restart()
+        self._removals.set_wary(False)
         self._state.tidy_made()
         self._state.tidy_begun()
         self._state.saved_there.clear()
@@ -408,6 +462,8 @@ class Engine:
         message = self.failure.message if self.failure else ""
         if self.failure and self.failure.code is Code.UNAUTHENTICATED:
             message += "; `dfs drive login` again"
+        if self._has_share_ended:
+            message = ENDED
         numbers, done = self._removals.numbers(), self._progress.done_bytes
         phase = self.phase
         if phase in ("synced", "incomplete") and not all(one.is_problem for one in files.values()):

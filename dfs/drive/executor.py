@@ -209,9 +209,10 @@ class Executor:
 
     async def tidy(self, planned: Sequence[Step]) -> None:
         """Give up the transfers that the plan no longer has."""
-        large = (s for s in planned if isinstance(s, Upload) and size_of(s) >= SMALL_BYTES)
+        large = [s for s in planned if isinstance(s, Upload) and size_of(s) >= SMALL_BYTES]
         await self._transfers.give_up_all_but({upload_key(step) for step in large})
-        self._transfers.staging.keep_parts_of(s for s in planned if isinstance(s, Download))
+        downloads = (s for s in planned if isinstance(s, Download))
+        self._transfers.staging.keep_parts_of(downloads, large)
 
 
 def _urgency(step: Step) -> int:

@@ -12,12 +12,13 @@ from __future__ import annotations
 
 from itertools import islice
 
+from dfs.crypt.marks import CONFIG_NAME
 from dfs.drive.api import Api, nonsense, remote_of
 from dfs.drive.choices import EXCLUDED_IDS as EXCLUDED_IDS
 from dfs.drive.choices import Choices
 from dfs.drive.copy_moves import CopyMoves
-from dfs.drive.names import Rules
-from dfs.drive.nodes import EXCLUDED, REMOTE, Place, Spot
+from dfs.drive.names import FOREIGN, Rules
+from dfs.drive.nodes import EXCLUDED, IGNORED, REMOTE, Place, Spot
 from dfs.drive.seams import Env
 from dfs.drive.state import State
 from dfs.errors import Failure
@@ -56,12 +57,14 @@ class Follower:
         while True:
             with self._clock.move_on_after(WAIT_S) as timeout:
                 answer = await self._api.wait(cursor)
-            if timeout.cancelled_caught or answer.has_changes or not self.may_change:
+            if timeout.cancelled_caught:
                 return
             if (now := self._state.setting(CURSOR, str, "")) == start:
                 self._skipped = start, (cursor := answer.cursor)
             else:
                 start = cursor = now
+            if answer.has_changes or not self.may_change:
+                return
 
     async def catch_up(self) -> None:
         """Learn all that has changed before this call. Raises Failure."""
@@ -196,6 +199,8 @@ class Follower:
         self._arrived.clear()
 
     def _problem(self, place: Place, node: messages.Node) -> str:
+        if place == (self._tree.top, FOREIGN + CONFIG_NAME):
+            return IGNORED
         if refusal := self._rules.refusal(place[1]):
             return refusal
         path, is_folder = self._tree.path(place), node.kind == "folder"

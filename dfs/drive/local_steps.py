@@ -20,12 +20,13 @@ from dfs.drive import reading, steps
 from dfs.drive.executable_bit import after_chmod, as_synced, to_download
 from dfs.drive.jobs import Jobs
 from dfs.drive.merging import is_text_name, merged
-from dfs.drive.names import conflict_name, folded
+from dfs.drive.names import NAME_MAX_BYTES, conflict_name, folded
 from dfs.drive.nodes import LOCAL, REMOTE, SIDES, Local, Note, Place, Remote, Spot, Synced, stricter
 from dfs.drive.outcomes import Outcomes
 from dfs.drive.scanner import Scanner
 from dfs.drive.seams import Env, Folder, Name, Stat
 from dfs.drive.state import State
+from dfs.drive.status import note_done
 from dfs.drive.steps import At, Step
 from dfs.drive.transfers import Staged, Transfers, with_bit
 from dfs.drive.trash import Trash, Trashed
@@ -66,9 +67,11 @@ class LocalSteps:
         transfers: Transfers,
         outcomes: Outcomes,
         jobs: Jobs,
+        name_max_bytes: int = NAME_MAX_BYTES,
     ) -> None:
         self._env, self._state, self._folder, self._device = env, state, folder, device
         self._scanner, self._transfers, self._outcomes = scanner, transfers, outcomes
+        self._name_max_bytes = name_max_bytes
         self.trash = Trash(env, state, folder, jobs, self._rename_beside)
 
     async def carry_out(self, actions: Sequence[Action]) -> int:
@@ -80,6 +83,7 @@ class LocalSteps:
         for step, action in actions:
             try:
                 action()
+                note_done(self._state, step)
                 done += 1
             except OSError as error:
                 self.failed(step, error)
@@ -420,7 +424,14 @@ class LocalSteps:
     def _free_place(self, place: Place, *, is_folder: bool) -> Place:
         now_ns = self._env.clock.wall_ns()
         for number in range(1, COPIES_MAX):
-            name = conflict_name(place[1], self._device, now_ns, number, is_folder=is_folder)
+            name = conflict_name(
+                place[1],
+                self._device,
+                now_ns,
+                number,
+                is_folder=is_folder,
+                most_bytes=self._name_max_bytes,
+            )
             if self._is_free(Place((place[0], name))):
                 return Place((place[0], name))
         raise OSError(errno.EMLINK, "it has too many conflict copies")

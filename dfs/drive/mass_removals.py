@@ -9,12 +9,13 @@ files, and a branch's old file would hide the packed, newer one.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
 from dfs.drive.local_steps import agree
-from dfs.drive.nodes import SIDES, Place, Record
+from dfs.drive.nodes import REMOTE, SIDES, Place, Record
 from dfs.drive.seams import Clock
 from dfs.drive.state import State
 from dfs.drive.steps import RemoveFile, RemoveFolder, Step, Wait
@@ -22,6 +23,7 @@ from dfs.drive.steps import RemoveFile, RemoveFolder, Step, Wait
 FILES_MAX, FILES_MIN = 1000, 20  # between these, half of all files are the limit
 WINDOW_NS = 600 * 10**9
 SETTING = "removals"
+WARY = "wary"  # a setting: even one removal at the cluster has to wait
 _OF_REPOSITORY = b"HEAD", b"objects", b"refs"
 
 
@@ -33,12 +35,19 @@ class _Count(Record, frozen=True):
     allowed: int = 0
 
 
+def ids_of(steps: Iterable[Step]) -> list[int]:
+    """Return the cluster's ids of the files that these steps remove."""
+    return sorted(step.synced.remote.id for step in steps if isinstance(step, RemoveFile))
+
+
 class MassRemovals:
     """`held` has, for each side, the removals of the last plan that wait."""
 
     def __init__(self, clock: Clock, state: State) -> None:
         self._clock, self._state = clock, state
         self._counts = state.setting(SETTING, list[_Count], [_Count(), _Count()])
+        self._is_wary = state.setting(WARY, bool, False)
+        self._recent_ids = [deque[int](maxlen=FILES_MAX) for _ in SIDES]
         self.held: list[list[RemoveFile | RemoveFolder]] = [[], []]
         self._repositories: dict[tuple[int, int], bool] = {}  # by pair and side, for one plan
 
@@ -56,11 +65,31 @@ class MassRemovals:
                 is_held = count.is_held and may_hide_some
             else:
                 is_held = count.is_held or self._is_mass(count, files - count.allowed)
+                is_held |= self._is_wary and side == REMOTE
             allowed = count.allowed if files or is_listing else 0
             self._set(side, replace(count, is_held=is_held, allowed=allowed))
             self.held[side] = removals if is_held else []
         waiting = {step for side in SIDES for step in self.held[side]}
         return [step for step in steps if step not in waiting] if waiting else list(steps)
+
+    def set_wary(self, is_wary: bool) -> None:
+        """People tidy up the folder of an ended share, and do not mean the owner's files (D16)."""
+        if is_wary != self._is_wary:
+            self._is_wary = is_wary
+            self._state.set_setting(WARY, is_wary)
+
+    def are_many(self, files: int, *, confirmed: int) -> bool:
+        """Whether so many removals would have to wait once the confirmed ones are done."""
+        left = self._state.count_synced() - confirmed
+        return files >= FILES_MIN and files > min(FILES_MAX, left // 2)
+
+    def confirmed_ids(self, admitted: Sequence[Step]) -> list[int]:
+        """Return the files of a confirmed removal, with those that went before it was held."""
+        ids = list[int]()
+        for side in (side for side in SIDES if self._counts[side].allowed):
+            ids += ids_of(self._removals(admitted, side))
+            ids += self._recent_ids[side]
+        return ids
 
     def _is_mass(self, count: _Count, planned: int) -> bool:
         done = sum(number for _, number in self._recent(count))
@@ -76,7 +105,11 @@ class MassRemovals:
         """Count the removals that were carried out."""
         for side, count in enumerate(self._counts):
             files = (step for step in self._removals(tried, side) if isinstance(step, RemoveFile))
-            done = sum(self._state.synced(step.at.spot) is None for step in files)
+            ids = ids_of(step for step in files if self._state.synced(step.at.spot) is None)
+            if not (count.is_held or self._recent(count)):
+                self._recent_ids[side].clear()
+            self._recent_ids[side].extend(ids)
+            done = len(ids)
             new = ((self._clock.wall_ns(), done - count.allowed),) if done > count.allowed else ()
             if done:
                 recent = self._recent(count) + new

@@ -9,17 +9,22 @@ from __future__ import annotations
 import os
 import re
 import unicodedata
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from datetime import UTC, datetime
 
 from pathspec import GitIgnoreSpec
 
+from dfs.crypt.marks import FOREIGN_NAME
 from dfs.drive.ignore_file import rules_in
 from dfs.drive.nodes import IGNORED
 from dfs.drive.seams import OWN
 from dfs.namespace import saves
 
 IGNORE_FILE = b".dfsignore"
+SHARED = b"Shared with me"  # in the top of a synced folder: the directory with accepted shares
+SHARE_MARK = b"share.json"  # in the `OWN` of an accepted share
+ENCRYPTED_MARK = b"encrypted"  # in the `OWN` of a folder that is synced with an encrypted one
+FOREIGN = b"\0"  # begins a name of the cluster that does not decrypt
 NAME_MAX_BYTES = 255
 ENDING_MAX_BYTES = 16
 # Lock files and unfinished downloads, and what desktops leave in folders.
@@ -40,6 +45,9 @@ class Rules:
 
     `refusal` says why the local file system cannot have a name. With `folds_case` it takes
     capitals for small letters, and so do the rules.
+
+    With `has_shares`, `SHARED` is reserved. In an accepted share, the rules of the `outer` folder
+    apply after its own, under each of the `share_names` that it has had.
     """
 
     def __init__(
@@ -48,6 +56,9 @@ class Rules:
         excluded: Collection[bytes],
         refusal: Callable[[bytes], str],
         folds_case: bool = False,
+        has_shares: bool = False,
+        outer: Rules | None = None,
+        share_names: Sequence[bytes] = (),
     ) -> None:
         self.excluded, self._refusal = excluded, refusal
         self.fingerprint = b"\0".join((ignored, *sorted(excluded)))
@@ -58,6 +69,20 @@ class Rules:
             self._spec = GitIgnoreSpec.from_lines(lines) if lines else None
         except re.error as error:
             raise ValueError(error.msg) from None
+        self.of_share_only = set(self.lines) - set(outer.lines) if outer else set[str]()
+        self._has_shares = has_shares
+        self._outer = outer
+        self._prefixes = [b"%s/%s/" % (SHARED, name) for name in reversed(share_names)]
+        if has_shares:
+            self.fingerprint += b"\0/" + SHARED
+        if outer is not None:
+            self.lines += outer.lines
+            self.fingerprint = b"\0/".join((self.fingerprint, outer.fingerprint, *share_names))
+
+    def is_place_of_shares(self, path: bytes) -> bool:
+        return self._has_shares and (
+            path.lower() == SHARED.lower() if self._folds_case else path == SHARED
+        )
 
     def comparable(self, path: bytes) -> str:
         """Return what is equal for the ways in which a user may write a path."""
@@ -66,10 +91,15 @@ class Rules:
 
     def rule_for(self, path: bytes, *, is_folder: bool) -> str:
         """Return the line that decides about a path, or ""."""
-        if self._spec is None:
-            return ""
-        index = self._spec.check_file(self.comparable(path) + "/" * is_folder).index
-        return "" if index is None else self.lines[index]
+        if self._spec is not None:
+            index = self._spec.check_file(self.comparable(path) + "/" * is_folder).index
+            if index is not None:
+                return self.lines[index]
+        if self._outer is not None:
+            for prefix in self._prefixes:
+                if rule := self._outer.rule_for(prefix + path, is_folder=is_folder):
+                    return rule
+        return ""
 
     def problem(self, path: bytes, *, is_folder: bool) -> str:
         """Return why a path, whose folder is synced, is not; else ""."""
@@ -80,6 +110,8 @@ class Rules:
 
     def refusal(self, name: bytes) -> str:
         """Return why a name from the cluster cannot be used here, or ""."""
+        if name.startswith(FOREIGN):
+            return FOREIGN_NAME
         if name in (b"", b".", b"..") or b"/" in name or b"\0" in name:
             return "that is no name"
         return self._refusal(name)
@@ -102,7 +134,15 @@ def is_ignored_by_default(path: bytes, *, is_folder: bool) -> bool:
     return not is_folder and (is_git_lock or _BY_DEFAULT.fullmatch(name) is not None)
 
 
-def conflict_name(name: bytes, device: str, now_ns: int, number: int, *, is_folder: bool) -> bytes:
+def conflict_name(
+    name: bytes,
+    device: str,
+    now_ns: int,
+    number: int,
+    *,
+    is_folder: bool,
+    most_bytes: int = NAME_MAX_BYTES,
+) -> bytes:
     """Return `a (conflict, DEVICE, DATE).txt`, with the number from 2 on, shortened to fit."""
     stem, ending = os.path.splitext(name)
     if is_folder or len(ending) > ENDING_MAX_BYTES:
@@ -111,8 +151,8 @@ def conflict_name(name: bytes, device: str, now_ns: int, number: int, *, is_fold
     device = re.sub(r"[^\w .-]", "_", device)[:30]
     count = f", {number}" if number > 1 else ""
     ending = f" (conflict, {device}, {day}{count})".encode() + ending
-    if len(stem + ending) > NAME_MAX_BYTES:
-        stem = stem[: NAME_MAX_BYTES - len(ending)].decode(errors="ignore").encode()
+    if len(stem + ending) > most_bytes:
+        stem = stem[: most_bytes - len(ending)].decode(errors="ignore").encode()
     return stem + ending
 
 

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from dfs import backoff
+from dfs.crypt import marks
 from dfs.drive.nodes import Spot
 from dfs.drive.seams import Clock
 from dfs.drive.steps import MoveFile, Step, Wait
@@ -21,11 +22,15 @@ FIRST_DELAY_S, DELAY_MAX_S = 0.5, 300.0
 ATTEMPTS_IF_STALE = 3  # of a step whose files may just have changed, before it is reported
 STALE_CODES = "changed", "exists", "not_found", "not_yet", "replaced", "not_folder", "is_folder"
 _STALE_ERRNOS = errno.ESTALE, errno.ENOENT, errno.EEXIST, errno.ENOTEMPTY, errno.ENOTDIR
+LONG_NAME = "long_name"  # the code for a change that is not sent to an encrypted folder
 _REASONS = {
+    LONG_NAME: marks.TOO_LONG,
+    marks.UNDECRYPTABLE: marks.DOES_NOT_DECRYPT,
     PROXY_LIMIT: TOO_LARGE_FOR_PROXY,
     "changed": "it keeps changing at the cluster",
     "exists": "something that you cannot see is in the way at the cluster, such as an upload",
     "forbidden": "you may not do that at the cluster",
+    "quota": "it does not fit: the folder's quota is used up, or the cluster is full",
     "special": "S3 has encrypted it",
     "internal": "the cluster cannot read or write it; the log of the gateway says why",
 }

@@ -19,7 +19,9 @@ from collections.abc import Container, Mapping
 from functools import cached_property
 from typing import NamedTuple, TypeVar
 
+from dfs.crypt.marks import FOREIGN_NAME
 from dfs.drive import steps
+from dfs.drive.choices import RESERVED
 from dfs.drive.executable_bit import as_synced, lacks_chmod, own_chmod
 from dfs.drive.file_moves import Arrival, FileMoves, Seen, Unexplained, file_or_none
 from dfs.drive.folder_plans import HERE, FolderPlans, Presence, is_unchanged
@@ -113,7 +115,8 @@ class Planner:
         problem = (local and local.problem) or (remote and remote.problem)
         if problem:
             if any(node and node.problem not in (IGNORED, EXCLUDED) for node in (local, remote)):
-                return [Wait(at, problem)]
+                is_reserved = remote is not None and remote.problem == RESERVED
+                return [Wait(at, RESERVED if is_reserved else problem)]
             return [] if synced is None else [Agree(at, None)]  # or its removal would count later
         return self._for_files(
             at, file_or_none(local), file_or_none(remote), synced
@@ -145,6 +148,20 @@ class Planner:
             if seen.local and self._is_excluded(seen)
         )
 
+    def _may_be_undecryptable(self, file: Remote) -> bool:
+        """Whether a vanished file has such a name now, or may be in a folder with one (E4)."""
+        ids, has_folders = self._undecryptable
+        return has_folders or file.id in ids
+
+    @cached_property
+    def _undecryptable(self) -> tuple[set[int], bool]:
+        nodes = [seen.remote for seen in self._seen if seen.remote]
+        for node in nodes:  # it grows by the contents of new folders
+            if node.key and node.key not in self._state.paired[REMOTE]:
+                nodes += self._trees[REMOTE].children(node.key).values()
+        foreign = [node for node in nodes if node.problem == FOREIGN_NAME]
+        return {node.id for node in foreign}, any(node.key for node in foreign)
+
     def _for_excluded(self, seen: Seen) -> list[Step]:
         at, local, _, synced = seen
         if local is None or local.key in self._state.paired[LOCAL] or local.problem == IGNORED:
@@ -175,6 +192,8 @@ class Planner:
                 return [Wait(at, removes=side)]
             if side == REMOTE and self._has_new_in_excluded:
                 return [Wait(at, "it may have moved to an excluded name that is only here", side)]
+            if side == LOCAL and self._may_be_undecryptable(synced.remote):
+                return [Wait(at, "it may have got a name that does not decrypt", side)]
             return [steps.RemoveFile(at, side, synced)]
         if local is not None:
             return self._folders.obstacles(REMOTE, at) or [steps.Upload(at, local, None, synced)]

@@ -19,6 +19,7 @@ from dfs.drive.merging import is_text_name
 from dfs.drive.nodes import LOCAL, REMOTE, Local, Pair, Place, Remote, Spot, stricter
 from dfs.drive.outcomes import STALE_CODES, Outcomes
 from dfs.drive.state import State
+from dfs.drive.status import note_done
 from dfs.drive.steps import Step
 from dfs.drive.transfers import Transfers, revived_by
 from dfs.errors import Failure
@@ -149,6 +150,8 @@ class RemoteSteps:
             else:
                 self._done(step, change, remote_of(result.node))
         for (step, _), result in zip(requests, results, strict=True):
+            if not result.error:
+                note_done(self._state, step)
             if result.copies:
                 self._follow_copies(step, dict(result.copies))
         await self._state.commit()

@@ -23,10 +23,10 @@ from msgspec.structs import replace
 from dfs.drive import reading
 from dfs.drive.choices import Choices
 from dfs.drive.jobs import Jobs
-from dfs.drive.names import Rules
+from dfs.drive.names import ENCRYPTED_MARK, SHARE_MARK, Rules
 from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, TOP, Local, Place, Spot
 from dfs.drive.rename_trail import RenameTrail
-from dfs.drive.seams import Directory, Env, Folder, Name, Stat
+from dfs.drive.seams import OWN, Directory, Env, Folder, Name, Stat
 from dfs.drive.similarity import SIMILAR, head_of
 from dfs.drive.state import State
 from dfs.drive.suspects import Suspects
@@ -50,6 +50,14 @@ _NOT_SYNCED = {
     "mount": "it is on another file system",
 }
 UNREACHABLE = "the system lists it, but does not find it; its path may be too long"
+MISPLACED_ENCRYPTED = (
+    "it has the files of an encrypted folder, which would be uploaded unencrypted: "
+    "move it out, or remove its .dfs if you want that"
+)
+MISPLACED_SHARE = (
+    'it is a shared folder outside of "Shared with me": move it back there, '
+    "or remove its .dfs to sync it as your own copy"
+)
 _MOVED = errno.ESTALE, errno.ENOENT, errno.ENOTDIR, errno.ELOOP
 
 
@@ -263,6 +271,10 @@ class Scanner:
         tree, directory = self._tree, self._state.directory(key)
         is_whole, began = key in tree.incomplete, self._env.clock.monotonic()
         present = dict.fromkeys(self._folder.names(directory))
+        if key != TOP and OWN in present and (problem := self._of_other_engine(directory)):
+            tree.put(tree.where[key], replace(tree.folders[key], problem=problem), 0.0)
+            await self._scan(key, hinted, {})
+            return
         known: Mapping[bytes, Local | None]
         known = tree.children(key) if is_whole else dict.fromkeys(tree.names(key))
         prefix = directory.path + b"/" if directory.path else b""
@@ -295,6 +307,23 @@ class Scanner:
             if name not in present:
                 self._take_absence(Place((key, name)), began)
         tree.set_incomplete(key, False)
+
+    def _of_other_engine(self, directory: Directory) -> str:
+        """Return why a folder with a `.dfs` must not be uploaded as a part of this one, or ""."""
+        if self._is_share(directory):
+            return MISPLACED_SHARE
+        return MISPLACED_ENCRYPTED if self._has_mark(directory, ENCRYPTED_MARK) else ""
+
+    def _is_share(self, directory: Directory) -> bool:
+        return self._has_mark(directory, SHARE_MARK)
+
+    def _has_mark(self, directory: Directory, mark: bytes) -> bool:
+        """Raises ESTALE if the directory has moved, and so only seems to lack the mark."""
+        (own,) = self._folder.stats(directory, [OWN])
+        if own is None or own.kind != "folder":
+            return False
+        inner = Directory(directory.path + b"/" + OWN, own.inode)
+        return self._folder.stats(inner, [mark]) != [None]
 
     def _take_unreachable(self, place: Place) -> None:
         """A listed name is never gone (D5). Windows answers so for a path that is too long."""

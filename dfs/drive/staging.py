@@ -3,19 +3,27 @@
 A *part* is the beginning of a large download. It is named after the version, and outlives the
 process. Nothing in it is trusted: the sum of the whole file decides (D3). A finished part gets a
 random name like all other staged files, so a file that a user may have is never written to again.
+An encrypted folder has more parts: the checks of a download, and the ciphertext of an upload.
 """
 
 from __future__ import annotations
 
 import errno
+import hashlib
 import zlib
 from collections.abc import AsyncIterator, Iterable, Iterator
-from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from contextlib import (
+    AbstractAsyncContextManager,
+    asynccontextmanager,
+    closing,
+    contextmanager,
+    suppress,
+)
 
 import trio
 
 from dfs.drive.seams import STAGING, File, Folder, Name, Random
-from dfs.drive.steps import Download
+from dfs.drive.steps import Download, Upload
 
 PART = b"part-"
 SPARE_BYTES = 32 << 20  # that stay free, for the database
@@ -25,6 +33,18 @@ def part_name(step: Download) -> bytes:
     """Hard links of one file have a part each."""
     folder, name = step.at.remote
     return PART + b"%d-%d-%d-%x" % (*step.remote.version, folder, zlib.crc32(name))
+
+
+def checks_name(step: Download) -> bytes:
+    return part_name(step) + b"-checks"
+
+
+def ciphertext_name(step: Upload) -> bytes:
+    folder, name = step.at.remote
+    return PART + b"up-%d-%s" % (
+        folder,
+        hashlib.sha256(step.local.sum + name).hexdigest()[:32].encode(),
+    )
 
 
 class Staging:
@@ -41,8 +61,11 @@ class Staging:
             else:
                 self.discard(Name(STAGING, name))
 
-    def keep_parts_of(self, downloads: Iterable[Download]) -> None:
-        wanted = set(map(part_name, downloads)) if self._parts else ()
+    def keep_parts_of(self, downloads: Iterable[Download], uploads: Iterable[Upload] = ()) -> None:
+        if not self._parts:
+            return
+        wanted = {name for one in downloads for name in (part_name(one), checks_name(one))}
+        wanted.update(map(ciphertext_name, uploads))
         for name, lock in list(self._parts.items()):
             if name not in wanted and not lock.locked():
                 del self._parts[name]
@@ -73,16 +96,22 @@ class Staging:
             self.discard(name)
             raise
 
-    @asynccontextmanager
-    async def part(self, step: Download, finished: Name) -> AsyncIterator[File]:
+    def part(self, step: Download, finished: Name) -> AbstractAsyncContextManager[File]:
         """A context with what has arrived of a download. It has the name `finished` afterwards."""
-        name = Name(STAGING, part_name(step))
+        return self.kept_file(part_name(step), step.remote.size_bytes, finished)
+
+    @asynccontextmanager
+    async def kept_file(
+        self, part: bytes, size_bytes: int, finished: Name | None = None
+    ) -> AsyncIterator[File]:
+        """A context with a part of at most that size. Afterwards it is `finished`, or removed."""
+        name = Name(STAGING, part)
         async with self._parts.setdefault(name.name, trio.Lock()):
             (found,) = self._folder.stats(STAGING, [name.name])
-            if found is not None and found.size_bytes > step.remote.size_bytes:
+            if found is not None and found.size_bytes > size_bytes:
                 self._folder.unlink(name)
                 found = None
-            self.require_space(step.remote.size_bytes - (found.size_bytes if found else 0))
+            self.require_space(size_bytes - (found.size_bytes if found else 0))
             try:
                 opened = self._folder.reopen(name) if found else self._folder.create(name)
                 with closing(opened) as file:
@@ -91,4 +120,7 @@ class Staging:
                 if error.errno != errno.ESTALE:  # such as a full disk
                     self.discard(name)
                 raise
-            self._folder.rename(name, finished)
+            if finished is None:
+                self.discard(name)
+            else:
+                self._folder.rename(name, finished)

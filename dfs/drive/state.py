@@ -19,6 +19,7 @@ import trio
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
+from dfs.drive.activity import Event
 from dfs.drive.local_modes import LocalModes
 from dfs.drive.merging import is_text_name
 from dfs.drive.names import CONFLICT_MARK, is_conflict_copy
@@ -75,9 +76,19 @@ _NO_NOTE = Note()
 
 
 class State:
-    """All that the client knows of one folder. `sync` makes that folder durable."""
+    """All that the client knows of one folder. `sync` makes that folder durable.
 
-    def __init__(self, database: sqlite3.Connection, sync: Callable[[], Awaitable[None]]) -> None:
+    `record` gets the `events` at each commit.
+    """
+
+    def __init__(
+        self,
+        database: sqlite3.Connection,
+        sync: Callable[[], Awaitable[None]],
+        record: Callable[[list[Event]], None] | None = None,
+    ) -> None:
+        self._record = record
+        self.events: list[Event] = []
         self.run, self._database, self._sync = database.execute, database, sync
         _prepare(database)
         self.modes = LocalModes(database)
@@ -113,6 +124,9 @@ class State:
                     raise
             self._flush()
             self._database.commit()
+            events, self.events = self.events, []
+            if events and self._record is not None:
+                self._record(events)
 
     def drop_caches(self) -> None:
         for table in (self.local.nodes, self.remote.nodes, self._synced, self._notes):

@@ -8,7 +8,9 @@ from typing import Literal
 from msgspec import Struct
 
 from dfs.drive import steps
-from dfs.drive.nodes import LOCAL, Place
+from dfs.drive.activity import Action, Event
+from dfs.drive.names import FOREIGN
+from dfs.drive.nodes import LOCAL, REMOTE, Place
 from dfs.drive.state import State
 
 Phase = Literal["synced", "syncing", "incomplete", "offline", "stopped", "paused"]
@@ -65,8 +67,29 @@ def unsynced(state: State, step: steps.Step, problem: str) -> Unsynced:
     if isinstance(step, steps.MoveFile | steps.MoveFolder) and step.side != LOCAL:
         at = step.to
     side = LOCAL if at.keys[LOCAL] in state.local.folders else 1 - LOCAL
-    path = state.trees[side].path(at.on(side))
+    path = state.trees[side].path(at.on(side)).replace(FOREIGN, b"")
     return Unsynced(path, problem or _DOING.get(type(step), "is being recorded"), bool(problem))
+
+
+def note_done(state: State, step: steps.Step) -> None:
+    """Add a step to the activity, if people care for it."""
+    action: Action
+    side, to = LOCAL, b""
+    match step:
+        case steps.Upload():
+            action = "uploaded"
+        case steps.Download(is_conflict=True) | steps.KeepBoth():
+            action = "conflict"
+        case steps.Download() | steps.Merge():
+            action = "downloaded"
+        case steps.RemoveFile(side=side):
+            action = "removed at the cluster" if side == REMOTE else "removed here"
+        case steps.MoveFile(side=side) | steps.MoveFolder(side=side):
+            action = "moved at the cluster" if side == REMOTE else "moved here"
+            to = state.trees[side].path(step.to.on(side))
+        case _:
+            return
+    state.events.append(Event(action, state.trees[side].path(step.at.on(side)), to))
 
 
 def all_unsynced(

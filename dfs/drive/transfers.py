@@ -91,7 +91,7 @@ class Transfers:
         """Write a small file, with the time of the remote one and the permissions of the old."""
         with self.staging.new_file() as (name, file):
             file.write(0, data)
-            return Staged(name, _finish(file, sum, remote, old))
+            return Staged(name, finish(file, sum, remote, old))
 
     async def download(self, step: Download, name: Name) -> Staged:
         """Fetch a large file, or its rest. The local one, `name`, may have some of its bytes."""
@@ -109,7 +109,7 @@ class Transfers:
             if sum != outline.sum:
                 raise OSError(errno.EIO, "its download has another SHA-256 than the cluster's file")
             remote = to_download(step.remote, step.replaces, self._state.synced(step.at.spot))
-            return Staged(staged, _finish(file, sum, remote, old))
+            return Staged(staged, finish(file, sum, remote, old))
 
     async def _spans(self, step: Download, base: File, outline: messages.Outlined) -> list[Span]:
         found, old = [], Local.of(base.stat())
@@ -151,13 +151,16 @@ class Transfers:
         """Send a large file, and return the id of the sealed upload. Raises ESTALE (D3)."""
         with closing(self._folder.open(name)) as file:
             try:
-                if self.restless.needs_copy(step) and self.staging.has_space(step.local.size_bytes):
-                    return await self._upload_copy(step, file)
-                return await self._upload(step, file, step.local)
+                return await self._upload_file(step, file)
             finally:
                 with suppress(OSError):
                     (now,) = self._folder.stats(name.directory, [name.name])
                     self.restless.note_end(step, is_overtaken=not step.local.is_as(now))
+
+    async def _upload_file(self, step: Upload, file: File) -> str:
+        if self.restless.needs_copy(step) and self.staging.has_space(step.local.size_bytes):
+            return await self._upload_copy(step, file)
+        return await self._upload(step, file, step.local)
 
     async def _upload_copy(self, step: Upload, file: File) -> str:
         """The sum decides whether the copy is the scanned version. A log may have grown since."""
@@ -319,7 +322,8 @@ def _must_be(file: File, expected: Local | None) -> None:
         raise reading.changed()
 
 
-def _finish(file: File, sum: bytes, remote: Remote, old: Stat | None) -> Local:
+def finish(file: File, sum: bytes, remote: Remote, old: Stat | None) -> Local:
+    """Give a download its time and mode."""
     mode = None  # a new file has the usual one
     if old is not None or remote.is_executable or remote.local_mask != 0o777:
         mode = with_bit((old or file.stat()).mode & remote.local_mask, remote.is_executable)

@@ -20,6 +20,7 @@ import msgspec
 from msgspec.structs import replace
 
 from dfs.drive import reading
+from dfs.drive.activity import Event
 from dfs.drive.jobs import Jobs
 from dfs.drive.nodes import TOP, Local, Note, Place, Record
 from dfs.drive.seams import TRASH, Env, Folder, Name
@@ -68,6 +69,7 @@ class Trash:
         own = own if len(own) <= NAME_BYTES else own[-NAME_BYTES:].decode(errors="ignore").encode()
         name = self._env.random.token(5).hex().encode() + b" " + own
         self._store(name, record, 0, size_bytes)
+        self._state.events.append(Event("trashed", self._state.local.path(record.place), name))
         return Name(TRASH, name)
 
     def allow(self, name: Name, record: Trashed, size_bytes: int) -> None:

@@ -63,6 +63,7 @@ class Version:
         self._files, self.file, self.attributes = files, file, file.attributes
         self.record = b""
         self._is_clone = False
+        self._sessions = files.client.shared.sessions  # `_pin` takes those of the file's shard
         self._short: tuple[int, Buffer] | None = None  # where the bytes begin that were read
 
     @classmethod
@@ -137,6 +138,7 @@ class Version:
     async def _pin(self, span: Span) -> None:
         start, stop = span(self.attributes)
         claim_reading(stop - start)
+        self._sessions = (await self._files.client.client_of(self.file.inode)).shared.sessions
         if stop - start > READ_BYTES:
             if not self._is_written_lately():
                 return
@@ -146,11 +148,10 @@ class Version:
             await (self._clone_at_mirror(span) if self._is_at_mirror() else self._freeze(span))
 
     def _is_at_mirror(self) -> bool:
-        sessions = self._files.client.shared.sessions
-        return sessions.serves_until_ns > 0 and sessions.level >= IDENTITY
+        return self._sessions.serves_until_ns > 0 and self._sessions.level >= IDENTITY
 
     async def _clone_at_mirror(self, span: Span) -> None:
-        client, original = self._files.client, self.file
+        client, original = await self._files.client.client_of(self.file.inode), self.file
         pinned = await client.shared.leader.call(PinVersion(client.session, original.inode), Pinned)
         self.file = await client.open_file(pinned.clone, ROOT, write=False)
         self.attributes = pinned.attributes
@@ -175,9 +176,9 @@ class Version:
 
     async def _freeze(self, span: Span) -> None:
         """Own the file for a moment, so that nobody writes, and read or clone it meanwhile."""
-        files, shared = self._files, self._files.client.shared
-        create = Create(files.client.root_inode, b"", 0o600, True, ROOT, nameless=True)
-        other = await files.client.create_file(create)
+        files, client = self._files, await self._files.client.client_of(self.file.inode)
+        create = Create(client.root_inode, b"", 0o600, True, ROOT, nameless=True)
+        other, shared = await client.create_file(create), client.shared
         try:
             own = self.attributes.storage_class
             if key_of(own) != key_of(other.attributes.storage_class):  # or it could share nothing

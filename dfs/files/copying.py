@@ -11,10 +11,10 @@ import stat
 from collections.abc import Sequence
 
 from dfs.client import OpenFile
-from dfs.client.classes import set_class
+from dfs.client.classes import number_in, set_class
 from dfs.errors import os_failure
 from dfs.files.content import Version
-from dfs.files.inheritance import for_another_group
+from dfs.files.inheritance import acl_for_another_group, for_another_group, give_attribute
 from dfs.files.replacing import PRIVATE, FinalName, Namer, NewFile
 from dfs.files.trees import Item, Progress
 from dfs.files.user_files import Files
@@ -23,6 +23,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeSymlink, SetAttributes, SetXattr
 from dfs.namespace import acls
 from dfs.namespace.permissions import in_group
+from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of, when_restored
 
 
@@ -47,14 +48,14 @@ class Copier:
         self._progress, self._hide, self._exact = progress, hide, exact
         self.top: Item | None = None  # the copy of a tree's top, as soon as it exists
         self.made: dict[int, int] = {}  # the copy of each inode of the tree
+        self._numbers: dict[tuple[int, int, int], int] = {}
         self._left_key: int | None = None  # of the directory that a moved tree leaves
 
     async def tree(self, items: Sequence[Item], directory: int, name: bytes) -> None:
         """Copy a surveyed tree to a free name, and commit that."""
         if self._exact:
-            self._left_key = key_of(
-                (await self._client.attributes(items[0].directory)).storage_class
-            )
+            left = await self._client.attributes(items[0].directory)
+            self._left_key = key_of(await self._number_for(directory, left))
         self.top = Item(directory, name, await self._one(items[0], directory, name))
         made = self.made = {items[0].attributes.inode: self.top.attributes.inode}
         for item in items[1:]:
@@ -88,7 +89,7 @@ class Copier:
         try:
             new = await NewFile.begin(files, directory, mode, replaces=bool(replaces), namer=namer)
             async with new:
-                await new.take_class(self._class_of(new.attributes, like))
+                await new.take_class(await self._class_of(new.attributes, like))
                 await version.copy_to(new.file)
                 await new.finish()
                 await self._make_like(new.attributes.inode, like)
@@ -98,12 +99,21 @@ class Copier:
         self._progress.bytes += like.size_bytes
         return new.attributes
 
-    def _class_of(self, copy: Attributes, like: Attributes) -> int:
+    async def _class_of(self, copy: Attributes, like: Attributes) -> int:
         """An exact copy keeps its class, unless it enters or leaves a directory's key."""
-        leaves_key = self._left_key == key_of(like.storage_class) != key_of(copy.storage_class)
-        if not self._exact or leaves_key:
+        if not self._exact:
             return copy.storage_class
-        return when_restored(like.storage_class, copy.storage_class)
+        own = await self._number_for(copy.inode, like)
+        if self._left_key == key_of(own) != key_of(copy.storage_class):
+            return copy.storage_class
+        return when_restored(own, copy.storage_class)
+
+    async def _number_for(self, inode: int, like: Attributes) -> int:
+        """Return the number that the class of `like` has in the inode's shard."""
+        known = shard_of(like.inode), like.storage_class, shard_of(inode)
+        if known not in self._numbers:
+            self._numbers[known] = await number_in(self._client, like, shard_of(inode))
+        return self._numbers[known]
 
     async def _name(self, new: NewFile, place: FinalName) -> None:
         if place.old is not None:
@@ -116,7 +126,7 @@ class Copier:
         if item.is_folder:
             mode = 0o700 if self._exact else _mode_like(found) | 0o700
             made = await files.make_directory(directory, name, mode)
-            if (storage_class := self._class_of(made, found)) != made.storage_class:
+            if (storage_class := await self._class_of(made, found)) != made.storage_class:
                 await set_class(self._client, made.inode, storage_class, ROOT)
             return made
         if stat.S_ISLNK(found.mode):
@@ -134,7 +144,7 @@ class Copier:
             if name.startswith(b"user."):
                 value = await attribute_of(self._client, like.inode, name, reader)
                 if value is not None:
-                    await files.perform(SetXattr(inode, name, value, 0, ROOT))
+                    await give_attribute(files, inode, name, value)
         if self._exact:
             await self._permit_like(await files.attributes(inode), like)
         await files.perform(SetAttributes(inode, files.caller, mtime_ns=like.mtime_ns))
@@ -150,25 +160,11 @@ class Copier:
         # An ACL that the new place has handed down goes first. Else the mode would give it effect.
         for name in acls.NAMES if is_folder else (acls.ACCESS,):
             acl = await attribute_of(self._client, like.inode, name, ROOT) or b""
-            acl = acl if keeps_group or not acl else _for_another_group(acl)
+            acl = acl if keeps_group or not acl else acl_for_another_group(acl)
             await files.perform(SetXattr(copy.inode, name, acl, 0, ROOT))
             if acl and name == acls.ACCESS:
                 mode = mode & ~0o777 | acls.mode_of(acls.parse(acl))
         await files.perform(SetAttributes(copy.inode, ROOT, mode))
-
-
-def _for_another_group(acl: bytes) -> bytes:
-    """Return an ACL in which the owning group may do no more than all others."""
-    entries = acls.parse(acl)
-    others = acls.mode_of(entries) & stat.S_IRWXO
-    return acls.pack(
-        tuple(
-            one._replace(permissions=one.permissions & others)
-            if one.tag == acls.GROUP_OWNER
-            else one
-            for one in entries
-        )
-    )
 
 
 def _mode_like(source: Attributes) -> int:

@@ -1,7 +1,8 @@
 """The gateways' own data, as small JSON files that all of them see at once.
 
 They are below `/.dfs-s3`, which only root may enter. `dfs.gateway.s3.store.documents` and the
-modules of `dfs.gateway.accounts` say which there are.
+modules of `dfs.gateway.accounts` say which there are. Each shard has such a folder. Documents are
+in that of shard 0, unless they depend on the files of another (S8).
 
 A document is replaced as a whole, and only if it has not changed since the gateway read it.
 Gateways read documents from leased rows. So none uses an old one, and none has to ask for one that
@@ -11,7 +12,9 @@ has not changed.
 from __future__ import annotations
 
 import errno
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
@@ -24,6 +27,7 @@ from dfs.files.replacing import PRIVATE, NewFile
 from dfs.files.user_files import HIDDEN, Files, Stamp, is_errno, stamp_of
 from dfs.lru import LruCache
 from dfs.messages.common import ROOT, Attributes
+from dfs.namespace.rights import insufficient
 from dfs.namespace.storage_classes import when_restored
 from dfs.runtime import Env
 
@@ -31,10 +35,29 @@ T = TypeVar("T")
 
 ATTEMPTS = 50  # attempts to change a document that others change, too
 BUSY = "others change this all the time; try again"
-KEPT = 10_000  # decoded documents that are kept
+KEPT = 30_000  # decoded documents that are kept
 KEPT_BYTES = 16 << 20  # of memory, for one type
 ENTRY_BYTES = 1000  # what a decoded document takes in any case
 DECODED = 4  # how many times its length it takes besides, if its type is not `Any`
+
+
+_noted: ContextVar[dict[int, None] | None] = ContextVar("documents_read", default=None)
+
+
+@contextmanager
+def noting_reads() -> Iterator[dict[int, None]]:
+    """A context that collects the inodes of the documents which this task reads."""
+    inodes: dict[int, None] = {}
+    token = _noted.set(inodes)
+    try:
+        yield inodes
+    finally:
+        _noted.reset(token)
+
+
+def _note(inode: int) -> None:
+    if (inodes := _noted.get()) is not None:
+        inodes[inode] = None
 
 
 @dataclass(slots=True)
@@ -63,7 +86,9 @@ class Documents(Generic[T]):
         *,
         kept_bytes: int = KEPT_BYTES,
         decoded: int = DECODED,
+        shard: int = 0,
     ) -> None:
+        self._shard = shard
         self._kept_bytes, self._decoded = kept_bytes, decoded
         self._files = Files(env, client, ROOT, lasts=True)
         self._decoder = msgspec.json.Decoder(kind)
@@ -90,9 +115,12 @@ class Documents(Generic[T]):
         """The document, or None. Do not modify it: use `change`."""
         if (known := self._current(name)) is not None:
             memory_budget.keep(self._folder[0], known.size_bytes)  # it may outlast the cache
+            _note(known.stamp[0])
             return known.value
-        found = await self._find(name)
-        return None if found is None else (await self._parse(name, found))
+        if (found := await self._find(name)) is None:
+            return None
+        _note(found.inode)
+        return await self._parse(name, found)
 
     async def written_ns(self, name: str) -> int:
         """Return when a document was last written, by the cluster's clock; now if there is none."""
@@ -241,20 +269,21 @@ class Documents(Generic[T]):
         return await self._path(path, make=make)
 
     async def _path(self, names: tuple[str, ...], *, make: bool) -> int | None:
-        path = HIDDEN, *(name.encode() for name in names)
-        return await self._files.descend(self._files.client.root_inode, path, make=make)
+        if (rights := self._files.client.rights) is not None:  # its root is not the cluster's
+            raise insufficient(rights.credential, "manage accounts, shares or S3")
+        return await self._files.gateway_folder(*names, shard=self._shard, make=make)
 
     async def _find(self, name: str) -> Attributes | None:
         """The document's file, in the directory where it was last time, or else by its path."""
         if not name.isascii() or "/" in name or not 0 < len(name) < 256 or name in (".", ".."):
             return None
         place = name if self._leaf else ""
-        folder = self._places.get(place)
-        found = None if folder is None else await self._child(folder, name)
+        last = self._places.get(place)
+        found = None if last is None else await self._child(last, name)
         if found is not None:
             return found
         folder = await self._directory(name, make=False)
-        if folder is None:
+        if folder is None or folder == last:
             return None
         if len(self._places) > min(KEPT, self._kept_bytes // ENTRY_BYTES):
             self._places.clear()

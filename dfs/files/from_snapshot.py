@@ -13,16 +13,19 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
+from dfs.client.classes import number_in
 from dfs.client.tree import require
 from dfs.errors import os_failure
 from dfs.files.content import Version
 from dfs.files.encrypted import RECORD, record_if_encrypted
 from dfs.files.identities import IdentityFinder
+from dfs.files.inheritance import give_attribute
 from dfs.files.replacing import FinalName, NewFile
 from dfs.files.user_files import Files, attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import RemoveXattr, SetAttributes, SetXattr
 from dfs.namespace.permissions import WRITE
+from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import present_of
 from dfs.namespace.storage_classes import when_restored
 
@@ -64,7 +67,8 @@ async def restore(
                     if place.old is None:
                         await as_new(inode)
                         inherited = new.attributes.storage_class
-                        await new.take_class(when_restored(frozen.storage_class, inherited))
+                        own = await number_in(files.client, frozen, shard_of(directory))
+                        await new.take_class(when_restored(own, inherited))
                     await _take_attributes(files, frozen, inode, place.old, records)
 
                 await new.publish(choose, adjust)
@@ -111,4 +115,4 @@ async def copy_attributes(
     for name in await files.client.list_xattrs(source, ROOT):
         if name.startswith(prefixes):
             value = await files.client.get_xattr(source, name, ROOT)
-            await files.perform(SetXattr(target, name, value, 0, ROOT))
+            await give_attribute(files, target, name, value)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Sequence
+from itertools import groupby
 
 from msgspec.structs import replace
 
@@ -26,6 +27,7 @@ from dfs.messages.identities import (
     PassIdentity,
 )
 from dfs.namespace.saves import GAP_NS
+from dfs.namespace.shard_inodes import shard_of
 from dfs.upgrade.levels import IDENTITY
 
 CACHED_MAX = 20_000
@@ -57,8 +59,12 @@ class IdentityFinder:
         """Return the files of which these inodes are present or earlier versions."""
         if not self.is_available:
             return [FileIdentity()] * len(inodes)
-        asked = GetIdentities(tuple(inodes))
-        return (await self._client.shared.leader.call(asked, FileIdentities)).identities
+        found: list[FileIdentity] = []
+        for _, neighbours in groupby(inodes, shard_of):
+            asked = GetIdentities(tuple(neighbours))
+            leader = (await self._client.client_of(asked.inodes[0])).shared.leader
+            found += (await leader.call(asked, FileIdentities)).identities
+        return found
 
     async def held_by(self, inode: int) -> FileIdentity:
         (found,) = await self.of_versions([inode])
@@ -73,7 +79,7 @@ class IdentityFinder:
 
     async def locate(self, identity: int) -> FileIdentity:
         """Like `holder_of`, with the holder's directory. It always asks the leader."""
-        leader = self._client.shared.leader
+        leader = (await self._client.client_of(identity)).shared.leader
         found = await leader.call(GetHolder(identity), FileIdentity)
         for _ in range(ATTEMPTS):
             if not found.holder:
@@ -88,14 +94,19 @@ class IdentityFinder:
         return found
 
     async def pass_to(self, identity: FileIdentity, inode: int, directory: int) -> None:
-        """Make an inode the new version of that file. Does nothing for an empty identity."""
-        if identity.number:
+        """Make an inode the new version of that file. Does nothing for an empty identity.
+
+        An identity's number names its shard, so it cannot pass to a file of another.
+        """
+        if identity.number and shard_of(identity.number) == shard_of(inode):
             passed = replace(identity, holder=inode, directory=directory)
             with ignoring(errno.ENOENT):
                 await self._client.cluster_call(PassIdentity(passed))
 
     async def revive(self, earlier: int, inode: int, directory: int) -> None:
         """Let the restored copy of an earlier version be that file again, unless it exists."""
+        if self._client.rights is not None:  # a credential must not decide what a share shows
+            return
         (identity,) = await self.of_versions([earlier])
         await self.pass_if_deleted(identity, inode, directory)
 

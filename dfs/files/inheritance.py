@@ -6,8 +6,10 @@ permissions, ACL and extended attributes.
 
 from __future__ import annotations
 
+import errno
 import stat
 
+from dfs.errors import ignoring
 from dfs.files.encrypted import RECORD
 from dfs.files.user_files import Files, attribute_of
 from dfs.messages.common import ROOT, Attributes
@@ -42,7 +44,12 @@ async def take_after(
     if lacks_root or (is_others and not may(old, files.caller, WRITE)):
         gid = old.gid if in_group(files.caller, old.gid) else new.gid
         mode = old.mode & 0o777 if gid == old.gid else for_another_group(old.mode & 0o777)
-        await files.perform(SetAttributes(new.inode, ROOT, mode=mode, gid=gid))
+        if old.acl:  # without it, the group would get all that its mask allows
+            acl = old.acl if gid == old.gid else acl_for_another_group(old.acl)
+            await files.perform(SetAttributes(new.inode, ROOT, gid=gid))
+            await files.perform(SetXattr(new.inode, acls.ACCESS, acl, 0, ROOT))
+        else:
+            await files.perform(SetAttributes(new.inode, ROOT, mode=mode, gid=gid))
         return
     lost = 0 if files.caller.uid == 0 else bits_lost_by_change(old, files.caller)
     mode = stat.S_IMODE(old.mode) & ~lost
@@ -63,3 +70,30 @@ async def take_after(
 def for_another_group(mode: int) -> int:
     """Return a mode in which the group may do no more than all others."""
     return mode & (~stat.S_IRWXG | (mode & stat.S_IRWXO) << 3)
+
+
+def acl_for_another_group(acl: bytes) -> bytes:
+    """Return an ACL in which the owning group may do no more than all others."""
+    entries = acls.parse(acl)
+    others = acls.mode_of(entries) & stat.S_IRWXO
+    return acls.pack(
+        tuple(
+            one._replace(permissions=one.permissions & others)
+            if one.tag == acls.GROUP_OWNER
+            else one
+            for one in entries
+        )
+    )
+
+
+async def give_attribute(files: Files, inode: int, name: bytes, value: bytes) -> None:
+    """Set an extended attribute of a new copy, even if the copy is read-only."""
+    operation = SetXattr(inode, name, value, 0, ROOT)
+    with ignoring(errno.EACCES):
+        await files.perform(operation)
+        return
+    # A credential without root acts as the copy's owner, who needs write permission.
+    mode = stat.S_IMODE((await files.attributes(inode)).mode)
+    await files.perform(SetAttributes(inode, ROOT, mode=mode | stat.S_IWUSR))
+    await files.perform(operation)
+    await files.perform(SetAttributes(inode, ROOT, mode=mode))

@@ -56,17 +56,21 @@ async def sweep(root: Files, directory: int, judge: Judge = lambda _: False) -> 
 async def remove_if_left(root: Files, directory: int, entry: Listed, judge: Judge) -> bool:
     """Remove an entry with a hidden name if it is a leftover. Returns whether it was one."""
     session = session_of(entry.name)
-    if not judge(entry) and (not session or await _lives(root.client, session)):
+    if not judge(entry) and (not session or await _lives(root.client, session, directory)):
         return False
     await remove(root, directory, entry.name)
     return True
 
 
-async def _lives(client: Client, session: int) -> bool:
-    if session == client.session or client.rights is not None:  # a credential cannot list sessions
+async def _lives(client: Client, session: int, directory: int) -> bool:
+    """The session is one of shard 0, or with a credential one of the directory's shard."""
+    if session == client.session or client.shard:  # such a client cannot ask shard 0
         return True
-    found = await client.cluster_call(GetSessions(session - 1), Sessions)
-    return bool(found.sessions) and found.sessions[0].session == session
+    for asked in dict.fromkeys((await client.client_in(0), await client.client_of(directory))):
+        found = await asked.cluster_call(GetSessions(session - 1), Sessions)
+        if found.sessions and found.sessions[0].session == session:
+            return True
+    return False
 
 
 async def remove(root: Files, directory: int, name: bytes) -> None:
@@ -124,18 +128,25 @@ class Leftovers:
 
     async def sweep(self, folder: int) -> None:
         """Remove what ended sessions have left in a folder, as far as that can be changed."""
+        if self._files.client.rights is not None:  # a credential cannot list sessions
+            return
         with ignoring(errno.EPERM, errno.EROFS, errno.ENOENT):
             await sweep(self._files, folder)
 
     async def _note(self, folder: int) -> int:
         hour = self._env.clock.wall_ns() // HOUR_NS
         note = f"{hour}-{folder}"
-        if note not in self._noted and (self._is_gateway or await self._notes.has_folder()):
+        if note not in self._noted and await self._writes_notes():
             await self._notes.add(note, True)
             if len(self._noted) >= NOTED_MAX:
                 self._noted.clear()
             self._noted.add(note)
         return hour
+
+    async def _writes_notes(self) -> bool:
+        if self._files.client.rights is not None:  # the notes are outside of its volume
+            return False
+        return self._is_gateway or await self._notes.has_folder()
 
     async def due(self, now_ns: int) -> list[str]:
         """Return the notes whose hour is long over."""

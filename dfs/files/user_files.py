@@ -34,6 +34,7 @@ from dfs.messages.operations import (
     SetAttributes,
     Unlink,
 )
+from dfs.namespace.flags import STAND_IN
 from dfs.namespace.paths import HIDDEN as HIDDEN
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
 from dfs.namespace.queries import Listed
@@ -68,8 +69,12 @@ async def listed(
     prefix: bytes = b"",
     page: int = PAGE,
     xattr: bytes = b"",
+    stand_ins: bool = False,
 ) -> AsyncIterator[Listed]:
-    """Yield the entries behind a name while they have the prefix, each with that attribute."""
+    """Yield the entries behind a name while they have the prefix, each with that attribute.
+
+    A volume whose shard is away is waited for, unless the caller takes `stand_ins` (S5).
+    """
     ends = False
     while not ends:
         # In flight a page is still encoded, and smaller.
@@ -80,8 +85,15 @@ async def listed(
                 if not entry.name.startswith(prefix):
                     return
                 after = entry.name
-                yield entry
+                is_waited_for = entry.attributes.flags & STAND_IN and not stand_ins
+                yield await _real(client, entry, xattr) if is_waited_for else entry
         del entries
+
+
+async def _real(client: Client, stand_in: Listed, xattr: bytes) -> Listed:
+    root = await client.attributes(stand_in.attributes.inode)
+    value = await attribute_of(client, root.inode, xattr, ROOT) if xattr else None
+    return Listed(stand_in.name, root, value or b"")
 
 
 def weight_of(entry: Listed) -> int:
@@ -121,7 +133,7 @@ class Files:
         self.env, self.client, self.caller, self.umask = env, client, caller, umask
         self.keep = keep
         # If the session ends between steps, the first ones may be lost. None: any session will do.
-        self._session = None if lasts else client.shared.sessions.current
+        self._session = None if lasts else client.begin_steps()
 
     def anew(self) -> Files:
         """A copy for steps that belong together and begin now."""
@@ -145,10 +157,7 @@ class Files:
 
     async def commit(self) -> None:
         """Return when all changes are committed. Raises Failure if any of them may be lost."""
-        await self.client.commit()
-        if self._session is not None and self._session.is_over:
-            text = "the gateway was cut off from the masters: what was changed last is lost"
-            raise Failure(Code.NO_SESSION, text)
+        await self.client.commit_steps(self._session)
 
     async def attributes(self, inode: int) -> Attributes:
         return await self.client.attributes(inode)
@@ -239,6 +248,14 @@ class Files:
                 return None
             at = found.inode
         return at
+
+    async def gateway_folder(self, *names: str, shard: int = 0, make: bool = False) -> int | None:
+        """Like `descend`, from the `/.dfs-s3` of a shard (S8)."""
+        own = self
+        if shard not in (0, self.client.shard):  # the inode 1 of a router is that of shard 0
+            own = Files(self.env, await self.client.client_in(shard), self.caller, lasts=True)
+        top = await own.descend(own.client.root_inode, (HIDDEN,), make=make)
+        return None if top is None else await self.descend(top, map(str.encode, names), make=make)
 
     async def remove_directory(
         self, parent: int, name: bytes, expects: Attributes | None = None

@@ -3,6 +3,6 @@
 `server` accepts connections (`tls`, `proxies`) and writes the `access_log`. `connection` reads
 requests and sends responses. `forms` and `ranges` parse.
 
-`webhook` and `json_client` ask other servers through `outgoing`. `forward_proxy` and `authorities`
-apply to all outgoing connections.
+`webhook` and `json_client` ask other servers through `outgoing`, which blocks; `client` does not.
+`forward_proxy` and `authorities` apply to all outgoing connections.
 """

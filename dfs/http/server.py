@@ -22,7 +22,7 @@ from dfs.runtime.tls import TlsStream
 
 log = logging.getLogger(__name__)
 
-CONNECTIONS_MAX = 10_000
+CONNECTIONS_MAX = 20_000
 HANDSHAKE_S = 15.0
 WATCH_S = 5.0
 CONNECTION_BYTES = 32 << 10  # its task and buffers
@@ -173,6 +173,7 @@ class Server:
         request.is_secure, request.tls_version = asked.is_secure, asked.tls_version
         request.client, request.is_forwarded = asked.address, asked.is_forwarded
         claim.owner, of_head = partial(_owner_of, request), claim.held_bytes
+        body = request.body
         response = await self._answer(request)
         # The work is done, but the client may take the answer slowly.
         if response.pieces is None and not claim.release(of_head + len(response.body)):
@@ -182,6 +183,7 @@ class Server:
         finally:
             about = f"{asked.shown} {self._about(request)[:LINE_MAX]} {response.status}"
             self._note(about, response.sent_bytes, request.id)
+            request.body = body  # a wrapper is a reference cycle, and collections stall all clients
         return True
 
     def _overloaded(self) -> Response:

@@ -112,6 +112,9 @@ def _bytes(path: Path) -> bytes:
         raise ValueError("embedded null byte")
     if not found:
         raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), "")
+    if found.startswith(b"crypt:/"):  # as a plain path, it would store the file unencrypted
+        text = 'Not a path: use dfs.connect("crypt://NAME"), and paths from that folder\'s top'
+        raise OSError(errno.EINVAL, text, os.fsdecode(path))
     return found
 
 

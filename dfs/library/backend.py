@@ -16,6 +16,7 @@ from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.library.records import Change, Snapshot, Stat, Version, kind
 
 PIECE_BYTES = 1 << 20
+FileVersion = tuple[int, int]  # `inode` and `data_version`
 
 
 class OpenFlags(NamedTuple):
@@ -57,6 +58,12 @@ class Handle(Protocol):
         ...
 
 
+class Replacing(Handle, Protocol):
+    """A file that gets its name when it is closed. `version` is what it is then."""
+
+    version: FileVersion | None
+
+
 class Feed(Protocol):
     """The changes at and below one path. All up to `cursor` have been returned."""
 
@@ -93,7 +100,11 @@ class Backend(Protocol):
 
     async def open(self, path: bytes, flags: OpenFlags) -> Handle: ...
 
-    async def replace(self, path: bytes, *, exclusive: bool = False) -> Handle: ...
+    async def replace(
+        self, path: bytes, *, exclusive: bool = False, replaces: FileVersion | None = None
+    ) -> Replacing:
+        """With `replaces`, closing raises ESTALE unless the path still has that version."""
+        ...
 
     async def mkdir(self, path: bytes, mode: int | None = None) -> None: ...
 

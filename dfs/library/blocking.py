@@ -36,6 +36,8 @@ def connect(
     Without arguments, choose as the commands do: DFS_CONFIG, the cluster of `dfs local up`,
     /etc/dfs/client.toml, or DFS_WEB_URL and DFS_WEB_TOKEN. A call is repeated for `timeout` seconds
     while servers are away; the default is 60, or `retry_for_s` of the client.toml. Raises OSError.
+
+    `crypt://NAME` connects to an encrypted folder that is unlocked. Paths then start at its top.
     """
     fs = FileSystem(aio.connection_to(config_or_url, token, timeout))
     complete(fs._aio._connect())
@@ -277,6 +279,8 @@ class FileSystem:
 
     def __repr__(self) -> str:
         location = self._aio._connection.location
+        if location.encrypted:
+            return f"<dfs.FileSystem crypt://{location.encrypted}>"
         return f"<dfs.FileSystem {location.url or location.config}>"
 
 

@@ -15,8 +15,9 @@ from contextlib import asynccontextmanager
 import trio
 
 from dfs import config
-from dfs.client import open_client, snapshots
-from dfs.client.feed import Cursor, Follower
+from dfs.client import snapshots
+from dfs.client.feed import Follower, positions_in
+from dfs.client.shards.router import open_router
 from dfs.client.trash import TrashCan
 from dfs.client.tree import Place, Tree, naming
 from dfs.errors import Code, Failure, first_failure, os_failure, quoted
@@ -25,7 +26,7 @@ from dfs.files.copying import Copier
 from dfs.files.leftovers import Leftovers
 from dfs.library import cluster_handles, cluster_history
 from dfs.library.access import Access, acting_user, current_umask
-from dfs.library.backend import Feed, Handle, OpenFlags, Tally
+from dfs.library.backend import Feed, FileVersion, Handle, OpenFlags, Replacing, Tally
 from dfs.library.cluster_history import ClusterFeed, snapshot_of, stat_of, version_of
 from dfs.library.cluster_side import ClusterSide, files_of, must_be_replaceable, reading
 from dfs.library.records import Snapshot, Stat, Version
@@ -54,7 +55,7 @@ async def open_cluster(path: str, timeout_s: float | None) -> AsyncIterator[Clus
         limits = dataclasses.replace(settings.limits, retry_for_s=timeout_s)
         settings = dataclasses.replace(settings, limits=limits)
     description = f"Python library, pid {os.getpid()}"
-    async with open_client(env, settings, description, sync=False) as client:
+    async with open_router(env, settings, description, sync=False) as client:
         caller = client.act_for(caller)
         tree = Tree(client, caller)
         yield ClusterBackend(Access(env, client, tree, caller, current_umask(), settings))
@@ -90,8 +91,11 @@ class ClusterBackend:
             return await cluster_handles.open_in_place(self._access, path, flags)
         return await cluster_handles.open_version(self._access, path)
 
-    async def replace(self, path: bytes, *, exclusive: bool = False) -> Handle:
+    async def replace(
+        self, path: bytes, *, exclusive: bool = False, replaces: FileVersion | None = None
+    ) -> Replacing:
         target = await ClusterSide(self._access).create(path, 0o666, None, exclusive=exclusive)
+        target.replaces = replaces
         return cluster_handles.Replacement(target, path)
 
     async def mkdir(self, path: bytes, mode: int | None = None) -> None:
@@ -273,7 +277,7 @@ class ClusterBackend:
     def feed(self, path: bytes, cursor: str | None) -> Feed:
         if self._caller.uid:
             raise Failure(Code.CONFIG, "only root may read all changes", errno=errno.EPERM)
-        since = None if cursor is None else Cursor.parse(cursor)
+        since = None if cursor is None else positions_in(cursor)
         return ClusterFeed(Follower(self._client, path), since)
 
     async def _do(self, operation: Operation, path: bytes) -> None:

@@ -10,7 +10,7 @@ from dfs.errors import Failure, os_failure, quoted
 from dfs.files.content import Version
 from dfs.files.user_files import Files, is_errno
 from dfs.library.access import Access
-from dfs.library.backend import OpenFlags, must_be_regular
+from dfs.library.backend import FileVersion, OpenFlags, must_be_regular
 from dfs.library.cluster_side import ClusterTarget, files_of, reading
 from dfs.messages.operations import Create, SetAttributes
 from dfs.namespace.flags import FIXED
@@ -65,10 +65,12 @@ class Replacement(InPlace):
     def __init__(self, target: ClusterTarget, path: bytes) -> None:
         super().__init__(target.new.files, target.new.file, path)
         self._target = target
+        self.version: FileVersion | None = None
 
     async def close(self) -> None:
         try:
             await self._target.commit(None, sync=True)
+            self.version = self._target.version
         except BaseException:
             await self.discard()
             raise

@@ -58,7 +58,7 @@ def version_of(path: bytes, one: Earlier) -> Version:
 class ClusterFeed:
     """A `backend.Feed`."""
 
-    def __init__(self, follower: feed.Follower, since: feed.Cursor | None) -> None:
+    def __init__(self, follower: feed.Follower, since: feed.Cursor | feed.Positions | None) -> None:
         self._follower, self._since, self.cursor = follower, since, ""
 
     async def more(self, *, waits: bool = False) -> list[Change]:
@@ -67,7 +67,7 @@ class ClusterFeed:
             found = await follower.more(waits=waits)
         else:
             found = [one async for one in follower.begin(self._since)]
-        self.cursor = str(follower.cursor)
+        self.cursor = feed.positions_text(follower.positions)
         return list(map(change_of, found))
 
 
@@ -127,7 +127,8 @@ async def restore_frozen(
 
     with naming(path):
         where = place.parent, place.name
-        record = partial(of_restored, promotions=session.client.shared.sessions.promotions)
+        sessions = (await session.client.client_of(place.parent)).shared.sessions
+        record = partial(of_restored, promotions=sessions.promotions)
         await from_snapshot.restore(files, frozen.attributes, *where, record, as_new)
 
 

@@ -15,9 +15,9 @@ from dfs.files import encrypted, replacing
 from dfs.files.content import ChangedError, Version
 from dfs.files.leftovers import Leftovers, session_of
 from dfs.files.replacing import NewFile
-from dfs.files.user_files import Files
+from dfs.files.user_files import Files, stamp_of
 from dfs.library.access import Access
-from dfs.library.backend import must_be_regular
+from dfs.library.backend import FileVersion, must_be_regular
 from dfs.library.holes import Holes
 from dfs.library.sides import (
     CLUSTER,
@@ -217,12 +217,17 @@ class ClusterSource:
 
 
 class ClusterTarget:
-    """A file of the cluster that is being written, and gets the name of `place` at the end."""
+    """A file of the cluster that is being written, and gets the name of `place` at the end.
+
+    `replaces` is the only version that it may replace. `version` is its own, once it is whole.
+    """
 
     def __init__(
         self, session: Access, new: NewFile, place: Place, *, exclusive: bool = False
     ) -> None:
         self._exclusive = exclusive
+        self.replaces: FileVersion | None = None
+        self.version: FileVersion | None = None
         self._session, self.new, self._place = session, new, place
         self._offset = 0
         self._hole_bytes = 0  # at the end
@@ -265,7 +270,7 @@ class ClusterTarget:
             if self._hole_bytes:
                 longer = SetAttributes(inode, caller, size_bytes=self._offset, through_handle=True)
                 await new.files.perform(longer)
-            await new.finish(sync=sync)
+            self.version = stamp_of(await new.finish(sync=sync))
             if self._record:
                 from dfs.gateway.s3.store.record import (
                     with_bytes_of,  # only few copies need this module
@@ -282,9 +287,11 @@ class ClusterTarget:
         old = await self.new.files.child(place.parent, place.name)
         if old is not None and self._exclusive:
             raise os_failure(errno.EEXIST)
+        if self.replaces not in (None, old and stamp_of(old)):
+            raise os_failure(errno.ESTALE)
         if old is not None:
             must_be_replaceable(old, self._session, place.path)
-        return replacing.FinalName(place.name, old)
+        return replacing.FinalName(place.name, old, is_exact=self.replaces is not None)
 
     async def discard(self) -> None:
         await self.new.discard()

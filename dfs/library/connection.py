@@ -219,6 +219,13 @@ class Connection:
             return self._loops.get(pid)
 
     def _opening(self) -> AbstractAsyncContextManager[Backend]:
+        if self.location.encrypted:
+            from dfs.library.encrypted import open_encrypted
+
+            return open_encrypted(self._opening_plain(), self.location)
+        return self._opening_plain()
+
+    def _opening_plain(self) -> AbstractAsyncContextManager[Backend]:
         if self.location.url:
             from dfs.library.web import open_web
 

@@ -3,18 +3,21 @@
 What the caller names comes first. Then DFS_CONFIG, the cluster of `dfs local up`, this machine's
 client.toml, and last DFS_WEB_URL with DFS_WEB_TOKEN. These two come before the machine's file for
 a user who cannot read its key, and before both files in the small installation.
+
+`crypt://NAME` is reached the way in which it was unlocked, whatever the environment names.
 """
 
 from __future__ import annotations
 
 import errno
 import os
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from importlib.util import find_spec
 
 from dfs import config
 from dfs.config import text_file
-from dfs.errors import Code, Failure
+from dfs.crypt.marks import SCHEME
+from dfs.errors import Code, Failure, printable
 from dfs.local.layout import default_root
 
 MACHINE_CONFIG = "/etc/dfs/client.toml"  # the path used by the package and by the manual
@@ -24,11 +27,16 @@ NEEDS_FULL = "needs the full installation of dfs, on Linux; this is the small on
 
 @dataclass(frozen=True)
 class Location:
-    """The absolute path of a client.toml, or a gateway's URL with a token."""
+    """The absolute path of a client.toml, or a gateway's URL with a token.
+
+    `encrypted` names an encrypted folder there. Paths in it begin with `prefix`.
+    """
 
     config: str = ""
     url: str = ""
     token: str = field(default="", repr=False)
+    encrypted: str = ""
+    prefix: bytes = b""
 
 
 def is_small_installation() -> bool:
@@ -39,6 +47,8 @@ def is_small_installation() -> bool:
 def locate(config_or_url: str | os.PathLike[str] | None, token: str | None = None) -> Location:
     """Return what to connect to. Raises Failure(CONFIG)."""
     named = os.fspath(config_or_url or "")
+    if named.startswith(SCHEME):
+        return _of_encrypted(named.removeprefix(SCHEME).rstrip("/"), token)
     url = named if "://" in named else ""
     if not named:
         url = gateway_url() if token is None else os.environ.get(URL_VARIABLE, "")
@@ -55,6 +65,33 @@ def locate(config_or_url: str | os.PathLike[str] | None, token: str | None = Non
         raise Failure(Code.CONFIG, text, errno=errno.ENOTSUP)
     path = named or os.environ.get(config.ENVIRONMENT_VARIABLE) or default_config()
     return Location(config=os.path.abspath(os.path.expanduser(path)))
+
+
+def _of_encrypted(name: str, token: str | None) -> Location:
+    from dfs.crypt import keyring
+
+    if "/" in name:
+        text = f"connect to {SCHEME}{name.partition('/')[0]}, and give the path to each call"
+        raise Failure(Code.CONFIG, printable(text))
+    folder = keyring.get(name)
+    if folder.is_share:
+        text = f"{folder.label} is a share, which has no path: `dfs drive add` syncs it"
+        raise Failure(Code.CONFIG, text, errno=errno.ENOTSUP)
+    if folder.url:
+        token = token or token_for(folder.url)
+    return replace(locate(folder.url or folder.config, token), encrypted=name)
+
+
+def token_for(url: str) -> str:
+    """Return the environment's token if it is for that gateway, or else the sync client's."""
+    from dfs.drive.real.settings import read_machine
+
+    is_named = text_file.cleaned(os.environ.get(URL_VARIABLE, "")).rstrip("/") == url
+    token = (is_named and os.environ.get(TOKEN_VARIABLE)) or read_machine().tokens.get(url)
+    if not token:
+        remedy = f"set {URL_VARIABLE} and {TOKEN_VARIABLE}, or `dfs drive login {url}`"
+        raise Failure(Code.CONFIG, f"you are not logged in at {url}: {remedy}")
+    return text_file.cleaned(token)
 
 
 def gateway_url() -> str:

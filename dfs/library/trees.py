@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import dataclass
 
 from dfs.errors import Code, Failure, os_failure
@@ -38,7 +38,7 @@ class Visited:
         return stat.S_ISDIR(self.attributes.mode)
 
 
-async def walk(backend: Backend, start: bytes, tally: Tally) -> AsyncIterator[Visited]:
+async def walk(backend: Backend, start: bytes, tally: Tally) -> AsyncGenerator[Visited, None]:
     """Yield everything at and below `start`, depth first, by name. Symlinks are not followed.
 
     Entries that cannot be found or read are reported to `tally` and skipped.

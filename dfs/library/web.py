@@ -18,10 +18,10 @@ from urllib.parse import quote, unquote_to_bytes
 
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.layout import NAME_MAX_BYTES
-from dfs.library.backend import Feed, Handle, OpenFlags, Tally, must_be_regular
+from dfs.library.backend import Feed, FileVersion, Handle, OpenFlags, Tally, must_be_regular
 from dfs.library.records import Change, Snapshot, Stat, Version
 from dfs.library.trees import Strict, find_or_none, walk
-from dfs.library.web_handles import RangeReader, Upload, content_route
+from dfs.library.web_handles import RangeReader, Upload, content_route, etag_of
 from dfs.namespace.paths import base_name, join
 from dfs.rest import RestClient
 
@@ -113,9 +113,13 @@ class WebBackend:
             raise
         return upload
 
-    async def replace(self, path: bytes, *, exclusive: bool = False) -> Upload:
+    async def replace(
+        self, path: bytes, *, exclusive: bool = False, replaces: FileVersion | None = None
+    ) -> Upload:
         await self._writable(path, exclusive=exclusive)
         conditions = {"If-None-Match": "*"} if exclusive else {}
+        if replaces is not None:
+            conditions = {"If-Match": etag_of(replaces)}
         return Upload(self.rest, _normal(path), conditions, is_atomic=True)
 
     async def _writable(self, path: bytes, *, exclusive: bool) -> Stat | None:
@@ -189,7 +193,7 @@ class WebBackend:
         if not answer["complete"] and recursive:
             text = f"{quoted(path)} has lost more than a gateway lists: name a directory below it"
             raise Failure(Code.ERRNO, text, errno=errno.E2BIG)
-        found = map(_version_of, answer["kept"])
+        found = map(version_of, answer["kept"])
         here = os.fsdecode(_normal(path))
         return [one for one in found if recursive or posixpath.dirname(one.path) == here]
 
@@ -197,7 +201,7 @@ class WebBackend:
         return list((await self._posix("GET", "versions", _named(path)))["versions"])
 
     async def versions(self, path: bytes) -> list[Version]:
-        return [_version_of(one)._replace(path=os.fsdecode(path)) for one in await self._kept(path)]
+        return [version_of(one)._replace(path=os.fsdecode(path)) for one in await self._kept(path)]
 
     async def restore(self, path: bytes, id: int | str | None) -> None:
         await self.restore_to(path, id, None, replace=id is not None)
@@ -210,7 +214,7 @@ class WebBackend:
         if id is None:
             found = [one for one in found if one["how"] != "snapshot"]
         else:
-            found = [one for one in found if _version_of(one).id == id]
+            found = [one for one in found if version_of(one).id == id]
         if not found:
             what = " in the trash" if id is None else f": version {id}"
             raise os_failure(errno.ENOENT, quoted(path) + what)
@@ -313,7 +317,7 @@ def _nanoseconds(text: str) -> int:
     return (datetime.fromisoformat(text) - EPOCH) // timedelta(microseconds=1) * 1000
 
 
-def _version_of(kept: Any) -> Version:
+def version_of(kept: Any) -> Version:
     number = kept["kept_id"].split("-")[1]
     return Version(
         path=kept["path"],

@@ -9,10 +9,11 @@ from __future__ import annotations
 import errno
 import os
 import tempfile
+from abc import ABC, abstractmethod
 from urllib.parse import quote
 
 from dfs.errors import Code, Failure, os_failure, quoted
-from dfs.library.backend import PIECE_BYTES
+from dfs.library.backend import PIECE_BYTES, FileVersion, Handle
 from dfs.library.records import Stat
 from dfs.rest import Download, RestClient
 
@@ -25,13 +26,22 @@ def content_route(path: bytes) -> str:
     return "/content" + quote(path)
 
 
+def etag_of(version: FileVersion) -> str:
+    return '"{:x}-{:x}"'.format(*version)
+
+
+def _version_of(etag: str) -> FileVersion:
+    inode, data_version = etag.strip('"').split("-")
+    return int(inode, 16), int(data_version, 16)
+
+
 class RangeReader:
     """A `backend.Handle` that reads one version. Sequential reads share one download."""
 
     def __init__(self, rest: RestClient, path: bytes, found: Stat) -> None:
         self._rest, self._path, self._size_bytes = rest, path, found.size_bytes
         self._route = f"/files/{found.inode}/download"
-        self.etag = f'"{found.inode:x}-{found.data_version:x}"'
+        self.etag = etag_of((found.inode, found.data_version))
         self._stream: Download | None = None  # goes on at `_next`
         self._next = self._in_a_row = 0
 
@@ -98,30 +108,22 @@ class RangeReader:
         self._end_stream()
 
 
-class Upload:
-    """A `backend.Handle` on a local copy.
+class LocalCopy(ABC):
+    """A `backend.Handle` on a temporary file. One that `is_atomic` is stored only by `close`."""
 
-    `conditions` are the headers of the first upload. Later ones replace only the one before.
-    """
-
-    def __init__(
-        self, rest: RestClient, path: bytes, conditions: dict[str, str], *, is_atomic: bool
-    ) -> None:
-        self._rest, self._path, self._conditions = rest, path, conditions
+    def __init__(self, *, is_atomic: bool) -> None:
         self._is_atomic, self._is_dirty = is_atomic, True
         self._copy = tempfile.SpooledTemporaryFile(IN_MEMORY_BYTES)  # noqa: SIM115
-        self.query: dict[str, str] = {}
 
-    async def load(self, reader: RangeReader) -> None:
-        """Begin with the present contents. Only that version will be replaced."""
-        try:
-            await reader.begin()
-            offset = 0
-            while data := await reader.read(offset, PIECE_BYTES):
-                offset = await self.write(offset, data)
-        finally:
-            await reader.close()
-        self._conditions, self._is_dirty = {"If-Match": reader.etag}, False
+    @abstractmethod
+    async def _store(self) -> None:
+        """Make the copy the cluster's file."""
+
+    async def _fill_from(self, present: Handle) -> None:
+        offset = 0
+        while data := await present.read(offset, PIECE_BYTES):
+            offset = await self.write(offset, data)
+        self._is_dirty = False
 
     async def size(self) -> int:
         return self._copy.seek(0, os.SEEK_END)
@@ -152,11 +154,8 @@ class Upload:
 
     async def _send(self) -> None:
         if self._is_dirty:
-            request = "PUT", content_route(self._path), self.query, self._copy
-            saved = await self._rest.call(
-                *request, headers=self._conditions, about=quoted(self._path)
-            )
-            self._conditions, self._is_dirty = {"If-Match": saved["etag"]}, False
+            await self._store()
+            self._is_dirty = False
 
     async def close(self) -> None:
         try:
@@ -166,3 +165,30 @@ class Upload:
 
     async def discard(self) -> None:
         self._copy.close()
+
+
+class Upload(LocalCopy):
+    """`conditions` are the headers of the first upload. Later ones replace only the one before."""
+
+    def __init__(
+        self, rest: RestClient, path: bytes, conditions: dict[str, str], *, is_atomic: bool
+    ) -> None:
+        super().__init__(is_atomic=is_atomic)
+        self._rest, self._path, self._conditions = rest, path, conditions
+        self.query: dict[str, str] = {}
+        self.version: FileVersion | None = None
+
+    async def load(self, reader: RangeReader) -> None:
+        """Begin with the present contents. Only that version will be replaced."""
+        try:
+            await reader.begin()
+            await self._fill_from(reader)
+        finally:
+            await reader.close()
+        self._conditions = {"If-Match": reader.etag}
+
+    async def _store(self) -> None:
+        request = "PUT", content_route(self._path), self.query, self._copy
+        saved = await self._rest.call(*request, headers=self._conditions, about=quoted(self._path))
+        self._conditions = {"If-Match": saved["etag"]}
+        self.version = _version_of(saved["etag"])

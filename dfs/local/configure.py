@@ -44,13 +44,15 @@ def _write_missing(path: str, values: dict[str, TomlValue], about: str) -> None:
 
 def _client(root: Root, state: State) -> dict[str, TomlValue]:
     masters = [state.address(m) for m in state.members() if m.role == MASTER]
-    return {"cluster": state.name, "key_file": root.key, "masters": [*masters]}
+    shard = {"shard": root.shard} if root.shard else {}
+    return {"cluster": state.name, **shard, "key_file": root.key, "masters": [*masters]}
 
 
 def _master(root: Root, state: State, member: Member) -> dict[str, TomlValue]:
     masters = {str(m.id): state.address(m) for m in state.members() if m.role == MASTER}
     made: dict[str, TomlValue] = {
         "cluster": state.name,
+        "shard": root.shard,
         "id": member.id,
         "listen": state.address(member),
         "data_dir": root.data(member),

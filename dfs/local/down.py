@@ -11,6 +11,7 @@ import trio
 
 from dfs import config
 from dfs.errors import Code, Failure, first_failure, ignoring
+from dfs.layout import LAST_SHARD
 from dfs.local import mounts, processes, state
 from dfs.local.launcher import Launcher
 from dfs.local.layout import CHUNKSERVER, GATEWAY, MASTER, MOUNT, SEARCH, WEB, Member, Root
@@ -35,14 +36,18 @@ async def down(env: Env, root: Root, report: Report, *, force: bool = False) -> 
     """
     with state.locked(root):
         members = _known_members(root)
-        has_masters = await _restart_masters(env, root, members, report)
+        clients = [one for one in members if one.role not in (MASTER, CHUNKSERVER)]
+        roots = _shard_roots(root)
+        has_masters = True
+        if any(processes.running(root, one) for one in clients):
+            has_masters = all([await _restart_masters(env, one, report) for one in roots])
         ended = [
             await _end_mount(env, root, member, force, report, has_masters=has_masters)
             for member in members
             if member.role == MOUNT
         ]
         for role in (SEARCH, WEB, GATEWAY, CHUNKSERVER, MASTER):
-            await _end_all(env, root, [m for m in members if m.role == role], report)
+            await _end_all(env, roots, role, report)
     lost = "; ".join(text for text in ended if text)
     if lost and not force:
         raise Failure(Code.ERRNO, f"{lost} ({root.logs})")
@@ -68,6 +73,12 @@ def purge(root: Root) -> None:
     shutil.rmtree(root.path)
 
 
+def _shard_roots(root: Root) -> list[Root]:
+    """Return ROOT, and the directory of each further shard that was ever started."""
+    found = (root.of_shard(shard) for shard in range(1, LAST_SHARD + 1))
+    return [root, *(one for one in found if os.path.isdir(one.run))]
+
+
 def _known_members(root: Root) -> list[Member]:
     """Return all processes that were ever started, according to the pid files."""
     try:
@@ -82,18 +93,17 @@ def _known_members(root: Root) -> list[Member]:
     return found
 
 
-async def _restart_masters(env: Env, root: Root, members: Sequence[Member], report: Report) -> bool:
+async def _restart_masters(env: Env, root: Root, report: Report) -> bool:
     """Start dead servers if clients would wait for them in vain, and then lose their data.
 
     Returns False if too few masters can run.
     """
-    masters = [member for member in members if member.role == MASTER]
-    clients = [member for member in members if member.role not in (MASTER, CHUNKSERVER)]
+    masters = [member for member in _known_members(root) if member.role == MASTER]
 
     def have_majority() -> bool:
         return 2 * sum(processes.running(root, one) is not None for one in masters) > len(masters)
 
-    if not masters or have_majority() or not any(processes.running(root, one) for one in clients):
+    if not masters or have_majority():
         return True
     report("too few masters run to take the last writes of mounts and gateways")
     try:
@@ -197,16 +207,20 @@ def _mount_point(root: Root, member: Member) -> str | None:
     return None
 
 
-async def _end_all(env: Env, root: Root, members: Sequence[Member], report: Report) -> None:
-    found = [(member, processes.running(root, member)) for member in members]
-    alive = [(member, process) for member, process in found if process is not None]
+async def _end_all(env: Env, roots: Sequence[Root], role: str, report: Report) -> None:
+    alive = {
+        root.name_of(member): process
+        for root in roots
+        for member in _known_members(root)
+        if member.role == role and (process := processes.running(root, member))
+    }
     if alive:
-        report(f"stopping {', '.join(member.name for member, _ in alive)}")
+        report(f"stopping {', '.join(alive)}")
     async with trio.open_nursery() as nursery:
-        for member, process in alive:
-            nursery.start_soon(_end, env, member, process, report)
+        for name, process in alive.items():
+            nursery.start_soon(_end, env, name, process, report)
 
 
-async def _end(env: Env, member: Member, process: processes.Process, report: Report) -> None:
+async def _end(env: Env, name: str, process: processes.Process, report: Report) -> None:
     if not await processes.end(env, process, _END_S):
-        report(f"{member.name} did not stop within {_END_S:.0f} s and was killed")
+        report(f"{name} did not stop within {_END_S:.0f} s and was killed")

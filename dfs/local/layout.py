@@ -10,6 +10,7 @@ ROOT/master-1.toml          configuration of one process; also chunkserver-1.tom
 ROOT/master-1/              its data; also chunkserver-1/, and search-1/ with the index
 ROOT/logs/master-1.log      its standard output and error
 ROOT/run/master-1.json      its pid and start time (`processes`)
+ROOT/shard-1/               a further shard: the same layout, with ROOT's key
 """
 
 from __future__ import annotations
@@ -44,6 +45,10 @@ class Root:
     """The paths under one root directory, which is absolute."""
 
     path: str
+    shard: int = 0
+
+    def of_shard(self, shard: int) -> Root:
+        return Root(os.path.join(self.path, f"shard-{shard}"), shard) if shard else self
 
     @property
     def lock(self) -> str:
@@ -55,7 +60,7 @@ class Root:
 
     @property
     def key(self) -> str:
-        return os.path.join(self.path, "cluster.key")
+        return os.path.join(os.path.dirname(self.path) if self.shard else self.path, "cluster.key")
 
     @property
     def client_config(self) -> str:
@@ -76,6 +81,9 @@ class Root:
     @property
     def run(self) -> str:
         return os.path.join(self.path, "run")
+
+    def name_of(self, member: Member) -> str:
+        return f"shard-{self.shard}/{member.name}" if self.shard else member.name
 
     def config(self, member: Member) -> str:
         return os.path.join(self.path, f"{member.name}.toml")

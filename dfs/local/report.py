@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from dfs import config
@@ -31,13 +31,20 @@ class Row:
     alive: bool
     leader: bool
     metrics: str
+    shard: int = 0
 
 
 async def report(env: Env, root: Root) -> list[Row]:
     """Return all processes of the cluster. Raises Failure(CONFIG) when there is no cluster."""
     known = state.must_load(root)
-    leader = await _leader_address(env, root, known)
-    servers = [_row(root, known, member, leader) for member in known.members()]
+    servers, leader = [], ""
+    for own in map(root.of_shard, range(known.shards)):
+        if (of_shard := state.load(own)) is not None:
+            leader = await _leader_address(env, own, of_shard)
+            servers += [_row(own, of_shard, member, leader) for member in of_shard.members()]
+            if known.web and own.shard:
+                searcher = _row(own, of_shard, Member(SEARCH, 1), leader)
+                servers.append(replace(searcher, metrics=""))
     gateways = [_row(root, known, Member(GATEWAY, 1), leader)] if known.s3 else []
     gateways += [_row(root, known, Member(role, 1), leader) for role in (WEB, SEARCH) if known.web]
     mounts = [_row(root, known, member, leader) for member in known.mount_members()]
@@ -65,6 +72,7 @@ def _row(root: Root, known: State, member: Member, leader: str) -> Row:
         alive=process is not None,
         leader=bool(leader) and address == leader,
         metrics=configure.metrics_listen(root, known, member),
+        shard=root.shard,
     )
 
 

@@ -4,9 +4,10 @@ A JSON object, replaced atomically:
 
     {"magic": "dfs-local", "version": 1, "name": text, "base_port": int, "masters": int,
      "chunkservers": int, "mounts": {"1": directory, ...}, "metrics_port": int, "s3": bool,
-     "web": bool}
+     "web": bool, "shards": int}
 
 Files of older releases lack `metrics_port`. Then it is 0, and the processes have no metrics.
+`shards` is only there with more than one. Each further shard has such a file, too.
 
 Mounts keep their numbers, so their logs and pid files keep their names. If this file is lost, no
 data is lost, but `dfs local` does not know any more how the cluster was started.
@@ -51,6 +52,7 @@ class State:
     metrics_port: int = 0  # 0: no metrics
     s3: bool = False  # whether there is an S3 gateway
     web: bool = False  # whether there is a web gateway
+    shards: int = 1
 
     def members(self) -> list[Member]:
         """Return all servers, in the order in which they are started."""
@@ -154,6 +156,7 @@ def _parse(value: dict[str, object]) -> State:
         metrics_port=int(str(value.get("metrics_port", 0))),
         s3=value.get("s3") is True,
         web=value.get("web") is True,
+        shards=int(str(value.get("shards", 1))),
     )
 
 
@@ -171,6 +174,8 @@ def save(root: Root, state: State) -> None:
         "s3": state.s3,
         "web": state.web,
     }
+    if state.shards > 1:
+        value["shards"] = state.shards
     write_file(root.state, json.dumps(value, indent=2) + "\n")
 
 

@@ -41,6 +41,7 @@ class UpOptions:
     timeout_s: float = 60.0
     web: bool = False  # with a web gateway from now on
     tiers: tuple[tuple[int, str], ...] = ()  # chunkservers and their labels from now on
+    shards: int | None = None
 
 
 async def up(env: Env, root: Root, options: UpOptions, report: Report) -> State:
@@ -58,6 +59,9 @@ async def up(env: Env, root: Root, options: UpOptions, report: Report) -> State:
             elif before < known.chunkservers:
                 report(_few_copies(before, known.chunkservers))
         wanted.s3, wanted.web = wanted.s3 or options.s3, wanted.web or options.web
+        if (options.shards or wanted.shards) < wanted.shards:
+            raise _unlike(root, f"{wanted.shards} shards (more can be added)")
+        wanted.shards = options.shards or wanted.shards
         if wanted != state.load(root):
             # First, since files without this state would belong to no cluster.
             state.save(root, wanted)
@@ -65,6 +69,8 @@ async def up(env: Env, root: Root, options: UpOptions, report: Report) -> State:
         await _set_tiers(env, root, options)
         with Launcher() as launcher:
             await start_servers(env, root, wanted, launcher, options.timeout_s, report)
+            for shard in range(1, wanted.shards):
+                await _start_shard(env, root, wanted, shard, launcher, options, report)
             for mount in wanted.mount_members():
                 await _mount(env, root, wanted, mount, launcher, options.timeout_s, report)
             if wanted.s3:
@@ -74,6 +80,36 @@ async def up(env: Env, root: Root, options: UpOptions, report: Report) -> State:
 
                 await web.start(env, root, wanted, launcher, options.timeout_s, report)
     return wanted
+
+
+async def _start_shard(
+    env: Env,
+    root: Root,
+    first: State,
+    shard: int,
+    launcher: Launcher,
+    options: UpOptions,
+    report: Report,
+) -> None:
+    """Start a further shard, and add it. A new one has as many servers as the first."""
+    from dfs.admin import shards  # others need not wait for the client's modules
+    from dfs.client.shards.router import open_router
+
+    own = root.of_shard(shard)
+    os.makedirs(own.path, mode=0o700, exist_ok=True)
+    with ExitStack() as held:
+        wanted = state.load(own)
+        if wanted is None:
+            wanted = State(first.name, 0, first.masters, first.chunkservers)
+            await _choose_ports(env, wanted, held)
+            state.save(own, wanted)
+        configure.write_all(env, own, wanted)
+        await start_servers(env, own, wanted, launcher, options.timeout_s, report)
+    settings = config.load(config.Client, root.client_config)
+    async with open_router(env, settings, "dfs local up") as client:
+        if shard not in client.shards:
+            masters = config.load(config.Client, own.client_config).masters
+            await shards.add(client, shard, masters)
 
 
 async def wanted_state(env: Env, root: Root, options: UpOptions, held: ExitStack) -> State:
@@ -197,7 +233,7 @@ async def start_servers(
     if any(is_old(env, root.data(member)) for member in missing):
         raise refusal(root.path)
     if missing:
-        report(f"starting {', '.join(member.name for member in missing)}")
+        report(f"starting {', '.join(map(root.name_of, missing))}")
     children = {
         member: launcher.start(root, member, [member.role, "run", "--config", root.config(member)])
         for member in missing

@@ -11,7 +11,8 @@ from dataclasses import asdict, dataclass
 from msgspec.structs import replace
 
 from dfs import config
-from dfs.client import Client, open_client
+from dfs.client import Client
+from dfs.client.shards.router import open_router
 from dfs.errors import Failure, ignoring
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.passwords import Passwords
@@ -53,13 +54,17 @@ async def start(
     if not _has_login(root):
         with ignoring(errno.EROFS):  # a mirror has the accounts of its source
             machine = Machine(env, rules=settings.people == "system")
-            async with open_client(env, settings, f"dfs local, pid {os.getpid()}") as client:
+            async with open_router(env, settings, f"dfs local, pid {os.getpid()}") as client:
                 login = await _make_login(env, client, machine)
             write_file(root.web_login, json.dumps(asdict(login), indent=2) + "\n", mode=0o600)
     if processes.running(root, SEARCHER) is None:  # it is not waited for: names are found without
         options = ["--config", root.client_config, "--index", root.data(SEARCHER)]
         options += ["--metrics-listen", wanted.metrics_address(SEARCHER)]
         launcher.start(root, SEARCHER, [SEARCH, "run", *options])
+    for own in map(root.of_shard, range(1, wanted.shards)):
+        if processes.running(own, SEARCHER) is None:
+            options = ["--config", root.client_config, "--index", own.data(SEARCHER)]
+            launcher.start(own, SEARCHER, [SEARCH, "run", "--shard", str(own.shard), *options])
     if processes.running(root, MEMBER) is None:
         report(f"serving browsers at http://{wanted.address(MEMBER)}")
         await gateway.launch(env, root, MEMBER, wanted, launcher, timeout_s)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from dfs.messages.common import Credentials
+from dfs.messages.kms import KeyState
 from dfs.rpc.codec import Message
 
 NEVER = -1  # as `after_s` and `then`
@@ -151,6 +152,11 @@ class Storage(Message, tag=520):
     keys: tuple[tuple[str, bytes], ...] = ()
     buckets: tuple[BucketState, ...] = ()
     failed_packs: tuple[int, ...] = ()  # some that it could not read lately
+    wrapped_keys: tuple[KeyState, ...] = ()  # those that it has unwrapped are in `keys`, too
+
+    def key_problem(self, name: str) -> str:
+        """Return why the server has the key's file and cannot unwrap it, or ""."""
+        return next((k.problem for k in self.wrapped_keys if k.name == name and k.is_missing), "")
 
     def bucket_problem(self, name: str) -> str:
         """Return why the server cannot use that bucket, or ""."""
@@ -169,6 +175,7 @@ class ClassProblem(Message, tag=521):
     kind: str
     text: str
     is_unreadable: bool = False
+    remedy: str = ""  # if it is not the usual one for that kind
 
 
 class PackStatus(Message, tag=522):

@@ -12,8 +12,11 @@ import enum
 
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus, Storage
+from dfs.messages.erasure import ErasureStatus
+from dfs.messages.kms import GatewayKeys
 from dfs.messages.mirror import MirrorStatus
 from dfs.messages.search import SearchStatus
+from dfs.messages.shards import ShardStatus
 from dfs.messages.trash import Evicted
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import Release
@@ -151,22 +154,26 @@ class ReplicaReport(Message, tag=143):
 class ReportReplicas(Message, tag=144):
     """One page of the full report after registration; `last` marks the end.
 
-    Answers ReportAnswer.
+    Answers ReportAnswer. `is_extra`: the full report is not complete, and may have these replicas
+    in another page, too. That happens only after the leader has asked for a pause.
     """
 
     server: int
     replicas: tuple[ReplicaReport, ...]
     last: bool
+    is_extra: bool = False
 
 
 class ReportAnswer(Message, tag=145):
     """Replicas of the page that are unknown to the master or out of date.
 
-    The server deletes them after its `unknown_grace_s`, or after `grace_s` if that is longer.
+    The server deletes them after its `unknown_grace_s`, or after `grace_s` if that is longer. It
+    waits for `pause_s` before the next page of its full report.
     """
 
     delete: tuple[int, ...]
     grace_s: float = 0.0
+    pause_s: float = 0.0
 
 
 class Heartbeat(Message, tag=146):
@@ -190,6 +197,12 @@ class Heartbeat(Message, tag=146):
 
 
 # 147 and 148 raised versions without a resync. Do not reuse them.
+
+
+class ReportChunk(Message, tag=1580):
+    """Report one replica ahead of the full report. Answers ReplicaReport; version 0 for none."""
+
+    handle: int
 
 
 class DeleteReplicas(Message, tag=149):
@@ -450,6 +463,9 @@ class ClusterStatus(Message, tag=173):
     fits_bytes: int | None = None  # of new files, with their copies
     spare_machines: int | None = None  # that may fail before a replicated chunk is unreadable
     blocked_volumes: int = 0  # whose credentials cannot add data; from release 0.12.0 on
+    gateway_keys: tuple[GatewayKeys, ...] = ()  # from release 0.13.0 on
+    erasures: ErasureStatus | None = None  # None: none is unfinished
+    shard: ShardStatus | None = None  # None in a cluster that has neither shards nor a region
 
 
 class GetStateDigest(Message, tag=174):

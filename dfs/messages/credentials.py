@@ -1,4 +1,6 @@
-"""Credentials, which open one volume or give one role. From level 11 on. Wire ids 1200 to 1218.
+"""Credentials, which open one volume or give one role. From level 11 on.
+
+Wire ids 1200 to 1218, 1300 and 1302.
 
 A `Credential` is what a machine may do. `common.Credentials` are the user of one operation.
 """
@@ -12,8 +14,12 @@ from dfs.rpc.codec import Message
 
 ADMISSION_S = 6.0  # for how long a chunkserver relies on an answer to `GetAdmissions`
 DRAIN_NS = 10 * 10**9  # see `CredentialRecord.is_draining`
+ALLOCATED_PER_BYTE = 64  # so many bytes of fallocate count as one against a limit
 REQUESTS_PER_S_MIN = 10
 BYTES_PER_S_MIN = 1 << 20  # with less, a client could not send its last packet for a snapshot
+
+# For each volume that has credentials: its inode and its `Volume.retained_max`.
+RetainedLimits = tuple[tuple[int, int | None], ...]
 
 
 class Role(enum.StrEnum):
@@ -123,6 +129,7 @@ class CredentialList(Message, tag=1209):
 
     records: tuple[CredentialRecord, ...]
     sessions: dict[str, int]
+    retained: RetainedLimits = ()
 
 
 class GetAdmissions(Message, tag=1210):
@@ -152,9 +159,27 @@ class CopyCredentials(Message, tag=1213):
     """To a mirror's leader: all volume credentials of the source. Answers Done."""
 
     records: tuple[CredentialRecord, ...]
+    retained: RetainedLimits = ()
 
 
 class FollowCredential(Message, tag=1214):
     """A command of a mirror's log: store a record of the source."""
 
     record: CredentialRecord
+
+
+class EndWrites(Message, tag=1300):
+    """To a chunkserver: refuse the write tokens that these chunks have got until now.
+
+    Answers Done. From level 12 on.
+    """
+
+    handles: tuple[int, ...]
+    now_ns: int
+
+
+class FollowRetained(Message, tag=1302):
+    """A command of a mirror's log: limit a volume's history as at the source. From level 12 on."""
+
+    volume: int
+    retained_max: int | None

@@ -7,10 +7,13 @@ answers `NOT_LEADER` with the leader's address. Errors of reads are RPC errors (
 
 from __future__ import annotations
 
+from msgspec import field
+
 from dfs.messages.common import Attributes, Done, Refused
 from dfs.messages.credentials import Credential, RateLimits
 from dfs.messages.locks import FileLocks
 from dfs.messages.operations import Operation
+from dfs.messages.shards import Shards
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import Release
 
@@ -20,10 +23,14 @@ CHUNKS_MAX = 1024  # the largest range of chunks per request
 
 
 class OpenSession(Message, tag=60):
-    """Begin a session. `client` describes the client for operators (host, pid, mount point)."""
+    """Begin a session. `client` describes the client for operators (host, pid, mount point).
+
+    With `born_ns` the state must be that one (`shards.Shard`).
+    """
 
     client: str
     release: Release = Release()
+    born_ns: int = 0
 
 
 class SessionOpened(Message, tag=61):
@@ -61,6 +68,9 @@ class RegisterOpens(Message, tag=64):
     locks: tuple[FileLocks, ...] = ()
     release: Release = Release()
     follows_sizes: bool = False
+    proofs: dict[int, bytes] = field(default_factory=dict)  # in a report: see `Rows`
+    cleaned: int = 0  # the last `Registered.cleaning` of which the client's disk has nothing
+    shards_version: int = 0  # of the `Shards` that the client knows
 
 
 class Registered(Message, tag=62):
@@ -96,6 +106,8 @@ class Registered(Message, tag=62):
     promotions: int = 0  # as in `mirror.Site`
     audits: int = 0  # 1: the audit trail is on; 2: it wants reads, too
     limits: RateLimits | None = None  # of the credential
+    cleaning: int = 0  # changes when disk caches have to be emptied for an erasure
+    shards: Shards | None = None  # from shard 0, if the client knows another version
 
 
 class ReportAccess(Message, tag=75):
@@ -202,11 +214,13 @@ class GetChunks(Message, tag=83):
     """Get the chunks [first_index, first_index + count) of a file. Answers ChunkMap.
 
     Chunks beyond `CHUNKS_MAX` are left out of the answer. They must not be taken for holes.
+    With `skips_hole`, from level 12 on, the range begins at the next chunk that exists.
     """
 
     inode: int
     first_index: int
     count: int
+    skips_hole: bool = False
 
 
 class Replica(Message, tag=84):

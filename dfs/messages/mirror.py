@@ -183,6 +183,8 @@ class MirrorStatus(Message, tag=618):
     received: int = 0  # snapshots
     link: LinkReport | None = None
     link_age_s: float = 0.0
+    # The tokens of the source's erasures that this site has repeated, with how much it has kept.
+    erased: tuple[tuple[int, int], ...] = ()
 
     @property
     def lag_s(self) -> float:
@@ -255,6 +257,7 @@ class NextMark(Message, tag=625):
     base: int
     compares: bool = False
     takes_snapshots: bool = True
+    erased: tuple[tuple[int, int], ...] = ()  # as in `MirrorStatus`
 
 
 class Offer(Message, tag=626):

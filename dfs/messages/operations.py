@@ -1,4 +1,4 @@
-"""The commands of a session: every change of the namespace. Wire ids 20 to 59.
+"""The commands of a session: every change of the namespace. Wire ids 20 to 59, 1510, 1511.
 
 A client sends them numbered, in a `Submit` (C3); the master applies each number once and keeps its
 answer. Each operation names the credentials under which it runs; the master enforces ownership,
@@ -431,6 +431,27 @@ class SetClass(Message, tag=40):
     first_index: int = 0
 
 
+class MakeJunction(Message, tag=1510):
+    """In shard 0, from level 12 on: have a new name lead to a directory of another shard.
+
+    EPERM unless uid is 0. EXDEV under a quota.
+    """
+
+    parent: int
+    name: bytes
+    root: int
+    caller: Credentials
+
+
+class RemoveJunction(Message, tag=1511):
+    """Remove a junction; its volume stays. ESTALE unless the name is one that leads to `root`."""
+
+    parent: int
+    name: bytes
+    root: int
+    caller: Credentials
+
+
 Operation = (
     Create
     | MakeNode
@@ -454,11 +475,24 @@ Operation = (
     | TakeRoom
     | SetClass
     | CreateSmallFile
+    | MakeJunction
+    | RemoveJunction
 )
 
 
-CREATING = (Create, MakeNode, MakeDirectory, MakeSymlink, CreateSmallFile)  # each makes an inode
+# Each makes an inode.
+CREATING = (Create, MakeNode, MakeDirectory, MakeSymlink, CreateSmallFile, MakeJunction)
 GROWING = (*CREATING, MakeLink, SetXattr, CloneChunks)  # each makes the masters store more
+
+
+def for_log(operation: Operation) -> str:
+    """Describe an operation without the user's data, since no erasure reaches a log file."""
+    parts = []
+    for field in operation.__struct_fields__:
+        value = getattr(operation, field)
+        is_data = field in _DATA_FIELDS and isinstance(value, bytes | bytearray | memoryview)
+        parts.append(f"{field}=<{len(value)} bytes>" if is_data else f"{field}={value!r}")
+    return f"{type(operation).__name__}({', '.join(parts)})"
 
 
 def named(operation: Operation) -> dict[int, tuple[bytes, ...]]:
@@ -479,6 +513,7 @@ def named(operation: Operation) -> dict[int, tuple[bytes, ...]]:
     return found
 
 
+_DATA_FIELDS = ("data", "value", "expects", "target")
 _OF_INODE = (
     MakeLink,
     SetAttributes,
@@ -498,5 +533,6 @@ _OF_NAME = (
     MakeLink,
     Unlink,
     RemoveDirectory,
+    RemoveJunction,
     Rename,
 )

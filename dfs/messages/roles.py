@@ -121,7 +121,11 @@ def check_allowed(credential: Credential, kind: type) -> None:
 def insufficient(credential: Credential, kind: type) -> Failure:
     """Return the error that says what would allow the request."""
     others = [role for role in Role if role is not credential.role and kind in ALLOWED[role]]
-    needed = f"the role {others[0]} or the cluster key" if others else "the cluster key"
-    text = f"the credential {credential.name!r} has the role {credential.role}"
-    text += f", and this ({kind.__name__}) needs {needed}"
+    needed = "the cluster key"
+    if others:
+        other = "a volume's credential" if others[0] is Role.VOLUME else f"the role {others[0]}"
+        needed = f"{other} or {needed}"
+    is_for_volume = credential.role is Role.VOLUME
+    rights = "only opens a volume" if is_for_volume else f"has the role {credential.role}"
+    text = f"the credential {credential.name!r} {rights}, and this ({kind.__name__}) needs {needed}"
     return Failure(Code.ERRNO, text, errno=errno.EACCES, detail=INSUFFICIENT)

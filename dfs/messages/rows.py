@@ -5,6 +5,8 @@ Wire ids 90 to 97. `docs/internals/leases.md` describes the protocol.
 
 from __future__ import annotations
 
+from msgspec import field
+
 from dfs.messages.metadata import ChunkLocation
 from dfs.rpc.codec import Message
 
@@ -78,11 +80,13 @@ class Rows(Message, tag=93):
     """The answer to `GetRows`: all requested rows, and perhaps neighbours.
 
     `only_user`: files that the client owns now, and that no other mount has open. It need not
-    announce their sizes (`dfs.messages.sizes`).
+    announce their sizes (`dfs.messages.sizes`). `proofs`: by inode, what a client with a credential
+    shows a new leader for its ownership; from level 12 on.
     """
 
     inodes: tuple[InodeRows, ...]
     only_user: tuple[int, ...] = ()
+    proofs: dict[int, bytes] = field(default_factory=dict)
 
 
 class Changing(Message, tag=94):

@@ -23,6 +23,7 @@ class SearchReport(Message, tag=680):
     documents: int = 0
     waiting: int = 0
     problem: str = ""
+    cleaned: int = 0  # the last cleaning of erasures for which its index has been purged
 
 
 class GetSearch(Message, tag=681):

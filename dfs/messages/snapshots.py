@@ -27,6 +27,7 @@ class Snapshot(Message, tag=280):
     every_s: int
     root: int  # its root directory (`dfs.namespace.snapshot_inodes`)
     cursor: tuple[int, int] | None = None
+    erased_ns: int = 0  # when an erasure has last changed it; 0: never
 
 
 class CreateSnapshot(Message, tag=281):

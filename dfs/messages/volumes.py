@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import enum
 
+from dfs.messages.shards import Hold
 from dfs.rpc.codec import Message
 
 RETAINED_PER_QUOTA = 3  # the default limit of a volume's history, in multiples of its byte quota
@@ -63,6 +64,8 @@ class VolumeStatus(Message, tag=1253):
     retained_max: int
     credentials: tuple[str, ...]
     blocked: str
+    region: str = ""  # to which it is bound
+    hold: Hold = Hold.NONE
 
 
 class Volumes(Message, tag=1254):

@@ -28,7 +28,7 @@ from dfs.client.chunks.copy_on_write import Copies
 from dfs.client.chunks.tables import BlockTable
 from dfs.client.file.budget import ByteBudget
 from dfs.client.shared import Shared
-from dfs.errors import Code, Failure, first_failure, ignoring
+from dfs.errors import KEY_WITHHELD, Code, Failure, first_failure, ignoring
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkLocation
@@ -189,7 +189,7 @@ class Extents:
             with_data = equal & (theirs.with_data | ours.with_data)
             digest = await own.digest(with_data)
         except Failure as failure:
-            if failure.code is not Code.CORRUPT:
+            if failure.code is not Code.CORRUPT and failure.detail != KEY_WITHHELD:
                 raise
             return 0
         if not with_data:

@@ -15,7 +15,7 @@ import trio
 
 from dfs import config
 from dfs.config.key_file import Keyring
-from dfs.errors import Code, Failure, printable
+from dfs.errors import OTHER_SHARD, Code, Failure, printable
 from dfs.mirror.protocol import ANSWER_MAX_BYTES, Packed
 from dfs.rpc import Endpoint, Identity, Pool, Reply
 from dfs.rpc.codec import Message, decode_as, encode
@@ -36,12 +36,15 @@ CALL_S, SILENCE_S = 3600.0, 300.0  # a source may wait for a silent client, or r
 TEXT_MAX = 400  # characters of the other site's message
 
 
-def endpoint_of(env: Env, key: bytes | Keyring, rpc: config.Rpc) -> Endpoint:
-    """Return an end of the link. It waits longer than nodes within a site do, and encrypts."""
+def endpoint_of(env: Env, key: bytes | Keyring, rpc: config.Rpc, shard: int = 0) -> Endpoint:
+    """Return an end of the link. It waits longer than nodes within a site do, and encrypts.
+
+    It talks only to an end of the same shard. A mirror keeps its source's inode numbers.
+    """
     patient = dataclasses.replace(
         rpc, connect_timeout_s=10.0, handshake_timeout_s=20.0, probe_timeout_s=20.0
     )
-    return Endpoint(env, key, Identity(ROLE, 0, ""), patient)
+    return Endpoint(env, key, Identity(ROLE, 0, "", shard), patient)
 
 
 def packed(answer: Message) -> Reply:
@@ -84,7 +87,7 @@ class Link:
 
     def _explained(self, failure: Failure) -> Failure:
         text = printable(failure.message[:TEXT_MAX])
-        if failure.code is Code.UNAUTHENTICATED:
+        if failure.code is Code.UNAUTHENTICATED and failure.detail != OTHER_SHARD:
             text = f"{self.peer} has another link key, or is no `dfs mirror run`: copy the file of"
             text += " --link-key to both sites, and check --peer"
         elif failure.code in (Code.CONNECTION_LOST, Code.TIMEOUT):

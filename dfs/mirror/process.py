@@ -55,7 +55,7 @@ async def run(
     task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run until `stop` is set. `task_status` gets the address. Raises Failure."""
-    endpoint = endpoint_of(env, wanted.key, settings.rpc)
+    endpoint = endpoint_of(env, wanted.key, settings.rpc, settings.shard)
     description = f"mirror link, pid {os.getpid()}, {wanted.listen}"
     refuse_credential(settings.key_file, "the link to a mirror")
     async with open_client(env, settings, description) as client, trio.open_nursery() as nursery:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from dfs.messages.audit import AuditSettings
 from dfs.messages.classes import StorageClass
-from dfs.messages.credentials import CredentialRecord
+from dfs.messages.credentials import CredentialRecord, RetainedLimits
 from dfs.messages.mirror import Depth, Role
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import Release
@@ -50,6 +50,7 @@ class Greeting(Message, tag=652):
     has_copy: bool = True
     lost_chunks: int = 0
     credentials: tuple[CredentialRecord, ...] = ()  # those of volumes, if they were asked for
+    retained: RetainedLimits = ()  # with `credentials`
 
 
 class GetHashes(Message, tag=653):

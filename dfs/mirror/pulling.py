@@ -125,14 +125,16 @@ class Puller:
             return
         source = await self._link.ask(Hello(OURS, credentials=True), Greeting)
         if source.site == (await self._leader.call(GetMirror(), MirrorStatus)).site.other:
-            await self._leader.ask(lambda: CopyCredentials(source.credentials), Done, may_last=True)
+            copy = CopyCredentials(source.credentials, source.retained)
+            await self._leader.ask(lambda: copy, Done, may_last=True)
         self._copied_at = self._clock.monotonic()
 
     async def _ask_for_mark(self, status: MirrorStatus) -> None:
         if self._clock.monotonic() >= self._copied_at + CREDENTIALS_EVERY_S:
             await self._copy_credentials()
         site, base = status.site, status.site.landed.token if status.site.landed else 0
-        question = NextMark(site.id, base, status.must_compare, status.received < RECEIVED_MAX)
+        takes_snapshots = status.received < RECEIVED_MAX
+        question = NextMark(site.id, base, status.must_compare, takes_snapshots, status.erased)
         offer = await self._link.ask(question, Offer)
         if offer.mark is not None:
             if status.must_compare or not offer.has_base:

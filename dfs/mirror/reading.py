@@ -17,7 +17,7 @@ from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.reader import ChunkReader
 from dfs.client.chunks.tables import BlockTable, block_table
 from dfs.client.shared import Shared
-from dfs.errors import Code, Failure
+from dfs.errors import KEY_WITHHELD, Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.metadata import ChunkMap
 from dfs.messages.mirror import Cursor, Depth, LocateChunk, ReadRows, RowPage
@@ -61,7 +61,10 @@ class _Locations(ChunkLocations):
 
 
 class StoredChunk:
-    """One chunk of a file. Methods raise CORRUPT if it cannot be read though the masters answer."""
+    """One chunk of a file. Methods raise CORRUPT if it cannot be read though the masters answer.
+
+    A key that cannot be unwrapped is no damage (K4), so that failure stays as it is.
+    """
 
     def __init__(self, shared: Shared, place: Place) -> None:
         self._shared, self._index = shared, place.index
@@ -89,6 +92,8 @@ class StoredChunk:
         try:
             yield reader
         except Failure as failure:
+            if failure.detail == KEY_WITHHELD:
+                raise
             if location is not None:  # raises if the mark is gone, or no leader answers
                 await self.locations.refetch(self.locations.known(self._index) or location)
             raise Failure(Code.CORRUPT, failure.message) from None

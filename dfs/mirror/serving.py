@@ -84,9 +84,9 @@ class Serving:
             )
         # `level` may be a heartbeat behind, and the mirror revokes what the answer lacks.
         if hello.credentials and await snapshots.has_level(self._client, TENANTS):
-            records = (await self._leader.call(ListCredentials(), CredentialList)).records
-            of_volumes = tuple(record for record in records if record.credential.volume)
-            greeting = replace(greeting, credentials=of_volumes)
+            listed = await self._leader.call(ListCredentials(), CredentialList)
+            of_volumes = tuple(record for record in listed.records if record.credential.volume)
+            greeting = replace(greeting, credentials=of_volumes, retained=listed.retained)
         return await self._with_lists(greeting) if hello.lists else greeting
 
     async def _with_lists(self, greeting: Greeting) -> Greeting:

@@ -136,6 +136,7 @@ def _check_flags(inode: Inode, operation: SetAttributes) -> None:
             forbidding = flags.IMMUTABLE if is_mild else flags.FIXED
             flags.check(inode, forbidding, f"change of inode {inode.number}")
         return
+    flags.check_not_junction(inode, inode.number)
     if new & ~flags.KNOWN or stat.S_ISLNK(inode.mode):
         raise refusal(errno.EOPNOTSUPP, f"flags {new:#x} of inode {inode.number}")
     privileged = (new ^ inode.flags) & flags.PRIVILEGED

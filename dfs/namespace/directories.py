@@ -17,7 +17,7 @@ from dfs.namespace import flags, records
 from dfs.namespace import tables as names
 from dfs.namespace.permissions import EXECUTE, WRITE, may, sticky_forbids
 from dfs.namespace.records import Inode, key, key2
-from dfs.namespace.refusals import refusal
+from dfs.namespace.refusals import refusal, stays_mounted
 from dfs.namespace.rows import Rows
 
 DOTS = (b".", b"..")
@@ -42,6 +42,8 @@ def enter(rows: Rows, number: int, caller: Credentials) -> Inode:
         raise refusal(errno.ENOTDIR, f"inode {number}")
     if not may(directory, caller, EXECUTE):
         raise refusal(errno.EACCES, f"search of directory {number}")
+    if directory.flags:
+        flags.check_not_junction(directory, number)
     return directory
 
 
@@ -83,10 +85,13 @@ def check_may_add(directory: Inode, caller: Credentials) -> None:
         raise refusal(errno.EACCES, f"change of directory {directory.number}")
 
 
-def check_may_remove(directory: Inode, victim: Inode, caller: Credentials, *, tree: bool) -> None:
+def check_may_remove(
+    directory: Inode, victim: Inode, caller: Credentials, *, tree: bool, moves: bool = False
+) -> None:
     """Check that the caller may remove the victim's name, like may_delete() of Linux.
 
-    With `tree` a directory is expected. Raises EACCES, EPERM, ENOTDIR, EISDIR.
+    With `tree` a directory is expected. `moves`: it gets another name. Raises EACCES, EPERM,
+    ENOTDIR, EISDIR, and EBUSY for a junction.
     """
     if directory.flags:
         flags.check(directory, flags.IMMUTABLE, f"change of directory {directory.number}")
@@ -94,7 +99,10 @@ def check_may_remove(directory: Inode, victim: Inode, caller: Credentials, *, tr
         raise refusal(errno.EACCES, f"change of directory {directory.number}")
     if directory.flags or victim.flags:
         flags.check(directory, flags.APPEND, f"removal from directory {directory.number}")
-        flags.check(victim, flags.FIXED, f"removal of inode {victim.number}")
+        if not victim.flags & flags.JUNCTION:
+            flags.check(victim, flags.FIXED, f"removal of inode {victim.number}")
+        elif tree and not moves:
+            raise stays_mounted(f"volume {victim.rdev}")
     if sticky_forbids(directory, victim, caller):
         raise refusal(errno.EPERM, f"inode {victim.number} in sticky directory {directory.number}")
     if tree and not stat.S_ISDIR(victim.mode):

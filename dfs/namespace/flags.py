@@ -14,6 +14,8 @@ from dfs.namespace.refusals import refusal
 
 IMMUTABLE, APPEND = 0x10, 0x20
 NO_DUMP, NO_ATIME = 0x40, 0x80
+JUNCTION = 0x4000_0000  # no flag of chattr(1): `dfs.namespace.junctions`
+STAND_IN = 0x2000_0000  # never stored: `dfs.client.shards.crossings`
 KNOWN = IMMUTABLE | APPEND | NO_DUMP | NO_ATIME
 PRIVILEGED = IMMUTABLE | APPEND  # CAP_LINUX_IMMUTABLE
 FIXED = IMMUTABLE | APPEND  # neither lets names or attributes change
@@ -30,6 +32,12 @@ def check(subject: Flagged, forbidding: int, about: str) -> None:
     """Raise EPERM if the inode has one of these flags."""
     if subject.flags & forbidding:
         raise refusal(errno.EPERM, f"{about}: it is {describe(subject.flags & forbidding)}")
+
+
+def check_not_junction(subject: Flagged, inode: int) -> None:
+    """Raise EREMOTE for a junction, whose names are not here."""
+    if subject.flags & JUNCTION:
+        raise refusal(errno.EREMOTE, f"directory {inode}")
 
 
 def describe(flags: int) -> str:

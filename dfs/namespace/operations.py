@@ -12,6 +12,7 @@ from dfs.namespace import (
     cloning,
     contents,
     creation,
+    junctions,
     quotas,
     removal,
     renaming,
@@ -39,4 +40,6 @@ RULES: dict[type, Callable[[Rows, Any], Attributes | Done]] = {
     messages.SetQuota: quotas.set_quota,
     messages.InheritQuota: quotas.inherit_quota,
     messages.SetClass: storage_classes.set_class,
+    messages.MakeJunction: junctions.make_junction,
+    messages.RemoveJunction: junctions.remove_junction,
 }

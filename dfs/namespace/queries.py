@@ -16,7 +16,7 @@ from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.metadata import DirectoryEntry, DirectoryPage
-from dfs.namespace import acls, records, xattrs
+from dfs.namespace import acls, flags, records, xattrs
 from dfs.namespace import tables as names
 from dfs.namespace.records import Inode, key, key2, key_number
 from dfs.namespace.refusals import refusal
@@ -50,6 +50,8 @@ def _directory(tables: Readable, number: int) -> Inode:
     inode = inode_record(tables, number)
     if not stat.S_ISDIR(inode.mode):
         raise refusal(errno.ENOTDIR, f"inode {number}")
+    if inode.flags:
+        flags.check_not_junction(inode, number)
     return inode
 
 
@@ -59,13 +61,17 @@ def lookup(tables: Readable, parent: int, name: bytes) -> Attributes:
     Raises ENOENT, ENOTDIR, ENAMETOOLONG.
     """
     if name in (b".", b".."):
-        directory = _directory(tables, parent)
+        directory = inode_record(tables, parent)  # which may be a junction
+        if not stat.S_ISDIR(directory.mode):
+            raise refusal(errno.ENOTDIR, f"inode {parent}")
         return attributes(tables, parent if name == b"." else directory.parent)
     row = tables.get(names.INODES, key(parent)) if 0 < parent < records.NUMBER_END else None
     if row is None:
         raise refusal(errno.ENOENT, f"inode {parent}")
     if not stat.S_ISDIR(Inode.mode_of(row)):
         raise refusal(errno.ENOTDIR, f"inode {parent}")
+    if Inode.flags_of(row) & flags.JUNCTION:
+        raise refusal(errno.EREMOTE, f"directory {parent}")
     if len(name) > NAME_MAX_BYTES:
         raise refusal(errno.ENAMETOOLONG, f"name of {len(name)} bytes")
     stored = tables.get(names.DENTRIES, key(parent) + name)

@@ -52,6 +52,7 @@ _U32, _MODE_AT, _LINKS_AT = struct.Struct(">I"), 1, 5
 _SIZE_AT = struct.calcsize(">B4IQ")
 _TIME = struct.Struct(">q")
 _MTIME_AT = struct.calcsize(">B4I2Qq")
+_FLAGS_AT = struct.calcsize(">B4I2Q4q5Q2IBQ")
 _QUOTA_AT = struct.calcsize(">B4I2Q4q5Q2IBQI")
 _USE = struct.Struct(
     ">5xI16xQ80xBQ4xQ"
@@ -200,6 +201,12 @@ class Inode(msgspec.Struct, gc=False):
         """The `mtime_ns` of an encoded inode. Much faster than decoding it."""
         mtime_ns: int = _TIME.unpack_from(value, _MTIME_AT)[0]
         return mtime_ns
+
+    @staticmethod
+    def flags_of(value: bytes) -> int:
+        """The `flags` of an encoded inode. Much faster than decoding it."""
+        flags: int = _U32.unpack_from(value, _FLAGS_AT)[0]
+        return flags
 
     @staticmethod
     def quota_of(value: bytes) -> int:

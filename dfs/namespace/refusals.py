@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import stat
 
-from dfs.errors import Code, Failure
+from dfs.errors import IS_JUNCTION, Code, Failure
 from dfs.messages.common import Refused
 from dfs.namespace.records import Inode
 
@@ -34,6 +34,7 @@ _REASONS = {
     errno.EOVERFLOW: "value too large",
     errno.EPERM: "operation not permitted",
     errno.ERANGE: "name out of range",
+    errno.EREMOTE: "a volume of another shard, which this client cannot enter",
     errno.EROFS: "cannot be changed",
     errno.ESTALE: "not what was expected",
     errno.EXDEV: "counts against another quota",
@@ -43,6 +44,12 @@ _REASONS = {
 def refusal(error_number: int, about: str, reason: str = "") -> Failure:
     """A file system error about something: `refusal(ENOENT, "name b'x' in inode 7")`."""
     return Failure(Code.ERRNO, f"{about}: {reason or _REASONS[error_number]}", errno=error_number)
+
+
+def stays_mounted(about: str) -> Failure:
+    """The error for removing or replacing a junction."""
+    text = f"{about}: a volume of another shard: use `dfs volume remove`"
+    return Failure(Code.ERRNO, text, errno=errno.EBUSY, detail=IS_JUNCTION)
 
 
 def as_answer(failure: Failure) -> Refused:

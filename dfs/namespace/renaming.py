@@ -124,12 +124,12 @@ def _contains(rows: Rows, tree: Inode, directory: Inode) -> bool:
 def _check_permissions(move: _Move, caller: Credentials) -> None:
     source_is_tree = stat.S_ISDIR(move.source.mode)
     target_is_tree = move.target is not None and stat.S_ISDIR(move.target.mode)
-    check_may_remove(move.old_parent, move.source, caller, tree=source_is_tree)
+    check_may_remove(move.old_parent, move.source, caller, tree=source_is_tree, moves=True)
     if move.target is None:
         check_may_add(move.new_parent, caller)
     else:
         expected = target_is_tree if move.exchange else source_is_tree
-        check_may_remove(move.new_parent, move.target, caller, tree=expected)
+        check_may_remove(move.new_parent, move.target, caller, tree=expected, moves=move.exchange)
     if move.crosses:
         # A directory with a new parent gets a new `..`, which is a change of the directory itself.
         for inode in (move.source, move.target if move.exchange else None):

@@ -15,7 +15,9 @@ from dfs.messages.common import Attributes, Credentials
 from dfs.messages.credentials import Credential
 from dfs.messages.operations import (
     InheritQuota,
+    MakeJunction,
     Operation,
+    RemoveJunction,
     RemoveXattr,
     SetClass,
     SetQuota,
@@ -102,6 +104,8 @@ def check_operation(credential: Credential, operation: Operation) -> None:
     check_writable(credential)
     if isinstance(operation, (SetQuota, InheritQuota, SetClass)):
         raise insufficient(credential, "change quotas or storage classes")
+    if isinstance(operation, (MakeJunction, RemoveJunction)):
+        raise insufficient(credential, "attach or detach volumes")
     if isinstance(operation, (SetXattr, RemoveXattr)) and operation.name.startswith(SERVICE_XATTRS):
         raise insufficient(credential, "change the extended attributes of gateways")
     if isinstance(operation, SetXattr) and b"\0" in operation.name:

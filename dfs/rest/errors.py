@@ -34,6 +34,7 @@ _EXPLAINED = {
     "too_large": errno.EFBIG,
     "quota": errno.ENOSPC,
     "locked": errno.EBUSY,
+    "encrypted": errno.EPERM,
 }
 BUSY = 429, 502, 503, 504
 PROXY_LIMIT = "proxy_limit"  # in place of a code of the API

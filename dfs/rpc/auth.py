@@ -25,12 +25,16 @@ change everything.
 
 A node may accept several keys. The connection uses the first key of the dialer.
 
+Both sides name their shard and region, and refuse a peer of another (`check_place`). An older
+release names neither, which means shard 0.
+
 A dialer with a credential names it in its HELLO. The macs are then made with the credential's
 shared key, and the dialer signs its own (`dfs.rpc.credential_proofs`).
 """
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import hmac
 import struct
@@ -39,7 +43,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from dfs.config.key_file import credential_name
-from dfs.errors import Code, Failure, printable
+from dfs.errors import OTHER_SHARD, Code, Failure, printable
 from dfs.rpc import codec, credential_proofs
 from dfs.rpc.admission import WRONG, refused
 from dfs.rpc.codec import Message
@@ -69,6 +73,8 @@ class Hello(Message, tag=201):
     encrypt: bool = False
     credential: str = ""
     description: str = ""  # of a client
+    shard: int = 0
+    region: str = ""
 
 
 class Challenge(Message, tag=202):
@@ -83,6 +89,8 @@ class Challenge(Message, tag=202):
     address: str
     max_in_flight: int
     certificate: bytes = b""
+    shard: int = 0
+    region: str = ""
 
 
 class Proof(Message, tag=203):
@@ -126,6 +134,8 @@ class Dialer:
             encrypt,
             self._credential,
             printable(description)[:_DESCRIPTION_MAX_CHARS],
+            identity.shard,
+            identity.region,
         )
         self.hello = codec.encode(hello)
         self._encrypt = encrypt
@@ -174,7 +184,15 @@ class Acceptor:
         self.description = ""
         self._keys = keys
         self._nonce = nonce
-        self._said = Challenge(nonce, identity.role, identity.id, identity.address, max_in_flight)
+        self._said = Challenge(
+            nonce,
+            identity.role,
+            identity.id,
+            identity.address,
+            max_in_flight,
+            shard=identity.shard,
+            region=identity.region,
+        )
         self._challenge = self._hello = b""
 
     def challenge(
@@ -251,7 +269,7 @@ def _decode(cls: type[codec.M], header: bytes) -> codec.M:
 
 
 def _identity(said: Hello | Challenge) -> Identity:
-    printable = said.role.isprintable() and said.address.isprintable()
+    printable = (said.role + said.address + said.region).isprintable()
     if (
         len(said.nonce) != NONCE_BYTES
         or len(said.role) > _ROLE_MAX_CHARS
@@ -260,7 +278,24 @@ def _identity(said: Hello | Challenge) -> Identity:
         or not printable
     ):
         raise unproven(f"its {type(said).__name__} is malformed")
-    return Identity(said.role, said.id, said.address)
+    return Identity(said.role, said.id, said.address, said.shard, said.region)
+
+
+def check_place(own: Identity, peer: Identity) -> None:
+    """Raise Failure unless both are of one shard, and name no different regions (S2).
+
+    A chunkserver's address may only be outdated, so for it the error is that of a lost connection.
+    """
+    if peer.shard != own.shard:
+        text = f"{peer} is of shard {peer.shard}, not of shard {own.shard}"
+        text += ": see `shard` and `masters` in the configuration"
+    elif own.region and peer.region not in ("", own.region):
+        text = f"{peer} is in the region {peer.region!r}, not in {own.region!r}"
+        text += ": see `region` in the configuration"
+    else:
+        return
+    code = Code.CONNECTION_LOST if peer.role == "chunkserver" else Code.UNAUTHENTICATED
+    raise Failure(code, text, errno=errno.EIO, detail=OTHER_SHARD)
 
 
 def unproven(why: str) -> Failure:

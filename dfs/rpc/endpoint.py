@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+import copy
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Protocol
 
 from dfs.config import Rpc
@@ -61,6 +62,12 @@ class Endpoint:
         object.__setattr__(self, "inbound", {})
         object.__setattr__(self, "buffers", BufferPool(self.limits.buffer_pool_bytes))
         object.__setattr__(self, "meter", Meter())
+
+    def in_shard(self, shard: int) -> Endpoint:
+        """Return this node as a client of another shard, with the same buffers and counters."""
+        other = copy.copy(self)
+        object.__setattr__(other, "identity", replace(self.identity, shard=shard))
+        return other
 
     def encrypts(self, stream: Stream) -> bool:
         """Whether this node, which has made the connection, wants it encrypted."""

@@ -16,7 +16,7 @@ from dfs.config.key_file import credential_name, oddity
 from dfs.errors import Code, Failure
 from dfs.rpc import codec, frame
 from dfs.rpc.admission import UNENCRYPTED, Admission, check_connections, refused
-from dfs.rpc.auth import HEADER_MAX_BYTES, NONCE_BYTES, Acceptor, Dialer, unproven
+from dfs.rpc.auth import HEADER_MAX_BYTES, NONCE_BYTES, Acceptor, Dialer, check_place, unproven
 from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.frame import FrameLimits, Kind
 from dfs.rpc.inbox import Inbox
@@ -59,6 +59,7 @@ async def greet(endpoint: Endpoint, stream: Stream, inbox: Inbox) -> Introductio
     await _send(stream, Kind.HELLO, dialer.hello)
     proof, identity, max_in_flight = dialer.answer(await _receive(inbox, Kind.CHALLENGE))
     await _send(stream, Kind.PROOF, proof)
+    check_place(endpoint.identity, identity)  # after the proof, so that the peer says why, too
     dialer.check(await _receive(inbox, Kind.PROOF, dialer.key))
     if endpoint.encrypts(stream):
         _note_ability(endpoint, stream, identity, is_able=bool(dialer.certificate))
@@ -102,12 +103,13 @@ async def admit(
         challenge, identity, max_in_flight = acceptor.challenge(hello, endpoint.encryption.offer)
         await _send(stream, Kind.CHALLENGE, challenge)
         peer_proof = await _receive(inbox, Kind.PROOF)
+        check_place(endpoint.identity, identity)
         record = await _named_credential(acceptor, admission)
         proof = acceptor.accept(peer_proof)
         if record is not None:
             _check_usable(record, is_private=acceptor.encrypts or stream.is_loopback)
             check_connections(endpoint, record)
-            identity = Identity("client", 0, "")  # whatever it claims to be
+            identity = Identity("client", 0, "", identity.shard)  # whatever it claims to be
     except Failure as failure:
         _reject(stream, failure)
         raise

@@ -14,6 +14,7 @@ from dfs.rpc.codec import Message
 from dfs.rpc.connection import Connection
 from dfs.rpc.endpoint import Endpoint
 from dfs.rpc.meter import Meter
+from dfs.rpc.retry import Backoff
 from dfs.rpc.server import NO_HANDLERS, connect
 from dfs.rpc.service import Handlers
 from dfs.runtime.network import Buffer
@@ -94,8 +95,8 @@ class Pool:
         With `silence_s` the connection must be made within that time, too. If the peer then stays
         silent, the next call uses a new connection (`doubting`).
 
-        A call that exceeds a credential's rate limit is repeated until the server takes it. The
-        timeout applies to each attempt.
+        A call that exceeds a credential's rate limit is repeated for `throttled_s`. The timeout
+        applies to each attempt.
         """
         connection = self._usable(address)
         if connection is None:
@@ -103,6 +104,7 @@ class Pool:
             patience_s = timeout_s if silence_s is None else min(timeout_s, silence_s)
             connection = await self.get_within(address, patience_s)
             timeout_s -= self._endpoint.env.clock.monotonic() - begun
+        patience: Backoff | None = None
         while True:
             heard = connection.heard
             try:
@@ -114,6 +116,10 @@ class Pool:
                 if silence_s is not None and failure.code is Code.TIMEOUT:
                     self._leave_silent(address, connection, heard)
                 if failure.detail != THROTTLED:  # the server has waited before it said so
+                    raise
+                limits = self._endpoint.limits
+                patience = patience or Backoff(self._endpoint.env, limits, limits.throttled_s)
+                if patience.is_over:
                     raise
 
     @contextmanager

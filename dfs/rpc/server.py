@@ -15,7 +15,7 @@ from typing import NoReturn
 
 import trio
 
-from dfs.errors import Code, Failure
+from dfs.errors import OTHER_SHARD, Code, Failure
 from dfs.rpc.admission import Admission
 from dfs.rpc.connection import Connection
 from dfs.rpc.endpoint import Endpoint, Identity
@@ -88,6 +88,8 @@ async def _greet(endpoint: Endpoint, address: str, stream: Stream, inbox: Inbox)
             return await greet(endpoint, stream, inbox)
         except Failure as failure:
             text = f"{address}: {failure.message}"
+            if failure.detail == OTHER_SHARD:
+                raise Failure(failure.code, text, errno=failure.errno, detail=OTHER_SHARD) from None
             code = Code.OVERLOADED if failure.code is Code.OVERLOADED else Code.UNAUTHENTICATED
             raise Failure(code, text, detail=failure.detail) from None
         except (OSError, EOFError) as error:

@@ -2,11 +2,12 @@
 
 A request waits until those before it are paid for. To its handler that looks like a slow network.
 No request waits longer than `DELAY_MAX_S`, or its client would take the server for dead. One that
-would is refused after that time, as THROTTLED, and clients repeat it for as long as it takes.
+would is refused after that time, as THROTTLED, and clients repeat it.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
 from typing import Any
 
@@ -32,10 +33,7 @@ class Throttle:
         """Return the result of `handle`, or an awaitable of it, as a handler does."""
         if not self.rate:
             return handle()
-        now = self._clock.monotonic()
-        self._debt = max(0.0, self._debt - (now - self._paid_at) * self.rate)
-        self._paid_at = now
-        delay_s = self._debt / self.rate - BURST_S
+        delay_s = self._owed_s() - BURST_S
         if delay_s <= DELAY_MAX_S:
             self._debt += cost
             self.charged += cost
@@ -43,6 +41,22 @@ class Throttle:
             return handle()
         request.connection.load.throttled += 1
         return self._run_later(delay_s, handle)
+
+    def run_or_refuse(
+        self, request: Request, cost: int, handle: Callable[[], Any], *, burst_s: float
+    ) -> Any:
+        """Like `run`, for a request that later ones must not overtake."""
+        if self._owed_s() > burst_s:
+            request.connection.load.throttled += 1
+            return self._run_later(math.inf, handle)
+        self._debt += cost
+        return handle()
+
+    def _owed_s(self) -> float:
+        now = self._clock.monotonic()
+        self._debt = max(0.0, self._debt - (now - self._paid_at) * self.rate)
+        self._paid_at = now
+        return self._debt / self.rate
 
     async def _run_later(self, delay_s: float, handle: Callable[[], Any]) -> Any:
         await self._clock.sleep(min(delay_s, DELAY_MAX_S))

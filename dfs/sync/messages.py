@@ -18,12 +18,15 @@ ITEMS_MAX = 1000  # folders, files or changes in one request
 DATA_MAX_BYTES = 4 << 20  # of files, in one request or answer
 BODY_MAX_BYTES = DATA_MAX_BYTES + (1 << 20)
 SMALL_BYTES = 1 << 20  # shorter files travel whole, and many in one request
+FETCHED_MAX_BYTES = SMALL_BYTES + (16 << 10)  # more than a small file has once it is encrypted
 WAIT_MAX_S = 50
 GAPS_MAX = 100
+REMOVALS_MAX = 20_000  # ids in one request
 
 Number = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 Time = Annotated[int, Meta(ge=-(2**63), le=2**63 - 1)]
 Text = Annotated[str, Meta(max_length=100)]
+CursorText = Annotated[str, Meta(max_length=2000)]  # clients before 0.13.0 take 100
 Few = Meta(max_length=ITEMS_MAX)
 Version = tuple[Number, Number]  # a file's id and data version, which identify its bytes
 Range = tuple[Number, Number]  # offset and length
@@ -47,6 +50,8 @@ class Node(Struct, frozen=True, array_like=True, gc=False):
     """A file or folder. `permissions` are mode and group for a copy that is no less private.
 
     `has_usual_acl`: it has an ACL as its folder has, and no chmod has taken that out of effect.
+    `is_encrypted`: the top of an encrypted folder, which is given as unreadable.
+    `is_away`: a volume whose shard does not answer. It is given as unreadable, too.
     """
 
     kind: Literal["file", "folder", "link", "special"]
@@ -57,6 +62,8 @@ class Node(Struct, frozen=True, array_like=True, gc=False):
     permissions: Permissions
     is_readable: bool
     has_usual_acl: bool = False
+    is_encrypted: bool = False
+    is_away: bool = False
 
 
 class Entry(Struct, frozen=True, array_like=True, gc=False):
@@ -75,37 +82,40 @@ class GetChanges(Struct):
     """`changes`: what has changed after the cursor. Without one, the answer says where to begin.
 
     `repairs` is from the last answer. If fsck has changed files since, that is `other_history`.
+    `away` has the volumes that the client last saw with `is_away`. Clients before 0.13.0 lack it.
     """
 
     top: Number
     stamp: Stamp
-    cursor: Text = ""
+    cursor: CursorText = ""
     repairs: Number | None = None
+    away: list[Number] | None = None
 
 
 class Changes(Struct):
     """Without `has_more`, all that changed before the request has been sent."""
 
     entries: list[Entry]
-    cursor: Text
+    cursor: CursorText
     has_more: bool
     may_change: bool  # whether the top is more than a share for viewing
     path: bytes  # of the top
     repairs: Number
     made: list[Number]  # the folders that a batch after the stamp's `seen` has made
+    is_encrypted: bool = False  # the top is an encrypted folder, or lies in one
 
 
 class Wait(Struct):
     """`wait`: answer when something may have changed after the cursor, or after `WAIT_MAX_S`."""
 
     top: Number
-    cursor: Text
+    cursor: CursorText
 
 
 class Waited(Struct):
     """Nothing below the top has changed up to `cursor`."""
 
-    cursor: Text
+    cursor: CursorText
     has_changes: bool
 
 
@@ -343,6 +353,15 @@ class Open(Struct):
     top: Number
     file: File
     for_others: bool
+
+
+class Removals(Struct):
+    """`confirm`: the user has confirmed the removal of these files, in any folder.
+
+    `confirmed` answers those of the ids for which that is so. Gateways before 0.13.0 lack both.
+    """
+
+    ids: Annotated[list[Number], Meta(max_length=REMOVALS_MAX)]
 
 
 def device_code(digest: str) -> str:

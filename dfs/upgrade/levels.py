@@ -60,6 +60,7 @@ LEVELS = (
     Level("0.10.0", 4),
     Level("0.11.0", 4),
     Level("0.12.0", 4),
+    Level("0.13.0", 4),
 )
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
 RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
@@ -74,6 +75,10 @@ OFFICE = (
 IDENTITY = 9  # the level from which a saved file keeps its identity, and all else of 0.10.0
 SPEED = 10  # the level of batched and compressed reads, the disk cache, and all else of 0.11.0
 TENANTS = 11  # the level of volumes and credentials, and all else of 0.12.0
+EVERY_DAY = 12  # the level of shares in synced folders, full names, and all else of 0.13.0
+KMS = 12  # the level of S3's key ids, whose data keys a key management service has wrapped
+SHARDS = 12  # the level of shards, junctions and regions
+EARLY_REPORTS = 12  # the level of `ReportChunk`, and of pauses in full reports
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

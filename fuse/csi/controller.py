@@ -127,7 +127,7 @@ class Controller:
                 raise RefusedError("NOT_FOUND", f"the source {record.source!r} does not exist")
             top = found.attributes
             if source.volume:
-                top = await volumes.as_of(await volumes.cut(id), found)
+                top = await volumes.as_of(await volumes.cut(id, found), found)
             await _make(volumes, id, record, settings, size_bytes, top)
 
     @contextmanager
@@ -172,9 +172,7 @@ class Controller:
         if any(one.block is not None for one in request.volume_capabilities):
             return m.Number(0)
         async with self._connect() as volumes:
-            root = await volumes.find(self._root)
-            space = await volumes.client.stat_fs(root.attributes.inode if root else 0)
-        return m.Number(space.available_bytes)
+            return m.Number(await volumes.available_bytes())
 
     async def _expand(self, request: m.Expand) -> m.Number:
         require(volume_id=request.volume_id, capacity_range=request.capacity_range)
@@ -205,7 +203,8 @@ class Controller:
 
         async def create(volumes: Volumes) -> m.OneSnapshot:
             if await volumes.find(id) is None:
-                volume, cut = await volumes.get(source), await volumes.cut(id)
+                volume = await volumes.get(source)
+                cut = await volumes.cut(id, volume)
                 record = Record({}, source, cut.taken_ns, await volumes.capacity(volume))
                 await _make(volumes, id, record, Settings(), 0, await volumes.as_of(cut, volume))
             await volumes.tidy(id)
@@ -214,12 +213,15 @@ class Controller:
                 raise RefusedError("ALREADY_EXISTS", f"{id} is a snapshot of another volume")
             return _snapshot(id, found.record, is_ready=True)
 
-        while True:
+        is_made = False
+        while not is_made:
             with trio.move_on_after(READY_S):
                 return await self._job(id, request, create)
             async with self._connect() as volumes:
                 if cut := await volumes.cut_before(id):
                     return _snapshot(id, Record({}, source, cut.taken_ns), is_ready=False)
+                is_made = await volumes.find(id) is not None
+        return await self._job(id, request, create)  # a silent shard makes it outlast READY_S
 
     async def _list_snapshots(self, request: m.ListAll) -> m.Snapshots:
         async def fitting(after: str) -> AsyncIterator[Found]:

@@ -12,7 +12,7 @@ from pathlib import Path
 import trio
 
 from dfs import config
-from dfs.client import open_client
+from dfs.client.shards.router import open_router
 from dfs.config.key_file import refuse_credential
 from dfs.errors import Code, Failure
 from dfs.runtime.real import RealEnv
@@ -55,7 +55,7 @@ async def run(settings: config.Client, wanted: Wanted, stop: trio.Event) -> None
         if claims:
             about = writers.labelled(about, wanted.node_id, claims)
         refuse_credential(settings.key_file, "the CSI driver")
-        async with open_client(env, settings, about, sync=False) as client:
+        async with open_router(env, settings, about, sync=False, orders_removals=False) as client:
             yield Volumes(client, wanted.root)
 
     async with trio.open_nursery() as nursery:

@@ -118,7 +118,8 @@ class Node:
         async with AsyncExitStack() as until_served:
             if wanted.writer:
                 volumes = await until_served.enter_async_context(self._connect(wanted.inode))
-                if other := await writers.claim(volumes.client, wanted.inode, self._id):
+                shard = await volumes.client.client_of(wanted.inode)
+                if other := await writers.claim(shard, wanted.inode, self._id):
                     text = f"{id} is ReadWriteOnce, and node {other} has mounted it: stop its pods"
                     text += f" there, or add the mount option {MULTI_NODE} to share it"
                     raise RefusedError("FAILED_PRECONDITION", text)
@@ -138,7 +139,8 @@ class Node:
         writes = "ro" not in options.parse(flags).kernel and mode not in m.READ_ONLY_MODES
         async with self._connect() as volumes:
             volume = await volumes.get(id, only_reads=not writes)
-            is_at_mirror = volumes.client.shared.sessions.serves_until_ns > 0
+            shard = await volumes.client.client_of(volume.attributes.inode)
+            is_at_mirror = shard.shared.sessions.serves_until_ns > 0
         _must_be_the_kubelets(path)
         if problem := unknown_attributes(request.volume_context):
             log.warning("%s: %s", id, problem)  # Kubernetes lets nobody remove them

@@ -97,10 +97,11 @@ class Supervisor:
     async def _replay(self, directory: Path) -> None:
         if wanted := waiting_writes(directory):
             async with self._connect() as volumes:
-                if other := await writers.successor(volumes.client, wanted):
+                shard = await volumes.client.client_of(wanted.inode)
+                if other := await writers.successor(shard, wanted):
                     log.error(writers.REPLACED, wanted.path, other)
                     return
-                await replay(volumes.client, directory, Facts(directory))
+                await replay(shard, directory, Facts(directory))
         elif inodes := list(journal.segments(directory)):
             log.warning("inodes %s: what was not synced is lost with the machine's crash", inodes)
 

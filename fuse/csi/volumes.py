@@ -7,6 +7,9 @@
 Each has a `Record` as JSON in the attribute `trusted.dfs.volume`, which pods cannot see. Nothing
 without one is ever deleted. A copy of a volume is made from a snapshot of the cluster, `csi-KEY`,
 which is removed again. So it shows one moment, and keeps no other volume's data.
+
+If ROOT is a spread directory, each new one is also a volume of dfs, in any shard. A copy stays in
+the shard of its source, where it shares the chunks.
 """
 
 from __future__ import annotations
@@ -23,16 +26,21 @@ from typing import NamedTuple
 
 import msgspec
 
-from dfs.admin import quota_trees
+from dfs.admin import junctions, placement, quota_trees, spreading, volumes
+from dfs.admin.volumes import Terms
 from dfs.client import Client, classes, snapshots
-from dfs.client.tree import Tree
+from dfs.client.shards import places
+from dfs.client.shards.volume_index import may_have_junctions
+from dfs.client.tree import Place, Tree
 from dfs.errors import ignoring
 from dfs.files.trees import Item, remove_whole
 from dfs.files.user_files import HIDDEN, Files, attribute_of, listed
 from dfs.messages.common import ROOT, Attributes
+from dfs.messages.names import GetNames, Names
 from dfs.messages.operations import Keep, Rename, RenameFlags, SetAttributes, SetXattr
 from dfs.messages.snapshots import Snapshot
 from dfs.namespace.records import ID_END
+from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import in_slot, slot_of
 from dfs.namespace.storage_classes import when_restored
 from fuse.csi.calls import RefusedError, invalid
@@ -157,24 +165,51 @@ class Volumes:
         quota = await quota_trees.quota_of(self, volume.attributes.inode)
         return quota.bytes_max if quota else 0
 
+    async def available_bytes(self) -> int:
+        """Return how large a new volume can be."""
+        client, root = self.client, await self.find(self._root)
+        if root is None or await placement.spread_of(client, root.attributes.inode) is None:
+            return (await client.stat_fs(root.attributes.inode if root else 0)).available_bytes
+        return max([(await one.stat_fs()).available_bytes for one in await self._answering()])
+
+    async def _answering(self) -> list[Client]:
+        """Shard 0 is waited for."""
+        others = await self.client.clients(lambda _: None) if self.client.shards[1:] else ()
+        return list(dict.fromkeys((self.client.first_client, *others)))
+
     async def set_capacity(self, id: str, size_bytes: int, files: int | None = None) -> None:
         await quota_trees.set_quota(self, id.encode(), size_bytes, files)
         await self._files.commit()
 
     # -- making and deleting
 
-    async def cut(self, id: str) -> Snapshot:
-        """Return the snapshot of the cluster from which `id` is made, which may be a new one."""
-        if found := await self.cut_before(id):
+    async def cut(self, id: str, source: Found | None = None) -> Snapshot:
+        """Return the snapshot from which `id` is made, which may be a new one.
+
+        It is one of the source's shard. Others take part only if they have volumes in the source.
+        """
+        inode = source.attributes.inode if source else self.client.root_inode
+        shard = await self.client.client_of(inode)
+        if found := await _cut_in(shard, id):
             return found
-        taken = (await snapshots.create(self.client, f"csi-{_key(id)}".encode())).snapshot
+        is_wide = source is None or may_have_junctions(self.client, source.attributes)
+        if is_wide and await places.junctions_below(self.client, inode):
+            await self._remove_cuts(id)  # of an attempt that has not reached shard 0
+            shard = self.client
+        taken = (await snapshots.create(shard, _cut_name(id))).snapshot
         assert taken is not None
         return taken
 
     async def cut_before(self, id: str) -> Snapshot | None:
-        with ignoring(errno.ENOENT):
-            return snapshots.named(await snapshots.listed(self.client), f"csi-{_key(id)}".encode())
+        for shard in await self._answering():
+            if found := await _cut_in(shard, id):
+                return found
         return None
+
+    async def _remove_cuts(self, id: str) -> None:
+        for shard in await self._answering():
+            if cut := await _cut_in(shard, id):
+                await snapshots.remove(shard, cut)
 
     async def as_of(self, cut: Snapshot, volume: Found) -> Attributes:
         return await self.client.attributes(in_slot(slot_of(cut.root), volume.attributes.inode))
@@ -188,15 +223,17 @@ class Volumes:
         source: Attributes | None = None,
     ) -> None:
         """Make a directory that appears whole. What an earlier attempt has left goes first."""
-        number = await self._class_number(settings.storage_class)
+        await self._class_number(settings.storage_class, self.client)  # before anything is made
         files, key = self._files, self._attempt(id)
         await self._remove_attempts(id)
         above, folder = await self._folder(self._making), await self._folder(posixpath.dirname(id))
         await self._match_class(above, folder)
-        made = await files.make_directory(above, key.encode(), 0o777)
-        inode = made.inode
+        made = await self._make_directory(above, key, source)
+        inode, shard = made.inode, await self.client.client_of(made.inode)
+        number = await self._class_number(settings.storage_class, shard)
         if number is None and source is not None:
-            number = when_restored(source.storage_class, made.storage_class)
+            own = await classes.number_in(self.client, source, shard.shard)
+            number = when_restored(own, made.storage_class)
         if number is not None and number != made.storage_class:
             await classes.set_class(self.client, inode, number, ROOT)
         if size_bytes or settings.files:
@@ -206,8 +243,20 @@ class Volumes:
         await files.perform(SetAttributes(inode, ROOT, settings.mode, settings.uid, settings.gid))
         await files.perform(SetXattr(inode, RECORD, msgspec.json.encode(record), 0, ROOT))
         name = posixpath.basename(id).encode()
+        if shard_of(inode) != shard_of(above):  # its name must not get ahead of it
+            await files.commit()
         await files.perform(Rename(above, key.encode(), folder, name, RenameFlags.NOREPLACE, ROOT))
         await files.commit()
+
+    async def _make_directory(self, above: int, key: str, source: Attributes | None) -> Attributes:
+        client, root = self.client, (await self.get(self._root)).attributes
+        stays = source is not None and may_have_junctions(client, root)
+        shard = shard_of(source.inode) if source and stays else None
+        if (placed := await spreading.place_in(client, root.inode, shard)) is None:
+            return await self._files.make_directory(above, key.encode(), 0o777)
+        path = f"{self._making}/{key}".encode()
+        made = await spreading.create(client, path, placed, mode=0o777, terms=Terms())
+        return await client.attributes(made)
 
     async def _match_class(self, *folders: int) -> None:
         """Give the driver's folders the class that the root has now, for new volumes."""
@@ -216,10 +265,10 @@ class Volumes:
             if (await self.client.attributes(folder)).storage_class != number:
                 await classes.set_class(self.client, folder, number, ROOT)
 
-    async def _class_number(self, name: str) -> int | None:
+    async def _class_number(self, name: str, shard: Client) -> int | None:
         if not name:
             return None
-        known = {text: number for number, text in (await classes.names(self.client)).items()}
+        known = {text: number for number, text in (await classes.names(shard)).items()}
         if name not in known:
             raise invalid(f"dfs has no storage class {name!r}: use {', '.join(known)}, or make it")
         return known[name]
@@ -234,8 +283,7 @@ class Volumes:
     async def tidy(self, id: str) -> None:
         """Remove what was only needed to make `id`."""
         await self._remove_attempts(id)
-        if cut := await self.cut_before(id):
-            await snapshots.remove(self.client, cut)
+        await self._remove_cuts(id)
 
     def _attempt(self, id: str) -> str:
         return f"{_key(id)}-{self._files.env.random.token(8).hex()}"
@@ -244,13 +292,16 @@ class Volumes:
         """Each loses its name first. So another process that is still at work cannot finish it."""
         if (making := await self.find(self._making)) is not None:
             at, files = making.attributes.inode, self._files
-            for name in [one.name async for one in files.listed(at, _key(id).encode())]:
+            prefix = _key(id).encode()
+            attempts = listed(self.client, at, prefix, prefix=prefix, stand_ins=True)
+            for name in [one.name async for one in attempts]:
                 new = self._attempt(id)
                 await files.perform(Rename(at, name, at, new.encode(), 0, ROOT))
                 await self._remove(f"{self._making}/{new}")
 
     async def delete(self, id: str) -> None:
         """Move it to the trash."""
+        await self._finish_removal(id)
         found = await self.by_handle(id)
         if found is not None and (found.record is None or found.id != id):
             text = f"{id} was not made by the driver, and stays: use the reclaim policy Retain"
@@ -259,7 +310,44 @@ class Volumes:
         await self.tidy(id)
 
     async def _remove(self, id: str) -> None:
-        if (found := await self.find(id)) is not None:
-            above = (await self.tree.find(posixpath.dirname(id).encode())).inode
-            top = Item(above, posixpath.basename(id).encode(), found.attributes)
-            await remove_whole(self._files, top)
+        await self._finish_removal(id)
+        if (found := await self.find(id)) is None:
+            return
+        root, place = found.attributes.inode, await self.tree.place(id.encode())
+        shard = await self.client.client_of(root)
+        if is_volume := await spreading.is_volume(shard, root):
+            await volumes.must_have_no_credentials(shard, root)
+        top = Item(place.parent, place.name, found.attributes)
+        if shard_of(root) != shard_of(place.parent):
+            ((directory, name),) = (await shard.cluster_call(GetNames(root), Names)).names
+            top = Item(directory, name, found.attributes)
+        await remove_whole(Files(self._files.env, shard, ROOT, 0, keep=Keep.ALONE), top)
+        if is_volume:
+            await spreading.forget(shard, root)
+            await self._finish_removal(id)
+
+    async def _finish_removal(self, id: str) -> None:
+        """Remove a junction whose volume is gone."""
+        if len(self.client.shards) == 1 or not (above := await self.find(posixpath.dirname(id))):
+            return
+        place = Place(above.attributes.inode, posixpath.basename(id).encode(), id.encode())
+        with ignoring(errno.ENOENT, errno.EINVAL, errno.ENAMETOOLONG):
+            root = await junctions.root_at(self, place)
+            if root and not await _exists(await self.client.client_of(root), root):
+                await spreading.remove(self.client, place)
+
+
+async def _exists(shard: Client, inode: int) -> bool:
+    with ignoring(errno.ENOENT):
+        return (await shard.attributes(inode)).nlink > 0
+    return False
+
+
+def _cut_name(id: str) -> bytes:
+    return f"csi-{_key(id)}".encode()
+
+
+async def _cut_in(shard: Client, id: str) -> Snapshot | None:
+    with ignoring(errno.ENOENT):
+        return snapshots.named(await snapshots.listed(shard), _cut_name(id))
+    return None

@@ -26,7 +26,8 @@ import trio
 from setproctitle import setproctitle
 
 from dfs import config as configuration
-from dfs.client import Client, open_client
+from dfs.client import Client
+from dfs.client.shards.router import open_router
 from dfs.daemon.process import log_as, run_process
 from dfs.errors import Failure
 from dfs.runtime.real import RealEnv
@@ -247,9 +248,10 @@ async def _run(
     if wanted.writer:
         about = writers.labelled(about, wanted.writer, wanted.inode)
     sizes = config.mount.follow_sizes
-    async with open_client(
+    async with open_router(
         RealEnv("mount"), config, about, hard=True, kernel_caches=True, follows_sizes=sizes
-    ) as client:
+    ) as router:
+        client = await router.client_of(wanted.inode)  # one session is taken over, so one shard
         await Resumed(client, config, directory, device).run(stop)
 
 

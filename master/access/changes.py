@@ -2,7 +2,8 @@
 
 An operation that waits for the leader's answer is refused alone. One that its client has already
 answered cannot be refused or rewritten without losing what followed it, so a violation there ends
-the session. Such an operation needs ownership, which `rows` and `holdings` restrict.
+the session. Only a wrong time is corrected instead. Such an operation needs ownership, which `rows`
+and `holdings` restrict.
 """
 
 from __future__ import annotations
@@ -36,13 +37,14 @@ class ChangeRules:
         self._clock = shared.raft.clock
         self._leases = leases
         self._space = space
+        self._exit_if_dispensable = shared.exit_if_dispensable
 
     def checked(
         self, scope: Scope, session: int, numbered: Numbered, *, is_repeated: bool
     ) -> Numbered:
         """Return an operation of a `Submit` as it may enter the log. Raises its refusal."""
         operation = numbered.operation
-        self._check_content(scope, operation, self._clock.now_ns() + CLOCK_ERROR_NS)
+        self._check_content(scope, operation)
         fields.check(numbered)
         # An answered operation gets its first answer again, and its inodes may be gone. One that is
         # only in the log may be refused for now, and then another can take its number.
@@ -66,15 +68,12 @@ class ChangeRules:
             return replace(numbered, operation=replace(operation, count=0))  # nothing is sealed
         return numbered
 
-    def _check_content(self, scope: Scope, operation: ops.Operation, latest_ns: int) -> None:
+    def _check_content(self, scope: Scope, operation: ops.Operation) -> None:
         rights.check_operation(scope.credential, operation)
         if (caller := getattr(operation, "caller", None)) is not None:
             scope.check_caller(caller)
-        if type(operation) is ops.Create:
-            if operation.nameless and operation.name:
-                raise refusal(errno.EINVAL, "a nameless file with a name")
-        elif getattr(operation, "called_ns", 0) > latest_ns:
-            raise refusal(errno.EINVAL, "a removal in the future")
+        if type(operation) is ops.Create and operation.nameless and operation.name:
+            raise refusal(errno.EINVAL, "a nameless file with a name")
 
     def _check_inodes(self, scope: Scope, session: int, operation: ops.Operation) -> None:
         if isinstance(operation, ops.CloneChunks):
@@ -104,6 +103,8 @@ class ChangeRules:
         try:
             request.message = replace(message, operations=self._checked_answered(scope, message))
         except Failure as failure:
+            if failure.code is Code.DISK:
+                self._exit_if_dispensable(failure)
             if failure.code is not Code.ERRNO:
                 raise
             self._leases.distrust(message.session, failure.message)
@@ -119,11 +120,12 @@ class ChangeRules:
         is_stopped = self._space.is_stopped(scope.volume)
         ranges = reservations.inode_ranges(self._tables, message.session)
         checked = []
-        for numbered in message.operations:
-            operation = numbered.operation
-            self._check_content(scope, operation, latest_ns)
-            if not earliest_ns <= numbered.at_ns <= latest_ns:
-                raise refusal(errno.EINVAL, f"a change at the time {numbered.at_ns}")
+        for sent in message.operations:
+            numbered, operation = sent, sent.operation
+            self._check_content(scope, operation)
+            if not earliest_ns <= sent.at_ns <= latest_ns:
+                # An honest client has such a time if the masters' clocks were set meanwhile.
+                numbered = replace(sent, at_ns=now_ns)
             if isinstance(operation, _NEVER_ANSWERED):
                 raise refusal(errno.EINVAL, type(operation).__name__, "is for the leader to decide")
             if is_stopped and isinstance(operation, ops.GROWING):

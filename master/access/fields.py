@@ -189,7 +189,7 @@ _classify(
 )
 _classify(locks.InheritLocks, session=SESSION, predecessor=SESSION, locks=_FILE_LOCKS)
 _classify(GetMasters)
-_classify(metadata.OpenSession, client=str, release=msgspec.Raw)
+_classify(metadata.OpenSession, client=str, release=msgspec.Raw, born_ns=NUMBER)
 _classify(metadata.CloseSession, session=SESSION)
 _classify(
     metadata.RegisterOpens,
@@ -197,9 +197,12 @@ _classify(
     session=SESSION,
     inodes=_many(INODE),
     introduces=NUMBER,
+    cleaned=NUMBER,
     owned=SMALL,
     locks=_FILE_LOCKS,
     release=msgspec.Raw,
+    proofs=msgspec.Raw,  # only compared with those of the inodes that it claims
+    shards_version=NUMBER,
 )
 _classify(metadata.OpenInode, session=SESSION, inode=INODE)
 _classify(metadata.CloseInode, session=SESSION, inode=INODE)
@@ -221,7 +224,7 @@ _WANTED = _classify(
     after_name=NAME,
 )
 _classify(rows.GetRows, session=SESSION, wanted=_many(_WANTED, 4096))
-_classify(metadata.GetChunks, inode=INODE, first_index=NUMBER, count=NUMBER)
+_classify(metadata.GetChunks, "skips_hole", inode=INODE, first_index=NUMBER, count=NUMBER)
 _classify(metadata.StatFs, inode=INODE)
 _classify(PinVersion, session=SESSION, inode=INODE)
 

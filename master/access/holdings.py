@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import struct
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any
 
@@ -22,6 +22,7 @@ from dfs.messages.metadata import Registered, RegisterOpens, TakeInodes
 from dfs.namespace import rights
 from dfs.namespace.records import NUMBER_END
 from dfs.rpc import Handler, Request
+from master.access import ownership_proofs
 from master.access.scope import Scope, selected
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
@@ -39,6 +40,7 @@ class HoldingRules:
     def __init__(
         self, shared: Shared, sessions: LiveSessions, leases: Leases, locks: LockTable
     ) -> None:
+        self._shared = shared
         self._tables = shared.tables
         self._limits = shared.limits
         self._clock = shared.env.clock
@@ -86,7 +88,7 @@ class HoldingRules:
         """
         message: RegisterOpens = request.message
         session = message.session
-        opens = await selected(partial(self.may_have_open, scope, session), message.inodes)
+        opens = await self._selected(partial(self.may_have_open, scope, session), message.inodes)
         request.message = replace(message, inodes=opens)
         if not message.introduces:
             return []
@@ -97,15 +99,31 @@ class HoldingRules:
         if count + others > self._limits.max_leases + 4 * INODES_AT_ONCE:
             self._leases.distrust(session, f"it reports {count} leases")
         reported = struct.unpack_from(f">{count}Q", request.payload)
-        cached = await selected(partial(self._may_hold, scope, session), reported)
+        cached = await self._selected(partial(self._may_hold, scope, session), reported)
         claimed = reported[: message.owned]
-        owned = dict.fromkeys(await selected(partial(self._may_own, scope, session), claimed))
-        held = owned | dict.fromkeys(await selected(partial(self._may_cache, scope), cached))
+        owned = dict.fromkeys(await self._selected(partial(self._may_own, scope, message), claimed))
+        held = owned | dict.fromkeys(await self._selected(partial(self._may_cache, scope), cached))
         request.payload = memoryview(struct.pack(f">{len(held)}Q", *held))
         locks = self._reported_locks(scope, session, message.locks)
         request.message = replace(request.message, owned=len(owned), locks=locks)
         disowned = frozenset(claimed).difference(owned)
         return [inode for inode in cached if inode in disowned or inode not in held]
+
+    async def _selected(
+        self, is_allowed: Callable[[int], bool], inodes: Sequence[int]
+    ) -> tuple[int, ...]:
+        """One unreadable row must not cost the session all its changes."""
+
+        def passes(inode: int) -> bool:
+            try:
+                return is_allowed(inode)
+            except Failure as failure:
+                if failure.code is not Code.DISK:
+                    raise
+                self._shared.exit_if_dispensable(failure)
+                return False
+
+        return await selected(passes, inodes)
 
     def _may_cache(self, scope: Scope, inode: int) -> bool:
         """A reported lease ends the recovery of a file's size, which would lose synced appends."""
@@ -122,10 +140,19 @@ class HoldingRules:
             return False
         return scope.contains(inode) or scope.is_uncommitted(session, inode)
 
-    def _may_own(self, scope: Scope, session: int, inode: int) -> bool:
-        if self._leases.owns(session, inode) or (scope.may_write(inode) and scope.reaches(inode)):
+    def _may_own(self, scope: Scope, report: RegisterOpens, inode: int) -> bool:
+        if self._leases.owns(report.session, inode):
             return True
-        return scope.is_uncommitted(session, inode)
+        if scope.may_write(inode):
+            return scope.reaches(inode) or self._has_owned(scope, report, inode)
+        return scope.is_uncommitted(report.session, inode)
+
+    def _has_owned(self, scope: Scope, report: RegisterOpens, inode: int) -> bool:
+        """Proofs count only until this leader knows what the session owns."""
+        live = self._sessions.find(report.session)
+        if live is None or live.confirmed:
+            return False
+        return ownership_proofs.is_proven(self._shared, scope.credential, report, inode)
 
     def overrule(self, session: int, others: Iterable[int]) -> bool:
         """Settle contradicting reports: end the others if all have fewer rights than the session.

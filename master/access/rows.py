@@ -12,6 +12,7 @@ from __future__ import annotations
 import errno
 import stat
 from collections.abc import Iterator
+from functools import lru_cache
 
 from msgspec.structs import replace
 
@@ -31,6 +32,7 @@ from master.leases import row_replies
 from master.leases.grants import LeaseGranter, LeaseSource
 from master.state import credentials
 
+ROOTS_CACHED = 256
 LISTED_MAX = 8192  # after so many names, the rest of a request is left out
 
 
@@ -49,14 +51,17 @@ class VolumeRows:
         volume = self._scope.volume
         if Inode.quota_of(value) != volume and not self._scope.contains(key_number(key)):
             return None
-        if key == self._root_key:
-            return replace(Inode.decode(volume, value), parent=volume).encode()
-        return value
+        return _as_root(volume, value) if key == self._root_key else value
 
     def scan(
         self, table: str, start: bytes = b"", end: bytes | None = None
     ) -> Iterator[tuple[bytes, bytes]]:
         return self._tables.scan(table, start, end)
+
+
+@lru_cache(maxsize=ROOTS_CACHED)
+def _as_root(volume: int, row: bytes) -> bytes:
+    return replace(Inode.decode(volume, row), parent=volume).encode()
 
 
 class LimitedGranter(LeaseGranter):
@@ -138,7 +143,7 @@ def _permitted(scope: Scope, wanted: tuple[Wanted, ...], limits: MasterLimits) -
 def _for_user(scope: Scope, wanted: Wanted) -> Wanted:
     """Return the request without the extras that its user may not have. Raises EACCES."""
     inode = scope.require_data(wanted.inode) if wanted.contents else scope.require(wanted.inode)
-    if not stat.S_ISDIR(inode.mode):
+    if not stat.S_ISDIR(inode.mode) or rights.can_be_owner(scope.credential, inode):
         return wanted
     may_search = rights.permits(scope.credential, inode, EXECUTE)
     may_list = rights.permits(scope.credential, inode, READ)

@@ -29,10 +29,19 @@ from dfs.namespace.snapshot_inodes import SNAPSHOTS, is_history, is_link, is_lis
 from dfs.namespace.tables import INODES, Readable
 from master.history.snapshots.scans import Scans
 from master.history.snapshots.view import Subtree, View
-from master.state import name_index, reservations, snapshots, trash, volume_borders, volumes
+from master.state import (
+    credentials,
+    name_index,
+    reservations,
+    snapshots,
+    trash,
+    volume_borders,
+    volumes,
+)
 
 CHECKED_AT_ONCE = 1024
 NAMES_TRIED = 64  # of a file with many links
+HOLDERS_FOLLOWED = 2  # from earlier contents to their file, which may be such contents itself
 SHOWN_MAX = 100_000  # files that are remembered for one credential
 
 
@@ -55,11 +64,19 @@ async def selected(is_wanted: Callable[[int], bool], inodes: Sequence[int]) -> t
 
 
 class Scope:
-    """One credential's part of the namespace. `want_names` has the index of names built."""
+    """One credential's part of the namespace. `want_names` has the index of names built.
+
+    `owner_of` returns the session with the exclusive lease on an inode.
+    """
 
     def __init__(
-        self, tables: Readable, credential: Credential, want_names: Callable[[], None]
+        self,
+        tables: Readable,
+        credential: Credential,
+        want_names: Callable[[], None],
+        owner_of: Callable[[int], int] = lambda _: 0,
     ) -> None:
+        self._owner_of = owner_of
         self.tables = tables
         self.credential = credential
         self.volume = credential.volume
@@ -91,12 +108,19 @@ class Scope:
 
     def require(self, number: int) -> Inode:
         """Return an inode that the credential reaches. Raises ENOENT, EACCES and OVERLOADED."""
-        inode = find_inode(self.view(number), number) if self.contains(number) else None
+        inode = self._find(number)
         if inode is None:
             raise refusal(errno.ENOENT, f"inode {number}")
         if self.limits_users and not self._has_path(inode):
             raise refusal(errno.EACCES, f"inode {number}")
         return inode
+
+    def _find(self, number: int) -> Inode | None:
+        if is_history(number):
+            return find_inode(self.view(number), number) if self.contains(number) else None
+        inode = find_inode(self.tables, number)
+        is_tagged = inode is not None and inode.quota == self.volume > 0
+        return inode if is_tagged or self.contains(number) else None
 
     def require_data(self, number: int) -> Inode:
         """Like `require`, for a file that the credential may open."""
@@ -130,21 +154,28 @@ class Scope:
 
     def _has_path(self, inode: Inode) -> bool:
         number = inode.number
-        if is_link(number) or is_listing(number):
-            # The `..` of a list shows the directory in which it stands.
-            return number == SNAPSHOTS or self.reaches(present_of(number))
-        tables = self.view(number)
-        if is_history(number) and snapshots.catalog(self.tables).root_only:
-            return False
+        tables = self.tables
+        if is_history(number):
+            if is_link(number) or is_listing(number):
+                # The `..` of a list shows the directory in which it stands.
+                return number == SNAPSHOTS or self.reaches(present_of(number))
+            tables = self.view(number)
+            if snapshots.catalog(self.tables).root_only:
+                return False
         if present_of(number) == self.volume or rights.can_be_owner(self.credential, inode):
             return True
         if stat.S_ISDIR(inode.mode):
             return self._can_search(tables, inode.parent)
         if (is_history(number) or not inode.nlink) and self._shown.get(number) == _version(inode):
             return True
+        if self._is_owned(number):  # its client has to write out what it has accepted
+            return True
         return any(self._can_search(tables, directory) for directory in self._directories(inode))
 
-    def _directories(self, file: Inode) -> list[int]:
+    def _is_owned(self, number: int) -> bool:
+        return credentials.of_session(self.tables, self._owner_of(number)) == self.credential
+
+    def _directories(self, file: Inode, depth: int = HOLDERS_FOLLOWED) -> list[int]:
         """Return directories that have, or have lost, a name of the file."""
         if is_history(file.number):
             return []
@@ -155,8 +186,9 @@ class Scope:
         for holder, name in names_of(self.tables, file.number, NAMES_TRIED):
             if name:
                 found.append(holder)
-            elif holder < file.number and (emptied := find_inode(self.tables, holder)):
-                found += self._directories(emptied)  # this has that file's earlier contents
+            elif depth and (emptied := find_inode(self.tables, holder)):
+                # This has that file's earlier contents.
+                found += self._directories(emptied, depth - 1)
         return [directory for directory in found if self.contains(directory)]
 
     def _can_search(self, tables: Readable, number: int) -> bool:

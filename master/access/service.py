@@ -31,7 +31,7 @@ from dfs.namespace import rights
 from dfs.namespace.snapshot_inodes import is_history
 from dfs.rpc import Handler, Request
 from dfs.upgrade.levels import TENANTS
-from master.access import fields, history, rows
+from master.access import fields, history, ownership_proofs, rows
 from master.access.changes import CLOCK_ERROR_NS, ChangeRules
 from master.access.holdings import CACHED_SHARE, HoldingRules
 from master.access.scope import Scope, selected
@@ -121,7 +121,9 @@ class VolumeAccess:
     def scope(self, credential: Credential) -> Scope:
         scope = self._scopes.get(credential.number)
         if scope is None:
-            scope = Scope(self._shared.tables, credential, self._want_names)
+            scope = Scope(
+                self._shared.tables, credential, self._want_names, self._leases.table.owner
+            )
             self._scopes.put(credential.number, scope)
         return scope
 
@@ -179,7 +181,12 @@ class VolumeAccess:
             may_cache=self._holdings.has_lease_space(credential, CACHED_SHARE),
             may_own=self._holdings.has_lease_space(credential),
         )
-        return rows.reply(scope, request.message, self._shared.limits, granter, scans), granter
+        found = rows.reply(scope, request.message, self._shared.limits, granter, scans)
+        if scope.limits_users:
+            session = request.message.session
+            proofs = ownership_proofs.for_rows(self._shared, credential, session, found)
+            found = replace(found, proofs=proofs)
+        return found, granter
 
     # -- rules
 

@@ -2,26 +2,33 @@
 
 A session may owe the answer to a recall, a pause for a snapshot, or its report to a new leader,
 without which no file is freed. After `STALL_S` it is ended. Time in which chunkservers cannot take
-writes does not count for the first two, since an unmodified client cannot answer then either.
+its writes does not count for the first two, since an unmodified client cannot answer then either.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Hashable, Iterator
+from collections.abc import Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import cache, partial
 
+from dfs.chunk.redundancy import Redundancy
+from dfs.errors import Code, ignoring
+from dfs.namespace import extents
 from master.chunks.servers import Chunkservers
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import credentials, queries
+from master.state.records import Chunk
 
 log = logging.getLogger(__name__)
 
 STALL_S = 60.0
 LOOK_S = 1.0
+EXCUSE_S = 10.0  # so often the files of a session that owes an answer are looked at
+CHUNKS_LOOKED_AT = 4096
 
 
 @dataclass(slots=True)
@@ -69,8 +76,11 @@ class Stalls:
         if STALL_S <= self._leading_s < STALL_S + LOOK_S:
             self._end_unconfirmed()
         counts = bool(self._debts) and self.can_write()
+        is_excused = cache(self._has_unwritable_chunk)
         for (session, subject), debt in list(self._debts.items()):
             debt.owed_s += LOOK_S * counts
+            if counts and debt.owed_s % EXCUSE_S < LOOK_S and is_excused(session):
+                debt.owed_s -= EXCUSE_S
             debt.idle_s += LOOK_S * (not debt.waiting)
             if debt.idle_s > 2 * self._limits.lease_ttl_s:
                 del self._debts[session, subject]
@@ -89,10 +99,35 @@ class Stalls:
             log.warning(text, session, why, STALL_S, extra={"session": f"{session:x}"})
 
     def can_write(self) -> bool:
-        """Whether new chunks can be placed, and all others have enough servers for a write."""
-        servers = self._chunkservers
-        for redundancy, members, _ in queries.replica_sets(self._tables):
-            connected = sum(servers.connected(server) is not None for server in members)
-            if not redundancy.is_piece and connected < redundancy.least(self._limits.min_replicas):
-                return False
-        return servers.can_place_without(())
+        """Whether new chunks can be placed."""
+        return self._chunkservers.can_place_without(())
+
+    def _has_unwritable_chunk(self, session: int) -> bool:
+        """Whether a file that the session writes lacks servers, or is too large to tell."""
+        sets = queries.replica_sets(self._tables)
+        if not any(self._lacks_servers(redundancy, members) for redundancy, members, _ in sets):
+            return False
+        with ignoring(Code.DISK):
+            for count, chunk in enumerate(self._chunks_in_use(session)):
+                if count >= CHUNKS_LOOKED_AT:
+                    return True
+                # A write to a packed chunk may have to read its pack, which is not looked up here.
+                if chunk.packing or self._lacks_servers(chunk.redundancy, chunk.servers):
+                    return True
+        return False
+
+    def _chunks_in_use(self, session: int) -> Iterator[Chunk]:
+        """Yield the chunks and bases of the open files that the session owns."""
+        live = self._sessions.find(session)
+        for inode in filter(partial(self._leases.owns, session), live.opens if live else ()):
+            for _, extent in extents.some(self._tables, inode, 0, CHUNKS_LOOKED_AT + 1):
+                if chunk := queries.chunk_by_handle(self._tables, extent.handle):
+                    yield chunk
+                    bases = (
+                        queries.chunk_by_handle(self._tables, one.handle) for one in chunk.bases
+                    )
+                    yield from filter(None, bases)
+
+    def _lacks_servers(self, redundancy: Redundancy, members: Iterable[int]) -> bool:
+        connected = sum(self._chunkservers.connected(server) is not None for server in members)
+        return not redundancy.is_piece and connected < redundancy.least(self._limits.min_replicas)

@@ -13,7 +13,7 @@ from master.history.snapshots.taking import commit
 from master.leases.leases import Leases
 from master.leases.overview import paths_found_soon
 from master.shared import Shared
-from master.state import credentials, quota_use, volumes
+from master.state import credentials, quota_use, volume_holds, volumes
 from master.state.level import level_of
 
 PAGE_VOLUMES = 500
@@ -55,6 +55,8 @@ class VolumeService:
                 retained_max=volume.retained_limit(quota.bytes_max),
                 credentials=tuple(names[volume.inode]),
                 blocked=self._space.why_blocked(volume.inode),
+                region=volumes.region_of(self._tables, volume.inode),
+                hold=volume_holds.of_tag(self._tables, volume.inode),
             )
             listed.append(status)
         return Volumes(tuple(listed), len(found) < PAGE_VOLUMES)

@@ -212,9 +212,10 @@ def described(path: str, facts: dict[str, Any]) -> list[str]:
     """Return the report of `dfs meta check`."""
     records = ", ".join(f"{count} {table}" for table, count in facts["records"].items() if count)
     masters = ", ".join(f"{m['id']} at {m['address']}" for m in facts["members"])
+    whose = facts["cluster"] + (f", shard {facts['shard']}" if facts.get("shard") else "")
     return [
         f"{path} is sound.",
-        f"cluster  {facts['cluster']}, dumped by master {facts['master']} (dfs {facts['program']})",
+        f"cluster  {whose}, dumped by master {facts['master']} (dfs {facts['program']})",
         f"state    at {facts['applied']} of {output.timestamp(facts['time_ns'])}",
         f"masters  {masters}",
         f"holds    {records}",

@@ -16,7 +16,7 @@ import trio
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.target import Target, cluster_options
+from dfs.cli.target import Target, each_shard_options, shard_options
 from dfs.config import Master
 from dfs.config import load as load_config
 from dfs.messages.recovery import RecoveryStatus
@@ -39,7 +39,7 @@ def meta() -> None:
 @click.option("--master", metavar="HOST:PORT", help="Of this running master, not of the leader.")
 @click.option("--name", metavar="NAME", help="Fetch this one (see `dfs meta dumps`).")
 @click.option("--snapshot", hidden=True, help="The earlier name of --name.")
-@cluster_options
+@shard_options
 def dump(
     target: Target,
     file: str,
@@ -123,7 +123,7 @@ _NEXT = """next:
 
 @meta.command()
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
-@cluster_options
+@each_shard_options
 def dumps(target: Target, as_json: bool) -> int:
     """List the dumps that each master keeps, with their sizes.
 
@@ -145,7 +145,7 @@ meta.add_command(
 @click.option("-y", "--yes", is_flag=True, help="End the recovery without asking.")
 @click.option("--show", is_flag=True, help="Only show the progress.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
-@cluster_options
+@shard_options
 def recovered(target: Target, yes: bool, show: bool, as_json: bool) -> int:
     """Show what the chunkservers have after a load or a recovery, and end it.
 

@@ -26,7 +26,7 @@ from __future__ import annotations
 
 import datetime
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import AbstractAsyncContextManager, closing, contextmanager, nullcontext
 from functools import partial
 
@@ -45,6 +45,7 @@ from master.backup.format import Header, Reader
 from master.raft import RaftNode, formats
 from master.raft.membership import applied_index, lineage, stored_members
 from master.raft.snapshots import remove_store
+from master.state import shards
 from master.state.level import level_of
 from master.store import JOURNAL, META, Store
 
@@ -211,6 +212,23 @@ class Dumps:
             self._making = asked or DumpFile(self._new_name(kind))
             return await self._make_this(self._making.name, kind)
 
+    async def replace_all(self) -> None:
+        """If there are dumps, make a new one and delete all others. Raises Failure, OSError."""
+        async with self._turn:
+            if not (old := await self._env.run_blocking(self._names, "dump")):
+                return
+            self._making = DumpFile(name := self._new_name(BY_CLOCK))
+            if not await self._make_this(name, BY_CLOCK):
+                assert self._failed is not None
+                raise self._failed[1]
+            await self._env.run_blocking(partial(self._remove, set(old) - {name}), "dump")
+
+    def _remove(self, names: Container[str]) -> None:
+        for name in self._names():
+            if name in names:
+                self._env.disk.unlink(f"{self._directory}/{name}")
+        self._env.disk.sync_directory(self._directory)
+
     async def _make_this(self, name: str, kind: str) -> bool:
         try:
             async with self.around():
@@ -318,6 +336,7 @@ def header_of(store: Store, config: Master, time_ns: int) -> Header:
         members=members,
         lineage=lineage(store),
         program=__version__,
+        shard=shards.own(store),
     )
 
 

@@ -21,7 +21,7 @@ A frame is
              "applied" and "term" (index of the last entry applied, and its term), "time_ns" (when,
              since 1970 UTC), "state_format" (see `master.state.level`), "tables" (names, in
              the order of the digest), "members" ([[id, address], ...], the masters), "lineage"
-             (`master.raft.formats`), "program" (version of dfs)
+             (`master.raft.formats`), "program" (version of dfs), "shard" (absent: 0)
     records  zlib of: the table's number in "tables" (1 byte), then whole records of that table, as
              in `master.state.digest`. Tables come in order, and keys rise within each
     end      once, last. msgpack map: "records" (how many, by table, in order), "bytes" (of all
@@ -79,6 +79,7 @@ class Header:
     members: tuple[tuple[int, str], ...] = ()
     lineage: int = 0
     program: str = ""
+    shard: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,8 @@ from dfs.rpc import wrong_cluster
 from dfs.runtime import Env
 from dfs.upgrade.directories import explained
 from dfs.upgrade.levels import HIGHEST
-from master.raft.membership import check_format, cluster
+from master.raft.membership import check_format, cluster, founding
+from master.state import shards
 from master.state.records import COUNTERS_BYTES, COUNTERS_KEY, FORMAT_KEY
 from master.store import Store
 from master.tables import COUNTERS, SETTINGS
@@ -53,6 +54,7 @@ def _opened(env: Env, config: Master, path: str) -> Store:
     try:
         check_state(store, path)
         check_cluster(store, config)
+        check_shard(store, config)
     except Failure:
         store.close()
         raise
@@ -90,6 +92,13 @@ def check_cluster(store: Store, config: Master) -> None:
     changed = wrong_cluster.difference(about, cluster(store) or config.cluster, config.cluster)
     if changed:
         log.warning("%s", changed)
+
+
+def check_shard(store: Store, config: Master) -> None:
+    """Raise Failure CONFIG if the state is that of another shard."""
+    if founding(store) and (shard := shards.own(store)) != config.shard:
+        text = f"{config.data_dir} holds the state of shard {shard}, and the configuration says"
+        raise Failure(Code.CONFIG, f"{text} shard {config.shard}: correct `shard` or `data_dir`")
 
 
 def lock_directory(env: Env, config: Master) -> None:

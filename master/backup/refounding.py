@@ -39,7 +39,7 @@ from dfs.runtime.disk import Disk
 from dfs.upgrade.levels import SPEED
 from master.backup.dumps import header_of, reading
 from master.backup.format import End, Header, Reader, verify
-from master.backup.opening import STATE, check_cluster, check_state, lock_directory
+from master.backup.opening import STATE, check_cluster, check_shard, check_state, lock_directory
 from master.raft import formats
 from master.raft.formats import Member
 from master.raft.journal import StoreJournal
@@ -81,6 +81,9 @@ async def load(env: Env, config: Master, path: str) -> Founded:
     if header.cluster != config.cluster:
         text = f"{path} is of cluster {header.cluster!r}, {config.data_dir} of {config.cluster!r}"
         raise Failure(Code.CONFIG, text)
+    if header.shard != config.shard:
+        text = f"{path} is of shard {header.shard}, and this master of shard {config.shard}"
+        raise Failure(Code.CONFIG, f"{text}: load a dump of that shard")
     with _gone_on_failure(disk, f"{config.data_dir}/{WORK}"):
         return await _load(env, config, path, header, end)
 
@@ -166,6 +169,7 @@ def check_survivor(store: Store, config: Master) -> None:
     """Raise Failure unless the store belongs to a member and its log fits its state."""
     check_state(store, f"{config.data_dir}/{STATE}")
     check_cluster(store, config)
+    check_shard(store, config)
     if not founding(store):
         raise Failure(Code.CONFIG, f"master {config.id} never was a member: it has no state")
     problem = StoreJournal(store).problem(applied_index(store))

@@ -83,6 +83,7 @@ class Kind(enum.StrEnum):
     PACK_INDEX = "pack-index"
     NO_CLASS = "no-class"
     VOLUME_BORDER = "volume-border"
+    CREDENTIAL_RECORD = "credential-record"
 
     # Differences between the chunk map and the servers.
     LOST_CHUNK = "lost-chunk"

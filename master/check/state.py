@@ -22,6 +22,7 @@ from dfs.namespace.records import Inode, key, key_number, new_inode
 from master import tables as names
 from master.check import contents, findings, mirror
 from master.check.contents import Chunks, Extents, Record
+from master.check.credentials import check_credentials
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.links import Links
 from master.check.names import Names
@@ -102,6 +103,7 @@ class _Pass:
         yield from self.quotas.check()
         yield from TrashRecords(tables).check()
         yield from self._sessions()
+        yield from check_credentials(tables)
         yield from check_answers(tables, self.left)
         yield from self._replica_sets(chunks)
         yield from self._counters(chunks)

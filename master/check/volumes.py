@@ -49,7 +49,7 @@ class UncountedBlocks:
     def __init__(self, shared: Shared, pool: Pool) -> None:
         self._shared = shared
         self._pool = pool
-        self._has_volumes = any(volumes.listed(shared.tables))
+        self._has_volumes = volumes.exist(shared.tables)
         self._suspects: list[tuple[Chunk, int]] = []  # each with the server of its longest replica
 
     def note(self, tables: Tables, row: Row) -> None:

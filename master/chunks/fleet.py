@@ -32,7 +32,7 @@ class ServerView:
     id: int
     zone: str
     alive: bool  # it sends heartbeats, or this leader is too new to know
-    ready: bool  # it is connected, and has reported its replicas
+    ready: bool  # it is connected, and has reported its replicas or can be asked for each
     lost: bool  # it has been dead for so long that its replicas are replaced
     draining: bool
     excused: bool  # under maintenance: its absence does not start repairs
@@ -118,7 +118,7 @@ class FleetWatch:
         live, last = self._chunkservers.connected(server), self._chunkservers.registration(server)
         mode = modes[server, ""].mode if (server, "") in modes else ServerMode.IN_SERVICE
         dead_for_s = self._chunkservers.dead_for_s(server)
-        ready = live is not None and live.reported
+        ready = self._chunkservers.ready(server) is not None
         grace_over = dead_for_s > self._limits.repair_grace_s
         fit = live is not None and live.free_bytes > 0 and live.stalled_s < STALLED_S
         return ServerView(

@@ -3,7 +3,8 @@
 At each interval this classifies all replica sets (`repair_queue`) and looks for the affected
 chunks. Chunks with notes on their replicas are checked one by one. Rebalancing begins when nothing
 else waits. Each job is one step (`repair_plan`, `repair_steps`), after which the chunk is
-classified again. Chunks whose replicas may differ are left to `resync` first.
+classified again. Chunks whose replicas may differ are left to `resync` first. No step is planned
+before every ready member has reported the chunk (`early_reports`).
 
 `work_queue` orders the jobs, limits their number and delays those that fail. `repair_throttle`
 limits their rate. All this is in memory: a new leader starts from the replicated state alone.
@@ -398,6 +399,8 @@ class Repair:
         if not self._resync.is_resynced(handle, chunk.version):
             self._leave_for(handle, interval_s / 4)
             return None
+        if self._resync.early_reports.to_ask(chunk):
+            return Start((), partial(self._ask_first, queued_as, chunk))
         fleet, needs = self.views(self.copies()), self._needs(chunk, size)
         kind = self._judge(chunk, needs, fleet)
         if kind is None:  # it is repaired already, or no live server has it
@@ -414,6 +417,10 @@ class Repair:
         else:
             return BUSY if step is Pause.BUSY else self._start(Job(kind, step, size), chunk)
         return None
+
+    async def _ask_first(self, kind: WorkKind, chunk: Chunk) -> None:
+        await self._resync.early_reports.ask(chunk)
+        self._work.schedule(kind, chunk.handle)
 
     def _leave_for(self, handle: int, pause_s: float) -> None:
         """Leave the chunk until it is found again. One that has failed stays, with its backoff."""

@@ -52,7 +52,9 @@ class ReplicaAudit:
     def reported(self, server: int, handles: array[int]) -> None:
         """Take the full report of a server: the chunks of which it has a replica, as it should."""
         self._reports.pop(server, None)
-        if len(handles) < self._chunkservers.registered(server).expected:
+        live = self._chunkservers.registered(server)
+        # Repair may have made it a member of a chunk meanwhile, which would hide a missing one.
+        if live.listed < live.expected or not live.answered.is_empty:
             self._reports[server] = array("Q", sorted(handles))
             self._retries = 0
             self._wake.set()

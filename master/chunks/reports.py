@@ -6,6 +6,10 @@ a replica, the server is ordered to delete it (it asks again after a grace perio
 There are two exceptions: a copy is being made there, or the state already has a note to delete the
 replica, which has its own grace period (`master.chunks.deletions`).
 
+Full reports are paced: each answer says when to send the next page. From its first page on a server
+can be asked about single chunks (`master.chunks.early_reports`). Neither holds for older servers,
+during a recovery, or during the search for packs.
+
 If a replica has a higher version than its chunk, the metadata is older than the data: an old dump
 was loaded. The replica is neither deleted nor served, even if its server is not a member of the
 set. This changes with the chunk's next set: then the replica counts as one that has missed a
@@ -31,6 +35,7 @@ from dfs.messages.cluster import (
 from dfs.messages.common import Done
 from dfs.messages.mirror import UNKNOWN_GRACE_MIN_S
 from dfs.rpc import Handlers, Request
+from dfs.upgrade.levels import EARLY_REPORTS
 from master.chunks.disaster_recovery import Recovery
 from master.chunks.replica_notes import MISSING, Note
 from master.chunks.resync import Resync
@@ -55,11 +60,15 @@ class Reports:
         self, shared: Shared, chunkservers: Chunkservers, resync: Resync, recovery: Recovery
     ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
+        self._limits = shared.limits
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
         self._resync, self._recovery = resync, recovery
+        self.on_ready: Callable[[int], None] = required(lambda _server: None)
         self.on_reported: Callable[[int, array[int]], None] = required(
             lambda _server, _handles: None
         )
+        resync.early_reports.on_answer = self._judge_answer
+        self._next_page_at = 0.0  # monotonic
         self._held: dict[int, int] = {}  # server -> number of chunks, counted a moment ago
         self._held_at, self._held_until = -1, 0.0  # applied index; monotonic
 
@@ -72,14 +81,43 @@ class Reports:
         await self._recovery.search.report(message)
         if self._recovery.in_progress():
             return await self._recovery.report(message, request.connection)
-        if not live.reported:
-            live.expected = max(live.expected, self._expected(live.id))
+        seen_before = len(live.seen)
         delete = tuple(r.handle for r in message.replicas if not self._judge(live, r))
-        if message.last and not live.reported:
+        pause_s = 0.0
+        if not message.is_extra:
+            live.listed += len(live.seen) - seen_before
+        if not live.reported and (message.last or not message.is_extra):
+            pause_s = self._take_page(live, is_last=message.last)
+        grace_s = UNKNOWN_GRACE_MIN_S if is_mirror(self._tables) else 0.0
+        return ReportAnswer(delete, grace_s, pause_s)
+
+    def _take_page(self, live: LiveServer, *, is_last: bool) -> float:
+        """Go on with a full report. Returns the pause before its next page."""
+        live.expected = max(live.expected, self._expected(live.id))
+        if is_last:
             live.reported, seen = True, live.seen
             live.seen = array("Q")
             self.on_reported(live.id, seen)
-        return ReportAnswer(delete, UNKNOWN_GRACE_MIN_S if is_mirror(self._tables) else 0.0)
+            live.answered.clear()
+            return 0.0
+        if live.release.level < EARLY_REPORTS or self._recovery.search.is_on:
+            return 0.0
+        if self._chunkservers.ready(live.id) is None:
+            live.answers_from = self._env.clock.boottime()
+            self.on_ready(live.id)
+        now = self._env.clock.monotonic()
+        self._next_page_at = max(now, self._next_page_at) + 1 / self._limits.report_pages_per_s
+        return self._next_page_at - now
+
+    def _judge_answer(self, live: LiveServer, chunk: Chunk, replica: ReplicaReport) -> None:
+        """Check the early report of a member. A fresh chunk may have no replicas yet."""
+        if replica.version:
+            self._judge(live, replica)
+        elif not chunk.fresh and live.id not in self._notes.of(chunk.handle):
+            text = "%s: chunkserver %d has lost its replica of %s"
+            log.error(text, self._env.name, live.id, chunk.about)
+            self._notes.put(chunk.handle, live.id, MISSING)
+            self._resync.need(chunk.handle)
 
     def _expected(self, server: int) -> int:
         """The number of chunks of which the server should have a replica."""

@@ -3,7 +3,7 @@
 There is one entry for each chunk that needs it. An attempt looks at the replicated state and at the
 notes on replicas (`replica_notes`), decides what to do (`resync_plan`), commits the next version if
 necessary, and orders the source to make the others equal to itself. The entries are in memory. A
-new leader learns from full reports what is left to do.
+new leader learns from the servers' reports what is left to do.
 
 **When the version must be raised first.** An order may use the chunk's present version only if no
 replica serves that version yet. It may be repeated only with the same source, which is the first
@@ -31,6 +31,7 @@ from dfs.messages.chunks import InspectReplica, ReplicaState
 from dfs.messages.cluster import ServerMode, SettleChunk, Settled
 from dfs.messages.common import Refused
 from dfs.rpc import Pool
+from master.chunks.early_reports import EarlyReports
 from master.chunks.replica_notes import MISSING, Note
 from master.chunks.resync_plan import FAILURES_MAX, Member, Order, Patience, Wait, decide
 from master.chunks.servers import Chunkservers
@@ -89,6 +90,7 @@ class Resync:
         self._patience = Patience(self._limits.settle_wait_s, self._limits.lost_wait_s)
         self._entries: dict[int, PendingResync] = {}
         self.queue = queue or WorkQueue(shared.env, shared.limits, shared.may_change_chunks)
+        self.early_reports = EarlyReports(shared, chunkservers)
         self._runs_queue = queue is None
         self._work = self.queue.owner(self._turn)
         self._pool: Pool | None = None
@@ -187,7 +189,7 @@ class Resync:
         self._look_again()
 
     def server_reported(self, server: int) -> None:
-        """A server has reported its replicas. Chunks that have waited for it are tried now."""
+        """A server has become ready. Chunks that have waited for it are tried now."""
         for entry in self._entries.values():
             entry.failures.pop(server, None)
         self._look_again()
@@ -247,6 +249,8 @@ class Resync:
         if chunk.redundancy.is_piece:  # its note stays until `master.packs.rebuilding` replaces it
             self._finish(entry)
             return None
+        if self.early_reports.to_ask(chunk):
+            return Start((), partial(self._ask_first, entry, chunk))
         self._drop_non_members(chunk)
         decision = decide(
             self._members(entry, chunk),
@@ -271,6 +275,10 @@ class Resync:
             return Start((decision.source,), partial(self._attempt, entry, chunk, decision))
         return None
 
+    async def _ask_first(self, entry: PendingResync, chunk: Chunk) -> None:
+        await self.early_reports.ask(chunk)
+        self._schedule(entry)
+
     async def _attempt(self, entry: PendingResync, chunk: Chunk, order: Order) -> None:
         assert entry.scope is not None, "set in its turn"
         try:
@@ -293,7 +301,7 @@ class Resync:
                 Member(
                     server,
                     alive=live is not None or returning,
-                    reported=live is not None and live.reported,
+                    reported=live is not None and live.has_reported(chunk.handle),
                     version=note.version,
                     state=note.state,
                     damaged=note.damaged,

@@ -31,7 +31,7 @@ class Member:
 
     server: int
     alive: bool  # it sends heartbeats; or the leader is new, and it may be about to
-    reported: bool  # it has reported its replicas to this leader
+    reported: bool  # it has reported this replica to this leader
     version: int  # the version of its replica; 0: it has none
     state: int = ReplicaState.SETTLED
     damaged: bool = False

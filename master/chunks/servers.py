@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 from array import array
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
@@ -22,6 +23,7 @@ import trio
 
 from dfs.admin.formatting import counted, too_few_machines
 from dfs.errors import Code, Failure
+from dfs.lru import LruCache
 from dfs.messages.chunks import FenceSession
 from dfs.messages.classes import Storage
 from dfs.messages.cluster import (
@@ -71,6 +73,7 @@ UNGROUPED_MAX = 64
 GROUP_MIN = 8
 REFUSED_S = 10.0  # a refused server is named by `dfs status` for so long; it tries every second
 TWIN_S = 0.5  # seconds for a server to show that it still runs, when another registers in its place
+ANSWERS_MAX = 4096  # early reports that are remembered of each server; others are asked again
 _NO_STORAGE = Storage()
 
 
@@ -88,7 +91,7 @@ class LiveServer:
     stalled_s: float = 0.0
     recent: int = 0
     reported: bool = False  # whether its full report is complete
-    # Chunks in the report, until it is complete.
+    # Chunks that it has reported in any way, until the report is complete.
     seen: array[int] = field(default_factory=lambda: array("Q"))
     expected: int = 0  # number of chunks that should be in it, at most: some may leave meanwhile
     # Whether this leader can connect to it: see `master.chunks.reachability`.
@@ -102,6 +105,16 @@ class LiveServer:
     clock_ahead_s: float = 0.0
     faults: int = 0  # replicas that it has reported on failed disks
     machine: str = ""  # "": one of its own
+    listed: int = 0  # number of chunks in the pages of its full report
+    # Until that is complete: see `master.chunks.early_reports`.
+    answers_from: float = math.inf  # boottime from which it can be asked about single chunks
+    answered: LruCache[int, bool] = field(
+        default_factory=lambda: LruCache(most_entries=ANSWERS_MAX)
+    )
+
+    def has_reported(self, handle: int) -> bool:
+        """Whether the notes say all that the server knows of its replica of this chunk."""
+        return self.reported or self.answered.get(handle) is not None
 
     @property
     def storage(self) -> Storage:
@@ -219,8 +232,8 @@ class Chunkservers:
         return self.may_return() and len(self.alive()) < len(queries.servers(self._tables))
 
     def awaits_reports(self) -> bool:
-        """Like `gathering`, until all have reported their replicas. Repair uses none before."""
-        return self.gathering() or (self.may_return() and not all(s.reported for s in self.alive()))
+        """Like `gathering`, until all are `ready`. Repair uses none before."""
+        return self.gathering() or (self.may_return() and not all(map(self._tells, self.alive())))
 
     def modes(self) -> dict[tuple[int, str], Mode]:
         """The modes that operators have set and that still hold, by (server, disk or "")."""
@@ -284,6 +297,14 @@ class Chunkservers:
             return None
         return live
 
+    def ready(self, server: int) -> LiveServer | None:
+        """The server if it is connected, and has reported its replicas or can be asked for each."""
+        live = self.connected(server)
+        return live if live is not None and self._tells(live) else None
+
+    def _tells(self, live: LiveServer) -> bool:
+        return live.reported or live.answers_from <= self._now()
+
     def dead_for_s(self, server: int) -> float:
         """For how many seconds the server has been dead; 0 if it is alive, or this leader is too
         new."""
@@ -336,18 +357,18 @@ class Chunkservers:
         """Return when no server takes writes from that session any more."""
         async with trio.open_nursery() as nursery:
             for server, _, _ in queries.servers(self._tables):
-                nursery.start_soon(self._fence_at, server, session)
+                nursery.start_soon(self.fence_at, server, FenceSession(session))
 
-    async def _fence_at(self, server: int, session: int) -> None:
+    async def fence_at(self, server: int, order: Message) -> None:
         """Return when the server has confirmed this, or has been silent for so long that it refuses
         all writes."""
         while not self.dead_for_s(server):
             try:
                 if self.connected(server) is not None:
-                    await self.order(server, FenceSession(session), timeout_s=CALLBACK_TIMEOUT_S)
+                    await self.order(server, order, timeout_s=CALLBACK_TIMEOUT_S)
                     return
             except Failure as error:
-                log.info("chunkserver %d has not fenced a session yet: %s", server, error.message)
+                log.info("chunkserver %d has not fenced a writer yet: %s", server, error.message)
             await self._env.clock.sleep(FENCE_AGAIN_S)
 
     async def delete_replicas(

@@ -18,6 +18,7 @@ from itertools import islice
 import trio
 
 from dfs.errors import Code, Failure
+from master.access.removed_files import RemovedFiles
 from master.clients.sessions import LiveSessions
 from master.leases.dry_run import dry_run
 from master.leases.leases import Leases
@@ -50,6 +51,7 @@ class Reaper:
         self._reaping: frozenset[int] = frozenset()
         # orphan with an unreadable row -> boottime of the next attempt
         self._unreadable: dict[int, float] = {}
+        self.removed_files: RemovedFiles  # the leadership sets it
 
     def wake(self) -> None:
         """Look for work now."""
@@ -63,11 +65,11 @@ class Reaper:
         """Wait until the orphans that are closed now are gone, or until that stalls."""
         clock = self._env.clock
         limit = WATCHED_BATCHES * self._limits.reap_batch
-        awaited = self._closed_orphans(limit)
+        awaited, _ = self._orphans(limit)
         give_up_at = clock.monotonic() + AWAITED_S
         while awaited and clock.monotonic() < give_up_at:
             await clock.sleep(self._limits.reap_interval_s / 2)
-            left = self._closed_orphans(limit)
+            left, _ = self._orphans(limit)
             if len(awaited) < limit:  # so all others are newer
                 left = sorted(frozenset(awaited).intersection(left))
             if left != awaited:
@@ -76,11 +78,12 @@ class Reaper:
 
     async def run(self) -> None:
         """Work until cancelled."""
-        while True:
-            while self._raft.may_read() and await self._pass():
-                # A pass may do nothing but read, and other tasks wait.
-                await trio.lowlevel.checkpoint()
-            await self._rest()
+        async with trio.open_nursery() as nursery:
+            while True:
+                while self._raft.may_read() and await self._pass(nursery):
+                    # A pass may do nothing but read, and other tasks wait.
+                    await trio.lowlevel.checkpoint()
+                await self._rest()
 
     async def _rest(self) -> None:
         clock, expiry_s = self._env.clock, self._sessions.next_expiry(self._now())
@@ -88,13 +91,13 @@ class Reaper:
         await clock.wait(self._wake, max(idle_s, 0.01))
         self._wake = trio.Event()
 
-    async def _pass(self) -> bool:
+    async def _pass(self, nursery: trio.Nursery) -> bool:
         """Do one round of all duties. Returns whether there is more to do."""
         try:
             self._expire_sessions()
             self._leases.note_silent()
             is_whole = recovering(self._tables) is None and not is_landing(self._tables)
-            return is_whole and await self._reap()
+            return is_whole and await self._reap(nursery)
         except Failure as error:
             log.info("%s: housekeeping postponed: %s", self._env.name, error)
             return False
@@ -105,11 +108,12 @@ class Reaper:
                 text = "session %#x ended: not heard of for its time to live"
                 log.warning(text, session, extra={"session": f"{session:x}"})
 
-    async def _reap(self) -> bool:
+    async def _reap(self, nursery: trio.Nursery) -> bool:
         if not self._sessions.all_registered():
             return False
         batch = self._limits.reap_batch
-        closed = self._closed_orphans(WATCHED_BATCHES * batch)
+        closed, still_open = self._orphans(WATCHED_BATCHES * batch)
+        self.removed_files.protect_open(nursery, still_open)
         now = self._now()
         self._closed_since = {i: self._closed_since.get(i, now) for i in closed}
         ripe_before = now - self._limits.reap_interval_s
@@ -120,12 +124,15 @@ class Reaper:
         if not due:
             return False
         try:
-            await self._raft.propose(ReapOrphans(due, batch))
+            async with self.removed_files.ending_writes(due):
+                # One may have been restored, opened and removed again meanwhile.
+                due = tuple(inode for inode in due if not self._sessions.is_open(inode))
+                await self._leases.propose(ReapOrphans(due, batch))
+                self._leases.enter_removed(due)
         except Failure as failure:
             if failure.code is not Code.DISK:
                 raise
             return self._leave_unreadable(due)
-        self._leases.enter_removed(due)
         return True
 
     def _leave_unreadable(self, due: Iterable[int]) -> bool:
@@ -145,15 +152,20 @@ class Reaper:
                 left += 1
         return left > 0
 
-    def _closed_orphans(self, limit: int) -> list[int]:
-        """The first orphans that no session has open. Open ones do not count towards the limit."""
+    def _orphans(self, limit: int) -> tuple[list[int], list[int]]:
+        """The first orphans that no session has open, up to the limit, and the open ones met."""
         found: list[int] = []
+        still_open: list[int] = []
         now, until = self._now(), self._unreadable
         page = queries.orphans(self._tables, limit)
         while page and len(found) < limit:
-            found += [i for i in page if until.get(i, 0) <= now and not self._sessions.is_open(i)]
+            for inode in page:
+                if self._sessions.is_open(inode):
+                    still_open.append(inode)
+                elif until.get(inode, 0) <= now:
+                    found.append(inode)
             page = queries.orphans(self._tables, limit, page[-1])
-        return found[:limit]
+        return found[:limit], still_open
 
     def _now(self) -> float:
         return self._leases.lease_clock.now()

@@ -30,6 +30,7 @@ from dfs.messages.metadata import (
 )
 from dfs.messages.mirror import Pinned, PinVersion, Site
 from dfs.messages.rows import Recall
+from dfs.messages.shards import Shards
 from dfs.namespace import queries as namespace
 from dfs.rpc import Connection, Handlers, Request
 from master.chunks.servers import Chunkservers
@@ -42,8 +43,9 @@ from master.history.snapshots.view import showing
 from master.leases.leases import Leases
 from master.leases.sizes import SizeRelay
 from master.shared import Shared
-from master.state import audit, queries, quota_use, snapshots, trash
+from master.state import audit, queries, quota_use, shards, snapshots, trash
 from master.state.commands import BeginSession, EndSession, NoteSilence
+from master.state.erasure import records as erasures
 from master.state.level import level_of
 from master.state.mirror import records as mirror
 
@@ -148,7 +150,8 @@ class Clients:
         if message.introduces or holders.connection(session) is connection:
             self._sessions.connected(session, connection.closed)
             self._sessions.register(session, message.inodes, self._now(), message.release)
-            live.follows_sizes = message.follows_sizes
+            live.follows_sizes, live.cleaned = message.follows_sizes, message.cleaned
+            live.shards_version = message.shards_version
         introduced, holds = True, True
         if message.introduces:
             holds = await self._leases.introduce(message, connection, request.payload)
@@ -174,8 +177,19 @@ class Clients:
             use_report_s=self.use_report_s(),
             serves_until_ns=serves_until_ns,
             promotions=promotions,
+            cleaning=erasures.cleaning(self._tables).number,
             audits=1 + trail.reads if trail.is_on else 0,
+            shards=self._changed_shards(request),
         )
+
+    def _changed_shards(self, request: Request) -> Shards | None:
+        """Return the shards, unless the client knows them or is confined to a volume."""
+        credential = request.connection.credential
+        if credential is None or not credential.volume:
+            with ignoring(Code.DISK, Code.BAD_MESSAGE):  # a damaged record must not end sessions
+                known = shards.others(self._tables)
+                return None if known.version == request.message.shards_version else known
+        return None
 
     def _site(self) -> tuple[int, int]:
         """Return `serves_until_ns` and `promotions`."""
@@ -218,7 +232,10 @@ class Clients:
         message: GetChunks = request.message
         count = max(0, min(message.count, CHUNKS_MAX))
         tables = showing(self._tables, message.inode)
-        return queries.chunk_map(tables, message.inode, message.first_index, count)
+        first = message.first_index
+        if message.skips_hole:
+            first = queries.next_chunk_index(tables, message.inode, first)
+        return queries.chunk_map(tables, message.inode, first, count)
 
     def _stat_fs(self, request: Request) -> FsInfo:
         message: StatFs = request.message

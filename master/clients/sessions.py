@@ -39,6 +39,8 @@ class LiveSession:
     follows_sizes: bool = False  # it wants new sizes of its open files
     confirmed: bool = False  # it has sent a report since this leader first answered it
     probed_on: Connection | None = None  # where its client has answered a request of this leader
+    cleaned: int = 0  # the cleaning of erasures for which its disk cache has been emptied
+    shards_version: int = 0  # of the `Shards` that its client knows
 
     def may_be_using(self, inode: int) -> bool:
         if not self.registered:

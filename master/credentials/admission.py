@@ -42,8 +42,13 @@ SESSIONS_PER_CONNECTION = 2  # the session of a killed client stays until it exp
 _VERSION = re.compile(r"[!-~]{1,64}")  # a long one would break `dfs session list`
 INODES_PER_REQUEST = 16  # a look-up of so many more counts as another request
 SESSION_FIELDS = ("session", "predecessor")
-# These keep a session alive or release something, and rely on their order.
-_NEVER_THROTTLED = frozenset({RegisterOpens, ReturnLeases, CloseInode, GetMasters})
+# For each session, apart from the credential's limit and far above what a client needs.
+HEARTBEATS_PER_S = 20
+HEARTBEAT_BURST_S = 30.0
+REPORT_BYTES = 64 << 10  # so much of a report of leases counts as another one
+HEARTBEAT_THROTTLES_MAX = 16_384
+# These are cheap or release something, and rely on their order.
+_NEVER_THROTTLED = frozenset({ReturnLeases, CloseInode, GetMasters})
 
 
 class MasterAdmission:
@@ -54,6 +59,10 @@ class MasterAdmission:
         self._tables = shared.tables
         self._clock = shared.env.clock
         self._throttles = LruCache[int, Throttle](most_entries=credentials.RECORDS_MAX)
+        # By credential, session, and whether they report leases.
+        self._heartbeats = LruCache[tuple[int, int, bool], Throttle](
+            most_entries=HEARTBEAT_THROTTLES_MAX
+        )
         self._opening = Counter[int]()  # sessions that are not committed yet, by credential
 
     async def find(self, name: str) -> CredentialRecord | None:
@@ -77,7 +86,23 @@ class MasterAdmission:
         if is_free or record.is_draining(self._shared.raft.clock.now_ns()):
             return self._answer_now(record, handler, request)
         handle = partial(self._answer_delayed, record, handler, request)
+        if isinstance(message, RegisterOpens):
+            return self._limit_heartbeat(credential, request, handle)
         return self._throttle_of(record).run(request, _cost(message), handle)
+
+    def _limit_heartbeat(
+        self, credential: Credential, request: Request, handle: Callable[[], Any]
+    ) -> Any:
+        """Neither other requests nor large reports may use up what keeps a session alive."""
+        message: RegisterOpens = request.message
+        sender = credential.number, message.session, bool(message.introduces)
+        throttle = self._heartbeats.get(sender)
+        if throttle is None:
+            throttle = Throttle(self._clock)
+            throttle.rate = HEARTBEATS_PER_S
+            self._heartbeats.put(sender, throttle)
+        cost = 1 + len(request.payload) // REPORT_BYTES
+        return throttle.run_or_refuse(request, cost, handle, burst_s=HEARTBEAT_BURST_S)
 
     def _throttle_of(self, record: CredentialRecord) -> Throttle:
         throttle = self._throttles.get(record.credential.number)

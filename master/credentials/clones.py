@@ -33,7 +33,7 @@ class CloneSealer:
 
     async def seal(self, clone: CloneChunks) -> None:
         """Call this after the commit. Raises OUTCOME_UNKNOWN, on which the client asks again."""
-        if not self._may_have_tokens(clone.inode):
+        if not credentials.has_writers(self._tables, volumes.tag_of(self._tables, clone.inode)):
             return
         chunks = self._unfrozen(clone)
         try:
@@ -47,15 +47,6 @@ class CloneSealer:
         if not is_resynced or any(map(self._is_exposed, self._unfrozen(clone))):
             text = f"the chunks of inode {clone.inode} are not resynced for their clone yet"
             raise Failure(Code.OUTCOME_UNKNOWN, text)
-
-    def _may_have_tokens(self, inode: int) -> bool:
-        above = volumes.tags_from(self._tables, volumes.tag_of(self._tables, inode))
-        return any(
-            not credential.read_only
-            for volume in above
-            if volumes.is_ready(self._tables, volume)
-            for credential in credentials.of_volume(self._tables, volume)
-        )
 
     def _unfrozen(self, clone: CloneChunks) -> list[Chunk]:
         frontier = snapshots.catalog(self._tables).frontier

@@ -30,7 +30,7 @@ from master.credentials.byte_shares import ByteShares
 from master.history.snapshots.taking import commit
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import credential_commands, credentials, founding, snapshots
+from master.state import credential_commands, credentials, founding, snapshots, volumes
 from master.state.level import level_of
 
 MARGIN_S = 0.5  # for clocks that run at different rates, and for requests in progress
@@ -66,7 +66,10 @@ class CredentialService:
 
     def _list(self, _: Request) -> CredentialList:
         sessions = Counter(credential.name for _, credential in credentials.sessions(self._tables))
-        return CredentialList(tuple(credentials.records(self._tables)), dict(sessions))
+        records = tuple(credentials.records(self._tables))
+        found = (volumes.find(self._tables, record.credential.volume) for record in records)
+        retained = {volume.inode: volume.retained_max for volume in found if volume}
+        return CredentialList(records, dict(sessions), tuple(retained.items()))
 
     async def _revoke(self, request: Request) -> Done:
         await self._commit(request)
@@ -92,6 +95,9 @@ class CredentialService:
             await commit(self._leases, command)
             request.is_at_work()
         self.end_revoked()
+        for limit in credential_commands.limits_to_follow(self._tables, request.message.retained):
+            await commit(self._leases, limit)
+            request.is_at_work()
         return Done()
 
     def _admissions(self, request: Request) -> Admissions:

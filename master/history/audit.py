@@ -7,15 +7,12 @@ neither drops a record nor doubles one.
 
 from __future__ import annotations
 
-import logging
 import math
 from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from dfs import config
 from dfs.audit.files import TrailFiles
-from dfs.client import open_client
 from dfs.errors import Code, Failure
 from dfs.messages.audit import (
     TOO_EARLY,
@@ -29,6 +26,7 @@ from dfs.messages.common import Done
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import OFFICE
 from master.leases.leases import Leases
+from master.own_client import open_own_client
 from master.periodic import LeaderJob
 from master.shared import Shared
 from master.state import audit, name_index
@@ -59,6 +57,14 @@ class AuditService:
 
     def status(self) -> AuditStatus:
         return replace(audit.status_of(self._tables), problem=self.job.problem)
+
+    def has_moved(self, last: int) -> bool:
+        """Whether the queue has no record up to that one that can move. If not, they move soon."""
+        if self.status().moved >= last or is_mirror(self._tables):
+            return True
+        self._is_asked = True
+        self.job.wake()
+        return False
 
     async def _set(self, request: Request) -> AuditStatus:
         if not level_at_least(self._tables, OFFICE):
@@ -105,15 +111,9 @@ class AuditService:
         return is_due and self._shared.raft.may_read() and not is_mirror(self._tables)
 
     async def _move(self) -> None:
-        own, clock = self._shared.config, self._env.clock
-        limits = config.ClientLimits(retry_for_s=PATIENCE_S, close_timeout_s=1.0)
-        masters = tuple(self._shared.raft.members().values())
-        settings = config.Client(
-            own.cluster, own.key_file, masters, own.rpc, limits, encrypt=own.encrypt
-        )
+        clock = self._env.clock
         self._is_asked, end = False, self.status().last
-        async with open_client(self._env, settings, f"audit trail, {self._env.name}") as client:
-            client.loss_level = logging.DEBUG  # the queue keeps the records until a file has them
+        async with open_own_client(self._shared, "audit trail", PATIENCE_S) as client:
             files = TrailFiles(client)
             while (status := self.status()).moved < end:
                 lines = audit.lines_after(self._tables, status.moved, FILE_RECORDS, FILE_BYTES)

@@ -27,6 +27,7 @@ from dfs.messages.trash import (
     RestorePage,
     RestoreStep,
     StepTaken,
+    Why,
 )
 from dfs.rpc import Handlers, Request
 from master.history.restore_choice import Scope
@@ -107,7 +108,9 @@ class Restores:
             page = RestorePage(steps.popleft(), asked.caller, earliest_ns=earliest_ns)
             taken = await self._take(page)
             request.is_at_work()
-            names, failed = names + taken.names, failed + len(taken.missing)
+            names += taken.names
+            # These two are remarks, and stand for no missing file.
+            failed += sum(one.why not in (Why.SLOW, Why.PASSED) for one in taken.missing)
             steps += taken.following
             await trio.lowlevel.checkpoint()
         return BroughtBack(names, failed)

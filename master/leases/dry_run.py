@@ -21,8 +21,10 @@ from dfs.messages.operations import (
     Create,
     DropReplicas,
     MakeDirectory,
+    MakeJunction,
     Operation,
     RemoveDirectory,
+    RemoveJunction,
     Rename,
     ReplaceChunk,
     SetAttributes,
@@ -41,9 +43,11 @@ from master.state.machine import StateMachine
 from master.state.transaction import Transaction
 from master.tables import DENTRIES, QUOTAS, Tables
 
+CRASHED = "crashed"  # as `detail`: no record was found damaged, so the command may be at fault
 OF_CHUNKS = (AllocateChunks, CloneChunks, CommitWrite, DropReplicas, ReplaceChunk, SetClass)
 COPYING = (Create, MakeDirectory, SetContents, SetAttributes, AllocateChunks, CommitWrite)
 LOSING_NAMES = (RemoveDirectory, Rename)
+OF_JUNCTIONS = (MakeJunction, RemoveJunction)
 
 
 class Scratch:
@@ -90,7 +94,7 @@ def dry_run(tables: Tables, command: object, now_ns: int) -> None:
         raise
     except Exception as error:
         text = f"{type(command).__name__} cannot be carried out: {error!r}"
-        raise Failure(Code.DISK, text) from error
+        raise Failure(Code.DISK, text, detail=CRASHED) from error
 
 
 def _without_new_small_files(tables: Tables, command: ApplyOperations) -> ApplyOperations:
@@ -167,4 +171,4 @@ def _concerns_chunks_or_trash(operation: Operation) -> bool:
         return operation.size_bytes is not None
     if isinstance(operation, SetContents):
         return not operation.size_bytes
-    return isinstance(operation, OF_CHUNKS + LOSING_NAMES)
+    return isinstance(operation, OF_CHUNKS + LOSING_NAMES + OF_JUNCTIONS)

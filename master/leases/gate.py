@@ -31,7 +31,7 @@ from dfs.namespace.rows import Changes
 from dfs.namespace.tables import INODES
 from dfs.rpc import Connection
 from master.leases.claims import first_violation
-from master.leases.dry_run import dry_run
+from master.leases.dry_run import CRASHED, dry_run
 from master.leases.grants import UNTOLD, Wants
 from master.leases.inode_numbers import InodeNumbers
 from master.leases.leases import Leases
@@ -86,6 +86,7 @@ class Gate:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._leases = shared.limits, leases
         self._speculative_state = SpeculativeState(shared.tables)
+        self._exit_if_dispensable = shared.exit_if_dispensable
         self._numbers = InodeNumbers(shared.raft)
         # (session, sequence) of the operations in the log that are not applied yet.
         self._in_flight: set[tuple[int, int]] = set()
@@ -311,10 +312,11 @@ class Gate:
         without it. Otherwise the operation is refused. In the log it would end every master that
         has the same damaged row, and again at each start.
 
-        A limited session never ends a master: its operation may be the cause.
+        A limited session ends a master only by a damaged record. Its operation may have caused
+        any other error.
         """
-        if self._raft.is_dispensable() and credentials.of_session(self._tables, session) is None:
-            self._env.fatal(f"this master cannot read its own state: {failure.message}")
+        if failure.detail != CRASHED or credentials.of_session(self._tables, session) is None:
+            self._exit_if_dispensable(failure)
         log.error("%s: refused, for the state cannot be read: %s", self._env.name, failure.message)
         return as_answer(os_failure(errno.EIO, "the masters' state is damaged"))
 

@@ -23,6 +23,8 @@ class LeaseSource(Protocol):
 
     def may_own(self) -> bool: ...
 
+    def is_held(self, inode: int) -> bool: ...
+
     def may_grant(self, session: int, connection: Connection) -> bool: ...
 
     def has_space(self) -> bool: ...
@@ -99,7 +101,7 @@ class LeaseGranter:
         Returns whether the session has one now, and whether it owns the inode.
         """
         table, session = self._leases.table, self._session
-        own = own and self._may and self._may_own and not is_history(inode)
+        own = own and self._may and self._is_ownable(inode)
         if self._leases.size_recovery.is_stuck(inode) and not own:
             return False, False
         if self.owned_by_others(inode):
@@ -121,7 +123,7 @@ class LeaseGranter:
 
     def grant_along(self, inode: int, *, own: bool) -> tuple[bool, bool]:
         """Like `grant`, but no other session is asked to give anything up."""
-        own = own and self._may_own and not is_history(inode)
+        own = own and self._is_ownable(inode)
         if not self._leases.table.holders(inode):
             if (
                 not self._may
@@ -133,6 +135,9 @@ class LeaseGranter:
             return True, own
         alone = all(h == self._session for h in self._leases.table.holders(inode))
         return self.grant(inode, own=own and alone, directory=False)
+
+    def _is_ownable(self, inode: int) -> bool:
+        return self._may_own and not is_history(inode) and not self._leases.is_held(inode)
 
     def _want(self, holder: int, changing: Changing) -> None:
         self.conflicts.setdefault(holder, {})[changing.inode] = changing

@@ -5,9 +5,12 @@ They are reserved through the log, many at once.
 
 from __future__ import annotations
 
+import errno
+
 import trio
 
 from dfs.errors import Code, Failure
+from dfs.messages.common import Refused
 from master.raft import RaftNode
 from master.state.commands import NumbersTaken, TakeNumbers
 
@@ -28,6 +31,8 @@ class InodeNumbers:
             async with self._taking:
                 if self._end - self._next < count:
                     answer = await self._raft.propose(TakeNumbers(max(AT_ONCE, count)))
+                    if isinstance(answer, Refused) and answer.errno == errno.ENOSPC:
+                        raise Failure(Code.ERRNO, answer.message, errno=errno.ENOSPC)
                     if not isinstance(answer, NumbersTaken):
                         raise Failure(Code.UNAVAILABLE, f"no inode numbers: {answer}")
                     self._next = answer.first

@@ -51,7 +51,7 @@ from master.leases.table import LeaseTable
 from master.leases.writer_queues import WriterQueues
 from master.raft.proposals import Waiter
 from master.shared import Shared
-from master.state import queries
+from master.state import queries, volume_holds, volumes
 from master.state.commands import EndSession, NoteSilence
 from master.state.mirror import records as mirror
 from master.state.repair import LOST_NAME
@@ -65,6 +65,7 @@ SLOWER = 3  # a recall may take so many times as long as the last one of the sam
 HELD_UP_S = 0.02
 ENOUGH = 0.9  # share of `max_leases` in use, from which on each session may keep only its share
 CLEARED_AT_ONCE = 4096  # inodes in one recall; a client may hold a million of a snapshot
+ALL_SLOTS = -1  # in `closed_slots`: stands for every snapshot
 RANGES_REMEMBERED = 4096  # ranges of inode numbers that sessions have reserved
 
 # Asks a client on a connection, with a timeout in seconds. True when the client has obeyed.
@@ -146,13 +147,21 @@ class Leases:
             mirror.must_be_whole(self._tables)
             if any(one.own and not one.along for one in message.wanted):
                 raise mirror.read_only()
+        self._refuse_writer_of_held(message, request.connection.credential)
         if (credential := request.connection.credential) is not None:
             rows, granter = self.limited_rows(credential, request, missed, scans)
-            return Rows(rows.inodes, self._used_only_by(message)), granter
+            return Rows(rows.inodes, self._used_only_by(message), rows.proofs), granter
         granter = LeaseGranter(self, message.session, request.connection, missed)
         tables = showing(self._tables, max((one.inode for one in message.wanted), default=0), scans)
         rows = row_replies.reply_with_rows(tables, message.wanted, self._limits, granter)
         return Rows(rows.inodes, self._used_only_by(message)), granter
+
+    def _refuse_writer_of_held(self, message: GetRows, credential: Credential | None) -> None:
+        """A writer asks for its file alone, and would go on asking. Raises EROFS."""
+        if len(message.wanted) != 1 or not (one := message.wanted[0]).own or one.along:
+            return
+        if self.is_held(one.inode) and not self.owns(message.session, one.inode):
+            volume_holds.refuse_writer(self._tables, one.inode, credential)
 
     def _used_only_by(self, message: GetRows) -> tuple[int, ...]:
         """The inodes that the sender has asked to own and owns, and no other mount has open."""
@@ -207,6 +216,11 @@ class Leases:
         """Whether sessions may become owners. At a mirror they never do (M4)."""
         return not mirror.is_mirror(self._tables)
 
+    def is_held(self, inode: int) -> bool:
+        """Whether the inode is in a volume that moves, so that nobody may become its owner."""
+        tag = volumes.tag_of(self._tables, inode)
+        return bool(tag and volume_holds.of_tag(self._tables, tag))
+
     @contextmanager
     def withholding(self) -> Iterator[None]:
         """Have all inodes of the present be busy meanwhile."""
@@ -247,6 +261,7 @@ class Leases:
             return (
                 not snapshot_inodes.is_leased(inode)
                 or self.closed_slots[snapshot_inodes.slot_of(inode)] > 0
+                or self.closed_slots[ALL_SLOTS] > 0
             )
         is_busy = self._withholds or inode in self._busy
         return is_busy or self._postponed.is_busy(inode, session, self._now())

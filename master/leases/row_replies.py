@@ -19,6 +19,7 @@ from dfs.layout import LOCATED_MAX_BYTES
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.rows import InodeRows, Rows, Wanted
 from dfs.namespace import snapshot_inodes
+from dfs.namespace.flags import JUNCTION
 from dfs.namespace.records import (
     FIRST_COOKIE,
     NUMBER_END,
@@ -109,8 +110,8 @@ class _ReplyBuilder:
             return
         record = Inode.decode(inode, row)
         leased = self._add_rows(record, row, wanted.own, wanted)
-        if not stat.S_ISDIR(record.mode):
-            return
+        if not stat.S_ISDIR(record.mode) or record.flags & JUNCTION:
+            return  # no client may learn that a junction has no names (S5)
         lists_parent = wanted.listing and not wanted.by_name and wanted.after_cookie < FIRST_COOKIE
         if b".." in wanted.names or lists_parent:
             self._follow(record.parent, own=False)
@@ -138,7 +139,7 @@ class _ReplyBuilder:
         record = Inode.decode(wanted.inode, row)
         if wanted.contents or wanted.location:
             self._add_rows(record, row, wanted.own, wanted, along=True)
-        elif not stat.S_ISDIR(record.mode):
+        elif not stat.S_ISDIR(record.mode) or record.flags & JUNCTION:
             self._follow(wanted.inode, own=wanted.own)
         elif self._add_rows(record, row, wanted.own, wanted, along=True):
             self._list(record, True, wanted, wanted.after_cookie, wanted.listing)

@@ -107,6 +107,10 @@ class LeaseTable:
         )
         return [inode for inode in self._holders if first <= inode < end] if slot else []
 
+    def in_snapshots(self) -> list[int]:
+        """The inodes of all snapshots on which there are leases."""
+        return [inode for inode in self._holders if snapshot_inodes.is_history(inode)]
+
     def owner(self, inode: int) -> int:
         """The session that owns the inode; 0 for none."""
         return self._owners.get(inode, 0)

@@ -39,7 +39,7 @@ from dfs.messages.mirror import (
     StageRows,
     Verification,
 )
-from dfs.namespace import site_rows
+from dfs.namespace import shard_inodes, site_rows
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Extent, Inode, key_number
 from dfs.namespace.snapshot_inodes import INODE_END
@@ -52,7 +52,7 @@ from master.leases.leases import Leases
 from master.mirror.site import SiteKeeper, status_of
 from master.mirror.validation import Validation
 from master.shared import Shared
-from master.state import chunkmap, past, snapshots
+from master.state import chunkmap, past, shards, snapshots
 from master.state.mirror import landing, records, staging
 from master.state.mirror.commands import (
     BeginLanding,
@@ -117,7 +117,8 @@ class Follower:
             bases = (0, landed) if site.lineage == round.lineage else (0,)
             if round.number != site.rounds + 1 or round.base not in bases or site.due:
                 raise _over("the mirror's state has changed since it asked for a mark")
-            if not _is_possible(mark) or not 0 <= message.promotions < 2**32:
+            is_possible = _is_possible(mark, shards.own(self._tables))
+            if not is_possible or not 0 <= message.promotions < 2**32:
                 raise Failure(Code.BAD_MESSAGE, "the other site has sent an impossible mark")
             await self._keeper.change(
                 round=round,
@@ -338,8 +339,9 @@ class Follower:
         return False
 
 
-def _is_possible(mark: Mark) -> bool:
-    has_numbers = 0 < mark.token < 2**62 and 0 < mark.next_inode < NEXT_INODE_END
+def _is_possible(mark: Mark, shard: int) -> bool:
+    numbers = shard_inodes.numbers(shard) if shard else range(1, NEXT_INODE_END)
+    has_numbers = 0 < mark.token < 2**62 and mark.next_inode in numbers
     has_name = not mark.name or site_rows.is_name(mark.name)
     return has_numbers and has_name and 0 < mark.taken_ns < 2**62
 

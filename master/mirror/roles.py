@@ -34,6 +34,7 @@ from dfs.messages.mirror import (
 )
 from dfs.messages.snapshots import Schedule, SetSchedule
 from dfs.namespace.records import TIME_MAX_NS
+from dfs.namespace.shard_inodes import recovery_jump
 from dfs.rpc import Handlers, Request
 from master.connections import required
 from master.history.snapshots.service import SnapshotService
@@ -218,6 +219,7 @@ class Roles:
                 given = ((last.token, mark.number),)
         else:
             jump = TAKEN_BACK_JUMP if site.is_demoted else FORCED_JUMP
+            jump //= RECOVERY_JUMP // recovery_jump(self._shared.config.shard)
             await self._change_etags()
         await self._restart_idle_times()
         self._leases.forget_numbers()

@@ -33,14 +33,14 @@ class MirrorService:
     ) -> None:
         self._env, self._shared = shared.env, shared
         self._keeper = keeper = SiteKeeper(shared, leases)
-        self._source = Source(shared, keeper, snapshots, trash)
+        self.source = Source(shared, keeper, snapshots, trash)
         self._follower = Follower(shared, keeper, leases, snapshots)
-        self._roles = Roles(shared, keeper, leases, snapshots, self._source, self._follower)
+        self._roles = Roles(shared, keeper, leases, snapshots, self.source, self._follower)
         shared.meter.link, shared.meter.link_at = None, self._env.clock.monotonic()
 
     def handlers(self) -> Handlers:
         return {
-            **self._source.handlers(),
+            **self.source.handlers(),
             **self._follower.handlers(),
             **self._roles.handlers(),
             GetMirror: self._get,
@@ -81,5 +81,5 @@ class MirrorService:
         if not site.id or not (site.is_landing or self._shared.may_change_chunks()):
             return False
         async with self._keeper.turn:
-            await self._source.tidy()
+            await self.source.tidy()
             return await self._follower.work()

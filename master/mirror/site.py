@@ -20,6 +20,7 @@ from dfs.upgrade.levels import MIRROR
 from master.history.snapshots.taking import commit
 from master.leases.leases import Leases
 from master.shared import Shared
+from master.state.erasure import records as erasures
 from master.state.level import level_at_least
 from master.state.mirror import records
 from master.state.mirror.commands import PutSite
@@ -36,6 +37,7 @@ def status_of(shared: Shared) -> MirrorStatus:
     status = MirrorStatus(site, raft.clock.now_ns(), must_compare, len(records.received(tables)))
     if not raft.is_leader():
         return status
+    status = replace(status, erased=erasures.cleaning(tables).confirmed)
     return replace(status, link=meter.link, link_age_s=shared.env.clock.monotonic() - meter.link_at)
 
 

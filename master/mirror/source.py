@@ -12,7 +12,7 @@ import errno
 import hashlib
 import logging
 import math
-from collections.abc import Container
+from collections.abc import Callable, Container
 from dataclasses import replace
 from functools import partial
 
@@ -36,6 +36,7 @@ from dfs.namespace import site_rows
 from dfs.namespace.records import key_number
 from dfs.rpc import Handlers, Request
 from dfs.rpc.codec import encode
+from master.connections import required
 from master.history.snapshots.service import SnapshotService
 from master.history.trash_limits import TrashLimits
 from master.mirror import dump_holds, reading
@@ -74,6 +75,7 @@ class Source:
         self._shared, self._limits, self._meter = shared, shared.limits, shared.meter
         self._keeper, self._snapshots, self._trash = keeper, service, trash
         self._marked_at, self._copied_then = -math.inf, self._meter.copied_blocks
+        self.on_erased: Callable[[tuple[tuple[int, int], ...]], None] = required(lambda _: None)
 
     def handlers(self) -> Handlers:
         return {
@@ -119,6 +121,7 @@ class Source:
         asked: NextMark = request.message
         until = self._env.clock.monotonic() + WAIT_S
         await self._keeper.in_turn(request, partial(self._confirm, asked))
+        self.on_erased(asked.erased)
         settings = self._settings()
         while not self._is_due(asked, settings):
             if self._env.clock.monotonic() >= until:
@@ -156,6 +159,16 @@ class Source:
         for number in records.marks(self._tables):
             if number not in besides:
                 await self._keeper.commit(PutMark(number, None))
+
+    async def release(self, snapshot: int) -> None:
+        """Never offer the mirror a snapshot up to that one again. It will have to compare."""
+        async with self._keeper.turn:
+            await self.drop_marks()
+            given = tuple(
+                (token, max(number, snapshot)) for token, number in self._keeper.site.given
+            )
+            await self._keeper.change(given=given)
+        log.warning("%s: an erasure has removed the mirror's marks", self._env.name)
 
     async def _hold_marks(self, request: Request) -> MirrorStatus:
         await self._keeper.in_turn(request, partial(self._hold, request.message))

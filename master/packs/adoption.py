@@ -217,8 +217,8 @@ class Adoptions:
             return not self.is_readable(chunk) and chunk.packing[:2] != (packed.pack, packed.item)
         search = leftovers.search(self._tables)
         if search and not search.is_frozen and recovering(self._tables) is None:
-            ready = [live.id for live in self._jobs.placing.ready()]  # it may have been written to
-            is_gone = chunk.handle not in self._inventory.present
+            ready = [live.id for live in self._jobs.placing.ready() if live.reported]
+            is_gone = chunk.handle not in self._inventory.present  # it may have been written to
             return is_gone and not chunk.fresh and all(s in ready for s in chunk.servers)
         is_good = chunk.handle in self._inventory.sound and chunk.version >= packed.version
         return bool(chunk.bases) or not is_good

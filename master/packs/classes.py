@@ -231,6 +231,8 @@ def _common_digest(name: str, storages: dict[int, Storage]) -> bytes:
     digests = {server: dict(storage.keys).get(name) for server, storage in storages.items()}
     first = next(iter(digests.values()), None)
     for server, digest in digests.items():
+        if problem := storages[server].key_problem(name):
+            raise refused(f"chunkserver {server} cannot unwrap the key {name}: {problem}")
         if digest is None:
             text = f"chunkserver {server} has no key {name}: make it with `dfs class key {name}`"
             raise refused(f"{text}, and copy {name}.key into `keys_dir` of every chunkserver")

@@ -12,7 +12,7 @@ commit, its replicas are checked afterwards.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import count
@@ -85,6 +85,10 @@ class Jobs:
             raise Failure(Code.STALE_VERSION, f"job {number:x} has ended")
         return self._running[number]
 
+    def running(self) -> set[int]:
+        """Return the numbers of the jobs that run."""
+        return set(self._running)
+
     def writes_object(self, bucket: str, number: int) -> bool:
         return any((bucket, number) in job.objects for job in self._running.values())
 
@@ -94,6 +98,14 @@ class Jobs:
         for server, handle in replicas:
             self._chunkservers.notes.begin_copy(server, handle)
             job.servers.setdefault(server, self._condition(server))
+
+    async def ask_about(self, numbers: Iterable[int]) -> None:
+        """Have servers report these packs, if their full reports are not complete yet."""
+        for pack in filter(None, (packs.find(self._tables, number) for number in numbers)):
+            for handle in pack.body.handles:
+                part = queries.readable_chunk(self._tables, handle)
+                if part is not None and self._resync.early_reports.to_ask(part):
+                    await self._resync.early_reports.ask(part)
 
     async def numbers(self, count: int) -> int:
         """Return the first of so many numbers that were never used."""

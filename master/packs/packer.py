@@ -294,6 +294,7 @@ class Packer:
         new = {body.place.body.pack for body in packed.bodies}
         for some in self._commands(chunks):
             older = {pack for chunk in some for pack, _ in chunk.uses} - new
+            await jobs.ask_about(sorted(older))
             degraded = {pack for pack in sorted(older) if not jobs.placing.is_whole(pack)}
             some = [c for c in some if degraded.isdisjoint(pack for pack, _ in c.uses)]
             await jobs.commit(job, CommitPacked(storage_class.number, packed.bodies, tuple(some)))

@@ -59,7 +59,8 @@ class Placing:
             part = queries.chunk_by_handle(self._tables, handle)
             if part is None or part.redundancy.lacks(len(part.servers)) or known.notes.of(handle):
                 return False
-            if not all((live := known.connected(s)) and live.reported for s in part.servers):
+            holders = map(known.connected, part.servers)
+            if not all(live and live.has_reported(handle) for live in holders):
                 return False
         return True
 
@@ -79,7 +80,7 @@ class Placing:
     def ready(self) -> list[LiveServer]:
         """The servers that can get orders."""
         known = self._chunkservers
-        return [live for live in known.alive() if live.reported and known.connected(live.id)]
+        return [live for live in known.alive() if known.ready(live.id)]
 
     def members(self, one: StorageClass) -> list[LiveServer]:
         """The servers that get the packs of a class."""

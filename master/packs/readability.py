@@ -14,6 +14,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
+from dfs.admin.formatting import human_bytes
 from dfs.messages.classes import ClassProblem, Storage, StorageClass
 
 SERVERS_NAMED = 8
@@ -63,16 +64,27 @@ def _reach(storage: Storage) -> Reach:
 
 
 def obstacles(
-    one: StorageClass, found: Readability, storages: Storages, *, has_packs: bool
+    one: StorageClass,
+    found: Readability,
+    storages: Storages,
+    *,
+    has_packs: bool,
+    waiting_bytes: int = 0,
 ) -> Iterator[ClassProblem]:
     """Yield the keys and buckets that the class or its packs need, and that servers lack."""
     lacking = [server for server, storage in storages.items() if not has_key(storage, one)]
-    if lacking:
-        text = f"the key {one.key} is missing on chunkserver {_listed(lacking)}"
-        if any(one.key in dict(storages[server].keys) for server in lacking):
+    is_unreadable = found.without_key > 0 or (has_packs and len(lacking) == len(storages))
+    withheld = [server for server in lacking if storages[server].key_problem(one.key)]
+    if without_file := [server for server in lacking if server not in withheld]:
+        text = f"the key {one.key} is missing on chunkserver {_listed(without_file)}"
+        if any(one.key in dict(storages[server].keys) for server in without_file):
             text += f" ({one.key}.key there is another key than the class was made with)"
-        is_unreadable = found.without_key > 0 or (has_packs and len(lacking) == len(storages))
         yield ClassProblem(one.name, "key", text, is_unreadable)
+    if withheld:
+        text = f"the key {one.key} cannot be unwrapped on chunkserver {_listed(withheld)}"
+        if waiting_bytes:
+            text += f", and {human_bytes(waiting_bytes)} wait unencrypted to be packed"
+        yield ClassProblem(one.name, "key", text, is_unreadable, remedy="see `dfs kms status`")
     for bucket in filter(None, dict.fromkeys((*found.buckets, one.bucket))):
         failing = [server for server, storage in storages.items() if storage.bucket_problem(bucket)]
         if failing:

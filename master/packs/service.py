@@ -298,19 +298,26 @@ class PackService:
             left = await at_work(clock, request, self.erasure.repack_now(message.numbers))
             if left.count:
                 return left
+        return await self._rewrite_dead(message.numbers, message.below)
+
+    async def compact_all(self, below: int) -> Remaining:
+        """Go on rewriting all packs with dead items. `below` is 0, or that of the last answer."""
+        return await self._rewrite_dead(tuple(storage_classes.by_number(self._tables)), below)
+
+    async def _rewrite_dead(self, numbers: tuple[int, ...], below: int) -> Remaining:
         # A new number, so that no walk from before this request can answer it.
-        below = message.below or await self.jobs.numbers(1) + 1
-        classes = [storage_classes.find(self._tables, number) for number in message.numbers]
+        below = below or await self.jobs.numbers(1) + 1
+        classes = [storage_classes.find(self._tables, number) for number in numbers]
         for one in filter(None, classes):
             self.upkeep.ask_to_compact(one.number, below)
         await self.upkeep.surveys.fresh()
         found = [self._packs_of(one) for one in filter(None, classes)]
         if any(tally.below < below for tally in found):
             return Remaining(1, 0, below)
-        problem = next(filter(None, (self.jobs.problem(n, REWRITE) for n in message.numbers)), "")
+        problem = next(filter(None, (self.jobs.problem(n, REWRITE) for n in numbers)), "")
         if count := sum(tally.left for tally in found):
             return Remaining(count, sum(tally.left_bytes for tally in found), below, problem)
-        return self._after_rewriting(message.numbers, below)
+        return self._after_rewriting(numbers, below)
 
     def _after_rewriting(self, numbers: tuple[int, ...], below: int) -> Remaining:
         """A bucket may refuse deletions, so they are awaited."""
@@ -363,7 +370,13 @@ class PackService:
                 ClassProblem(one.name, "data", f"a file {ERASED_TAIL}", is_unreadable=True)
             )
         if has_packs or self._has_replicas(one) or self.jobs.problem(one.number):
-            found += readability.obstacles(one, tally.readability, storages, has_packs=has_packs)
+            found += readability.obstacles(
+                one,
+                tally.readability,
+                storages,
+                has_packs=has_packs,
+                waiting_bytes=self._waiting_bytes(one),
+            )
         why = self.jobs.problem(one.number, least=LASTING_FAILURES)
         if why and not found:
             found.append(ClassProblem(one.name, "jobs", why))
@@ -371,7 +384,10 @@ class PackService:
         return found
 
     def _has_replicas(self, one: StorageClass) -> bool:
-        return self._census.last is not None and self._census.last.waiting[one.number] > 0
+        return self._waiting_bytes(one) > 0
+
+    def _waiting_bytes(self, one: StorageClass) -> int:
+        return 0 if self._census.last is None else self._census.last.waiting[one.number]
 
     def _exposures(self, one: StorageClass) -> Iterator[ClassProblem]:
         """Yield why data of a class with a key will not get that key by itself."""

@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from dfs.runtime import Env
 from master.raft import formats, membership
 from master.raft.formats import Member, Message
+from master.state import shards
 from master.store import META, Store
 
 log = logging.getLogger(__name__)
@@ -57,11 +58,13 @@ class FirstStart(Bootstrap):
         configured: Mapping[int, str],
         store: Store,
         on_founded: Callable[[], None],
+        shard: int = 0,
     ) -> None:
         super().__init__(me, configured)
         self._env = env
         self._store = store
         self._on_founded = on_founded
+        self._shard = shard
 
     def begin(self) -> None:
         """Count this master's own disk as empty. A single master founds its cluster now."""
@@ -85,5 +88,6 @@ class FirstStart(Bootstrap):
 
     def _take(self, members: bytes, *, lineage: int) -> None:
         membership.found(self._store, members)
+        shards.begin(self._store, self._shard)  # the handshake has shown that all are of this one
         membership.take_lineage(self._store, lineage)
         self._on_founded()

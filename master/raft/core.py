@@ -111,6 +111,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         self.removed = False  # another master said that this one was removed
         self.leader_commit = 0  # the highest commit index that a leader has sent
         self._trimming = False
+        self.trims_through = 0  # entries up to this index are not kept for lagging followers
         self._serving_term = -1  # the term in which this leader has applied an entry of its own
         applied = applied_index(store)
         self._check_disk(applied)
@@ -446,7 +447,7 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
         limits, journal = self.limits, self.journal
         if len(journal) > limits.compact_entries or journal.size_bytes > limits.compact_bytes:
             self._trimming = True
-        if self._trimming:
+        if self._trimming or journal.first_index <= self.trims_through:
             unsent = (self.next_index(node) - 1 for node in self._lacking())
             oldest_kept = min([self._oldest_kept(), *unsent])
             journal.trim(oldest_kept)
@@ -464,7 +465,8 @@ class Core(SyncObj):  # type: ignore[misc]  # pysyncobj has no annotations
             applied = min(applied, continued_from)
         if journal.size_bytes > self.limits.keep_bytes:
             return applied - 1
-        return min(applied - 1, journal.last_index - self.limits.keep_entries)
+        spared_from = max(journal.last_index - self.limits.keep_entries, self.trims_through + 1)
+        return min(applied - 1, spared_from)
 
     def trim_now(self) -> None:
         """Start to shorten the log to the part that is kept for lagging followers."""

@@ -89,13 +89,18 @@ class RaftNode:
         self._links = Links(
             env, endpoint, config, self.handlers(), self._hello, self._alive_message, self._lost
         )
-        self._reach = Reachability(env, endpoint, config, self._links, self._reach_changed)
+        can_move = partial(membership.can_move, store)
+        self._reach = Reachability(
+            env, endpoint, config, self._links, self._reach_changed, can_move
+        )
         self._may_have_moved = False  # a master's new address may have to be registered
         self.handing_over = False  # proposals stay in the queue
         self._core: Core | None = None  # none before the cluster is founded
         self._inbox: deque[tuple[Connection, Message]] = deque()
         self._requests: deque[Callable[[], None]] = deque()
-        self._founding = FirstStart(env, self.id, self.members(), store, self._on_founded)
+        self._founding = FirstStart(
+            env, self.id, self.members(), store, self._on_founded, config.shard
+        )
         self._learners = Learners(env)
         self._changes = MembershipChanges(
             env, self, store, self._links, self._reach, self._learners
@@ -278,6 +283,34 @@ class RaftNode:
         await self.flush_applied()
         await self._source.create()
         self._core.trim_now()
+
+    def trim_through(self, index: int) -> bool:
+        """Have the log lose all entries up to that one. Returns whether it has.
+
+        That needs two later entries. A follower that lacks some will fetch a snapshot.
+        """
+        if self._core is None:
+            return False
+        self._core.trims_through = index
+        self._wake.set()
+        return self._core.journal.first_index > index
+
+    @property
+    def is_installing(self) -> bool:
+        """Whether this master fetches another one's store."""
+        return self._core is not None and self._core.installing
+
+    async def remove_copies(self) -> bool:
+        """Delete the snapshot that is offered to others. False: one is being made or fetched."""
+        if self._source.copying or self.is_installing:
+            return False
+        await self._source.withdraw()
+        return True
+
+    async def flush_all(self) -> None:
+        """Like `flush_applied`, but it also awaits the end of a flush that has just begun."""
+        await self.flush_applied()
+        await self.request(lambda: None)
 
     async def stop(self) -> None:
         """Stop gracefully: transfer leadership, and write the applied state to disk."""

@@ -167,6 +167,13 @@ class SnapshotSource:
         finally:
             self.copying = False
 
+    async def withdraw(self) -> None:
+        """Delete the offered file and an unfinished one now. Raises OSError."""
+        await self._take_back()
+        for name in (OFFERED, COPYING):
+            if not self.copying and self.offer is None:
+                remove_store(self._env.disk, f"{self._directory}/{name}")
+
     def remove_leftovers(self) -> None:
         """Delete the files of an earlier run. Blocks."""
         for name in (OFFERED, COPYING, INCOMING):

@@ -276,6 +276,8 @@ _OF_NAME: dict[type, Callable[[Any], tuple[str, str]]] = {
     ops.MakeSymlink: lambda made: ("symlink", path_text(made.target)),
     ops.Unlink: lambda _: ("delete", ""),
     ops.RemoveDirectory: lambda _: ("rmdir", ""),
+    ops.MakeJunction: lambda made: ("mkdir", f"junction to volume {made.root}"),
+    ops.RemoveJunction: lambda gone: ("rmdir", f"junction to volume {gone.root}"),
 }
 _OF_INODE: dict[type, Callable[[Any], tuple[str, str]]] = {
     **dict.fromkeys((ops.CommitWrite, ops.SetContents, ops.CloneChunks), lambda _: ("write", "")),

@@ -21,15 +21,19 @@ from dfs.messages.credentials import (
     CredentialRecord,
     CredentialState,
     FollowCredential,
+    FollowRetained,
     LimitCredential,
     ResumeCredential,
+    RetainedLimits,
     RevokeCredential,
     Role,
 )
 from dfs.namespace.records import decode_blob
 from dfs.rpc.codec import decode_as
 from dfs.runtime.disk import WriteBatch
+from dfs.upgrade.levels import EVERY_DAY
 from master.state import credentials, volume_borders, volumes
+from master.state.level import level_at_least
 from master.state.mirror import records as mirror
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
@@ -131,10 +135,34 @@ def _is_taken(tables: Tables, theirs: CredentialRecord) -> bool:
     if own == theirs or theirs.state is CredentialState.REVOKED:
         return False
     site = mirror.site_of(tables)
-    if not mirror.is_mirror(tables) or site.landed is None or site.is_demoted:
-        return False  # the volume's number may still mean another directory here
+    if not _has_numbers_of_source(tables):
+        return False
     if not volumes.is_ready(tables, credential.volume) and site.current_ns < theirs.changed_ns:
         return False  # the directory may still have files from before it became a volume
     if own is not None and own.state is CredentialState.REVOKED:
         return own.credential.number != credential.number
     return own is None or own.credential.role is Role.VOLUME
+
+
+def _has_numbers_of_source(tables: Tables) -> bool:
+    """Otherwise a volume's number may still mean another directory here."""
+    site = mirror.site_of(tables)
+    return mirror.is_mirror(tables) and site.landed is not None and not site.is_demoted
+
+
+def limits_to_follow(tables: Tables, at_source: RetainedLimits) -> list[FollowRetained]:
+    """Return the commands that give a mirror's volumes the source's limits of history."""
+    if not level_at_least(tables, EVERY_DAY) or not _has_numbers_of_source(tables):
+        return []
+    return [
+        FollowRetained(inode, limit)
+        for inode, limit in at_source
+        if (own := volumes.find(tables, inode)) and own.retained_max != limit and (limit or 0) >= 0
+    ]
+
+
+def follow_retained(transaction: Transaction, command: FollowRetained) -> Done:
+    volume = volumes.find(transaction.tables, command.volume)
+    if volume is not None and _has_numbers_of_source(transaction.tables):
+        volumes.put(transaction.tables, replace(volume, retained_max=command.retained_max))
+    return Done()

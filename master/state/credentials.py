@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Iterator
+from functools import lru_cache
 
 from dfs.config.key_file import CREDENTIAL_NAME, CREDENTIAL_NAME_RULE
 from dfs.errors import Code, Failure
@@ -46,7 +47,17 @@ def find(tables: Readable, name: str) -> CredentialRecord | None:
     if not CREDENTIAL_NAME.fullmatch(name):
         return None
     stored = tables.get(SETTINGS, BY_NAME + name.encode())
-    return None if stored is None else decode_as(CredentialRecord, decode_blob(stored))
+    return None if stored is None else _decoded_record(stored)
+
+
+@lru_cache(maxsize=RECORDS_MAX)  # each request of a credential needs it
+def _decoded_record(stored: bytes) -> CredentialRecord:
+    return decode_as(CredentialRecord, decode_blob(stored))
+
+
+@lru_cache(maxsize=RECORDS_MAX)
+def _decoded_credential(stored: bytes) -> Credential:
+    return decode_as(Credential, decode_blob(stored))
 
 
 def records(tables: Readable) -> Iterator[CredentialRecord]:
@@ -62,6 +73,16 @@ def of_volume(tables: Readable, volume: int) -> list[Credential]:
         for record in records(tables)
         if record.credential.volume == volume and record.state is not CredentialState.REVOKED
     ]
+
+
+def has_writers(tables: Readable, tag: int) -> bool:
+    """Whether any credential may write inodes with that tag."""
+    return any(
+        not credential.read_only
+        for volume in volumes.tags_from(tables, tag)
+        if volumes.is_ready(tables, volume)
+        for credential in of_volume(tables, volume)
+    )
 
 
 def is_active(tables: Readable, credential: Credential) -> bool:
@@ -153,7 +174,7 @@ def of_session(tables: Readable, session: int) -> Credential | None:
     if not 0 < session < NUMBER_END:
         return None
     stored = tables.get(SETTINGS, BY_SESSION + key(session))
-    return None if stored is None else decode_as(Credential, decode_blob(stored))
+    return None if stored is None else _decoded_credential(stored)
 
 
 def sessions(tables: Readable) -> Iterator[tuple[int, Credential]]:

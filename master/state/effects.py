@@ -10,6 +10,7 @@ same step, so they are the same on every master:
     a small file has other bytes             the space that small files take on the masters
     an inode counts against a quota          the use of that quota and of those above it
     a name leads to another inode            the index of names, if that is kept (`name_index`)
+    a junction was made or removed           the index of junctions (`shards`)
     a file is saved as another inode         its identity passes to that one (`identities`)
     a name, or a file's contents, are lost   a record in the trash (`trash`)
     a row that a snapshot has                its old value goes to the past (`past`)
@@ -28,7 +29,7 @@ from dfs.namespace.records import Extent, Inode, key_number
 from dfs.namespace.rows import Changes, Rows, write
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
 from master import tables as names
-from master.state import feed, name_index, quota_use, snapshots, trash, volumes
+from master.state import feed, name_index, quota_use, shards, snapshots, trash, volumes
 from master.state.commands import SweepPast
 from master.state.identities import records as identities
 from master.state.identities import succession
@@ -37,6 +38,7 @@ from master.state.records import Orphan, OrphanKind
 from master.state.references import refer
 from master.state.transaction import Transaction
 
+EMPTY_DIRECTORY_LINKS = 2
 SWEPT_MAX = 65536  # records per command, whatever the command asks for
 
 
@@ -99,6 +101,10 @@ def _follow_inodes(transaction: Transaction, changed: Mapping[bytes, bytes | Non
         has = None if after is None else Inode.links_of(after)
         if had == has:
             continue
+        if after and has == EMPTY_DIRECTORY_LINKS and not had:
+            shards.follow(transaction.tables, inode_key, after, is_named=True)
+        elif before and had == EMPTY_DIRECTORY_LINKS and not has:
+            shards.follow(transaction.tables, inode_key, before, is_named=False)
         if had is None:
             counters.inodes += 1
             counters.next_inode = max(counters.next_inode, key_number(inode_key) + 1)

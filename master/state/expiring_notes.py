@@ -18,7 +18,7 @@ import msgspec
 
 from dfs.namespace.records import encode_blob, key
 from master.state.transaction import Transaction
-from master.tables import SETTINGS
+from master.tables import SETTINGS, Tables
 
 T = TypeVar("T")
 
@@ -37,7 +37,7 @@ class ExpiringNotes(Generic[T]):
 
     def find(self, transaction: Transaction, subject: bytes) -> T | None:
         stored = transaction.tables.get(SETTINGS, NOTES + self._kind + subject)
-        if stored is None or stored[_EXPIRY] < key(transaction.now_ns):
+        if stored is None or has_expired(stored, transaction.now_ns):
             return None
         try:
             return self._decoder.decode(stored[_FIELDS])
@@ -46,13 +46,8 @@ class ExpiringNotes(Generic[T]):
 
     def take(self, transaction: Transaction, subject: bytes) -> T | None:
         """Remove a note, and return it unless it has expired."""
-        tables, at = transaction.tables, self._kind + subject
-        stored = tables.get(SETTINGS, NOTES + at)
-        if stored is None:
-            return None
         found = self.find(transaction, subject)
-        tables.delete(SETTINGS, NOTES + at)
-        tables.delete(SETTINGS, BY_TIME + stored[_EXPIRY] + at)
+        drop(transaction.tables, self._kind + subject)
         return found
 
     def put(self, transaction: Transaction, subject: bytes, note: T) -> None:
@@ -62,6 +57,26 @@ class ExpiringNotes(Generic[T]):
         expiry = key(transaction.now_ns + self._lasts_ns)
         tables.put(SETTINGS, NOTES + at, encode_blob(expiry + msgspec.msgpack.encode(note)))
         tables.put(SETTINGS, BY_TIME + expiry + at, encode_blob(b""))
+
+
+def drop(tables: Tables, at: bytes) -> None:
+    """Remove the note with that kind and subject, if there is one."""
+    if (stored := tables.get(SETTINGS, NOTES + at)) is not None:
+        tables.delete(SETTINGS, NOTES + at)
+        tables.delete(SETTINGS, BY_TIME + stored[_EXPIRY] + at)
+
+
+def has_expired(stored: bytes, now_ns: int) -> bool:
+    return stored[_EXPIRY] < key(now_ns)
+
+
+def bytes_in(stored: bytes) -> list[bytes]:
+    """Return the fields of a note that are bytes, which are keys of `dentries`."""
+    try:
+        fields = msgspec.msgpack.decode(stored[_FIELDS])
+    except msgspec.DecodeError:
+        return []
+    return [one for one in fields if isinstance(one, bytes)] if isinstance(fields, list) else []
 
 
 def _sweep(transaction: Transaction) -> None:

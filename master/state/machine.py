@@ -19,6 +19,7 @@ from dfs.messages.common import Credentials, Done, Refused
 from dfs.messages.credentials import (
     CreateCredential,
     FollowCredential,
+    FollowRetained,
     LimitCredential,
     ResumeCredential,
     RevokeCredential,
@@ -27,6 +28,7 @@ from dfs.messages.identities import AssignIdentity, ExpectCopyMove, PassIdentity
 from dfs.messages.metadata import Answer, Numbered, Submitted
 from dfs.messages.mirror import PinVersion, StageExtent, StageRows
 from dfs.messages.search import ExpectSearch
+from dfs.messages.shards import BindVolume, HoldVolume, PutShard
 from dfs.messages.snapshots import SetAccess, SetSchedule
 from dfs.messages.usage import SpaceSample
 from dfs.messages.volumes import SetVolume
@@ -48,11 +50,13 @@ from master.state import (
     credential_commands,
     credentials,
     deferred_sizes,
+    detached_files,
     effects,
     feed,
     founding,
     idleness,
     inode_classes,
+    junctions,
     level,
     name_index,
     numbers,
@@ -70,12 +74,14 @@ from master.state import (
     restoring,
     search,
     sessions,
+    shards,
     snapshots,
     space_samples,
     storage_classes,
     trash,
     unreadable_packs,
     volume_borders,
+    volume_holds,
 )
 from master.state.commands import (
     AdjustCounts,
@@ -115,6 +121,9 @@ from master.state.commands import (
     WakeKept,
 )
 from master.state.confinement import Confinement
+from master.state.erasure import commands as erasing
+from master.state.erasure import history as erased_history
+from master.state.erasure import present as erased_present
 from master.state.identities.commands import assign_identity, pass_identity
 from master.state.mirror import commands as mirror_commands
 from master.state.mirror import landing, pins, staging
@@ -130,6 +139,8 @@ _BEYOND_ROWS: dict[type, Callable[[Transaction, Rows, Any], Answer]] = {
     ops.SetClass: inode_classes.set_class,
     ops.SetQuota: quotas.set_quota,
     ops.InheritQuota: quotas.inherit_quota,
+    ops.MakeJunction: junctions.make_junction,
+    ops.RemoveJunction: junctions.remove_junction,
 }
 
 
@@ -155,6 +166,8 @@ def _perform(
             return replicas.drop_replicas(transaction, operation, command.least_replicas)
         if isinstance(operation, ops.TakeRoom):
             return quotas.reserve_quota(transaction, operation)
+        if not transaction.is_answered:
+            volume_holds.check(transaction.tables, operation)
         rows = numbers.rows_for(transaction, numbered)
         if type(operation) is ops.CloneChunks:
             volume_borders.check_clone(transaction.tables, operation)
@@ -184,6 +197,7 @@ def _recorded(
 
 
 def _restore_name(transaction: Transaction, command: RestoreName) -> object:
+    volume_holds.must_be_writable(transaction.tables, command.to_directory)
     answer = restoring.restore_name(transaction, command)
     audit.note_restore(transaction, command)
     return answer
@@ -234,7 +248,11 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     TakeNumbers: numbers.take_numbers,
     reservations.ReserveInodes: reservations.reserve_inodes,
     reservations.ReserveChunks: reservations.reserve_chunks,
+    detached_files.DetachFile: detached_files.detach_file,
     SetVolume: volume_borders.set_volume,
+    BindVolume: volume_borders.bind_volume,
+    HoldVolume: volume_holds.hold_volume,
+    PutShard: shards.put_shard,
     SpaceSample: space_samples.add_sample,
     ReapOrphans: orphans.reap_orphans,
     SetServer: registry.set_server,
@@ -309,7 +327,17 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     ResumeCredential: credential_commands.resume_credential,
     LimitCredential: credential_commands.limit_credential,
     FollowCredential: credential_commands.follow_credential,
+    FollowRetained: credential_commands.follow_retained,
     PinVersion: pins.pin_version,
+    erasing.PutErasure: erasing.put_erasure,
+    erasing.MarkInodes: erasing.mark_inodes,
+    erasing.MarkSnapshots: erasing.mark_snapshots,
+    erasing.PutCleaning: erasing.put_cleaning,
+    erasing.RemoveNames: erased_present.remove_names,
+    erasing.DropTraces: erased_present.drop_traces,
+    erasing.EraseOldNames: erased_history.erase_old_names,
+    erasing.EraseOldRows: erased_history.erase_old_rows,
+    erasing.BlankOldLists: erased_history.blank_old_lists,
 }
 # What has to be true of a mirror before some commands. Operations are refused one by one.
 _GUARDS: dict[type, Callable[[Tables], None]] = {
@@ -317,6 +345,8 @@ _GUARDS: dict[type, Callable[[Tables], None]] = {
     **dict.fromkeys((AssignIdentity, PassIdentity, ExpectCopyMove), mirror.must_be_writable),
     **dict.fromkeys((TakeSnapshot, ReapOrphans), mirror.must_be_whole),
     **dict.fromkeys((MendRecords, AdjustInode), mirror.before_repair),
+    erasing.RemoveNames: mirror.must_be_writable,
+    **dict.fromkeys((erasing.EraseOldNames, erasing.EraseOldRows), mirror.must_be_whole),
 }
 
 

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import errno
+
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import Numbered
+from dfs.namespace import shard_inodes
 from dfs.namespace.records import TIME_MAX_NS, key
+from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import INODES
+from master.state import shards
 from master.state.commands import NumbersTaken, TakeNumbers
 from master.state.mirror.records import must_be_writable
 from master.state.transaction import Transaction
@@ -15,7 +20,7 @@ NUMBERS_MAX = 1 << 20  # per command
 
 
 def take_numbers(transaction: Transaction, command: TakeNumbers) -> NumbersTaken:
-    """Raises BAD_MESSAGE for too many numbers, and EROFS for inode numbers of a mirror."""
+    """Raises BAD_MESSAGE for too many numbers, EROFS at a mirror, and ENOSPC."""
     if not 0 < command.count <= NUMBERS_MAX:
         raise Failure(Code.BAD_MESSAGE, f"{command.count} inode numbers cannot be taken at once")
     counters = transaction.counters
@@ -24,9 +29,20 @@ def take_numbers(transaction: Transaction, command: TakeNumbers) -> NumbersTaken
         counters.next_handle = first + command.count
     else:
         must_be_writable(transaction.tables)  # the source gives out a mirror's numbers
+        must_be_left(transaction, command.count)
         first = counters.next_inode
         counters.next_inode = first + command.count
     return NumbersTaken(first)
+
+
+def must_be_left(transaction: Transaction, count: int, part: float = 1.0) -> None:
+    """Raise ENOSPC unless so many more inode numbers lie in that first part of the shard's (S1)."""
+    if not shards.is_one_of_several(transaction.tables):
+        return
+    shard = shards.own(transaction.tables)
+    numbers = shard_inodes.for_new_inodes(shard)
+    if transaction.counters.next_inode + count > numbers.start + int(part * len(numbers)):
+        raise refusal(errno.ENOSPC, f"shard {shard}", "its inode numbers are used up")
 
 
 def rows_for(transaction: Transaction, numbered: Numbered) -> Rows:

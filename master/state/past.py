@@ -28,11 +28,11 @@ from __future__ import annotations
 import heapq
 from collections import Counter
 from collections.abc import Iterator
-from itertools import groupby, islice, pairwise
+from itertools import groupby, islice, pairwise, takewhile
 from operator import itemgetter
 from typing import NamedTuple
 
-from dfs.namespace.records import FORMAT, Extent, Inode, check_format, key, key_number
+from dfs.namespace.records import FORMAT, NUMBER_END, Extent, Inode, check_format, key, key_number
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES, ROW_TABLES, Readable
 from master.state import snapshots
@@ -133,6 +133,24 @@ def _records(
     row = PAST + _CODES[table] + row_key + b"\0"
     for at, stored in tables.scan(SETTINGS, row + key(first), row + b"\xff"):
         yield key_number(at, len(row)), value_of(stored)
+
+
+def values_of(
+    tables: Readable, table: str, row_key: bytes, first: int = 0, last: int = NUMBER_END
+) -> list[tuple[int, bytes | None]]:
+    """Return number and value of a row's records from `first` to `last`, in rising order."""
+    return list(takewhile(lambda one: one[0] <= last, _records(tables, table, row_key, first)))
+
+
+def range_of_inode(table: str, inode: int) -> Pair:
+    """Return start and end of the keys under which an inode's rows of that table are recorded."""
+    return PAST + _CODES[table] + key(inode), PAST + _CODES[table] + key(inode + 1)
+
+
+def of_inode(tables: Readable, table: str, inode: int) -> Iterator[Old]:
+    """Yield the records of an inode's rows in that table."""
+    found = tables.scan(SETTINGS, *range_of_inode(table, inode))
+    return (Old.decode(at[len(PAST) :]) for at, _ in found)
 
 
 def held_by(tables: Readable, holder: int, after: bytes = b"") -> Iterator[Old]:

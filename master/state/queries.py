@@ -15,6 +15,7 @@ from dfs.chunk.redundancy import Redundancy
 from dfs.errors import Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.metadata import ChunkMap
+from dfs.namespace import extents
 from dfs.namespace import queries as namespace
 from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, key, key2, key_number, range_of
 from dfs.namespace.refusals import check_regular
@@ -39,6 +40,13 @@ def chunk_map(tables: Readable, inode: int, first_index: int, count: int) -> Chu
     record = namespace.inode_record(tables, inode)
     check_regular(record)
     return chunkmap.describe(tables, record, first_index, count)
+
+
+def next_chunk_index(tables: Readable, inode: int, index: int) -> int:
+    """Return the file's first index with a chunk, from `index` on; `index` if there is none."""
+    check_regular(namespace.inode_record(tables, inode))
+    found = extents.some(tables, inode, index, 1) if 0 <= index < extents.INDEX_END else []
+    return found[0][0] if found else index
 
 
 def chunk_by_handle(tables: Tables, handle: int) -> Chunk | None:
@@ -122,10 +130,22 @@ def counts(tables: Tables) -> Counts:
     return Counts(counters.inodes, counters.chunks, counters.sessions)
 
 
+def state_ns(tables: Tables) -> int:
+    """The time of the last change."""
+    stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
+    return 0 if stored is None else records.Counters.decode(stored).now_ns
+
+
 def next_handle(tables: Tables) -> int:
     """The first handle that was never given out. Every chunk has a lower one."""
     stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
     return 1 if stored is None else Counters.decode(stored).next_handle
+
+
+def next_inode(tables: Tables) -> int:
+    """The first inode number that was never given out; 0 for an empty state."""
+    stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
+    return 0 if stored is None else Counters.decode(stored).next_inode
 
 
 def contents_bytes(tables: Tables) -> int:

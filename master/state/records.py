@@ -27,6 +27,8 @@ big-endian, `#` is an unsigned integer of 64 bits.
                   "identity …"   see `master.state.identities.records`
                   "note …"       see `master.state.expiring_notes`
                   "credential …", "limited session …"   see `master.state.credentials`
+                  "erasure …"    see `master.state.erasure.records`
+                  "shard …"      see `master.state.shards`
                   "feed …"       see `master.state.feed`
                   "snap …"       see `master.state.snapshots` and `master.state.past`
                   "writable from"   see `master.state.recovery`

@@ -9,7 +9,8 @@ map from the chunkservers' reports (`adopt_replicas`, `master.chunks.disaster_re
 
     sessions      end, with all their answers: it is unknown which answers their clients got
     inodes        the next one, and every `data_version`, go up by JUMP: an old client may
-                  know a later file under the same number, or later data of the same version
+                  know a later file under the same number, or later data of the same version. In a
+                  shard the next one goes up by less (`dfs.namespace.shard_inodes`)
     chunks        the next handle goes up by JUMP: servers may hold later chunks; so does the next
                   version of each (`replicas.next_version`): they may hold later versions. Both
                   also go up with the time, since the dump may have been loaded before
@@ -44,6 +45,7 @@ from dfs.chunk.redundancy import PIECES_MAX
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES, RECOVERY_JUMP
 from dfs.messages.common import Done
+from dfs.namespace import shard_inodes
 from dfs.namespace.records import (
     FORMAT,
     NUMBER_END,
@@ -66,6 +68,7 @@ from master.state import (
     records,
     references,
     reservations,
+    shards,
     snapshots,
 )
 from master.state.commands import Adoption, AdoptReplicas, EndRecovery
@@ -208,10 +211,12 @@ def begin(tables: Tables, state: Recovering) -> Iterator[WriteBatch]:
     stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
     assert stored is not None, "the state has no counters"
     counters = Counters.decode(stored)
-    counters.next_inode += JUMP
+    shard = shards.own(tables)
+    counters.next_inode += shard_inodes.recovery_jump(shard)
     counters.next_handle += JUMP + max(0, state.since_ns) // 10**9 * HANDLES_PER_S
     counters.sessions = 0
-    if counters.next_inode >= NUMBER_END or counters.next_handle >= FILES_END:
+    inode_end = shard_inodes.numbers(shard).stop if shards.is_one_of_several(tables) else NUMBER_END
+    if counters.next_inode >= inode_end or counters.next_handle >= FILES_END:
         raise Failure(Code.CONFIG, "this cluster was refounded too often: numbers run out")
     batch = WriteBatch()
     batch.put(names.COUNTERS, records.COUNTERS_KEY, counters.encode())

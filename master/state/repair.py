@@ -29,7 +29,18 @@ from dfs.namespace.tables import ROW_TABLES
 from dfs.upgrade import levels
 from dfs.upgrade.levels import AT_REST
 from master import tables as names
-from master.state import effects, evictions, feed, name_index, packs, past, snapshots
+from master.state import (
+    credentials,
+    effects,
+    evictions,
+    feed,
+    name_index,
+    packs,
+    past,
+    reservations,
+    snapshots,
+    volumes,
+)
 from master.state.commands import (
     AdjustCounts,
     AdjustInode,
@@ -73,6 +84,14 @@ _OF_SNAPSHOTS = (
 LEVEL = levels.RETENTION  # from here on the trash is repaired, and the feed has repairs
 _OF_TRASH = (b"lost ", evictions.PREFIX)
 _OF_PACKS = (packs.PACKS, packs.USES, packs.HOOKS, packs.OBJECTS)
+# These are only dropped.
+_OF_TENANTS = (
+    credentials.BY_NAME,
+    credentials.BY_SESSION,
+    reservations.PREFIX,
+    volumes.VOLUMES,
+    volumes.KEPT,
+)
 _OF_FILES = (names.DENTRIES, names.EXTENTS, names.CONTENTS)
 _KEY_MAX_BYTES = 511  # LMDB's own limit
 _COUNTS = (
@@ -150,6 +169,8 @@ def _is_entry(value: bytes) -> bool:
 def _check_change(transaction: Transaction, change: RecordChange) -> None:
     prefixes = _OF_SNAPSHOTS + _OF_TRASH * level_at_least(transaction.tables, LEVEL)
     prefixes += _OF_PACKS * level_at_least(transaction.tables, AT_REST)
+    if not change.after and level_at_least(transaction.tables, levels.EVERY_DAY):
+        prefixes += _OF_TENANTS
     is_derived = change.table == names.SETTINGS and change.key.startswith(prefixes)
     if not (change.table in _TABLES or is_derived) or not 0 < len(change.key) <= _KEY_MAX_BYTES:
         raise Failure(Code.BAD_MESSAGE, f"records of table {change.table!r} cannot be repaired")

@@ -23,11 +23,14 @@ from dfs.namespace.records import decode_blob, encode_blob, key, key_number
 from dfs.namespace.tables import Readable
 from dfs.rpc.codec import Message, decode_as, encode
 from master.state.commands import NumbersTaken, TakeNumbers
-from master.state.numbers import take_numbers
+from master.state.numbers import must_be_left, take_numbers
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
 
 PREFIX = b"reserved "
+# Of a shard's inode numbers. Beyond it the leader numbers each new inode of a credential, so that
+# a modified client cannot use up the rest.
+RESERVED_PART = 0.75
 RESERVATIONS_MAX = 512  # of each kind, for one session
 
 Ranges = tuple[tuple[int, int], ...]  # the first number and the end of each, rising
@@ -67,6 +70,7 @@ def _must_live(transaction: Transaction, session: int) -> None:
 
 def reserve_inodes(transaction: Transaction, command: ReserveInodes) -> NumbersTaken:
     _must_live(transaction, command.session)
+    must_be_left(transaction, command.count, RESERVED_PART)
     taken = take_numbers(transaction, TakeNumbers(command.count))
     earlier = inode_ranges(transaction.tables, command.session)
     ranges = (*earlier, (taken.first, taken.first + command.count))

@@ -32,10 +32,20 @@ def check_size(file: Inode) -> None:
 
 def leave(transaction: Transaction, kept: Mapping[bytes, Lost], number: int) -> None:
     """Record a clone of the restored inode in place of each of these records, by their keys."""
+    tables = transaction.tables
+    if not stat.S_ISREG(transaction.rows().inode(number).mode):
+        return
+    clone = clone_for_trash(transaction, number)
+    for at, lost in kept.items():
+        how = How.EMPTIED if lost.how == How.EMPTIED else How.REPLACED
+        version = lost._replace(how=how, inode=clone, is_final=lost.has_moved_on)
+        records.put(tables, at[:-8] + key(transaction.take_number()), version)
+
+
+def clone_for_trash(transaction: Transaction, number: int) -> int:
+    """Return a new orphan without a tag that shares the file's chunks."""
     tables, rows = transaction.tables, transaction.rows()
     file = rows.inode(number)
-    if not stat.S_ISREG(file.mode):
-        return
     clone = replace(file, number=transaction.take_number(), nlink=0, quota=0, clones=0)
     clone.data_version = 0  # with the file's, it would pass for a step of the next truncation
     rows.put(INODES, key(clone.number), clone.encode())
@@ -46,7 +56,4 @@ def leave(transaction: Transaction, kept: Mapping[bytes, Lost], number: int) -> 
     rows.changed(file)
     effects.carry_out(transaction, rows, has_trash=False)
     volumes.note_kept(transaction, clone.number, file.quota)
-    for at, lost in kept.items():
-        how = How.EMPTIED if lost.how == How.EMPTIED else How.REPLACED
-        version = lost._replace(how=how, inode=clone.number, is_final=lost.has_moved_on)
-        records.put(tables, at[:-8] + key(transaction.take_number()), version)
+    return clone.number

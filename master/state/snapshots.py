@@ -47,6 +47,7 @@ from dfs.upgrade import levels
 from dfs.upgrade.levels import MIRROR, SYNC
 from master.state import evictions, feed
 from master.state.commands import DropSnapshot, ShowSnapshot, TakeSnapshot
+from master.state.erasure import records as erasures
 from master.state.level import level_at_least
 from master.state.mirror import records as mirror
 from master.state.records import decode_number, encode_number
@@ -100,7 +101,9 @@ class Record(NamedTuple):
         """Return what operators see of it; with `tables`, its cursor too."""
         root = snapshot_inodes.in_slot(self.slot, ROOT_INODE)
         cursor = None if tables is None else _cursor(tables, self.number)
-        return Snapshot(self.number, self.name, self.taken_ns, self.every_s, root, cursor)
+        erased_ns = 0 if tables is None else erasures.changed_ns(tables, self.number)
+        about = self.number, self.name, self.taken_ns, self.every_s, root
+        return Snapshot(*about, cursor, erased_ns)
 
     def encode(self) -> bytes:
         return _RECORD.pack(FORMAT, *self[:-1]) + self.name
@@ -292,6 +295,7 @@ def drop_snapshot(transaction: Transaction, command: DropSnapshot) -> Done:
     elif record is not None:
         tables.delete(SETTINGS, _at(record.number))
         tables.delete(SETTINGS, CURSORS + key(record.number))
+        tables.delete(SETTINGS, erasures.CHANGED + key(record.number))
         tables.put(SETTINGS, DELETING + key(record.number), bytes([FORMAT]))
         newest = next(up_to(tables), None)
         put_catalog(tables, with_newest(before._replace(kept=before.kept - 1), newest))

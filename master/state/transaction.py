@@ -14,10 +14,11 @@ from collections.abc import Callable, Iterator
 
 from dfs.chunk.redundancy import Redundancy
 from dfs.layout import ROOT_INODE
+from dfs.namespace import shard_inodes
 from dfs.namespace.records import NUMBER_END, encode_blob, key, new_root
 from dfs.namespace.rows import Rows
 from master import tables as names
-from master.state import records
+from master.state import records, shards
 from master.state.level import level_of
 from master.state.records import Counters, Orphan, SessionRecord
 from master.tables import Tables
@@ -70,7 +71,8 @@ class Transaction:
         self._replica_sets: dict[bytes, int] = {}
         stored = tables.get(names.COUNTERS, records.COUNTERS_KEY)
         if stored is None:
-            self.counters = Counters(ROOT_INODE + 1, 1, now_ns, 1, 0, 0)
+            first_inode = shard_inodes.numbers(shards.own(tables)).start
+            self.counters = Counters(first_inode, 1, now_ns, 1, 0, 0)
             self.now_ns = now_ns
             tables.put(names.INODES, key(ROOT_INODE), new_root(now_ns).encode())
         else:

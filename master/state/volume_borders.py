@@ -9,13 +9,14 @@ from msgspec.structs import replace
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.operations import CloneChunks, QuotaState
+from dfs.messages.shards import BindVolume
 from dfs.messages.volumes import SetVolume, Volume, VolumeStep
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import key
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rights import check_volume_place
 from dfs.namespace.tables import Readable
-from master.state import credentials, quota_use, snapshots, volumes
+from master.state import credentials, quota_use, snapshots, volume_holds, volumes
 from master.state.mirror.records import must_be_writable
 from master.state.past import AsOf, is_named
 from master.state.transaction import Transaction
@@ -27,7 +28,9 @@ def set_volume(transaction: Transaction, command: SetVolume) -> Done:
     tables = transaction.tables
     must_be_writable(tables)
     directory = transaction.rows().inode(command.inode).number
-    if command.step is VolumeStep.REMOVE:
+    removes = command.step is VolumeStep.REMOVE
+    volume_holds.must_be_writable(tables, directory, removes=removes)
+    if removes:
         return _remove(tables, directory)
     check_volume_place(directory)
     quota = quota_use.find(tables, directory)
@@ -42,6 +45,15 @@ def set_volume(transaction: Transaction, command: SetVolume) -> Done:
     if command.step is VolumeStep.FINISH:
         volume = _made_ready(transaction, volume)
     volumes.put(tables, volume)
+    return Done()
+
+
+def bind_volume(transaction: Transaction, command: BindVolume) -> Done:
+    """See `BindVolume`."""
+    if volumes.find(transaction.tables, command.inode) is None:
+        raise Failure(Code.CONFIG, "the directory is no volume any more: see `dfs volume list`")
+    volume_holds.must_be_writable(transaction.tables, command.inode)
+    volumes.bind(transaction.tables, command.inode, command.region)
     return Done()
 
 
@@ -68,6 +80,7 @@ def _remove(tables: Tables, directory: int) -> Done:
         text = f"the volume has credentials: revoke {', '.join(names)} first"
         raise Failure(Code.CONFIG, text, errno=errno.EBUSY)
     tables.delete(SETTINGS, volumes.VOLUMES + key(directory))
+    volumes.bind(tables, directory, "")
     return Done()
 
 

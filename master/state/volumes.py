@@ -8,6 +8,7 @@ Records in `settings` begin with the byte of their format, 1. `#` is a number of
 
     "volume v", # directory    an encoded `Volume`
     "volume k", # inode        # the volume in which the inode was when it lost its tag
+    "volume r", # directory    the region to which the volume is bound; from level 12 on
 """
 
 from __future__ import annotations
@@ -29,11 +30,17 @@ from master.tables import SETTINGS, Tables
 
 VOLUMES = b"volume v"
 KEPT = b"volume k"
+REGIONS = b"volume r"
+HOLDS = b"volume h"  # `master.state.volume_holds`
 
 
 def find(tables: Readable, directory: int) -> Volume | None:
     stored = tables.get(SETTINGS, VOLUMES + key(directory)) if 0 < directory < NUMBER_END else None
     return None if stored is None else decode_as(Volume, decode_blob(stored))
+
+
+def exist(tables: Readable) -> bool:
+    return any(tables.scan(SETTINGS, VOLUMES, VOLUMES + b"\xff"))
 
 
 def is_ready(tables: Readable, directory: int) -> bool:
@@ -50,6 +57,28 @@ def listed(tables: Readable, after: int = 0) -> Iterator[Volume]:
 
 def put(tables: Tables, volume: Volume) -> None:
     tables.put(SETTINGS, VOLUMES + key(volume.inode), encode_blob(encode(volume)))
+
+
+def count(tables: Readable) -> int:
+    return sum(1 for _ in tables.scan(SETTINGS, VOLUMES, VOLUMES + b"\xff"))
+
+
+def region_of(tables: Readable, directory: int) -> str:
+    stored = tables.get(SETTINGS, REGIONS + key(directory))
+    return "" if stored is None else decode_blob(stored).decode(errors="replace")
+
+
+def regions(tables: Readable) -> tuple[str, ...]:
+    """Return the regions to which any volume is bound."""
+    found = {decode_blob(stored) for _, stored in tables.scan(SETTINGS, REGIONS, REGIONS + b"\xff")}
+    return tuple(region.decode(errors="replace") for region in sorted(found))
+
+
+def bind(tables: Tables, directory: int, region: str) -> None:
+    if region:
+        tables.put(SETTINGS, REGIONS + key(directory), encode_blob(region.encode()))
+    elif region_of(tables, directory):
+        tables.delete(SETTINGS, REGIONS + key(directory))
 
 
 def must_not_be_volume(tables: Readable, directory: int) -> None:
@@ -101,6 +130,6 @@ def note_kept(transaction: Transaction, inode: int, tag: int) -> None:
 
 def forget(tables: Tables, inode_key: bytes, *, is_gone: bool) -> None:
     """An inode without names has got one again, or is gone."""
-    for prefix in (KEPT, VOLUMES) if is_gone else (KEPT,):
+    for prefix in (KEPT, VOLUMES, REGIONS, HOLDS) if is_gone else (KEPT,):
         if tables.get(SETTINGS, prefix + inode_key) is not None:
             tables.delete(SETTINGS, prefix + inode_key)

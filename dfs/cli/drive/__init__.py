@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from dfs.cli.drive import choices, login, running, setup
+from dfs.cli.drive import choices, history, link, login, running, setup, shares, tray
 
 
 @click.group("drive")
@@ -18,5 +18,14 @@ def command() -> None:
     """
 
 
-for _one in (login.login, *setup.COMMANDS, *running.COMMANDS, *choices.COMMANDS):
+for _one in (
+    login.login,
+    *setup.COMMANDS,
+    *running.COMMANDS,
+    *choices.COMMANDS,
+    *shares.COMMANDS,
+    *history.COMMANDS,
+    link.link,
+    tray.tray,
+):
     command.add_command(_one)

@@ -8,7 +8,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.drive import folders
-from dfs.drive.names import folded
+from dfs.drive.names import SHARED, folded
 from dfs.drive.real.process import GONE
 from dfs.drive.real.settings import Order, Own
 from dfs.errors import Code, Failure, quoted
@@ -22,6 +22,8 @@ def exclude(path: str) -> None:
     if not inner:
         raise Failure(Code.CONFIG, "that is the whole folder: `dfs drive remove` stops syncing it")
     settings, is_there = own.read(), os.path.lexists(path)
+    if settings.has_shares and inner.partition(b"/")[0] == SHARED:
+        raise Failure(Code.CONFIG, "that is the place of shares: `dfs drive remove` gives one up")
     if inner in settings.excluded:  # what had that path first may have another one by now
         settings.excluded.append(own.followed().present_path(inner))
     settings.excluded = list(dict.fromkeys((*settings.excluded, inner)))
@@ -52,12 +54,17 @@ def _when(own: Own) -> str:
     return "" if own.is_running() else " from the next `dfs drive run` on"
 
 
-def _set_paused(folder: str | None, is_paused: bool) -> None:
+def set_paused(folder: str | None, is_paused: bool) -> None:
     gone = []
     for own in folders.meant(folder):
         if not own.settings_path.exists():
             gone.append(own.folder)
             continue
+        outer = own.outer()
+        if outer is not None and folder is None and is_paused:
+            continue  # it pauses with its outer folder
+        if outer is not None and not is_paused and outer.is_paused():
+            raise Failure(Code.CONFIG, f"all of {outer.folder} is paused: resume that")
         settings = own.read()
         settings.is_paused = is_paused
         own.write(settings)
@@ -70,14 +77,14 @@ def _set_paused(folder: str | None, is_paused: bool) -> None:
 @click.argument("folder", required=False)
 def pause(folder: str | None) -> None:
     """Stop syncing FOLDER, or all, until `resume`. Its disk can be unmounted then."""
-    _set_paused(folder, True)
+    set_paused(folder, True)
 
 
 @click.command()
 @click.argument("folder", required=False)
 def resume(folder: str | None) -> None:
     """Go on syncing FOLDER, or all."""
-    _set_paused(folder, False)
+    set_paused(folder, False)
 
 
 def _waiting(folder: str) -> tuple[Own, list[int], int]:

@@ -6,6 +6,7 @@ import os
 from contextlib import suppress
 from unicodedata import normalize
 
+from dfs.drive.names import SHARED
 from dfs.drive.real import settings
 from dfs.drive.real.settings import Own
 from dfs.errors import Code, Failure
@@ -13,7 +14,7 @@ from dfs.errors import Code, Failure
 
 def all_folders() -> list[Own]:
     """Raises Failure CONFIG if there is none."""
-    found = [Own(folder) for folder in settings.read_machine().folders]
+    found = settings.synced_folders()
     if not found:
         raise Failure(Code.CONFIG, "no folder is synced yet: `dfs drive add FOLDER` begins")
     return found
@@ -45,10 +46,19 @@ def containing(path: str) -> tuple[Own, bytes]:
     """Return the folder that has a path, and the path from its top. It need not exist."""
     above, name = os.path.split(path := spelled(path))
     for real in (os.path.join(os.path.realpath(above), name), os.path.realpath(path)):
-        for own in all_folders():
+        for own in reversed(all_folders()):  # a share before its outer folder
             if is_within(real, own.folder):
                 return own, os.fsencode(real[len(own.folder) :].strip(os.sep).replace(os.sep, "/"))
     raise Failure(Code.CONFIG, f"{path} is in no synced folder: `dfs drive status` lists them")
+
+
+def below(path: str | None) -> list[tuple[Own, bytes]]:
+    """Like `containing`, followed by the accepted shares below that path; all without one."""
+    if not path:
+        return [(own, b"") for own in all_folders()]
+    own, inner = containing(path)
+    shares = own.shares() if inner in (b"", SHARED) else []
+    return [(own, inner), *((one, b"") for one in shares)]
 
 
 def meant(folder: str | None) -> list[Own]:

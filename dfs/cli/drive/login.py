@@ -18,10 +18,14 @@ from urllib.parse import urlencode
 
 import click
 import trio
+from msgspec.structs import replace
 
 from dfs.cli import output
+from dfs.cli.drive import folders
 from dfs.config import text_file
+from dfs.crypt import keyring
 from dfs.drive.real import settings
+from dfs.drive.real.settings import Own
 from dfs.errors import Code, Failure, ignoring
 from dfs.http import authorities
 from dfs.rest import RestClient
@@ -35,9 +39,17 @@ PATIENCE_S, POLL_S = 600.0, 1.0
 @click.option("--token", help="Use this token, and no browser; - reads it from standard input.")
 @click.option("--device", metavar="NAME", help="Its name in conflict copies (the host's).")
 @click.option("--ca", metavar="FILE", help="Store a private authority (that of SSL_CERT_FILE).")
-def login(url: str, token: str | None, device: str | None, ca: str | None = None) -> None:
+@click.option("--instead-of", metavar="URL", help="The old address, whose folders now use URL.")
+def login(
+    url: str,
+    token: str | None,
+    device: str | None,
+    ca: str | None = None,
+    instead_of: str | None = None,
+) -> None:
     """Log in at a web gateway. It is confirmed in a browser."""
-    url = (url if "://" in url else f"https://{url}").rstrip("/").removesuffix("/api/v1")
+    url = _address(url)
+    moving = [] if instead_of is None else _folders_at(_address(instead_of))
     device = (device or settings.read_machine().device).strip()
     if not (0 < len(device) <= 100 and device.isprintable()):
         raise click.BadParameter("use 1 to 100 printable characters", param_hint="--device")
@@ -51,6 +63,7 @@ def login(url: str, token: str | None, device: str | None, ca: str | None = None
     secret = token or "dfs_" + os.urandom(32).hex()
     with closing(RestClient(url, secret, 10.0, ca_file=ca or "")) as rest:
         me = trio.run(_me, rest) if token else trio.run(_confirmed, rest, secret, device)
+        trio.run(_require_same_folders, rest, moving)
     authority = _authority(ca) if rest.connector.has_tls else b""
     with settings.changing_machine() as machine:
         if authority:
@@ -61,6 +74,39 @@ def login(url: str, token: str | None, device: str | None, ca: str | None = None
     output.line(f"logged in at {url} as {me['name']}")
     if was_logged_in:
         output.remark("this replaces your earlier login there, for the synced folders too")
+    for own in moving:
+        own.write(replace(own.read(), url=url))
+        output.line(f"{own.folder} now uses {url}")
+    for unlocked in keyring.all_unlocked() if instead_of else ():
+        if unlocked.url == _address(instead_of or ""):
+            keyring.store(replace(unlocked, url=url))
+    for own in settings.synced_folders() if moving else ():
+        if own.read_if_possible() is None:
+            output.remark(f"{own.folder} cannot be read: repeat this command when it is back")
+
+
+def _address(text: str) -> str:
+    return (text if "://" in text else f"https://{text}").rstrip("/").removesuffix("/api/v1")
+
+
+def _folders_at(url: str) -> list[Own]:
+    urls = {own: known.url for own in folders.all_folders() if (known := own.read_if_possible())}
+    if url not in urls.values():
+        used = ", ".join(dict.fromkeys(urls.values())) or "none"
+        raise Failure(Code.CONFIG, f"no folder is synced with {url}; the addresses are: {used}")
+    return [own for own, its_url in urls.items() if its_url == url]
+
+
+async def _require_same_folders(rest: RestClient, moving: list[Own]) -> None:
+    """This catches a wrong address early. The stamps keep another cluster from deleting (D7)."""
+    for known in (own.read() for own in moving):
+        with ignoring(errno.ENOENT):
+            found = await rest.call("GET", f"/files/{known.top}")
+            if found["path"] == known.path.decode(errors="replace"):
+                return
+    if moving:
+        text = f"{rest.url} has none of the synced folders for you, so nothing is changed"
+        raise Failure(Code.CONFIG, f"{text}: for another cluster, `remove` and `add` them")
 
 
 def _authority(ca: str | None) -> bytes:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from dfs import windows
 from dfs.cli import output
+from dfs.crypt.marks import SCHEME
 from dfs.drive.names import is_conflict_copy_of
 from dfs.drive.real.settings import Own
 from dfs.drive.status import Phase, Status, Unsynced
@@ -46,6 +47,8 @@ def _state(status: Status) -> str:
 def lines(own: Own, status: Status, inner: bytes = b"", path: str | None = None) -> list[str]:
     """Return the status for people. With a `path` no file is left out."""
     found = [f"{os.path.join(own.folder, output.shown(inner)).rstrip(os.sep)}: {summary(status)}"]
+    if name := _encrypted_as(own):
+        found.append(f"  (end-to-end encrypted, as {SCHEME}{name})")
     for count, where in zip(status.held, ("here", "at the cluster"), strict=False):
         if count:
             found.append(f"  {output.counted(count, 'file')} would be removed {where}.")
@@ -60,6 +63,11 @@ def lines(own: Own, status: Status, inner: bytes = b"", path: str | None = None)
     with suppress(OSError, Failure):
         found += [] if inner else _left_out(own)
     return found
+
+
+def _encrypted_as(own: Own) -> str | None:
+    known = own.read_if_possible()
+    return known.encrypted if known and known.encrypted else None
 
 
 def _excluded(own: Own) -> list[bytes]:
@@ -100,6 +108,7 @@ def fields(own: Own, status: Status) -> dict[str, object]:
         "folder": own.folder,
         "url": url,
         "source": source,
+        "encrypted": _encrypted_as(own),
         "state": status.phase,
         "message": status.message,
         "unsynced": unsynced,
@@ -116,11 +125,11 @@ def narrowed(own: Own, status: Status, inner: bytes) -> Status:
     if not inner:
         return status
     near = [
-        one for one in status.unsynced if _is_below(one.path, inner) or _is_below(inner, one.path)
+        one for one in status.unsynced if is_below(one.path, inner) or is_below(inner, one.path)
     ]
     near += _by_rules(own, inner)
     conflicts = [
-        one for one in status.conflicts if _is_below(one, inner) or is_conflict_copy_of(one, inner)
+        one for one in status.conflicts if is_below(one, inner) or is_conflict_copy_of(one, inner)
     ]
     if status.phase == "syncing" and not status.is_exhaustive:
         return Status("syncing", unsynced=near, conflicts=conflicts)
@@ -132,8 +141,8 @@ def narrowed(own: Own, status: Status, inner: bytes) -> Status:
     return Status(phase if near else "synced", unsynced=near, conflicts=conflicts)
 
 
-def _is_below(path: bytes, folder: bytes) -> bool:
-    return (path + b"/").startswith(folder + b"/")
+def is_below(path: bytes, folder: bytes) -> bool:
+    return not folder or (path + b"/").startswith(folder + b"/")
 
 
 def _by_rules(own: Own, inner: bytes) -> list[Unsynced]:

@@ -12,16 +12,15 @@ import signal
 import sys
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 
 import click
 import trio
 from filelock import Timeout
-from msgspec.structs import replace
 
 from dfs.cli import output
 from dfs.cli.drive import folders, reports
 from dfs.cli.exits import Exit
+from dfs.drive import desktop
 from dfs.drive.real import process, settings
 from dfs.drive.real.machine import Limit
 from dfs.drive.real.settings import Order, Own
@@ -38,7 +37,8 @@ def _exit_for(statuses: Sequence[Status]) -> int:
 @click.command()
 @click.option("--once", is_flag=True, help="End when all is synced, or nothing more can be.")
 @click.option("--quiet", "-q", is_flag=True, help="Show no progress.")
-def run(once: bool, quiet: bool) -> None:
+@click.option("--no-notifications", is_flag=True, help="Show none on the desktop.")
+def run(once: bool, quiet: bool, no_notifications: bool = False) -> None:
     """Sync all folders of this machine."""
     logging.basicConfig(format="dfs: %(message)s")
     gc.freeze()  # imported objects stay for ever
@@ -47,7 +47,7 @@ def run(once: bool, quiet: bool) -> None:
     if not once:
         if not settings.read_machine().folders:
             output.remark("no folder is synced yet: `dfs drive add FOLDER` begins")
-        trio.run(_until_signal, show)
+        trio.run(_until_signal, show, desktop.has_bus() and not no_notifications)
         return
     statuses = []
     for own in folders.all_folders():
@@ -61,8 +61,13 @@ def run(once: bool, quiet: bool) -> None:
     raise click.exceptions.Exit(_exit_for(statuses))
 
 
-async def _until_signal(show: process.Show) -> None:
+async def _until_signal(show: process.Show, notifies: bool) -> None:
     async with trio.open_nursery() as nursery:
+        if notifies:
+            from dfs.drive.desktop.notifications import Notifier
+
+            show = notifier = Notifier(show)
+            nursery.start_soon(notifier.run)
         nursery.start_soon(process.run_all, show)
         if sys.platform == "win32":
             await trio.sleep_forever()
@@ -106,29 +111,15 @@ def _awaited(own: Own, show: process.Show, inner: bytes) -> Status | None:
 @click.option("--json", "as_json", is_flag=True, help="For programs.")
 def status(path: str | None, wait: bool, as_json: bool) -> None:
     """Show what is not synced, and why. With PATH only that, and all that is below it."""
-    found = [folders.containing(path)] if path else [(own, b"") for own in folders.all_folders()]
+    found = folders.below(path)
     show, results = reports.Progress(quiet=as_json, once=True), []
     for own, inner in found:
-        now = _sync(own, show, inner) if wait else _last(own)
+        now = _sync(own, show, inner) if wait else process.last_status(own)
         show.clear()
         results.append((own, reports.narrowed(own, now, inner), inner))
     texts = [text for own, now, inner in results for text in reports.lines(own, now, inner, path)]
     output.result([reports.fields(own, now) for own, now, _ in results], texts, as_json)
     raise click.exceptions.Exit(_exit_for([now for _, now, _ in results]) if wait else Exit.OK)
-
-
-def _last(own: Own) -> Status:
-    if not own.settings_path.exists():
-        return Status("stopped", process.GONE)
-    report = own.last_report()
-    last = Status("syncing") if report is None else report.status
-    if own.read().is_paused:
-        return replace(last, phase="paused", message="`dfs drive resume` goes on")
-    with suppress(OSError):
-        if own.is_running() or last.phase == "stopped":
-            return last
-    since = "" if report is None else f'; its last state was "{last.phase}"'
-    return replace(last, phase="stopped", message=f"`dfs drive run` is not running{since}")
 
 
 COMMANDS = run, status

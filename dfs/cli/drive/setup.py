@@ -16,9 +16,11 @@ from msgspec.structs import replace
 
 from dfs.cli import output, sizes
 from dfs.cli.drive import folders
+from dfs.crypt import keyring, marks
 from dfs.daemon.mountinfo import mount_table
+from dfs.drive import desktop
 from dfs.drive.real import autostart as starting
-from dfs.drive.real import settings
+from dfs.drive.real import encrypted, settings
 from dfs.drive.real.machine import Connection, Limit
 from dfs.drive.real.settings import FolderSettings, Machine, Own
 from dfs.errors import Code, Failure, quoted
@@ -38,7 +40,7 @@ def add(
     """Sync FOLDER with the cluster's PATH, by default your home.
 
     Both may have files already: equal ones are joined, and nothing is deleted. A PATH without a
-    leading slash is below your home.
+    leading slash is below your home. `crypt://NAME` is an encrypted folder that is unlocked.
     """
     if path is not None and share is not None:
         raise click.UsageError("Give a PATH or --share, not both")
@@ -48,15 +50,19 @@ def add(
     _check_place(own.folder)
     connection = Connection(machine.url, machine.tokens[machine.url], Limit(), Limit())
     with closing(connection.rest):
-        top, found = trio.run(_source, connection, path, share, create)
-    excluded = [_below(own.folder, one) for one in exclude]
-    wanted = FolderSettings(machine.url, top, found, excluded=excluded)
+        wanted = trio.run(_wanted, connection, path, share, create)
+    wanted.excluded = excluded = [path_below(own.folder, one) for one in exclude]
     with settings.changing_machine() as machine:
         if _is_new(own, machine, wanted):
             os.makedirs(own.folder, exist_ok=True)
             own.path.mkdir(0o700, exist_ok=True)
             _forget(own)
+            if any(own.shares_path.glob(f"*/.dfs/{own.mark_path.name}")):
+                if wanted.encrypted:
+                    raise Failure(Code.CONFIG, f"{own.folder} holds shares: choose another folder")
+                wanted.format = settings.WITH_SHARES
             own.write(wanted)
+        own.mark_path.unlink(missing_ok=True)  # it may have been an accepted share
         known, here = own.read(), os.fsencode(own.folder)
         if known.added_at in machine.folders and not Own(known.added_at).settings_path.exists():
             machine.folders.remove(known.added_at)  # it was moved
@@ -75,7 +81,7 @@ def _check_place(folder: str) -> None:
         raise Failure(Code.CONFIG, f"{folder} is on a dfs mount: choose a folder on a local disk")
 
 
-def _below(folder: str, path: str) -> bytes:
+def path_below(folder: str, path: str) -> bytes:
     """Return a path from the folder's top. It may have been given with the folder's own."""
     real = os.path.realpath(folders.spelled(path))
     is_from_top = os.path.lexists(os.path.join(folder, path)) and not os.path.isabs(path)
@@ -85,6 +91,26 @@ def _below(folder: str, path: str) -> bytes:
     if inner.partition("/")[0] in ("", ".", ".."):
         raise Failure(Code.CONFIG, f"--exclude {path}: name a path below {folder}")
     return os.fsencode(inner)
+
+
+async def _wanted(
+    connection: Connection, path: str | None, share: str | None, create: bool
+) -> FolderSettings:
+    rest = connection.rest
+    if path is not None and marks.is_meant(path):
+        name = path.removeprefix(marks.SCHEME).rstrip("/")
+        if "/" in name or ":" in name:
+            text = f"an encrypted folder is synced whole, as {marks.SCHEME}NAME"
+            raise Failure(Code.CONFIG, f"{text}; --exclude leaves parts out")
+        unlocked = keyring.get(name)
+        wanted = FolderSettings(rest.url, *await encrypted.top_of(rest, unlocked))
+        wanted.encrypt_with(unlocked)
+        return wanted
+    wanted = FolderSettings(rest.url, *await _source(connection, path, share, create))
+    if await encrypted.unlocked_as(rest, wanted.top) or await encrypted.is_marked(rest, wanted.top):
+        text = f"{wanted.source} is encrypted: `dfs crypt unlock` it, and add it as"
+        raise Failure(Code.CONFIG, f"{text} {marks.SCHEME}NAME")
+    return wanted
 
 
 async def _source(
@@ -130,10 +156,15 @@ def _is_new(own: Own, machine: Machine, wanted: FolderSettings) -> bool:
     if folders.is_within(os.path.realpath(settings.machine_path()), own.folder):
         text = f"{own.folder} contains {settings.machine_path()}, with your token"
         raise Failure(Code.CONFIG, f"{text}: choose a folder further down")
+    if own.folder == os.path.realpath(keyring.directory()):
+        raise Failure(Code.CONFIG, f"{own.folder} has the keys of encrypted folders")
+    if own.encrypted_path.exists() and not wanted.encrypted:
+        text = f"{own.folder} has the files of an encrypted folder: name that as {marks.SCHEME}NAME"
+        raise Failure(Code.CONFIG, f"{text}, or remove its .dfs to upload them unencrypted")
     if not own.settings_path.exists():
         return True
     known = own.read()
-    if (known.url, known.top) == (wanted.url, wanted.top):
+    if (known.url, known.top, known.encrypted) == (wanted.url, wanted.top, wanted.encrypted):
         return False
     text = f"{own.folder} is synced with {known.source} at {known.url}"
     raise Failure(Code.CONFIG, f"{text}: `dfs drive remove` it first")
@@ -152,20 +183,25 @@ def _forget(own: Own) -> None:
 @click.command()
 @click.argument("folder")
 def remove(folder: str) -> None:
-    """Stop syncing FOLDER. Its files stay, here and at the cluster."""
+    """Stop syncing FOLDER, or an accepted share. Its files stay, here and at the cluster."""
     own = Own(os.path.realpath(folders.spelled(folder)))
     if not own.settings_path.exists():
         (own,) = folders.meant(folder)
+    shares, was_share = own.shares(), own.outer() is not None
     with settings.changing_machine() as machine:
         machine.folders = [one for one in machine.folders if one != os.fsencode(own.folder)]
+    own.mark_path.unlink(missing_ok=True)
     try:
-        with suppress(FileNotFoundError), own.locked(30.0):
-            _forget(own)
+        for one in (*shares, own):
+            with suppress(FileNotFoundError), one.locked(30.0):
+                _forget(one)
     except Timeout:
         raise Failure(Code.ERRNO, f"{own.folder} is still being synced: try again") from None
     output.line(
         f"{own.folder} is no longer synced; its .dfs has only the trash, and may be removed"
     )
+    if was_share:
+        output.remark("move what you want to keep, such as unsynced work, to your own files")
 
 
 def _rate(_: click.Context, __: click.Parameter, text: str | None) -> int | None:
@@ -196,10 +232,16 @@ def limit(up: int | None, down: int | None, as_json: bool) -> None:
 
 @click.command()
 @click.option("--off", is_flag=True, help="Stop it, and do not start it any more.")
-def autostart(off: bool) -> None:
+@click.option("--tray", is_flag=True, help="From the next login on, show the tray icon too.")
+def autostart(off: bool, tray: bool = False) -> None:
     """Start `dfs drive run` now, and whenever you log in."""
-    entry = starting.entry()
+    entry, icon = starting.entry(), starting.tray_entry()
+    if tray and not off:
+        desktop.require_linux()
+        icon.path.parent.mkdir(parents=True, exist_ok=True)
+        icon.path.write_bytes(icon.data)
     if off:
+        icon.path.unlink(missing_ok=True)
         starting.run(entry.stop)
         entry.path.unlink(missing_ok=True)
         output.line("dfs drive no longer starts by itself")

@@ -26,7 +26,7 @@ def command(target: Target, paths: tuple[str, ...]) -> int:
     async def work(session: FileSession) -> int:
         return await cat(session, await all_in_cluster(session, paths))
 
-    return target.run_on_files(work)
+    return target.run_on_files(work, *paths)
 
 
 async def cat(session: FileSession, paths: list[bytes]) -> int:

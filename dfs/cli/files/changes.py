@@ -14,7 +14,7 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.paths import in_cluster, the_root
-from dfs.cli.target import FileSession, Target, WebSession, cluster_options
+from dfs.cli.target import CommandSession, FileSession, Target, cluster_options
 from dfs.errors import Code, Failure, ignoring, text_of
 from dfs.library.backend import Backend, Feed
 from dfs.library.records import Change
@@ -44,12 +44,12 @@ def command(target: Target, directory: str, since: str | None, follow: bool, off
     if off and (follow or since is not None):
         raise click.UsageError("--off reads no changes: leave out --since and --follow")
     if since is not None and not target.is_gateway:
-        from dfs.client.feed import Cursor
+        from dfs.client.feed import positions_in
 
-        Cursor.parse(since)  # before the cluster is asked
+        positions_in(since)  # before the cluster is asked
 
     async def work(session: FileSession) -> int:
-        if isinstance(session, WebSession):
+        if not isinstance(session, CommandSession):
             if off:
                 raise Failure(Code.CONFIG, "--off needs the cluster's key: give --config FILE")
         elif session.caller.uid:
@@ -57,13 +57,14 @@ def command(target: Target, directory: str, since: str | None, follow: bool, off
         elif off:
             from dfs.messages.feed import TurnFeedOff
 
-            await session.client.cluster_call(TurnFeedOff())
+            for shard in await session.client.clients():
+                await shard.cluster_call(TurnFeedOff())
             return Exit.OK
         feed = session.fs.feed(await in_cluster(session, directory), since)
         await print_feed(feed, output.line, session.env.clock if follow else None, session.fs)
         return Exit.OK
 
-    return target.run_on_files(work)
+    return target.run_on_files(work, directory)
 
 
 async def print_changes(

@@ -6,6 +6,7 @@ import click
 
 from dfs.cli.files.copy_options import CopyOptions, copy_options
 from dfs.cli.files.ends import ends_of
+from dfs.cli.files.plain_names import keep_out_plain
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
@@ -25,7 +26,9 @@ def command(
     A file or a new directory appears under its name once it is whole. An existing file is replaced
     and keeps owner, permissions and attributes; its other hard links keep the old contents.
     """
-    return target.run_on_files(lambda session: copy(session, sources, destination, options))
+    return target.run_on_files(
+        lambda session: copy(session, sources, destination, options), *sources, destination
+    )
 
 
 async def copy(
@@ -36,5 +39,7 @@ async def copy(
     with shown_progress(quiet=options.quiet) as progress:
         transfer = Transfer(ends.remote, ends.remote, ends.options, progress, outcome, ends.clone)
         paths = await all_in_cluster(session, sources, "source")
-        await transfer.copy_all(paths, await in_cluster(session, destination, "target"))
+        into = await in_cluster(session, destination, "target")
+        await keep_out_plain(session, paths, into)
+        await transfer.copy_all(paths, into)
     return outcome.exit_code()

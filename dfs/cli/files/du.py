@@ -79,7 +79,7 @@ def command(
         show(found, human, as_json)
         return outcome.exit_code()
 
-    return target.run_on_files(work)
+    return target.run_on_files(work, *paths)
 
 
 async def add_up(

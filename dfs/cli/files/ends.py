@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
 from dfs.cli.files.copy_options import CopyOptions
 from dfs.cli.files.local_side import LocalSide
-from dfs.cli.target import CommandSession, FileSession
+from dfs.cli.target import CommandSession, EncryptedSession, FileSession
 
 if TYPE_CHECKING:
     from dfs.cli.files.transfer import Clone
@@ -27,6 +27,11 @@ class Ends:
 
 def ends_of(session: FileSession, options: CopyOptions, *, takes_ciphertext: bool = True) -> Ends:
     """Return the ends for a session."""
+    if isinstance(session, EncryptedSession):
+        from dfs.cli.files.encrypted_side import EncryptedSide
+
+        ends = ends_of(session.plain, options, takes_ciphertext=False)
+        return replace(ends, remote=EncryptedSide(ends.remote, session.fs.paths))
     if isinstance(session, CommandSession):
         from dfs.library import cluster_side
 

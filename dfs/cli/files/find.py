@@ -42,7 +42,7 @@ def command(
 ) -> int:
     """List all paths at and below PATHS (/ by default), names sorted."""
     return target.run_on_files(
-        lambda session: find(session, paths or (the_root(),), pattern, kind, as_json)
+        lambda session: find(session, paths or (the_root(),), pattern, kind, as_json), *paths
     )
 
 

@@ -16,6 +16,7 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import shown_progress
 from dfs.cli.target import FileSession, Target, cluster_options
+from dfs.crypt import marks
 
 STANDARD = "-"
 
@@ -34,7 +35,11 @@ def command(
     An existing one is replaced and keeps owner, permissions and attributes; its other hard links
     keep the old contents. Another user's file is overwritten in place, once all has arrived.
     """
-    return target.run_on_files(lambda session: get(session, sources, destination, options))
+    if marks.is_meant(destination):
+        raise click.UsageError("DESTINATION is local: `dfs put` copies into an encrypted folder.")
+    return target.run_on_files(
+        lambda session: get(session, sources, destination, options), *sources
+    )
 
 
 async def get(

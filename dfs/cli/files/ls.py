@@ -48,7 +48,9 @@ def command(
 ) -> int:
     """List directories (/ by default) or show files, sorted by name."""
     options = Options(long=long or flags["as_json"], all=all_, **flags)
-    return target.run_on_files(lambda session: list_paths(session, paths or (the_root(),), options))
+    return target.run_on_files(
+        lambda session: list_paths(session, paths or (the_root(),), options), *paths
+    )
 
 
 async def list_paths(session: FileSession, paths: tuple[str, ...], options: Options) -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from dfs.cli.files.plain_names import keep_out_plain
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import FileSession, Target, cluster_options
@@ -28,7 +29,7 @@ def octal_mode(text: str) -> int:
 @click.option("-m", "--mode", type=octal_mode, help="Permissions in octal, whatever the umask.")
 def command(target: Target, paths: tuple[str, ...], parents: bool, mode: int | None) -> int:
     """Make directories."""
-    return target.run_on_files(lambda session: make_all(session, paths, parents, mode))
+    return target.run_on_files(lambda session: make_all(session, paths, parents, mode), *paths)
 
 
 async def make_all(
@@ -38,6 +39,7 @@ async def make_all(
     outcome = Outcome()
     for path in await all_in_cluster(session, paths, "any" if parents else "target"):
         with outcome.attempt():
+            await keep_out_plain(session, (), path)
             if parents:
                 await make_with_parents(session, path, mode)
             else:

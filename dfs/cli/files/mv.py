@@ -6,6 +6,7 @@ import errno
 
 import click
 
+from dfs.cli.files.plain_names import keep_out_plain
 from dfs.cli.files.transfer import must_not_replace
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
@@ -22,7 +23,9 @@ from dfs.namespace.paths import base_name, join
 @click.option("-n", "--no-replace", is_flag=True, help="Fail where the destination exists.")
 def command(target: Target, sources: tuple[str, ...], destination: str, no_replace: bool) -> int:
     """Move SOURCES to DESTINATION, or into it if it is a directory."""
-    return target.run_on_files(lambda session: move_all(session, sources, destination, no_replace))
+    return target.run_on_files(
+        lambda session: move_all(session, sources, destination, no_replace), *sources, destination
+    )
 
 
 async def move_all(
@@ -35,7 +38,9 @@ async def move_all(
     if len(sources) > 1 and not is_directory:
         raise os_failure(errno.ENOTDIR, quoted(into))
     made: set[bytes] = set()
-    for source in await all_in_cluster(session, sources, "source"):
+    paths = await all_in_cluster(session, sources, "source")
+    await keep_out_plain(session, paths, into)
+    for source in paths:
         path = join(into, base_name(source)) if is_directory else into
         with outcome.attempt():
             must_not_replace(path, made, source)

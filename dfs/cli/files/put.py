@@ -10,6 +10,7 @@ import click
 from dfs import windows
 from dfs.cli.files.copy_options import CopyOptions, copy_options
 from dfs.cli.files.ends import ends_of
+from dfs.cli.files.plain_names import keep_out_plain
 from dfs.cli.files.streams import STDIN, StreamSource
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
@@ -36,7 +37,9 @@ def command(
     """
     if STANDARD in sources and len(sources) > 1:
         raise click.UsageError("`-` stands for standard input and must be the only source.")
-    return target.run_on_files(lambda session: put(session, sources, destination, options))
+    return target.run_on_files(
+        lambda session: put(session, sources, destination, options), destination
+    )
 
 
 async def put(
@@ -45,6 +48,8 @@ async def put(
     """Copy the sources and return the exit code."""
     outcome, into = Outcome(), await in_cluster(session, destination, "target")
     ends = ends_of(session, options)
+    paths = [os.fsencode(one) for source in sources for one in windows.expanded(source)]
+    await keep_out_plain(session, paths, into)
     with shown_progress(quiet=options.quiet) as progress:
         transfer = Transfer(ends.local, ends.remote, ends.options, progress, outcome)
         if sources == (STANDARD,):
@@ -52,6 +57,5 @@ async def put(
             source = StreamSource(session.env, STDIN)
             await transfer.pour(source, into, stat.S_IMODE(0o666), like=None)
         else:
-            paths = [os.fsencode(one) for source in sources for one in windows.expanded(source)]
             await transfer.copy_all(paths, into)
     return outcome.exit_code()

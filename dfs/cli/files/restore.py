@@ -8,13 +8,14 @@ import os
 import sys
 import time
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
+from dfs.cli.files import synced_paths
 from dfs.cli.numbers import COUNT
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
@@ -103,13 +104,37 @@ def restore_command(target: Target, /, paths: tuple[str, ...], **given: Any) -> 
         raise click.UsageError("--since restores in place: leave out --id and --to.")
     if options.removed_only and options.since_ns is None:
         raise click.UsageError("--removed-only needs --since.")
+    if synced_paths.are_meant(target, *paths):
+        return _restore_synced(paths, options)
 
-    async def work(session: FileSession) -> int:
-        if isinstance(session, WebSession):
-            return await _restore_on_gateway(session, paths, options)
+    others = () if options.into is None else (options.into,)
+    return target.run_on_files(
+        lambda session: _restore_any(session, paths, options), *paths, *others
+    )
+
+
+async def _restore_any(session: FileSession, paths: tuple[str, ...], options: Options) -> int:
+    if isinstance(session, WebSession):
+        return await _restore_on_gateway(session, paths, options)
+    if isinstance(session, CommandSession):
         return await restore_paths(session, paths, options)
 
-    return target.run_on_files(work)
+    def stored(path: str) -> str:
+        return os.fsdecode(session.fs.paths.stored(os.fsencode(path)))
+
+    options = replace(options, into=options.into and stored(options.into))
+    with output.rewording(session.fs.paths.readable):
+        return await _restore_any(session.plain, tuple(map(stored, paths)), options)
+
+
+def _restore_synced(paths: tuple[str, ...], options: Options) -> int:
+    if options.since_ns is not None or options.into is not None:
+        raise Failure(Code.CONFIG, "a synced folder's paths take neither --since nor --to")
+    outcome, id = Outcome(), None if options.id is None else str(options.id)
+    for path in paths:
+        with outcome.attempt():
+            synced_paths.run("restore", path=path, id=id)
+    return outcome.exit_code()
 
 
 async def _restore_on_gateway(session: WebSession, paths: tuple[str, ...], options: Options) -> int:

@@ -29,7 +29,7 @@ def command(target: Target, paths: tuple[str, ...], recursive: bool, force: bool
     if recursive and not yes and not force and sys.stdin.isatty():
         names = ", ".join(printable(path) for path in paths)
         click.confirm(f"Remove {names} and everything below?", abort=True, err=True)
-    return target.run_on_files(lambda session: remove_all(session, paths, recursive, force))
+    return target.run_on_files(lambda session: remove_all(session, paths, recursive, force), *paths)
 
 
 async def remove_all(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import stat
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -13,6 +13,9 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.target import CommandSession, FileSession, Target, cluster_options
 from dfs.layout import CHUNK_BYTES
+
+if TYPE_CHECKING:
+    from dfs.client.classes import Names
 
 CHUNKS_COUNTED = 1024  # from the start of a file; `dfs info` shows all
 
@@ -24,13 +27,13 @@ CHUNKS_COUNTED = 1024  # from the start of a file; `dfs info` shows all
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
 def command(target: Target, paths: tuple[str, ...], follow: bool, as_json: bool) -> int:
     """Show everything about files."""
-    return target.run_on_files(lambda session: show(session, paths, follow, as_json))
+    return target.run_on_files(lambda session: show(session, paths, follow, as_json), *paths)
 
 
 async def show(session: FileSession, paths: tuple[str, ...], follow: bool, as_json: bool) -> int:
     """Print a block of lines for each path."""
     outcome, found = Outcome(), []
-    names = await _class_names(session)
+    names = _class_names(session)
     for path in await all_in_cluster(session, paths):
         with outcome.attempt():
             row = await _row(session, path, follow)
@@ -50,21 +53,23 @@ async def _row(session: FileSession, path: bytes, follow: bool) -> Row:
     return Row(path, attributes)
 
 
-async def _class_names(session: FileSession) -> dict[int, str]:
+def _class_names(session: FileSession) -> Names | None:
     """Return the names of the storage classes. There are none with a gateway or a credential."""
     if not isinstance(session, CommandSession) or session.client.rights is not None:
-        return {}
-    from dfs.client import classes
+        return None
+    from dfs.client.classes import Names
 
-    return await classes.names(session.client)
+    return Names(session.client)
 
 
-async def _storage(session: FileSession, row: Row, names: dict[int, str]) -> dict[str, Any]:
+async def _storage(session: FileSession, row: Row, names: Names | None) -> dict[str, Any]:
     """Return the class, and how many of a file's chunks are packed."""
     if not (names and isinstance(session, CommandSession)):
         return {}
     found = await session.client.attributes(row.attributes.inode)
-    made: dict[str, Any] = {"class": names.get(found.storage_class, str(found.storage_class))}
+    if (name := await names.of(found)) is None:
+        return {}
+    made: dict[str, Any] = {"class": name}
     if stat.S_ISREG(found.mode) and found.allocated_bytes:
         chunks = (await session.client.chunk_map(found.inode, 0, CHUNKS_COUNTED)).chunks
         made["counted_chunks"] = len(chunks)

@@ -4,24 +4,22 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
 
 import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.files.ls import user_name
+from dfs.cli.files import synced_paths
 from dfs.cli.files.restore import restore_all as restore_all
 from dfs.cli.files.restore import restore_command as restore_command
 from dfs.cli.files.restore import time_ns
+from dfs.cli.files.version_tables import as_dict as as_dict
+from dfs.cli.files.version_tables import as_row as as_row
+from dfs.cli.files.version_tables import as_table as as_table
+from dfs.cli.files.version_tables import show as show
 from dfs.cli.numbers import COUNT
 from dfs.cli.paths import in_cluster, the_root
 from dfs.cli.target import CommandSession, FileSession, Target, cluster_options
-from dfs.library.records import Version
-
-if TYPE_CHECKING:
-    from dfs.client.trash import LostPath
 
 
 @click.group("trash")
@@ -47,6 +45,14 @@ def list_command(
     target: Target, path: str, recursive: bool, as_json: bool, since_ns: int | None = None
 ) -> int:
     """List what a directory has lost. PATH may lead through removed directories."""
+    if synced_paths.are_meant(target, path):
+        from dfs.cli.drive import folders, history
+
+        here = os.path.realpath(folders.spelled(path))
+        found = [one for one in history.removed_below(path) if one.lost_ns >= (since_ns or 0)]
+        found = [one for one in found if recursive or os.path.dirname(one.path) == here]
+        show(found, as_json=as_json, nothing="nothing is in the trash of this directory")
+        return Exit.OK
 
     async def work(session: FileSession) -> int:
         lost = await session.fs.trash(await in_cluster(session, path), recursive=recursive)
@@ -54,7 +60,7 @@ def list_command(
         show(found, as_json=as_json, nothing="nothing is in the trash of this directory")
         return Exit.OK
 
-    return target.run_on_files(work)
+    return target.run_on_files(work, path)
 
 
 command.add_command(restore_command)
@@ -103,48 +109,3 @@ def keep_command(target: Target, directory: str, days: int | None, as_above: boo
         return Exit.OK
 
     return target.run(work)
-
-
-def show(found: Sequence[Version | LostPath], *, as_json: bool, nothing: str) -> None:
-    """Print lost names, or say that there are none."""
-    if as_json:
-        output.emit_json([as_dict(one) for one in found])
-        return
-    if not found:
-        output.remark(nothing)
-        return
-    output.lines(as_table([as_row(one) for one in found]))
-
-
-def as_table(rows: list[list[str]]) -> list[str]:
-    """Return the lines of a listing with these rows."""
-    titles = ["id", "lost", "how", "by", "size", "kept until", "path"]
-    return output.table([titles, *rows], right=frozenset({0, 4}))
-
-
-def as_row(one: Version | LostPath) -> list[str]:
-    """Return one version for `as_table`."""
-    one = _as_version(one)
-    is_directory = one.kind == "directory"
-    return [
-        output.shown(os.fsencode(str(one.id))),
-        output.timestamp(one.lost_ns),
-        one.how,
-        one.by or ("-" if one.uid is None else user_name(one.uid)),
-        "-" if is_directory else output.human_bytes(one.size_bytes),
-        "-" if one.ends_ns is None else output.timestamp(one.ends_ns),
-        output.shown(os.fsencode(one.path)) + "/" * is_directory,
-    ]
-
-
-def as_dict(one: Version | LostPath) -> dict[str, Any]:
-    """Everything about one version, for JSON. Only a gateway reports `by`."""
-    return {key: value for key, value in _as_version(one)._asdict().items() if key != "by" or value}
-
-
-def _as_version(one: Version | LostPath) -> Version:
-    if isinstance(one, Version):
-        return one
-    from dfs.library.cluster_history import version_of
-
-    return version_of(one.path, one)

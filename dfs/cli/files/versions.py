@@ -7,7 +7,7 @@ import os
 import click
 
 from dfs.cli.exits import Exit
-from dfs.cli.files import trash
+from dfs.cli.files import synced_paths, trash
 from dfs.cli.files.transfer import warn_of_set_id_bits
 from dfs.cli.numbers import COUNT
 from dfs.cli.paths import in_cluster
@@ -36,6 +36,9 @@ def command(target: Target, path: str, id: int | str | None, as_json: bool) -> i
     most programs do when they save. Snapshots also have what was overwritten in place. The present
     file goes to the trash when another version is brought back.
     """
+    if synced_paths.are_meant(target, path):
+        chosen = None if id is None else str(id)
+        return synced_paths.run("versions", path=path, id=chosen, as_json=as_json)
 
     async def work(session: FileSession) -> int:
         name = await in_cluster(session, path)
@@ -48,7 +51,7 @@ def command(target: Target, path: str, id: int | str | None, as_json: bool) -> i
             await session.fs.restore(name, id)
         return Exit.OK
 
-    return target.run_on_files(work)
+    return target.run_on_files(work, path)
 
 
 async def restore_frozen(session: CommandSession, path: bytes, snapshot: bytes) -> None:

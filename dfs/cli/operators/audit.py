@@ -14,6 +14,7 @@ from typing import Any
 import click
 from msgspec.structs import asdict, replace
 
+from dfs.admin import audit_settings
 from dfs.audit import reading
 from dfs.audit.records import ACTIONS, Record, path_text
 from dfs.cli import output
@@ -21,7 +22,8 @@ from dfs.cli.exits import Exit
 from dfs.cli.files.restore import time_ns
 from dfs.cli.operators.accounts import registry_of
 from dfs.cli.paths import in_cluster
-from dfs.cli.target import CommandSession, in_session
+from dfs.cli.target import CommandSession, SilentShards, in_session, shard_filter
+from dfs.client import Client
 from dfs.errors import os_failure, printable
 from dfs.gateway.accounts.accounts import Names
 from dfs.gateway.common.ancestors import AncestryFinder
@@ -60,6 +62,7 @@ async def _person(session: CommandSession, name: str) -> Callable[[int, int], bo
 
 
 @command.command("show")
+@shard_filter
 @in_session
 @click.option("--user", metavar="NAME", help="Only what this person has done; also a uid.")
 @click.option("--path", help="Only at or below this path.")
@@ -76,7 +79,7 @@ async def _person(session: CommandSession, name: str) -> Callable[[int, int], bo
 @click.option("--follow", is_flag=True, help="Go on with new records, until Ctrl-C.")
 @click.option("--json", "as_json", is_flag=True, help="A line of JSON for each record.")
 @click.option("--csv", "as_csv", is_flag=True, help="For a spreadsheet.")
-async def show_command(session: CommandSession, /, **given: Any) -> None:
+async def show_command(session: CommandSession, /, **given: Any) -> int:
     """Print records, the oldest first."""
     if not (await _status(session)).settings.is_on:
         output.remark("the audit trail is off: `dfs audit on` begins it")
@@ -92,9 +95,15 @@ async def show_command(session: CommandSession, /, **given: Any) -> None:
     )
     names = Names(registry_of(session).accounts)
     output.lines([reading.CSV_HEAD] * given["as_csv"])
-    async for page in reading.oldest_first(session.client, question, follows=given["follow"]):
+    silent = SilentShards(session)
+    how = {
+        "follows": given["follow"],
+        "on_failure": silent.add if session.client.shards[1:] else None,
+    }
+    async for page in reading.oldest_first(session.client, question, **how):
         show = reading.as_csv if given["as_csv"] else _as_json if given["as_json"] else _as_text
         output.lines([show(one, await names.of(one.uid, one.time_ns)) for one in page])
+    return silent.exit_code()
 
 
 def _as_json(one: Record, user: str) -> str:
@@ -130,9 +139,9 @@ async def on_command(
     kept = old.folders if old.is_on and (folders or is_only_option) else ()
     reads = old.reads if reads is None else reads
     new = AuditSettings(True, tuple(dict.fromkeys((*kept, *folders))), reads, keep or old.keep_days)
-    status = await session.client.cluster_call(new, may_last=True)
+    await audit_settings.change(session.client, new)
     await session.env.clock.sleep(HEARD_S)
-    await _print(session, status, as_json=False)
+    await _print(session, await _status(session), as_json=False)
 
 
 @command.command("off")
@@ -140,10 +149,11 @@ async def on_command(
 async def off_command(session: CommandSession) -> None:
     """Record nothing more. The records stay for their time."""
     settings = (await _status(session)).settings
-    await session.client.cluster_call(replace(settings, is_on=False, folders=()))
+    await audit_settings.change(session.client, replace(settings, is_on=False, folders=()))
 
 
 @command.command("status")
+@shard_filter
 @in_session
 @_json_option
 async def status_command(session: CommandSession, as_json: bool) -> None:
@@ -152,7 +162,7 @@ async def status_command(session: CommandSession, as_json: bool) -> None:
 
 
 async def _print(session: CommandSession, status: AuditStatus, *, as_json: bool) -> None:
-    settings, finder = status.settings, AncestryFinder(session.client)
+    client, settings, finder = session.client, status.settings, AncestryFinder(session.client)
     paths = list(filter(None, [os.fsdecode(await finder.path_of(one)) for one in settings.folders]))
     where = (
         printable(", ".join(paths)) or "removed directories" if settings.folders else "all files"
@@ -161,16 +171,34 @@ async def _print(session: CommandSession, status: AuditStatus, *, as_json: bool)
     lines = [
         f"the audit trail records {what} of {where}" if settings.is_on else "the audit trail is off"
     ]
-    count = output.counted(status.last - status.expired, "record")
+    others = {one.shard: await reading.status_of(one) for one in (await client.clients())[1:]}
+    lines += await _about_shards(client, settings, others)
+    each = status, *others.values()
+    records = sum(one.last - one.expired for one in each)
+    problem = next((one.problem for one in each if one.problem), "")
+    count = output.counted(records, "record")
     lines += [f"it has {count}, and keeps them for {settings.keep_days} days"] * bool(status.trail)
-    lines += [f"records cannot be moved into files: {status.problem}"] * bool(status.problem)
-    figures = {"records": status.last - status.expired, "waiting": status.last - status.moved}
+    lines += [f"records cannot be moved into files: {problem}"] * bool(problem)
+    figures = {"records": records, "waiting": sum(one.last - one.moved for one in each)}
     output.result(
-        asdict(settings) | figures | {"folders": paths, "problem": status.problem}, lines, as_json
+        asdict(settings) | figures | {"folders": paths, "problem": problem}, lines, as_json
     )
 
 
+async def _about_shards(
+    client: Client, settings: AuditSettings, others: dict[int, AuditStatus]
+) -> list[str]:
+    lines = list[str]()
+    if others and settings.folders and await audit_settings.is_for_all_volumes(client, settings):
+        lines.append("other shards record all their files, since such a directory can get volumes")
+    for shard, own in others.items():
+        if own.settings != await audit_settings.wanted_in(client, settings, shard):
+            lines.append(f"shard {shard} has other settings: run `dfs shard sync`")
+    return lines
+
+
 @command.command("verify")
+@shard_filter
 @in_session
 @click.option("--hash", "known", help="One that it has printed before: it must still be there.")
 @_json_option
@@ -187,5 +215,8 @@ async def verify_command(session: CommandSession, known: str | None, as_json: bo
     summary = f"{output.counted(verdict.records, 'record')} in {files}"
     lines = [*verdict.problems, f"{summary}; the last hash is {verdict.last or 'none yet'}"]
     value = {"records": verdict.records, "problems": verdict.problems, "hash": verdict.last}
+    if others := list(verdict.lasts.items())[1:]:
+        lines += (f"that of shard {shard} is {last or 'none yet'}" for shard, last in others)
+        value["hashes"] = verdict.lasts
     output.result(value, lines, as_json)
     return Exit.FAILURE if verdict.problems else Exit.OK

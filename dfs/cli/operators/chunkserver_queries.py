@@ -18,7 +18,7 @@ from dfs.client.masters.direct_queries import (
     converse,
     endpoint_of,
 )
-from dfs.errors import Code, Failure
+from dfs.errors import INSUFFICIENT, Code, Failure
 from dfs.messages.cluster import ServerStatus
 from dfs.rpc import Connection
 from dfs.runtime import Env
@@ -50,6 +50,7 @@ async def ask_servers(
         raise Failure(Code.CONFIG, f"the cluster knows no chunkserver {server}")
     endpoint = endpoint_of(env, settings)
     replies: dict[int, ServerReply[T]] = {}
+    refusals: list[Failure] = []
 
     async def one(asked: ServerStatus) -> None:
         answer, problem = None, "no answer in time"
@@ -58,9 +59,13 @@ async def ask_servers(
                 answer, problem = await converse(endpoint, asked.address, ask, is_master=False), ""
         except Failure as failure:
             problem = failure.message
+            if failure.detail == INSUFFICIENT:
+                refusals.append(failure)
         replies[asked.id] = ServerReply(asked.id, asked.address, answer, problem)
 
     async with trio.open_nursery() as nursery:
         for each in servers:
             nursery.start_soon(one, each)
+    if refusals:  # no fault of a server, and the same at all of them
+        raise refusals[0]
     return [replies[each.id] for each in servers]

@@ -1,6 +1,6 @@
 """Makes the key file of a storage class, as `chunkserver.packs.storage` reads it.
 
-An existing file is never replaced, since packs may need it. A new one is durable, and private to
+An existing key is never replaced, since packs may need it. A new one is durable, and private to
 the user as whom the chunkserver runs.
 """
 
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import pwd
+import stat
 from contextlib import suppress
 
 from dfs.errors import Code, Failure
@@ -18,24 +19,51 @@ KEY_BYTES = 32
 SERVERS_USER = "dfs"  # of the Debian package
 
 
-def make(name: str, directory: str | None, cluster_key: str) -> str:
-    """Return the new file's path. Without a `directory` it is in `keys` beside `cluster_key`."""
+def path_of(name: str, directory: str | None, cluster_key: str) -> str:
+    """Without a `directory` the file is in `keys` beside `cluster_key`."""
     if not NAME.fullmatch(name):
         raise Failure(Code.CONFIG, f"{name[:80]!r} cannot be the name of a key: {NAME_RULE}")
     directory = os.path.abspath(directory or os.path.join(os.path.dirname(cluster_key), "keys"))
-    path = os.path.join(directory, f"{name}.key")
+    return os.path.join(directory, f"{name}.key")
+
+
+def make(name: str, directory: str | None, cluster_key: str, text: str = "") -> str:
+    """Return the new file's path. It has `text`, or else a random key."""
+    path = path_of(name, directory, cluster_key)
+    directory = os.path.dirname(path)
     try:
         owner = _owner(cluster_key or (directory if os.path.isdir(directory) else "/"))
         with suppress(FileExistsError):
             os.mkdir(directory, 0o700)
             os.chown(directory, *owner)
-        _write(path, RealEnv("cli").random.token(KEY_BYTES).hex() + "\n", owner)
+        _write(path, text or RealEnv("cli").random.token(KEY_BYTES).hex() + "\n", owner)
     except FileExistsError:
         raise Failure(Code.CONFIG, f"{path} exists already: use it, or another name") from None
     except OSError as error:
-        text = f"{path}: {error.strerror}: try it with sudo, or give another --dir"
-        raise Failure(Code.CONFIG, text) from None
+        raise _refusal(path, error) from None
     return path
+
+
+def rewrite(path: str, text: str) -> None:
+    """Replace a file by another form of the same key, with the same owner and permissions."""
+    real = os.path.realpath(path)  # replacing a link would leave the old form behind
+    temporary = f"{real}.{RealEnv('cli').random.token(4).hex()}.new"
+    try:
+        old = os.stat(real)
+        _write(temporary, text, (old.st_uid, old.st_gid))
+        os.chmod(temporary, stat.S_IMODE(old.st_mode))
+        os.replace(temporary, real)
+        _sync(os.path.dirname(real))
+    except OSError as error:
+        raise _refusal(path, error) from None
+    finally:
+        with suppress(OSError):
+            os.unlink(temporary)
+
+
+def _refusal(path: str, error: OSError) -> Failure:
+    text = f"{path}: {error.strerror}: try it with sudo, or give another --dir"
+    return Failure(Code.CONFIG, text)
 
 
 def _owner(like: str) -> tuple[int, int]:

@@ -20,12 +20,14 @@ from dfs.cli import output
 from dfs.cli.operators import class_versions
 from dfs.cli.outcome import Outcome
 from dfs.cli.target import CommandSession
-from dfs.client import classes
+from dfs.client import Client, classes
+from dfs.client.shards import places
 from dfs.client.tree import Tree, join, naming
 from dfs.errors import Code, Failure, ignoring, quoted
 from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages.classes import INODES_MAX, Classes, Remaining, Unapplied
 from dfs.messages.common import ROOT, Attributes
+from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of
 
 SET_AT_ONCE = 64  # files
@@ -39,13 +41,18 @@ Found = tuple[bytes, Attributes]
 
 
 async def _walk(tree: Tree, top: Found, outcome: Outcome) -> AsyncIterator[Found]:
-    """Yield everything at and below `top`. A directory is listed after it was yielded."""
+    """Yield everything at and below `top`. A directory is listed after it was yielded.
+
+    Volumes of other shards are left out: see `_parts`.
+    """
     yield top
     waiting = [top] if stat.S_ISDIR(top[1].mode) else []
     while waiting:
         path, directory = waiting.pop()
         try:
             async for entry in tree.entries(directory, path):
+                if shard_of(entry.attributes.inode) != shard_of(directory.inode):
+                    continue
                 found = join(path, entry.name), entry.attributes
                 yield found
                 if stat.S_ISDIR(entry.attributes.mode):
@@ -53,6 +60,20 @@ async def _walk(tree: Tree, top: Found, outcome: Outcome) -> AsyncIterator[Found
         except Failure as failure:
             if failure.errno != errno.ENOENT:  # otherwise it was removed meanwhile
                 outcome.fail(failure)
+
+
+async def _parts(session: CommandSession, top: Found, outcome: Outcome) -> dict[int, list[Found]]:
+    """Return the top of a tree and the volumes of other shards in it, by shard."""
+    parts = {shard_of(top[1].inode): [top]}
+    below = await places.junctions_below(session.client, top[1].inode)
+    paths = (await places.Places.of(session.client)).paths if below else {}
+    for path in filter(None, (paths.get(junction.root) for junction in below)):
+        try:
+            root = await session.tree.find(path)
+            parts.setdefault(shard_of(root.inode), []).append((path, root))
+        except Failure as failure:
+            outcome.fail(failure)
+    return parts
 
 
 async def _old_versions(
@@ -68,20 +89,20 @@ async def _old_versions(
 async def set_class(
     session: CommandSession, path: bytes, number: int, outcome: Outcome, *, recursive: bool
 ) -> None:
-    """Give the class to one path. Failures go to `outcome`."""
+    """Give one path the class that has this number in shard 0. Failures go to `outcome`."""
+    client, encrypted = session.client, 0
     try:
         top = await session.tree.find(path)
+        parts = {shard_of(top.inode): [(path, top)]}
+        if recursive:
+            parts = await _parts(session, (path, top), outcome)
+        numbers = {shard: await _number_in(client, number, shard) for shard in parts}
     except Failure as failure:
         outcome.fail(failure)
         return
-    batch, encrypted = [] if recursive else [(path, top)], 0
-    if recursive:
-        async for found in _walk(session.tree, (path, top), outcome):
-            batch.append(found)
-            if len(batch) == SET_AT_ONCE or stat.S_ISDIR(found[1].mode):
-                encrypted += await _set_all(session, batch, number, outcome)
-                batch = []
-    encrypted += await _set_all(session, batch, number, outcome)
+    for shard, tops in parts.items():
+        set_some = _set_trees if recursive else _set_all
+        encrypted += await set_some(session, tops, numbers[shard], outcome)
     if recursive or stat.S_ISREG(top.mode):
         async for found in _old_versions(session, path, outcome):
             if key_of(found[1].storage_class) != key_of(number):  # else S3's own choice stays
@@ -89,6 +110,27 @@ async def set_class(
     if encrypted and not key_of(number):
         text = f"the class of {output.counted(encrypted, 'path')} had a key, and this one has none"
         output.remark(f"warning: {text}: that data will be stored unencrypted")
+
+
+async def _number_in(client: Client, number: int, shard: int) -> int:
+    if client is client.first_client or not shard:
+        return number
+    name = (await classes.names(client.first_client))[number]
+    return await classes.number_of(await client.client_in(shard), name)
+
+
+async def _set_trees(
+    session: CommandSession, tops: list[Found], number: int, outcome: Outcome
+) -> int:
+    """Like `_set_all`, with all that is below them."""
+    batch, encrypted = [], 0
+    for top in tops:
+        async for found in _walk(session.tree, top, outcome):
+            batch.append(found)
+            if len(batch) == SET_AT_ONCE or stat.S_ISDIR(found[1].mode):
+                encrypted += await _set_all(session, batch, number, outcome)
+                batch = []
+    return encrypted + await _set_all(session, batch, number, outcome)
 
 
 async def _set_all(
@@ -117,27 +159,39 @@ async def _set_all(
 async def apply(session: CommandSession, path: bytes, outcome: Outcome) -> set[int] | None:
     """Bring a tree into the form of its classes. Returns their numbers; None for the root.
 
-    Each file whose data stays in another class is a failure in `outcome`.
+    The numbers are those of shard 0. Each file whose data stays in another class is a failure in
+    `outcome`.
     """
-    client, top = session.client, await session.tree.find(path)
-    # These signals take effect afterwards, when the snapshot is removed again.
-    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        await classes.freeze(client)
-    applying = _Applying(session, await classes.listed(client), outcome)
-    if top.inode == client.root_inode:
-        await applying.to_everything((path, top))
-    else:
-        await applying.to_files(_walk(session.tree, (path, top), outcome))
-        await applying.to_files(_old_versions(session, path, outcome))
-    await applying.warn_of_other_keys()
-    return None if top.inode == client.root_inode else applying.numbers
+    top, names = await session.tree.find(path), set[str]()
+    is_root = top.inode == session.client.root_inode
+    parts = await _parts(session, (path, top), outcome)
+    for shard in session.client.shards if is_root else parts:
+        client = await session.client.client_in(shard)
+        # These signals take effect afterwards, when the snapshot is removed again.
+        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            await classes.freeze(client)
+        known = await classes.listed(client)
+        applying = _Applying(session, client, known, outcome)
+        if is_root:
+            await applying.to_everything(parts.get(shard, []))
+        else:
+            for one in parts[shard]:
+                await applying.to_files(_walk(session.tree, one, outcome))
+            if not shard:
+                await applying.to_files(_old_versions(session, path, outcome))
+        await applying.warn_of_other_keys()
+        names.update(name_of(known.classes, number).lower() for number in sorted(applying.numbers))
+    everywhere = await classes.names(session.client)
+    return None if is_root else {n for n, name in everywhere.items() if name.lower() in names}
 
 
 class _Applying:
-    """One `apply`, and what it has to say about data that it could not change."""
+    """One `apply` in one shard, and what it has to say about data that it could not change."""
 
-    def __init__(self, session: CommandSession, known: Classes, outcome: Outcome) -> None:
-        self._session = session
+    def __init__(
+        self, session: CommandSession, client: Client, known: Classes, outcome: Outcome
+    ) -> None:
+        self._session, self._client = session, client
         self._known = known
         self._outcome = outcome
         self._files = 0
@@ -145,15 +199,15 @@ class _Applying:
         self._historic: tuple[int, ...] = ()
         self.numbers: set[int] = set()  # the classes of the files
 
-    async def to_everything(self, root: Found) -> None:
+    async def to_everything(self, tops: list[Found]) -> None:
         with progress("applying", "chunk") as show:
-            left = await classes.apply(self._session.client, None, show)
+            left = await classes.apply(self._client, None, show)
         self._outcome.succeed()
         self._small = None
         self.numbers.update(one.number for one in self._known.classes)
         reasons = self._reasons(left)
-        if reasons:
-            async for path, found in _walk(self._session.tree, root, self._outcome):
+        for top in tops if reasons else ():
+            async for path, found in _walk(self._session.tree, top, self._outcome):
                 if found.inode in reasons:
                     self._fail(quoted(path), reasons.pop(found.inode))
         for inode, reason in reasons.items():
@@ -179,7 +233,7 @@ class _Applying:
         first = self._files + 1
         self._files += len(paths)
         with progress(f"files {first} to {self._files}", "chunk") as show:
-            left = await classes.apply(self._session.client, list(paths), show)
+            left = await classes.apply(self._client, list(paths), show)
         reasons = self._reasons(left)
         for inode, path in paths.items():
             if inode in reasons:
@@ -205,7 +259,7 @@ class _Applying:
         if self._small != 0:
             files = "files" if self._small is None else output.counted(self._small, "file")
             output.remark(f"note: not encrypted: {files} of up to 16 KiB, which the masters store")
-        known = await classes.listed(self._session.client, counts=True)
+        known = await classes.listed(self._client, counts=True)
         for one, use in zip(known.classes, known.uses, strict=True):
             if keys == {key_of(one.number)}:
                 continue

@@ -9,9 +9,11 @@ import errno
 import os
 import re
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar
 
 import click
+import trio
 from msgspec.structs import asdict, replace
 
 from dfs.admin import storage_classes
@@ -19,13 +21,16 @@ from dfs.admin.storage_classes import named
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.operators import class_keys, class_trees
+from dfs.cli.operators.kms_options import ServiceChoice, service_options
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
-from dfs.cli.target import CommandSession, Target, cluster_options, in_session
-from dfs.client import classes
+from dfs.cli.target import CommandSession, Target, cluster_options, in_session, shard_filter
+from dfs.client import Client, classes
+from dfs.client.shards.clients import naming_shard
 from dfs.config import units
 from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, SECONDS_MAX, STANDARD_AFTER_S, Classes, StorageClass
+from dfs.runtime.real import RealEnv
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -110,16 +115,16 @@ def _definition(function: F) -> F:
 
 @command.command("create")
 @in_session
+@shard_filter
 @_definition
 async def create_command(session: CommandSession, /, name: str, force: bool, **given: Any) -> None:
     """Make a class. Only root may. `dfs class set` gives it to files."""
-    known = await classes.available(session.client)
-    one = _with(StorageClass(0, name, STANDARD_AFTER_S), given, known)
-    await _define(session, one, known, creates=True, force=force)
+    await _define(session, name, given, creates=True, force=force)
 
 
 @command.command("change")
 @in_session
+@shard_filter
 @_definition
 async def change_command(session: CommandSession, /, name: str, force: bool, **given: Any) -> None:
     """Change the given settings of a class. An empty --tier or --bucket removes it.
@@ -128,9 +133,7 @@ async def change_command(session: CommandSession, /, name: str, force: bool, **g
     """
     if all(value is None for value in given.values()):
         raise click.UsageError("Say what to change, such as --after 7d or --code 6+3.")
-    known = await classes.available(session.client)
-    one = _with(named(known.classes, name), given, known)
-    await _define(session, one, known, creates=False, force=force)
+    await _define(session, name, given, creates=False, force=force)
 
 
 def _with(one: StorageClass, given: dict[str, Any], known: Classes) -> StorageClass:
@@ -148,9 +151,15 @@ def _with(one: StorageClass, given: dict[str, Any], known: Classes) -> StorageCl
 
 
 async def _define(
-    session: CommandSession, one: StorageClass, known: Classes, *, creates: bool, force: bool
+    session: CommandSession, name: str, given: dict[str, Any], *, creates: bool, force: bool
 ) -> None:
-    made = await classes.define(session.client, one, session.caller, creates=creates, force=force)
+    """Shard 0 is the last, so that its files get no class that another shard has refused."""
+    for shard in reversed(await session.client.clients()):
+        with naming_shard(shard):
+            known = await classes.available(shard)
+            old = StorageClass(0, name, STANDARD_AFTER_S) if creates else named(known.classes, name)
+            one = _with(old, given, known)
+            made = await classes.define(shard, one, session.caller, creates=creates, force=force)
     for warning in made.warnings:
         output.remark(f"warning: {warning}")
     output.line(f"class {one.name} {storage_classes.in_words(made.storage_class, known.classes)}")
@@ -169,17 +178,53 @@ def _warn_of_obstacles(known: Classes, one: StorageClass) -> None:
 @cluster_options
 @click.argument("name")
 @click.option("--dir", "directory", metavar="DIR", help="Instead of `keys` beside the key file.")
-def key_command(target: Target, name: str, directory: str | None) -> int:
+@click.option("--kms", "transit_key", metavar="TRANSIT_KEY", help="Wrap a new or existing key.")
+@click.option("--unwrap", is_flag=True, help="Store a wrapped key in plain again.")
+@service_options
+def key_command(
+    target: Target,
+    name: str,
+    directory: str | None,
+    transit_key: str | None,
+    unwrap: bool,
+    service: ServiceChoice,
+) -> int:
     """Make the file NAME.key on this machine, for `create --key NAME`, and print its path.
 
     Every chunkserver needs a copy in its `keys_dir`. Without the key, packed files are lost.
+
+    With --kms the file is of no use without the key management service. Repeat the command after
+    the transit key was rotated: that rewraps the same key.
     """
-    cluster_key = "" if directory else target.settings().key_file
-    path = class_keys.make(name, directory, cluster_key)
+    if transit_key is not None and unwrap:
+        raise click.UsageError("Give either --kms or --unwrap.")
+    if transit_key is not None or unwrap:
+        path = _change_wrapping(target, name, directory, transit_key, service)
+    elif any(service):
+        raise click.UsageError("--kms-file and --token-file need --kms or --unwrap.")
+    else:
+        path = class_keys.make(name, directory, "" if directory else target.settings().key_file)
     output.line(path)
     output.remark("copy it into `keys_dir` of every chunkserver, readable for the server's user")
     output.remark("keep a backup outside the cluster: without this file, packed data is lost")
     return Exit.OK
+
+
+def _change_wrapping(
+    target: Target,
+    name: str,
+    directory: str | None,
+    transit_key: str | None,
+    service: ServiceChoice,
+) -> str:
+    """Wrap the key, or unwrap it if `transit_key` is None. Returns the file's path."""
+    from dfs.cli.operators.class_key_wrapping import KeyFile  # only this needs an HTTP client
+
+    needs_no_cluster = directory and service.kms_file and not target.config_path
+    settings = None if needs_no_cluster else target.settings()
+    file = KeyFile(RealEnv("cli"), name, directory, settings, service)
+    trio.run(file.unwrap if transit_key is None else partial(file.wrap, transit_key))
+    return file.path
 
 
 # -- listing
@@ -187,6 +232,7 @@ def key_command(target: Target, name: str, directory: str | None) -> int:
 
 @command.command("list")
 @in_session
+@shard_filter
 @click.argument("paths", metavar="[PATH]...", nargs=-1)
 @json_option
 async def list_command(session: CommandSession, paths: tuple[str, ...], as_json: bool) -> int:
@@ -196,9 +242,9 @@ async def list_command(session: CommandSession, paths: tuple[str, ...], as_json:
     what the packs take of disks or buckets. dead: the part of that which `compact` would free. Data
     in snapshots and in the trash counts too; files of up to 16 KiB do not.
     """
-    known = await classes.available(session.client, counts=not paths)
     if paths:
-        return await _list_paths(session, paths, known, as_json)
+        return await _list_paths(session, paths, as_json)
+    known = await classes.summed(session.client)
     found = {"classes": _as_dicts(known), "has_schedule": known.has_schedule}
     output.result(found, storage_classes.class_table(known), as_json)
     for one, use in zip(known.classes, known.uses, strict=True):
@@ -209,13 +255,13 @@ async def list_command(session: CommandSession, paths: tuple[str, ...], as_json:
     return Exit.OK
 
 
-async def _list_paths(
-    session: CommandSession, paths: tuple[str, ...], known: Classes, as_json: bool
-) -> int:
+async def _list_paths(session: CommandSession, paths: tuple[str, ...], as_json: bool) -> int:
+    known = await classes.available(session.client)
     outcome, found = Outcome(), list[tuple[bytes, str]]()
     for path in await all_in_cluster(session, paths):
         with outcome.attempt():
-            number = (await session.tree.find(path)).storage_class
+            inode = await session.tree.find(path)
+            number = await classes.number_in(session.client, inode, session.client.shards[0])
             found.append((path, storage_classes.name_of(known.classes, number)))
     rows = [[name, output.shown(path)] for path, name in found]
     dicts = [{"path": os.fsdecode(path), "class": name} for path, name in found]
@@ -280,7 +326,7 @@ async def apply_command(session: CommandSession, path: str) -> int:
     await classes.available(session.client)
     top, outcome = await in_cluster(session, path, "setting"), Outcome()
     numbers = await class_trees.apply(session, top, outcome)
-    known, said = await classes.available(session.client, counts=True), False
+    known, said = await classes.summed(session.client), False
     for one, use in zip(known.classes, known.uses, strict=True):
         if (numbers is None or one.number in numbers) and (use.plain_bytes or use.waiting_bytes):
             output.line(storage_classes.saving(one, use))
@@ -292,6 +338,7 @@ async def apply_command(session: CommandSession, path: str) -> int:
 
 @command.command("compact")
 @in_session
+@shard_filter
 @click.argument("name", metavar="[CLASS]", required=False)
 async def compact_command(session: CommandSession, name: str | None) -> None:
     """Rewrite all packs that have dead data or an outdated code, and wait.
@@ -300,16 +347,22 @@ async def compact_command(session: CommandSession, name: str | None) -> None:
     packs are rewritten when over 5 % of a class is dead. It also waits for the deletions in outside
     buckets, and says what still keeps removed data.
     """
-    known = await classes.available(session.client, counts=True)
+    for shard in await session.client.clients():
+        with naming_shard(shard):
+            await _compact(shard, name, f"shard {shard.shard}: " * (len(session.client.shards) > 1))
+
+
+async def _compact(client: Client, name: str | None, label: str) -> None:
+    known = await classes.available(client, counts=True)
     chosen = known.classes if name is None else (named(known.classes, name),)
     numbers = [one.number for one in chosen]
     with class_trees.progress("compacting", "pack") as show:
-        left = await classes.compact(session.client, numbers, show)
+        left = await classes.compact(client, numbers, show)
     if left.problem:
         raise Failure(Code.ERRNO, left.problem, errno=errno.EBUSY)
-    found = known, await classes.available(session.client, counts=True)
+    found = known, await classes.available(client, counts=True)
     before, after = (sum(u.stored_bytes for u in k.uses if u.number in numbers) for k in found)
     sizes = output.human_bytes(after), output.human_bytes(before)
-    output.line(f"packs take {sizes[0]}, and took {sizes[1]} before; {HELD}")
+    output.line(f"{label}packs take {sizes[0]}, and took {sizes[1]} before; {HELD}")
     for keeper in left.keepers:
         output.line(keeper)

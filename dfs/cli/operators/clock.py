@@ -6,7 +6,7 @@ import click
 
 from dfs.admin.overview import ask, look
 from dfs.cli import output
-from dfs.cli.target import CommandSession, in_session
+from dfs.cli.target import CommandSession, in_shard
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import ResetTime
 
@@ -19,7 +19,7 @@ def command() -> None:
 
 
 @command.command("reset")
-@in_session
+@in_shard
 @click.option("--force", is_flag=True, help="Even if this machine's clock differs from theirs.")
 async def reset_command(session: CommandSession, force: bool) -> None:
     """Set the cluster's time back to the masters' clocks. Correct these first.

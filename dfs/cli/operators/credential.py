@@ -17,11 +17,21 @@ from msgspec.structs import replace
 
 from dfs.admin import credentials, volumes
 from dfs.admin.formatting import table
+from dfs.admin.junctions import InShard
 from dfs.admin.overview import ask
 from dfs.cli import output, sizes
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Count
-from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.cli.paths import in_cluster
+from dfs.cli.target import (
+    CommandSession,
+    SilentShards,
+    Target,
+    cluster_options,
+    in_session,
+    shard_filter,
+)
+from dfs.client import Client
 from dfs.client.snapshots import has_level
 from dfs.config.key_file import CREDENTIAL_NAME, CREDENTIAL_NAME_RULE
 from dfs.errors import Code, Failure, printable
@@ -153,7 +163,9 @@ def create_command(
 
     async def work(session: CommandSession) -> int:
         await has_level(session.client, TENANTS)  # waits a moment in a new cluster
-        inode = await volumes.prepare(session, os.fsencode(volume)) if volume else 0
+        inode = 0
+        if volume:
+            inode = await volumes.prepare(session, await in_cluster(session, volume, "setting"))
         credential = Credential(
             name=name,
             number=credentials.new_number(session.env.random),
@@ -178,28 +190,34 @@ async def _create(
     key_file: str,
     client_config: str | None,
 ) -> None:
-    secret = credentials.new_secret(session.env.random, credential.name, credential.volume)
+    first, *others = await credentials.shards_for(session.client, credential)
+    masters = (await ask(InShard(first, session.caller), GetMasters())).addresses
+    about = credential.name, credential.volume, masters if first.shard else ()
+    secret = credentials.new_secret(session.env.random, *about)
     with ExitStack() as undo:
         _write_new(key_file, secret + b"\n", 0o600, undo)
         if client_config:
-            text = await _configuration(session, key_file, client_config)
+            text = _configuration(first, masters, key_file, client_config)
             _write_new(client_config, os.fsencode(text), 0o644, undo)
         removal = undo.pop_all()
+    request = CreateCredential(credential, credentials.verifier_of(secret), limits)
     try:
-        await ask(session, CreateCredential(credential, credentials.verifier_of(secret), limits))
+        await ask(InShard(first, session.caller), request)
     except Failure as failure:
         if not failure.retryable:  # otherwise the masters may have it
             removal.close()
         raise
+    for shard in others:
+        await shard.cluster_call(request)
 
 
-async def _configuration(session: CommandSession, key_file: str, path: str) -> str:
-    masters = await ask(session, GetMasters())
+def _configuration(client: Client, masters: tuple[str, ...], key_file: str, path: str) -> str:
     return to_toml(
         {
-            "cluster": session.client.shared.config.cluster,
+            "cluster": client.shared.config.cluster,
             "key_file": _seen_from(path, key_file),
-            "masters": list(masters.addresses),
+            "masters": list(masters),
+            **({"shard": client.shard} if client.shard else {}),
         }
     )
 
@@ -219,14 +237,18 @@ def _write_new(path: str, content: bytes, mode: int, undo: ExitStack) -> None:
     undo.callback(os.unlink, path)
     with open(descriptor, "wb") as file:
         file.write(content)
+        file.flush()
+        os.fsync(descriptor)
 
 
 @command.command("list")
 @in_session
+@shard_filter
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
-async def list_command(session: CommandSession, as_json: bool) -> None:
+async def list_command(session: CommandSession, as_json: bool) -> int:
     """Show all credentials: their state, rights, limits and sessions."""
-    found = await credentials.listed(session)
+    silent = SilentShards(session)
+    found = await credentials.listed(session, silent.add)
     rows = [["name", "state", "since", "sessions", "rights", "limits"]]
     for one in found:
         since = output.timestamp(one.record.changed_ns)
@@ -241,17 +263,20 @@ async def list_command(session: CommandSession, as_json: bool) -> None:
             ]
         )
     output.result([one.as_dict() for one in found], table(rows, right=frozenset({3})), as_json)
+    return silent.exit_code()
 
 
 @command.command("limit")
 @in_session
+@shard_filter
 @click.argument("name", callback=_name)
 @_limit_options
 async def limit_command(session: CommandSession, /, name: str, **limits: int | None) -> None:
     """Change the limits of NAME, for all its clients together. They apply within seconds."""
     known = {one.name: one.record.limits for one in await credentials.listed(session)}
     changed = _changed(known.get(name, RateLimits()), limits)
-    await ask(session, LimitCredential(name, changed))
+    for shard in await credentials.in_use(session.client, name):
+        await ask(InShard(shard, session.caller), LimitCredential(name, changed))
     output.line(f"credential {name}: {credentials.limits_text(changed)}")
 
 
@@ -269,6 +294,7 @@ async def revoke_command(session: CommandSession, name: str) -> None:
 
 @command.command("resume")
 @in_session
+@shard_filter
 @click.argument("names", nargs=-1)
 @click.option("--all", "every", is_flag=True, help="Resume all suspended credentials.")
 async def resume_command(session: CommandSession, names: tuple[str, ...], every: bool) -> None:
@@ -282,5 +308,6 @@ async def resume_command(session: CommandSession, names: tuple[str, ...], every:
         found = await credentials.listed(session)
         names = tuple(one.name for one in found if one.record.state is CredentialState.SUSPENDED)
     for name in names:
-        await ask(session, ResumeCredential(printable(name)))
+        for shard in await credentials.in_use(session.client, name):
+            await ask(InShard(shard, session.caller), ResumeCredential(printable(name)))
         output.line(f"credential {name} is active")

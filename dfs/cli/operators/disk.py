@@ -9,7 +9,7 @@ from dfs.admin.overview import ask, change, look
 from dfs.cli import output
 from dfs.cli.numbers import ID
 from dfs.cli.operators.drain import Drained, drain
-from dfs.cli.target import CommandSession, in_session
+from dfs.cli.target import CommandSession, in_each_shard, in_shard
 from dfs.messages.cluster import AcceptDisk, ServerMode, SetServerMode
 
 _server = click.argument("server", type=ID)
@@ -22,7 +22,7 @@ def command() -> None:
 
 
 @command.command("list")
-@in_session
+@in_each_shard
 @click.argument("server", type=ID, required=False)
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
 async def list_command(session: CommandSession, server: int | None, as_json: bool) -> None:
@@ -39,7 +39,7 @@ async def list_command(session: CommandSession, server: int | None, as_json: boo
 
 
 @command.command("drain")
-@in_session
+@in_shard
 @_server
 @_path
 @click.option("--wait", is_flag=True, help="Return when it is empty, showing progress.")
@@ -54,7 +54,7 @@ async def drain_command(session: CommandSession, server: int, path: str, wait: b
 
 
 @command.command("back")
-@in_session
+@in_shard
 @_server
 @_path
 async def back_command(session: CommandSession, server: int, path: str) -> None:
@@ -66,7 +66,7 @@ async def back_command(session: CommandSession, server: int, path: str) -> None:
 
 
 @command.command("accept")
-@in_session
+@in_shard
 @_server
 @_path
 async def accept_command(session: CommandSession, server: int, path: str) -> None:

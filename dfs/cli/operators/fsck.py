@@ -11,7 +11,7 @@ import base64
 import os
 import sys
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any
@@ -20,10 +20,13 @@ import click
 
 from dfs.cli import output
 from dfs.cli.exits import Exit
+from dfs.cli.operators import fsck_shards
 from dfs.cli.operators.fsck_client import Checked, Checks, Watch, while_kept
 from dfs.cli.paths import in_cluster
-from dfs.cli.target import CommandSession, Target, cluster_options
-from dfs.errors import printable
+from dfs.cli.target import CommandSession, Target, cluster_options, shard_filter
+from dfs.client import Client
+from dfs.client.shards.places import Places
+from dfs.errors import Failure, printable
 from dfs.messages.checking import CheckProgress, Finding, Severity
 
 ROUNDS_MAX = 4  # of check and repair: a repair may reveal further problems
@@ -60,6 +63,7 @@ class Repair:
 
 
 @click.command("fsck")
+@shard_filter
 @cluster_options
 @click.argument("path", default="/")
 @click.option(
@@ -85,17 +89,35 @@ async def check(
     session: CommandSession, path: str, *, repair: bool, yes: bool, deep: bool, json: bool
 ) -> int:
     """Check, show the findings, and repair in several rounds. Returns the exit code."""
-    inode = await _inode_of(session, path)
-    checks, done = Checks(session.env, session.client), Repair()
-    with shown_progress() as watch:
-        checked = await checks.check(watch, deep=deep, inode=inode)
-    if repair:
-        checked = await _repair(checks, checked, done, inode, yes=yes, deep=deep, quiet=json)
+    inode, done = await _inode_of(session, path), Repair()
+
+    async def run(checks: Checks, top: int) -> Checked:
+        with shown_progress() as watch:
+            checked = await checks.check(watch, deep=deep, inode=top)
+        if repair:
+            return await _repair(checks, checked, done, top, yes=yes, deep=deep, quiet=json)
+        return checked
+
+    if session.client.shared.sessions.shards.shards:
+        checked = await _in_shards(session.client, inode, run)
+    else:
+        checked = await run(Checks(session.env, session.client), inode)
     if json:
         output.emit_json(as_dict(session.settings.cluster, checked, done))
     elif not repair or done.repaired or not checked.repairable:  # otherwise the plan has shown it
         output.lines([*done.lines(), *report(checked)])
     return int(exit_code(checked))
+
+
+async def _in_shards(
+    client: Client, inode: int, run: Callable[[Checks, int], Awaitable[Checked]]
+) -> Checked:
+    known, silent, each, more = await Places.of(client), list[Failure](), [], []
+    for shard, top in await fsck_shards.parts(client, inode, silent):
+        each.append(await run(fsck_shards.ShardChecks(shard, known), top))
+        if shard.shard and not top and client.rights is None:
+            more += await fsck_shards.of_junctions(client, shard, known)
+    return fsck_shards.together(each, more, silent)
 
 
 def exit_code(checked: Checked) -> Exit:

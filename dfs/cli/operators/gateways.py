@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 import click
 
 from dfs.cli.target import Target
+from dfs.daemon.garbage import in_short_pauses
 from dfs.daemon.process import log_as, run_process
 from dfs.daemon.reloading import Reloading
 from dfs.http.proxies import Network
@@ -83,12 +84,17 @@ def run_gateway(
     wanted: Listening | Wanted,
     *,
     verbose: bool,
+    has_waiters: bool = False,
 ) -> NoReturn:
-    """Be the process of a gateway until SIGTERM. `run` is that of its module `process`."""
+    """Be the process of a gateway until SIGTERM. `run` is that of its module `process`.
+
+    `has_waiters`: thousands of its requests may wait at once.
+    """
     reloading = Reloading(partial(target.settings, log_level="debug" if verbose else None))
     log_as(name, reloading.config)
     if wanted.certificate:  # new connections use new files anyway, but mistakes must be reported
         reloading.also.append(partial(Certificate, *wanted.certificate))
     env = RealEnv(name)
     serve = partial(run, env, reloading.config, wanted, task_status=Ready())
-    sys.exit(run_process(serve, reload=partial(reloading.again, env)))
+    main = partial(in_short_pauses, env.clock, serve) if has_waiters else serve
+    sys.exit(run_process(main, reload=partial(reloading.again, env)))

@@ -26,6 +26,7 @@ from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaInfo, ReplicaState
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import ChunkLocation, Replica
+from dfs.namespace.rights import insufficient
 
 CHUNKS_PER_REQUEST = 256
 LOOK_AGAIN_S = 0.1
@@ -94,7 +95,9 @@ def command(target: Target, paths: tuple[str, ...], as_json: bool) -> int:
 
 async def show(session: CommandSession, paths: tuple[str, ...], as_json: bool) -> int:
     """Show each file. A file with differing replicas counts as failed."""
-    outcome, made, names = Outcome(), [], await classes.names(session.client)
+    if session.client.rights is not None:
+        raise insufficient(session.client.rights.credential, "inspect replicas")
+    outcome, made, names = Outcome(), [], classes.Names(session.client)
     for path in await all_in_cluster(session, paths):
         try:
             attributes = await session.tree.find(path)
@@ -104,7 +107,7 @@ async def show(session: CommandSession, paths: tuple[str, ...], as_json: bool) -
             continue
         outcome.failed += any(chunk.problems for chunk in chunks)
         outcome.done += not any(chunk.problems for chunk in chunks)
-        name = names.get(attributes.storage_class, "")
+        name = await names.of(attributes) or ""
         made.append(as_dict(path, attributes, chunks) | {"class": name or None})
         if not as_json:
             output.lines(report(path, attributes, chunks, name))
@@ -117,6 +120,7 @@ async def chunks_of(session: CommandSession, attributes: Attributes) -> AsyncIte
     """Yield the file's chunks by index, with the answers of all their servers."""
     if not stat.S_ISREG(attributes.mode):
         return
+    session = replace(session, client=await session.client.client_of(attributes.inode))
     end = -(-attributes.size_bytes // CHUNK_BYTES)
     for first in range(0, end, CHUNKS_PER_REQUEST):
         count = min(CHUNKS_PER_REQUEST, end - first)

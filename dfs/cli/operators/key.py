@@ -16,12 +16,13 @@ import trio
 from dfs import config
 from dfs.cli import output
 from dfs.cli.exits import exit_for_answers
-from dfs.cli.target import Target, cluster_options
+from dfs.cli.target import Target, each_shard_options
 from dfs.client.masters.direct_queries import (
     cluster_view,
     converse,
     endpoint_of,
 )
+from dfs.config.key_file import refuse_credential
 from dfs.errors import Code, Failure, printable
 from dfs.messages.cluster import ClusterStatus
 from dfs.rpc import Connection, Endpoint
@@ -53,12 +54,14 @@ def command() -> None:
 
 
 @command.command("list")
-@cluster_options
+@each_shard_options
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
 def list_command(target: Target, as_json: bool) -> int:
     """Show by fingerprint which key each process proves, and which each server accepts."""
     timeout_s = min(ASK_TIMEOUT_S, target.timeout_s)
-    replies = trio.run(ask_everybody, RealEnv("cli"), target.settings(), timeout_s)
+    settings = target.settings()
+    refuse_credential(settings.key_file, "this command")
+    replies = trio.run(ask_everybody, RealEnv("cli"), settings, timeout_s)
     output.result([_as_dict(each) for each in replies], report(replies), as_json)
     for each in replies:
         if each.problem:

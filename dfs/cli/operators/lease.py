@@ -8,7 +8,7 @@ from dfs.admin.overview import ask
 from dfs.cli import output
 from dfs.cli.operators.lease_tables import lease_report, leases_as_dict, sessions
 from dfs.cli.operators.lock_tables import lock_report, locks_as_dict
-from dfs.cli.target import CommandSession, in_session
+from dfs.cli.target import CommandSession, in_each_shard
 from dfs.messages.locks import GetLocks
 from dfs.messages.sessions import GetLeases
 
@@ -19,7 +19,7 @@ def command() -> None:
 
 
 @command.command("list")
-@in_session
+@in_each_shard
 @click.option(
     "-n",
     "--limit",
@@ -39,7 +39,7 @@ async def list_command(session: CommandSession, limit: int, as_json: bool) -> No
 
 
 @command.command("locks")
-@in_session
+@in_each_shard
 @click.option(
     "-n",
     "--limit",

@@ -2,7 +2,8 @@
 
 The package runs it before it stops a machine's servers. It waits for the mounts of this machine. It
 waits for all mounts if the cluster may not be writable without this machine: because it is too
-small, because a server is away, or because another machine shuts down, too.
+small, because a server is away, or because another machine shuts down, too. Each shard with a
+server on this machine is judged by itself.
 
 Machines recognize each other by the descriptions of their sessions. So no state is needed, and
 masters of any release will do.
@@ -34,6 +35,7 @@ from dfs.runtime.real import RealEnv
 
 SERVER_FILES = ("/etc/dfs/chunkserver.toml", "/etc/dfs/master.toml")
 INSTANCE_FILES = "/etc/dfs/chunkserver-*.toml"  # of dfs-chunkserver@.service
+MASTER_FILES = "/etc/dfs/master-*.toml"  # of dfs-master@.service
 TIMEOUT_S = 90.0
 GATHER_S = 3.0  # for other machines to show that they shut down, too
 LOOK_S = 0.25
@@ -59,15 +61,30 @@ def command(files: tuple[str, ...], timeout: float) -> int:
     Waits for the mounts of this machine. If other servers are away or shut down as well, it waits
     for all mounts. Exits with 1 if some are left after the timeout.
 
-    FILE is the configuration of a master or chunkserver; the first one that exists counts. The
-    default is those in /etc/dfs.
+    FILE is the configuration of a master or chunkserver; for each shard the first one that exists
+    counts. The default is those in /etc/dfs.
     """
-    settings = settings_of(files or (*SERVER_FILES, *sorted(glob.glob(INSTANCE_FILES))))
+    instances = (*sorted(glob.glob(INSTANCE_FILES)), *sorted(glob.glob(MASTER_FILES)))
+    shards = settings_by_shard(files or (*SERVER_FILES, *instances))
     logging.basicConfig(level=logging.CRITICAL)
-    left = trio.run(linger, RealEnv("cli"), settings, os.uname().nodename, timeout)
+    left = trio.run(linger_in_all, RealEnv("cli"), shards, os.uname().nodename, timeout)
     if left:
         output.complain(f"still mounted after {timeout:g} s: {_named(left)}")
     return Exit.FAILURE if left else Exit.OK
+
+
+def settings_by_shard(files: Sequence[str]) -> list[config.Client]:
+    """A client's settings for each shard of these servers. Only the first file has to be valid."""
+    first = settings_of(files)
+    found = {first.shard: first}
+    for path in filter(os.path.exists, files):
+        try:
+            settings = settings_of([path])
+        except Failure as failure:
+            output.remark(failure.message)
+        else:
+            found.setdefault(settings.shard, settings)
+    return list(found.values())
 
 
 def settings_of(files: Sequence[str]) -> config.Client:
@@ -85,7 +102,28 @@ def settings_of(files: Sequence[str]) -> config.Client:
         masters = tuple(server.masters.values())
     limits = config.ClientLimits(retry_for_s=NO_LEADER_S)
     about = server.cluster, server.key_file, masters, server.rpc, limits
-    return config.Client(*about, encrypt=server.encrypt)
+    return config.Client(*about, encrypt=server.encrypt, shard=server.shard)
+
+
+async def linger_in_all(
+    env: Env, shards: Sequence[config.Client], host: str, timeout_s: float
+) -> list[str]:
+    """Like `linger`, in these shards at once. A failure in one does not end the others' wait."""
+    left: list[str] = []
+    failures: list[Failure] = []
+
+    async def in_shard(settings: config.Client) -> None:
+        try:
+            left.extend(await linger(env, settings, host, timeout_s))
+        except Failure as failure:
+            failures.append(failure)
+
+    async with trio.open_nursery() as nursery:
+        for settings in shards:
+            nursery.start_soon(in_shard, settings)
+    if failures:
+        raise failures[0]
+    return sorted(set(left))
 
 
 async def linger(env: Env, settings: config.Client, host: str, timeout_s: float) -> list[str]:

@@ -15,7 +15,7 @@ from dfs.admin import mirror_health
 from dfs.admin.findings import State
 from dfs.cli import output, sizes
 from dfs.cli.exits import Exit
-from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.cli.target import CommandSession, Target, in_each_shard, shard_options
 from dfs.client import snapshots
 from dfs.config import units
 from dfs.config.key_file import Keyring, warn_if_public
@@ -69,7 +69,7 @@ def _address(_context: click.Context, _parameter: click.Parameter, text: str) ->
 
 
 @command.command("run")
-@cluster_options
+@shard_options
 @click.option(
     "--listen", default=f":{PORT}", show_default=True, metavar="[HOST]:PORT", callback=_address
 )
@@ -137,7 +137,7 @@ def _span(_context: click.Context, _parameter: click.Parameter, text: str | None
 
 
 @command.command("follow")
-@in_session
+@in_each_shard
 @click.option(
     "--keep",
     metavar="TIME",
@@ -175,7 +175,7 @@ async def follow_command(
 
 
 @command.command("demote")
-@in_session
+@in_each_shard
 async def demote_command(session: CommandSession) -> None:
     """Make the source read-only, so that the mirror can take over without any loss.
 
@@ -186,7 +186,7 @@ async def demote_command(session: CommandSession) -> None:
 
 
 @command.command("promote")
-@in_session
+@in_each_shard
 @click.option("--force", is_flag=True, help="The other site is lost: go on with what has arrived.")
 async def promote_command(session: CommandSession, force: bool) -> None:
     """Make the mirror writable. Without --force it waits for a demoted source's last state."""
@@ -229,7 +229,7 @@ async def _until_arrived(session: CommandSession) -> None:
 
 
 @command.command("pause")
-@in_session
+@in_each_shard
 async def pause_command(session: CommandSession) -> None:
     """Have the mirror stop fetching. It keeps what it has."""
     await _ask(session, PauseMirror(True))
@@ -237,7 +237,7 @@ async def pause_command(session: CommandSession) -> None:
 
 
 @command.command("resume")
-@in_session
+@in_each_shard
 async def resume_command(session: CommandSession) -> None:
     """Have a paused mirror go on."""
     await _ask(session, PauseMirror(False))
@@ -245,7 +245,7 @@ async def resume_command(session: CommandSession) -> None:
 
 
 @command.command("verify")
-@in_session
+@in_each_shard
 @click.option("--deep", is_flag=True, help="Read all data at both sites, not only its checksums.")
 async def verify_command(session: CommandSession, deep: bool) -> int:
     """Compare the mirror with the source, and repair what differs. The exit code is 1 then.
@@ -275,7 +275,7 @@ async def verify_command(session: CommandSession, deep: bool) -> int:
 
 
 @command.command("end")
-@in_session
+@in_each_shard
 async def end_command(session: CommandSession) -> None:
     """Have a source forget its mirror, and free the space that it keeps for it."""
     await _ask(session, EndMirror())
@@ -283,7 +283,7 @@ async def end_command(session: CommandSession) -> None:
 
 
 @command.command("status")
-@in_session
+@in_each_shard
 @_json_option
 async def status_command(session: CommandSession, as_json: bool) -> int:
     """Show this site's role, and how far behind the mirror is. The exit code is 1 for a problem."""

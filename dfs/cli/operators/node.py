@@ -14,7 +14,7 @@ from dfs.cli.exits import Exit
 from dfs.cli.numbers import ID
 from dfs.cli.operators.drain import Drained, drain
 from dfs.cli.output import counted, duration
-from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.cli.target import CommandSession, Target, in_each_shard, in_shard, shard_options
 from dfs.config import units
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import RemoveServer, ServerMode, SetServerMode
@@ -42,7 +42,7 @@ def command() -> None:
 
 
 @command.command("list")
-@in_session
+@in_each_shard
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
 async def list_command(session: CommandSession, as_json: bool) -> None:
     """Show every chunkserver: its state, what it holds, its space.
@@ -55,7 +55,7 @@ async def list_command(session: CommandSession, as_json: bool) -> None:
 
 
 @command.command("drain")
-@in_session
+@in_shard
 @_id
 @click.option("--wait", is_flag=True, help="Return when it is empty, showing progress.")
 async def drain_command(session: CommandSession, id: int, wait: bool) -> int:
@@ -72,7 +72,7 @@ async def drain_command(session: CommandSession, id: int, wait: bool) -> int:
 
 
 @command.command("maintenance")
-@in_session
+@in_shard
 @_id
 @click.option(
     "--for",
@@ -96,7 +96,7 @@ async def maintenance_command(session: CommandSession, id: int, seconds: float) 
 
 
 @command.command("back")
-@in_session
+@in_shard
 @_id
 async def back_command(session: CommandSession, id: int) -> None:
     """Put chunkserver ID in service again, after a drain or maintenance."""
@@ -107,7 +107,7 @@ async def back_command(session: CommandSession, id: int) -> None:
 
 
 @command.command("remove")
-@cluster_options
+@shard_options
 @_id
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 def remove_command(target: Target, id: int, yes: bool) -> int:

@@ -13,7 +13,14 @@ from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT
 from dfs.cli.paths import in_cluster
 from dfs.cli.sizes import size
-from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.cli.target import (
+    CommandSession,
+    SilentShards,
+    Target,
+    cluster_options,
+    in_session,
+    shard_filter,
+)
 from dfs.messages.operations import QuotaState
 from dfs.messages.quotas import QuotaStatus
 
@@ -61,12 +68,15 @@ async def remove_command(session: CommandSession, path: str) -> None:
 
 @command.command("list")
 @in_session
+@shard_filter
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
-async def list_command(session: CommandSession, as_json: bool) -> None:
+async def list_command(session: CommandSession, as_json: bool) -> int:
     """Show all quotas and what is used of them."""
-    found = await quota_trees.all_quotas(session)
+    silent = SilentShards(session)
+    found = await quota_trees.all_quotas(session, silent.add)
     lines = _table(found) if found else ["no directory has a quota"]
     output.result([_as_dict(quota) for quota in found], lines, as_json)
+    return silent.exit_code()
 
 
 def _table(found: list[QuotaStatus]) -> list[str]:

@@ -18,7 +18,7 @@ from dfs.cli import output
 from dfs.cli.exits import exit_for_answers
 from dfs.cli.numbers import ID
 from dfs.cli.operators.chunkserver_queries import ServerReply, ask_servers
-from dfs.cli.target import Target, cluster_options
+from dfs.cli.target import Target, each_shard_options, shard_options
 from dfs.client.paging import Pages
 from dfs.errors import printable
 from dfs.messages.scrubbing import (
@@ -58,7 +58,7 @@ def command() -> None:
 
 
 @command.command()
-@cluster_options
+@each_shard_options
 @_server_option
 @_json_option
 def status(target: Target, server: int | None, as_json: bool) -> int:
@@ -67,7 +67,7 @@ def status(target: Target, server: int | None, as_json: bool) -> int:
 
 
 @command.command()
-@cluster_options
+@shard_options
 @_server_option
 @_json_option
 def start(target: Target, server: int | None, as_json: bool) -> int:
@@ -76,7 +76,7 @@ def start(target: Target, server: int | None, as_json: bool) -> int:
 
 
 @command.command()
-@cluster_options
+@shard_options
 @_server_option
 @_json_option
 def pause(target: Target, server: int | None, as_json: bool) -> int:
@@ -85,7 +85,7 @@ def pause(target: Target, server: int | None, as_json: bool) -> int:
 
 
 @command.command()
-@cluster_options
+@shard_options
 @_server_option
 @_json_option
 def resume(target: Target, server: int | None, as_json: bool) -> int:
@@ -94,7 +94,7 @@ def resume(target: Target, server: int | None, as_json: bool) -> int:
 
 
 @command.command()
-@cluster_options
+@shard_options
 @_server_option
 @_json_option
 @click.option("--clear", is_flag=True, help="Delete all that is set aside.")

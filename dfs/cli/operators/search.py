@@ -16,7 +16,14 @@ from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.files.restore import time_ns
 from dfs.cli.paths import in_cluster
-from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.cli.target import (
+    CommandSession,
+    Target,
+    cluster_options,
+    in_each_shard,
+    in_session,
+    shard_filter,
+)
 from dfs.client.tree import naming
 from dfs.config import text_file
 from dfs.errors import Code, Failure, ignoring, os_failure, printable
@@ -90,7 +97,7 @@ async def find_command(
     return Exit.OK if listed else Exit.FAILURE
 
 
-def _engine(engine: str, directory: str | None) -> Engine:
+def _engine(engine: str, directory: str | None, shard: int) -> Engine:
     from dfs.http.json_client import is_private
 
     if engine == "tantivy":
@@ -112,10 +119,11 @@ def _engine(engine: str, directory: str | None) -> Engine:
     if ":" in engine.partition("//")[2].rpartition("@")[0]:
         raise click.UsageError(f"Others can see a password in --engine: use {PASSWORD_VARIABLE}.")
     password = os.fsencode(os.environ.get(PASSWORD_VARIABLE, ""))
-    return OpenSearch(engine, text_file.secret_in(password, PASSWORD_VARIABLE))
+    return OpenSearch(engine, text_file.secret_in(password, PASSWORD_VARIABLE), shard)
 
 
 @command.command("run")
+@shard_filter
 @cluster_options
 @click.option("--index", "directory", metavar="DIR", help="Where tantivy keeps the index.")
 @click.option(
@@ -133,7 +141,7 @@ def run_command(
 ) -> None:
     """Index all files and answer searches, in the foreground until SIGTERM.
 
-    By default only gateways on this machine reach it.
+    By default only gateways on this machine reach it. Each shard needs its own.
     """
     from dfs.daemon.process import log_as, run_process
     from dfs.daemon.reloading import Reloading
@@ -144,7 +152,9 @@ def run_command(
     if addresses["listen"].startswith(("0.0.0.0:", "[::]:")) and not addresses["advertise"]:
         raise click.UsageError("Gateways cannot connect to that --listen: add --advertise.")
     reloading = Reloading(partial(target.settings, log_level="debug" if verbose else None))
-    wanted, env = process.Wanted(_engine(engine, directory), **addresses), RealEnv("search")
+    shard = reloading.config.shard if target.shard is None else target.shard
+    wanted = process.Wanted(_engine(engine, directory, shard), shard=shard, **addresses)
+    env = RealEnv("search")
     log_as("search", reloading.config)
     os.nice(NICENESS)
     serve = partial(process.run, env, reloading.config, wanted, task_status=Ready())
@@ -158,7 +168,7 @@ async def _ask(session: CommandSession, message: GetSearch | ExpectSearch) -> An
 
 
 @command.command("status")
-@in_session
+@in_each_shard
 @_json_option
 async def status_command(session: CommandSession, as_json: bool) -> int:
     """Show the search processes, and how far they are. Exit code 1 if none runs."""
@@ -190,7 +200,7 @@ async def ignore_command(session: CommandSession, directory: str, undo: bool) ->
 
 
 @command.command("forget")
-@in_session
+@in_each_shard
 async def forget_command(session: CommandSession) -> None:
     """Have `dfs status` no longer miss a search process that was stopped for good."""
     if (await _ask(session, GetSearch())).reports:

@@ -17,7 +17,7 @@ from dfs.cli.operators.lease_tables import (
     sessions,
     what_is_lost,
 )
-from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.cli.target import CommandSession, Target, in_each_shard, shard_options
 from dfs.errors import printable
 
 
@@ -41,7 +41,7 @@ def command() -> None:
 
 
 @command.command("list")
-@in_session
+@in_each_shard
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
 async def list_command(session: CommandSession, as_json: bool) -> None:
     """Show every session: whose it is, what it holds and has open.
@@ -54,7 +54,7 @@ async def list_command(session: CommandSession, as_json: bool) -> None:
 
 
 @command.command("drop")
-@cluster_options
+@shard_options
 @click.argument("id", callback=number_of)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
 def drop_command(target: Target, id: int, yes: bool) -> int:

@@ -15,14 +15,17 @@ from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import in_cluster
-from dfs.cli.target import CommandSession, Target, cluster_options, in_session
-from dfs.client import diff, snapshots
+from dfs.cli.target import CommandSession, Target, cluster_options, in_session, shard_filter
+from dfs.client import Client, diff, snapshots
 from dfs.client.changed_ranges import Delta, changed_ranges
-from dfs.client.feed import Cursor
+from dfs.client.feed import Cursor, Positions, positions_text
+from dfs.client.shards.clients import naming_shard
+from dfs.client.shards.places import Places
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.snapshots import Schedule, Snapshot
 from dfs.namespace import snapshot_inodes
+from dfs.namespace.shard_inodes import shard_of
 
 EVERY_MIN_S, EVERY_MAX_S, KEEP_MAX = 60, 3660 * 86_400, 10_000
 SIGNS = {"added": "+", "removed": "-", "changed": "M"}
@@ -48,6 +51,7 @@ def _new_name(_context: click.Context, _parameter: click.Parameter, value: str |
 
 
 @command.command("create")
+@shard_filter
 @in_session
 @click.argument("name", required=False, callback=_new_name)
 @json_option
@@ -71,13 +75,16 @@ async def create_command(session: CommandSession, name: bytes, as_json: bool) ->
 
 
 @command.command("list")
+@shard_filter
 @in_session
 @json_option
 async def list_command(session: CommandSession, as_json: bool) -> None:
     """List the snapshots, the oldest first."""
     found = await snapshots.listed(session.client)
     if as_json:
-        output.emit_json([_as_dict(one) for one in reversed(found.snapshots)])
+        cursors = await _cursors(session.client)
+        listed = (_as_dict(one) | {"cursor": cursors.get(one.name)} for one in found.snapshots)
+        output.emit_json(list(listed)[::-1])
     elif found.snapshots:
         rows = [_as_row(one) for one in reversed(found.snapshots)]
         output.lines(output.table([["name", "taken", "by"], *rows]))
@@ -87,8 +94,20 @@ async def list_command(session: CommandSession, as_json: bool) -> None:
         output.remark(f"the space of {output.counted(found.going, 'snapshot')} is being freed")
 
 
+async def _cursors(client: Client) -> dict[bytes, str]:
+    """Return the snapshots' cursors by name, with a position for each shard that has one."""
+    positions: dict[bytes, Positions] = {}
+    for shard in await client.clients(lambda _: None):
+        for one in (await snapshots.listed(shard)).snapshots:
+            if one.cursor is not None:
+                positions.setdefault(one.name, {})[shard.shard] = Cursor(*one.cursor)
+    return {name: positions_text(at) for name, at in positions.items()}
+
+
 def _as_row(one: Snapshot) -> list[str]:
     by = f"schedule {_interval(one.every_s)}" if one.every_s else "command"
+    if one.erased_ns:
+        by += f"; changed by an erasure on {output.timestamp(one.erased_ns)}"
     return [output.shown(one.name), output.timestamp(one.taken_ns), by]
 
 
@@ -99,10 +118,12 @@ def _as_dict(one: Snapshot) -> dict[str, Any]:
         "taken_ns": one.taken_ns,
         "every_s": one.every_s or None,
         "cursor": None if one.cursor is None else str(Cursor(*one.cursor)),
+        "erased_ns": one.erased_ns or None,
     }
 
 
 @command.command("remove")
+@shard_filter
 @in_session
 @click.argument("names", metavar="NAME...", nargs=-1, required=True)
 async def remove_command(session: CommandSession, names: tuple[str, ...]) -> int:
@@ -187,6 +208,7 @@ async def access_command(session: CommandSession, who: str | None, as_json: bool
 
 
 @command.command("diff")
+@shard_filter
 @in_session
 @click.argument("start", metavar="A")
 @click.argument("end", metavar="[B]", required=False)
@@ -208,21 +230,47 @@ async def diff_command(
     + is added, - removed, M changed. What was renamed is removed at one path and added at another.
     """
     _must_be_root(session, "compares snapshots")
-    known = await snapshots.listed(session.client)
-    sides = [snapshots.named(known, os.fsencode(name)) for name in (start, end) if name is not None]
+    names = [os.fsencode(name) for name in (start, end) if name is not None]
     given = b"" if path is None else await in_cluster(session, path)
     top = posixpath.join(posixpath.normpath(b"/" + given.lstrip(b"/")), b"")
-    fields, lines = [], []
-    for one in await diff.details(session.client.cluster_call, *(side.number for side in sides)):
-        if (one.difference.path + b"/").startswith(top):
-            shown = one if renames else one._replace(origin=b"")
-            changed = await _ranges(session, sides, shown) if ranges else None
-            fields.append(_detail_as_dict(shown, changed, renames=renames))
-            lines.append(_detail_as_line(shown, changed))
-    output.result(fields, lines, as_json)
+    places, found = await Places.of(session.client), dict[bytes, tuple[diff.Detail, Delta | None]]()
+    for shard in await _shards_of(session.client, places, top):
+        with naming_shard(shard):
+            known = await snapshots.listed(shard)
+            sides = [snapshots.named(known, name) for name in names]
+        for own in await diff.details(shard.cluster_call, *(side.number for side in sides)):
+            one = await _with_paths(own if renames else own._replace(origin=b""), shard, places)
+            if one and (top == b"/" or (one.difference.path + b"/").startswith(top)):
+                changed = await _ranges(shard, sides, one) if ranges else None
+                found.setdefault(one.difference.path, (one, changed))
+    listed = [found[at] for at in sorted(found)]
+    fields = [_detail_as_dict(*one, renames=renames) for one in listed]
+    output.result(fields, [_detail_as_line(*one) for one in listed], as_json)
 
 
-async def _ranges(session: CommandSession, sides: list[Snapshot], one: diff.Detail) -> Delta | None:
+async def _shards_of(client: Client, places: Places, top: bytes) -> list[Client]:
+    """Return the shards that have anything at or below that path, which ends with a slash."""
+    meeting = [
+        shard_of(root)
+        for root, path in places.paths.items()
+        if (path + b"/").startswith(top) or top.startswith(path + b"/")
+    ]
+    numbers = [one for one in client.shards if one in (client.shards[0], *meeting)]
+    return [await client.client_in(number) for number in numbers]
+
+
+async def _with_paths(one: diff.Detail, shard: Client, places: Places) -> diff.Detail | None:
+    """A volume of another shard has the path of the present. Its shard's inode 1 has none."""
+    if shard.shard and shard.rights is None and one.difference.path == b"/":
+        return None
+    path, origin = (
+        await places.path(shard, one.difference.path),
+        await places.path(shard, one.origin),
+    )
+    return one._replace(difference=one.difference._replace(path=path), origin=origin)
+
+
+async def _ranges(client: Client, sides: list[Snapshot], one: diff.Detail) -> Delta | None:
     """Compare a file with what it was at its origin, or else with what had its name."""
     before = one.after if one.origin else one.before
     if not (before and one.after and stat.S_ISREG(one.difference.mode)):
@@ -232,8 +280,8 @@ async def _ranges(session: CommandSession, sides: list[Snapshot], one: diff.Deta
         for side, inode in zip(sides, (before, one.after), strict=False)
     )
     with ignoring(errno.ENOENT, errno.ESTALE):  # it is removed meanwhile
-        if stat.S_ISREG((await session.client.attributes(old)).mode):
-            return await changed_ranges(session.client, old, new[0] if new else one.after)
+        if stat.S_ISREG((await client.attributes(old)).mode):
+            return await changed_ranges(client, old, new[0] if new else one.after)
     return None
 
 

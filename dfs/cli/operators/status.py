@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
 
@@ -13,11 +13,12 @@ import click
 import trio
 
 from dfs.admin import chunkservers, reserves
-from dfs.admin.health import Health, State, judge
+from dfs.admin.health import Health, State
+from dfs.admin.shard_health import ByShard, ask_shards, judge_shard, judge_shards
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.operators import status_screen
-from dfs.cli.target import Target, cluster_options
+from dfs.cli.target import Target, cluster_options, shard_filter
 from dfs.client.masters.direct_queries import (
     Answer,
     ask_patiently,
@@ -31,6 +32,7 @@ ASK_TIMEOUT_S = 3.0
 
 
 @click.command("status")
+@shard_filter
 @cluster_options
 @click.option("--check", is_flag=True, help="Exit code 1 unless all is safe; for scripts.")
 @click.option("--digest", is_flag=True, help="Each master's hash of the whole state (slow).")
@@ -60,31 +62,42 @@ def command(
     SAFE: nothing lacks, names and data can be written, and schedules run. DEGRADED: all data can be
     read, but something else is wrong.
     ENDANGERED: some data has its last copy left, or cannot be read now. UNAVAILABLE: no master
-    leads.
+    leads. With several shards the worst state counts, and --shard shows the servers of one.
 
     Every master is asked by itself, so this works without a leader too. Exit code 0 when a leader
     answers, 3 when none does; with --check 1 when the state is not safe.
     """
     _refuse_mixtures(watching, notify, remember, check or digest)
+    target = replace(target, is_direct=True)
     if watching:
         from dfs.cli.operators import watch
 
         env = RealEnv("watch")
+        if target.shard is not None:
+            raise click.UsageError("--watch looks at all shards")
         return watch.run(env, target.settings, notify or "", remember or "", as_json=as_json)
     settings = target.settings()
     timeout_s = target.timeout_s if digest else min(ASK_TIMEOUT_S, target.timeout_s)
     env = RealEnv("cli")
-    answers = trio.run(partial(ask_patiently, env, settings, timeout_s, digest=digest))
+    ask = partial(ask_patiently, env, timeout_s=timeout_s, digest=digest)
+    by_shard: ByShard
+    if target.shard is None:
+        by_shard = trio.run(ask_shards, ask, settings)
+    else:
+        by_shard = {target.shard: trio.run(ask, settings)}
+    answers = by_shard[settings.shard]
     if not as_json and (refusal := credential_refusal(answers)):
         raise refusal
     _point_out_other_names(settings.cluster, answers)
-    health = judge(answers)
+    health = judge_shards(by_shard)
     if as_json:
-        output.emit_json(as_dict(settings.cluster, answers, health))
+        output.emit_json(_with_shards(settings.cluster, by_shard, health))
     else:
         colour = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
         now_ns = env.clock.wall_ns()
-        output.lines(status_screen.report(settings.cluster, answers, health, now_ns, colour=colour))
+        output.lines(
+            status_screen.of_shards(settings.cluster, by_shard, health, now_ns, colour=colour)
+        )
     return exit_code(health, check=check)
 
 
@@ -109,6 +122,17 @@ def exit_code(health: Health, *, check: bool) -> Exit:
     if health.state is State.UNAVAILABLE or not health.is_seen:
         return Exit.UNREACHABLE
     return Exit.FAILURE if check and health.state is not State.SAFE else Exit.OK
+
+
+def _with_shards(cluster: str, by_shard: ByShard, health: Health) -> dict[str, Any]:
+    """With several shards, `shards` has the same for each, and servers and space are shard 0's."""
+    made = as_dict(cluster, next(iter(by_shard.values())), health)
+    if len(by_shard) > 1:
+        made["shards"] = [
+            {"shard": number, **as_dict(cluster, answers, judge_shard(answers))}
+            for number, answers in by_shard.items()
+        ]
+    return made
 
 
 def as_dict(cluster: str, answers: Sequence[Answer], health: Health) -> dict[str, Any]:

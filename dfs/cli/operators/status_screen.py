@@ -14,7 +14,9 @@ import click
 from dfs.admin import chunkservers, reserves
 from dfs.admin.chunkservers import Chunkserver
 from dfs.admin.health import Finding, Health, State
+from dfs.admin.shard_health import ByShard
 from dfs.cli import output
+from dfs.cli.operators import shard
 from dfs.cli.operators.encryption import encryption_line
 from dfs.cli.output import counted, duration, human_bytes
 from dfs.client.masters.direct_queries import Answer, best_view, is_member, leader_among
@@ -59,6 +61,16 @@ def report(
         "",
         _totals(leader.status),
     ]
+
+
+def of_shards(
+    cluster: str, by_shard: ByShard, health: Health, now_ns: int, *, colour: bool = False
+) -> list[str]:
+    """Like `report`. Several shards get a line each, in place of their servers."""
+    if len(by_shard) == 1:
+        return report(cluster, next(iter(by_shard.values())), health, now_ns, colour=colour)
+    made = [_headline(cluster, health, colour), *_findings(health.findings), ""]
+    return [*made, *shard.table(by_shard), "", "`dfs status --shard N` shows a shard's servers"]
 
 
 def _headline(cluster: str, health: Health, colour: bool) -> str:

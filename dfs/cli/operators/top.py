@@ -11,12 +11,11 @@ import sys
 import click
 
 from dfs.admin import top
-from dfs.admin.credentials import volume_paths
 from dfs.admin.formatting import human_bytes, table
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT, Seconds
-from dfs.cli.target import CommandSession, Target, cluster_options
+from dfs.cli.target import CommandSession, Target, cluster_options, shard_filter
 from dfs.errors import printable
 
 _REDRAW = "\x1b[H\x1b[J"  # moves to the upper left corner and clears the rest
@@ -26,6 +25,7 @@ _OTHER_LINES = 9  # of the screen, besides the rows of its three tables
 
 
 @click.command("top")
+@shard_filter
 @cluster_options
 @click.option(
     "--interval",
@@ -61,11 +61,12 @@ def command(target: Target, interval: float, count: int | None, sort: str, as_js
         count = 0 if is_live else 1
 
     async def work(session: CommandSession) -> None:
-        paths = await volume_paths(session)
+        paths: dict[int, str] = {}
         earlier = await top.take_sample(session.client)
         for _ in range(count) if count else itertools.count():
             await session.env.clock.sleep(interval)
             later = await top.take_sample(session.client)
+            await top.name_new_volumes(session, later, paths)
             found = top.between(earlier, later, paths, by_bytes=sort == "bytes")
             earlier = later
             if as_json:

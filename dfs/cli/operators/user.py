@@ -23,6 +23,7 @@ from dfs.gateway.accounts.invitations import Invitations
 from dfs.gateway.accounts.passwords import Passwords
 from dfs.gateway.accounts.registry import Registry, home_names, refusal
 from dfs.gateway.accounts.team_folders import make_team_folder
+from dfs.gateway.people import handover
 from dfs.gateway.people.management import ENABLED, NO_SECOND_FACTOR
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -51,6 +52,7 @@ def _details(function: F) -> F:
     """Decorator: the options that `create` and `set` share."""
     for option in (
         click.option("--password-stdin", is_flag=True, help="Read a password from standard input."),
+        click.option("--full-name", help="The name that pages show, in any script."),
         click.option("--email", help="For mail, and in S3's access control lists."),
         click.option("--home", metavar="PATH", help="Made if missing; at first /home/NAME."),
         click.option("--groups", metavar="A,B", help="Names or gids; a new name makes a group."),
@@ -90,6 +92,7 @@ async def _as_dict(registry: Registry, account: Account) -> dict[str, Any]:
     """An account without its secrets."""
     return {
         "name": account.name,
+        "full_name": await registry.accounts.full_names.of(account.uid),
         "uid": account.uid,
         "gid": account.gid,
         "groups": [await registry.accounts.groups.name_of(gid) for gid in account.groups],
@@ -170,7 +173,7 @@ async def list_command(_session: CommandSession, registry: Registry, as_json: bo
     """Show all accounts."""
     accounts = sorted(await registry.accounts.all(), key=lambda account: account.name)
     listed = [await _as_dict(registry, account) for account in accounts]
-    head = ["name", "uid", "role", "groups", "home", "login"]
+    head = ["name", "uid", "role", "groups", "home", "login", "full name"]
     output.result(listed, output.table([head, *map(_row, listed)]), as_json)
 
 
@@ -185,7 +188,15 @@ def _row(one: dict[str, Any]) -> list[str]:
     )
     login = "suspended" if one["suspended"] else login
     groups = ",".join(one["groups"]) or "-"
-    return [one["name"], str(one["uid"]), one["role"], groups, one["home"] or "-", login]
+    return [
+        one["name"],
+        str(one["uid"]),
+        one["role"],
+        groups,
+        one["home"] or "-",
+        login,
+        one["full_name"],
+    ]
 
 
 @command.command("set")
@@ -254,6 +265,25 @@ async def delete_command(
     await people_of(session).delete(account.uid)
     if as_json:
         output.emit_json(await _as_dict(registry, account) | {"enabled": False})
+
+
+@command.command("hand-over")
+@managing
+@click.argument("name")
+@click.option("--to", required=True, metavar="NAME", help="Who gets the files.")
+@click.option("--group", default="", help="A group of the receiver that gets access, too.")
+@_json_option
+async def hand_over_command(
+    session: CommandSession, registry: Registry, name: str, to: str, group: str, as_json: bool
+) -> None:
+    """Give the files of somebody who has left to a colleague.
+
+    The account is disabled, unless it is deleted already. Its home
+    becomes the receiver's team folder "Files of NAME".
+    """
+    leaver, receiver = await handover.find_leaver(registry, name), await registry.named(to)
+    path = await handover.hand_over(people_of(session), leaver, receiver, group)
+    output.result({"path": path}, [f"{to} has the team folder {path} now"], as_json)
 
 
 @command.command("invite")

@@ -16,18 +16,19 @@ import os
 import platform
 import shutil
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 import trio
 
 from dfs import config
-from dfs.admin.health import Health, State, judge
+from dfs.admin.health import Health, State
+from dfs.admin.shard_health import ByShard, ask_shards, judge_shards
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.operators import status_screen
 from dfs.cli.operators.notices import Debouncer, Notice, iso
 from dfs.cli.operators.webhook import Webhook, parse
-from dfs.client.masters.direct_queries import Answer, ask_patiently
+from dfs.client.masters.direct_queries import ask_patiently
 from dfs.config import text_file
 from dfs.daemon import hangups
 from dfs.errors import Code, Failure, printable
@@ -38,7 +39,7 @@ ASK_TIMEOUT_S = 3.0
 _REDRAW = "\x1b[H\x1b[J"  # moves to the upper left corner and clears the rest
 
 Settings = Callable[[], config.Client]  # read again each time, as masters may have new addresses
-Show = Callable[[str, Sequence[Answer], Health], None]  # the first argument is the cluster's name
+Show = Callable[[str, ByShard, Health], None]  # the first argument is the cluster's name
 
 
 class Notifier:
@@ -155,10 +156,11 @@ async def watch(env: Env, settings: Settings, show: Show, notifier: Notifier | N
     async with trio.open_nursery() as nursery:
         if notifier is not None:
             nursery.start_soon(notifier.run)
+        ask = functools.partial(ask_patiently, env, timeout_s=ASK_TIMEOUT_S)
         while True:
             now = settings()
-            answers = await ask_patiently(env, now, ASK_TIMEOUT_S)
-            health = judge(answers)
+            answers = await ask_shards(ask, now)
+            health = judge_shards(answers)
             if notifier is not None:
                 notifier.see(now.cluster, health)
             show(now.cluster, answers, health)
@@ -176,10 +178,10 @@ def shown(env: Env, notifier: Notifier | None, *, as_json: bool) -> Show:
 
 
 def _picture(env: Env, notifier: Notifier | None) -> Show:
-    def show(cluster: str, answers: Sequence[Answer], health: Health) -> None:
+    def show(cluster: str, answers: ByShard, health: Health) -> None:
         now_ns = env.clock.wall_ns()
         colour = not os.environ.get("NO_COLOR")
-        lines = status_screen.report(cluster, answers, health, now_ns, colour=colour)
+        lines = status_screen.of_shards(cluster, answers, health, now_ns, colour=colour)
         problem = notifier.problem if notifier is not None else ""
         last = f"{output.timestamp(now_ns)}; Ctrl-C ends"
         last = f"notice not taken yet: {printable(problem)}; {last}" if problem else last
@@ -192,7 +194,7 @@ def _picture(env: Env, notifier: Notifier | None) -> Show:
 def _changes(env: Env, line: Callable[[str, int, Health], str]) -> Show:
     shown: tuple[State, frozenset[str]] | None = None
 
-    def show(cluster: str, _answers: Sequence[Answer], health: Health) -> None:
+    def show(cluster: str, _answers: ByShard, health: Health) -> None:
         nonlocal shown
         seen = health.state, frozenset(problem.code for problem in health.problems)
         if seen != shown:

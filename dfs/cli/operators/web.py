@@ -78,7 +78,8 @@ def run_command(
         remedy = "give --tls-cert and --tls-key, or --proxy ADDRESS"
         raise click.UsageError(f"On {listen} passwords would travel unencrypted: {remedy}.")
     wanted = Listening(listen, certificate, metrics_listen, Proxies(proxies))
-    run_gateway(target, "web", partial(process.run, url=url), wanted, verbose=verbose)
+    run = partial(process.run, url=url)
+    run_gateway(target, "web", run, wanted, verbose=verbose, has_waiters=True)
 
 
 @command.group("share")

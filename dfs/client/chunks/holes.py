@@ -22,8 +22,10 @@ from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import GetDataMap
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import CHUNKS_MAX, ChunkLocation, ChunkMap, GetChunks
+from dfs.namespace.extents import INDEX_END
 from dfs.rpc.calls import Received
 from dfs.rpc.codec import Message
+from dfs.upgrade.levels import EVERY_DAY
 
 log = logging.getLogger(__name__)
 
@@ -110,12 +112,23 @@ async def _data_from(
     shared: Shared, inode: int, offset: int, size_bytes: int
 ) -> AsyncIterator[Range]:
     """Yield the file's ranges with data in order, beginning with the chunk of `offset`."""
-    for index in range(offset // CHUNK_BYTES, -(-size_bytes // CHUNK_BYTES), CHUNKS_MAX):
-        found = await shared.leader.call(GetChunks(inode, index, CHUNKS_MAX), ChunkMap)
+    index = offset // CHUNK_BYTES
+    while index * CHUNK_BYTES < size_bytes:
+        found, index = await next_chunks(shared, inode, index)
         for chunk in found.chunks:
             start = chunk.index * CHUNK_BYTES
             for first, stop in runs(await data_map(shared, chunk)):
                 yield start + first * BLOCK_BYTES, min(start + stop * BLOCK_BYTES, size_bytes)
+
+
+async def next_chunks(shared: Shared, inode: int, index: int) -> tuple[ChunkMap, int]:
+    """Return some chunks from that index on, and the index at which to continue."""
+    skips_hole = shared.sessions.level >= EVERY_DAY
+    asked = GetChunks(inode, index, CHUNKS_MAX, skips_hole=skips_hole)
+    found = await shared.leader.call(asked, ChunkMap)
+    if skips_hole:
+        index = found.chunks[0].index if found.chunks else INDEX_END
+    return found, index + CHUNKS_MAX
 
 
 async def chunks_with_data(shared: Shared, row: Attributes) -> Collection[int]:
@@ -129,12 +142,9 @@ async def chunks_with_data(shared: Shared, row: Attributes) -> Collection[int]:
         return range(count)
     found: list[int] = []
     blocks = -(-row.allocated_bytes // BLOCK_BYTES)
-    for first in range(0, count, CHUNKS_MAX):
-        if blocks <= 0:
-            break
-        chunks = (
-            await shared.leader.call(GetChunks(row.inode, first, CHUNKS_MAX), ChunkMap)
-        ).chunks
-        found += [chunk.index for chunk in chunks]
-        blocks -= sum(chunk.blocks for chunk in chunks)
+    index = 0
+    while index < count and blocks > 0:
+        page, index = await next_chunks(shared, row.inode, index)
+        found += [chunk.index for chunk in page.chunks]
+        blocks -= sum(chunk.blocks for chunk in page.chunks)
     return found

@@ -22,7 +22,7 @@ from dfs.client.chunks.local_reads import LocalChunks
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.disk_cache.chunks import CachedChunks
 from dfs.client.shared import Shared
-from dfs.errors import Code, Failure
+from dfs.errors import KEY_WITHHELD, THROTTLED, Code, Failure
 from dfs.messages.metadata import ChunkLocation
 from dfs.runtime.network import Buffer
 
@@ -68,6 +68,8 @@ class ChunkReader:
             if not isinstance(answer, Failure):
                 return answer
             backoff = backoff or self._shared.backoff()
+            if answer.detail == THROTTLED and self._shared.hard:
+                backoff.extend()
             lasting += answer.code in LASTING
             is_new = not backoff.is_over and await self._locations.refetch(location)
             if is_new and (answer.code is Code.NO_REPLICA or self._has_other_form(location)):
@@ -170,7 +172,9 @@ class ChunkReader:
             f" unreadable at [{offset}, {offset + length_bytes}): {last.message}"
         )
         log.error("%s: %s", self._shared.env.name, text, extra=self._locations.extra(location))
-        return Failure(last.code, text, errno=errno.EIO)
+        # A write that needs these bytes waits for a rate limit, and a mirror waits for a key.
+        detail = last.detail if last.detail in (THROTTLED, KEY_WITHHELD) else ""
+        return Failure(last.code, text, errno=errno.EIO, detail=detail)
 
 
 def _form(location: ChunkLocation) -> list[tuple[int, tuple[int, int] | None]]:

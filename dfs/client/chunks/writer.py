@@ -42,7 +42,7 @@ from dfs.client.chunks.packet import Packet, fields_of
 from dfs.client.chunks.probes import SILENT, find_silent, probe
 from dfs.client.chunks.reader import ChunkReader
 from dfs.client.shared import Shared
-from dfs.errors import Code, Failure, os_failure
+from dfs.errors import THROTTLED, Code, Failure, os_failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import (
     ChunkChanged,
@@ -408,9 +408,11 @@ class ChunkWriter:
     ) -> bool:
         """Whether a hard client goes on waiting, because a server is down and has refused nothing.
 
+        Every client waits like that for a rate limit, which must not lose an answered write.
         The request then gets its whole time again, and the log reports the outage.
         """
-        waits = self._shared.hard and (request.syncs or request.changes)
+        is_patient = self._shared.hard or failure.detail == THROTTLED
+        waits = is_patient and (request.syncs or request.changes)
         is_down = failure.retryable or failure.code in _SERVER_DOWN
         if not (waits and is_down) or self._stopped is not None:
             return False

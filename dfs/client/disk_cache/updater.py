@@ -1,6 +1,6 @@
 """Collects one client's changes of the cache file, and has a thread carry them out.
 
-It also opens the file, and opens it anew if somebody has deleted it.
+It also opens the file, opens it anew if somebody has deleted it, and empties it for erasures.
 
 Invariants: no reader waits for a change. What does not fit into the queue is dropped, and so is a
 batch that fails. A disk that hangs delays the client's end by `END_S` at most.
@@ -15,7 +15,7 @@ from functools import partial
 import trio
 
 from dfs import config as configuration
-from dfs.client.disk_cache import writing
+from dfs.client.disk_cache import cleanings, writing
 from dfs.client.disk_cache.file import CacheFile
 from dfs.client.disk_cache.format import UNFROZEN
 from dfs.client.disk_cache.throttle import Throttle
@@ -61,6 +61,8 @@ class Updater:
         self._has_news, self._is_due = trio.Event(), trio.Event()
         self._taken = self._finished = 0  # numbers of batches
         self._progress = Broadcast()
+        self._cleaning = self.cleaned = 0  # the last one that is asked for, and that is done
+        self._first_cleaning: int | None = None  # this client cannot have read what that concerns
         self._unfrozen = Throttle(config.limits.cache_dir_fresh_bytes_per_s)
 
     def start(self) -> None:
@@ -68,6 +70,20 @@ class Updater:
         if not self._is_started:
             self._is_started = True
             self._nursery.start_soon(self._run)
+
+    def clean(self, cleaning: int) -> None:
+        """Have the cache emptied for that cleaning of erasures, unless that has been done."""
+        if self._first_cleaning is None:
+            self._first_cleaning = cleaning
+        if cleaning == self._cleaning:
+            return
+        if cleaning != self._first_cleaning:
+            self._queued_bytes -= self.batch.data_bytes
+            self.batch = Batch()
+        self._cleaning = cleaning
+        self.start()
+        self._has_news.set()
+        self._is_due.set()
 
     def changed(self) -> None:
         """The caller has added something to `batch`."""
@@ -128,13 +144,14 @@ class Updater:
         batch, self.batch = self.batch, Batch()
         self._has_news, self._is_due = trio.Event(), trio.Event()
         self._taken += 1
+        cleaning = self._cleaning
         try:
-            update = await self._in_turn(batch)
+            update = await self._in_turn(batch, cleaning)
         except OSError as error:
             self._failed(error)
             self.meter.skipped_bytes += batch.data_bytes
         else:
-            self.problem = ""
+            self.problem, self.cleaned = "", cleaning
             self.meter.stored_bytes += update.stored_bytes
             self.meter.skipped_bytes += update.skipped_bytes
             self.meter.used_bytes = writing.used_bytes(update.header)
@@ -143,10 +160,11 @@ class Updater:
         self._finished += 1
         self._progress.notify_all()
 
-    async def _in_turn(self, batch: Batch) -> Update:
+    async def _in_turn(self, batch: Batch, cleaning: int) -> Update:
         pause_s, longest_s = LOCK_AGAIN_S
         while True:
-            work = partial(self._apply, batch, max(0, self._env.clock.wall_ns() // 10**6))
+            now_ms = max(0, self._env.clock.wall_ns() // 10**6)
+            work = partial(self._apply, batch, now_ms, cleaning)
             try:
                 return await self._env.run_abandonable(work, self._config.cache_dir)
             except BlockingIOError:
@@ -156,13 +174,15 @@ class Updater:
             await self._env.clock.sleep(pause_s)
             pause_s = min(1.2 * pause_s, longest_s)
 
-    def _apply(self, batch: Batch, now_ms: int) -> Update:
+    def _apply(self, batch: Batch, now_ms: int, cleaning: int) -> Update:
         """Runs in a thread. Of several processes, the one that started last sets the limit."""
         disk, config, cache = self._env.disk, self._config, self.file
         if cache is None or cache.file.is_deleted():
             cache = self.file = None
             cache = self.file = CacheFile(disk, config.cache_dir)
         with writing.locked(cache):
+            if cleaning != self.cleaned:
+                self._empty_for(cache, cleaning)
             header = cache.header()
             if header and header.limit_bytes != config.cache_dir_bytes and not self._has_set_limit:
                 log.info("%s: the disk cache gets another size, and is emptied", self._env.name)
@@ -173,6 +193,15 @@ class Updater:
             update = Update(cache, header, space, now_ms, self.warming_since_ms)
             update.apply(batch)
         return update
+
+    def _empty_for(self, cache: CacheFile, cleaning: int) -> None:
+        """If another process has done so, this one may have added erased blocks since."""
+        disk, config = self._env.disk, self._config
+        may_have_added = cleaning != self._first_cleaning
+        if may_have_added or cleaning not in cleanings.noted(disk, config.cache_dir):
+            writing.empty(cache, config.cache_dir_bytes)
+            cache.file.datasync()
+            cleanings.note(disk, config.cache_dir, cleaning)
 
     def _failed(self, error: OSError) -> None:
         self.meter.errors += 1

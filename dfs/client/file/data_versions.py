@@ -84,3 +84,4 @@ class History:
     others_synced: bool = False
     unsynced: Unsynced = field(default_factory=Unsynced)
     errors: WriteErrors = field(default_factory=WriteErrors)
+    closed_at: float | None = None  # when a writer last closed it (monotonic)

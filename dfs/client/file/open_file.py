@@ -131,12 +131,12 @@ class OpenFile:
 
         With `grows` the file ends there at the earliest. ENOSPC.
         """
-        self._must_take_changes()
         stop = offset + length_bytes
-        request = Fallocate(offset, stop, clearing, caller or self._caller, grows)
-        await self._state.clear(request)
-        if grows:
-            await self._state.announce_size(stop)
+        for start, end in self._state.steps_of_clearing(offset, stop, clearing):
+            self._must_take_changes()
+            await self._state.clear(Fallocate(start, end, clearing, caller or self._caller, grows))
+            if grows:
+                await self._state.announce_size(end)
 
     async def seek(self, offset: int, whence: int) -> int:
         """Return where data (SEEK_DATA) or a hole (SEEK_HOLE) is next. ENXIO for none."""
@@ -155,12 +155,14 @@ class OpenFile:
     ) -> int | None:
         """Take over part of another file without moving data. Returns how many bytes, 0 at its end.
 
-        None where data has to be copied: for small files, where fewer than `least_bytes` follow,
-        and unless both offsets are where a chunk begins, and the part ends with a chunk or with
-        both files.
+        None where data has to be copied: for small files, between shards, where fewer than
+        `least_bytes` follow, and unless both offsets are where a chunk begins, and the part ends
+        with a chunk or with both files.
         """
         await source._must_be_source()
         self._must_take_changes()
+        if not self._state.is_in_shard_of(source._state):
+            return None
         if await source._state.size() - source_offset < least_bytes:
             return None
         done = await self._state.clone(
@@ -175,6 +177,8 @@ class OpenFile:
 
         Unless they have to ask this client for the file first, this waits for it.
         """
+        if self._write:
+            self._state.note_closed()
         if self._write and self._state.closes_at_once:
             self.must_be_usable()
             self._state.send_all()
@@ -207,6 +211,8 @@ class OpenFile:
         if self._closed:
             return
         self._closed = True
+        if self._write:
+            self._state.note_closed()
         try:
             if self._write and self._state.lost is None and not self._state.closes_at_once:
                 with self._state.patience():

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import errno
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack
 from functools import partial
 
@@ -21,10 +21,12 @@ from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.modification import ChangingFile
 from dfs.client.file.reader import ReadAhead
 from dfs.client.prefetch.first_read import FirstRead
-from dfs.client.shared import Shared
+from dfs.client.shared import BUFFERED_S, Shared
 from dfs.errors import Code, Failure
-from dfs.layout import CHUNK_BYTES, CONTENTS_MAX_BYTES
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, CONTENTS_MAX_BYTES, FILE_MAX_BYTES
+from dfs.messages.chunks import Clearing
 from dfs.messages.common import Attributes, Credentials
+from dfs.messages.credentials import ALLOCATED_PER_BYTE
 from dfs.messages.operations import CloneChunks
 from dfs.messages.rows import Changing
 from dfs.namespace.cloning import CHUNKS_AT_ONCE
@@ -53,6 +55,13 @@ class FileState(ChangingFile):
         self.handles = 0  # the last one is kept until its data is written
         self.first_read: FirstRead | None = None
         self._read_bytes = 0
+
+    def note_closed(self) -> None:
+        """A program has closed a descriptor through which it could write."""
+        self.history.closed_at = self._shared.note_made()
+
+    def is_in_shard_of(self, other: FileState) -> bool:
+        return self._shared is other._shared
 
     async def read(self, ahead: ReadAhead, offset: int, length_bytes: int) -> bytes | memoryview:
         """See `OpenFile.read`.
@@ -107,6 +116,20 @@ class FileState(ChangingFile):
             return small[start:stop].ljust(stop - start, b"\0")
         data = await self._reader.read(ahead, start, stop, size_bytes)
         return memoryview(data) if isinstance(data, bytearray) else data
+
+    def steps_of_clearing(
+        self, start: int, stop: int, clearing: Clearing
+    ) -> Iterator[tuple[int, int]]:
+        """Divide a range under a rate limit, since recalls and snapshots wait for each step."""
+        while clearing is not Clearing.HOLE and stop <= FILE_MAX_BYTES:
+            rate = self._shared.sessions.rate_limits.bytes_per_s
+            end = start + int(BUFFERED_S * ALLOCATED_PER_BYTE * rate)
+            end -= end % BLOCK_BYTES
+            if not start < end < stop:
+                break
+            yield start, end
+            start = end
+        yield start, stop
 
     async def clear(self, request: Fallocate) -> None:
         """fallocate(2): see `OpenFile.clear`.

@@ -439,6 +439,8 @@ class WriteBack:
 
     def _failed(self, failure: Failure) -> None:
         self._shared.meter.write_errors += 1
+        if self._history.closed_at is not None:
+            self._shared.note_lost()
         self._errors.add(failure)
         self._end = max(self._dirty.end(), self._uncommitted.end(), self._committing_end or 0)
         self._on_lost()

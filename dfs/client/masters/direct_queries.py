@@ -61,7 +61,8 @@ class Answer:
 def endpoint_of(env: Env, settings: config.Client) -> Endpoint:
     """For connections of the command line's own. Raises Failure(CONFIG) without a key."""
     keyring = Keyring.load(settings.key_file)
-    return Endpoint(env, keyring, Identity("cli", os.getpid(), ""), settings.rpc, settings.encrypt)
+    identity = Identity("cli", os.getpid(), "", settings.shard)
+    return Endpoint(env, keyring, identity, settings.rpc, settings.encrypt)
 
 
 # -- all masters

@@ -71,6 +71,7 @@ class Leader:
         self._env, self._pool, self._limits, self._meter = env, pool, config.limits, meter
         self._masters = KnownMasters(config)
         self._rpc = config.rpc
+        self._of_shard = f" of shard {config.shard}" if config.shard else ""  # for messages
         self.introduce: Callable[[Connection], Awaitable[None]]  # `Sessions` sets it
         self._address = env.random.shuffled(list(self._masters.all))[0]
         self._introduced_on: Connection | None = None
@@ -123,6 +124,11 @@ class Leader:
         masters = await self.call(GetMasters(), Masters)
         if self._masters.learn(masters.addresses):
             log.info("%s: the masters are %s", self._env.name, ", ".join(masters.addresses))
+
+    def suggest(self, addresses: tuple[str, ...]) -> None:
+        """Try these addresses, too, if no leader answers now. They may all have changed."""
+        if self._meter.unanswered_since is not None or not self._has_met_one:
+            self._masters.learn(addresses)
 
     async def begin(self, without_after_s: float | None) -> None:
         """As `ready`, but give up after that time. Then all calls wait for the first answer."""
@@ -178,7 +184,7 @@ class Leader:
             if failure.detail == LANDING and self.waits_for_landings:
                 backoff.extend()
             if backoff.is_over:
-                raise _gave_up(patience_s, failure) from failure
+                raise _gave_up(patience_s, failure, self._of_shard) from failure
             # One redirection is followed at once; two masters naming each other are not.
             was_redirected = attempts.redirected
             attempts.redirected = self._follow(attempts.address, failure) and not was_redirected
@@ -209,8 +215,8 @@ class Leader:
             self._meter.unanswered_since = now
         elif self._last_logged and now - self._meter.unanswered_since >= LOG_AFTER_S:
             self._last_logged = ""
-            text = "%s: no master has led for %.0f s, programs wait; see `dfs status`: %s"
-            log.info(text, self._env.name, LOG_AFTER_S, failure.message)
+            text = "%s: no master%s has led for %.0f s, programs wait; see `dfs status`: %s"
+            log.info(text, self._env.name, self._of_shard, LOG_AFTER_S, failure.message)
 
     def _log_postponed(self, failure: Failure, attempts: Attempts) -> None:
         """Log why a call has been waiting for long, although there is a leader."""
@@ -226,7 +232,7 @@ class Leader:
         """Log each new leader once. In trouble clients introduce themselves many times a second."""
         if address != self._last_logged:
             self._last_logged = address
-            log.info("%s: the leading master is %s", self._env.name, address)
+            log.info("%s: the leading master%s is %s", self._env.name, self._of_shard, address)
 
     async def _wait(self, backoff: Backoff) -> None:
         """Wait before the next attempt, but no longer than until another call has an answer.
@@ -285,7 +291,9 @@ def _is_postponed(failure: Failure) -> bool:
     return failure.code is Code.OVERLOADED or failure.detail == LEADS
 
 
-def _gave_up(patience_s: float, last: Failure) -> Failure:
-    what = "the leader postponed the request" if _is_postponed(last) else "no leader answered"
+def _gave_up(patience_s: float, last: Failure, of_shard: str) -> Failure:
+    what = f"no leader{of_shard} answered"
+    if _is_postponed(last):
+        what = f"the leader{of_shard} postponed the request"
     text = f"{what} for {patience_s:.0f} s: {last.message}"
     return Failure(last.code, text, errno=errno.EIO, detail=last.detail)

@@ -30,6 +30,7 @@ from dataclasses import dataclass, field
 import trio
 
 from dfs.client.masters.commit_queue import CommitQueue
+from dfs.client.meter import ClientMeter
 from dfs.errors import Code, Failure
 from dfs.messages.metadata import Replica
 
@@ -156,6 +157,26 @@ class ClientSession:
         """Raise NO_SESSION for what may not be done in a later session."""
         if self.is_over:
             raise expired()
+
+
+@dataclass(frozen=True, slots=True)
+class ShardSteps:
+    """Changes that belong together, in any shards: when they began, and how many sessions each
+    shard's client had lost by then."""
+
+    began_at: float  # monotonic
+    lost_sessions: dict[int, int]
+
+    def are_lost(self, shard: int, meter: ClientMeter) -> bool:
+        return meter.lost_sessions != self.lost_sessions.get(shard, 0)
+
+
+Steps = ClientSession | ShardSteps  # to which a change belongs, and without which it is not made
+
+
+def cut_off() -> Failure:
+    text = "the gateway was cut off from the masters: what was changed last is lost"
+    return Failure(Code.NO_SESSION, text)
 
 
 def expired() -> Failure:

@@ -63,7 +63,9 @@ from dfs.messages.operations import (
     SetAttributes,
     SetContents,
     TakeRoom,
+    for_log,
 )
+from dfs.messages.shards import Shards
 from dfs.rpc import Connection
 from dfs.rpc.admission import REVOKED
 from dfs.rpc.codec import encode
@@ -135,12 +137,18 @@ class Sessions:
         self.serves_until_ns = 0  # as in `Registered`: above 0 at a mirror
         self.promotions = 0  # as in `Registered`; gateways put it into ETags
         self.audits = 0  # as in `Registered`
+        self.cleaning = 0  # as in `Registered`
+        self.on_cleaning: Callable[[int], None] = lambda _: None  # with each heartbeat
+        self.cleaned: Callable[[], int] = lambda: self.cleaning  # as in `RegisterOpens`
         self.use_report_s = 0.0  # see `dfs.client.file_use`
         self.patience_s = math.inf  # of callers, while the masters commit nothing
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
         self.leader_passes_sizes = False
         self.rate_limits = RateLimits()  # of the credential
         self.on_rate_limits: Callable[[], None] = lambda: None
+        self.born_ns = 0  # of the state that the masters must have; 0: any
+        self.shards = Shards()  # the others, if this is shard 0
+        self.on_shards: Callable[[Shards], None] = lambda _: None
         self.other_cluster = ""  # one line, if the configuration names another one
 
     @property
@@ -162,6 +170,10 @@ class Sessions:
             if beat % LEARN_MASTERS_EVERY == 0:
                 with suppress(Failure):  # the next heartbeat shows that no leader answers
                     await self._leader.learn_masters()
+
+    async def refresh(self) -> None:
+        """Return when the leader has answered a new heartbeat. Raises Failure."""
+        await self._leader.converse(self._register)
 
     def keep_now(self) -> None:
         """Send a heartbeat at once."""
@@ -277,7 +289,8 @@ class Sessions:
             submitted = await self._leader.ask(lambda: message, Submitted, retry_for_s=math.inf)
             for one, answer in zip(operations, submitted.answers, strict=True):
                 if isinstance(answer, Refused):
-                    log.error("%s: refused: %s: %s", self._env.name, one.operation, answer.message)
+                    what = for_log(one.operation)
+                    log.error("%s: refused: %s: %s", self._env.name, what, answer.message)
                     raise Failure(Code.NO_SESSION, answer.message, errno=errno.EIO)
         except Failure as failure:
             if failure.code is not Code.NO_SESSION:
@@ -438,7 +451,7 @@ class Sessions:
                 if failure.code is not Code.NO_SESSION:
                     raise
                 self.lose(session)
-        message = OpenSession(self._description, OURS)
+        message = OpenSession(self._description, OURS, self.born_ns)
         opened: SessionOpened = (await connection.call(message, timeout_s=timeout_s)).message
         about = f"the master at {connection.peer.address}"
         self.other_cluster = difference(about, opened.cluster, self._cluster)
@@ -487,6 +500,9 @@ class Sessions:
             locks=locks,
             release=OURS,
             follows_sizes=self.follows_sizes,
+            proofs=self._leases.proofs() if introduces else {},
+            cleaned=self.cleaned(),
+            shards_version=self.shards.version,
         )
         sent_at, timeout_s = self._env.clock.boottime(), self._limits.metadata_timeout_s
         turn = self.pause.asking()
@@ -497,9 +513,16 @@ class Sessions:
             text = f"session {session.number:#x} has lost its file locks"
             raise Failure(Code.NO_SESSION, text, errno=errno.EIO)
         self.level = max(self.level, registered.level)
+        if registered.shards is not None:
+            self.shards = registered.shards
+            self.on_shards(self.shards)
+            if not introduces:
+                self.keep_now()  # `dfs shard add` waits for this
         if registered.limits is not None:
             self.rate_limits = registered.limits
             self.on_rate_limits()
+        self.cleaning = registered.cleaning
+        self.on_cleaning(self.cleaning)
         self.leader_passes_sizes = registered.passes_sizes
         self.use_report_s, self.audits = registered.use_report_s, registered.audits
         self.serves_until_ns, self.promotions = registered.serves_until_ns, registered.promotions

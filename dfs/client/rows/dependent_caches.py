@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager
 from typing import Protocol
 
@@ -10,6 +10,12 @@ from dfs.errors import Failure
 from dfs.messages.operations import Operation
 from dfs.messages.rows import Changing
 from dfs.messages.sizes import NewSize
+
+Chosen = Callable[[int], bool]  # whether a call concerns an inode
+
+
+def every(_inode: int) -> bool:
+    return True
 
 
 class Attempt(Protocol):
@@ -49,13 +55,13 @@ class Caches(Protocol):
     def inodes(self) -> Collection[int]:
         """The inodes of which the caches may know anything."""
 
-    def invalidate_all(self) -> None:
+    def invalidate_all(self, chosen: Chosen = every) -> None:
         """Have the caches drop everything. Does not wait: what they hold has expired."""
 
     async def take_size(self, size: NewSize) -> bool:
         """Return once the caches know a file's new size: whether they need the next one, too."""
 
-    def doubt_sizes(self) -> None:
+    def doubt_sizes(self, chosen: Chosen = every) -> None:
         """The leader may have left this client out when it passed new sizes on."""
 
 
@@ -74,11 +80,11 @@ class NoCaches:
     def inodes(self) -> Collection[int]:
         return ()
 
-    def invalidate_all(self) -> None:
+    def invalidate_all(self, chosen: Chosen = every) -> None:
         return None
 
     async def take_size(self, size: NewSize) -> bool:
         return False
 
-    def doubt_sizes(self) -> None:
+    def doubt_sizes(self, chosen: Chosen = every) -> None:
         return None

@@ -66,6 +66,7 @@ class InodeState:
     is_new: InitVar[bool] = False  # ignored; older programs pass it
     # While OWNED: from the leader. An inode that this client has made has none.
     grant: Grant | None = None
+    proof: bytes = b""  # of its ownership, if a new leader needs one: see `Rows`
 
     @property
     def is_over(self) -> bool:

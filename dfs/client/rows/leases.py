@@ -19,6 +19,7 @@ import sys
 from array import array
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager
+from heapq import nlargest
 from typing import Any
 
 import trio
@@ -28,7 +29,15 @@ from dfs.client.meter import ClientMeter
 from dfs.client.rights import ClientRights
 from dfs.client.rows.cache import HeldRows
 from dfs.client.rows.dependent_caches import Caches, NoCaches
-from dfs.client.rows.inode_state import NO_STATE, NONE, OWNED, RELEASING, Grant, InodeStates
+from dfs.client.rows.inode_state import (
+    NO_STATE,
+    NONE,
+    OWNED,
+    RELEASING,
+    Grant,
+    InodeState,
+    InodeStates,
+)
 from dfs.client.rows.small_files import SmallFiles
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
@@ -43,6 +52,7 @@ from dfs.runtime.broadcast import Broadcast
 
 SAFE_PART = 0.9  # of a lease's time is used here: clocks of two machines may differ in speed
 SET_BACK_NS = 60 * 10**9  # if the masters' clocks go back by more, the times of changes follow
+PROOFS_MAX = 65_536  # in one report, which has to fit into a message
 RETURNED_AT_ONCE = 10_000  # leases in one request: the leader has other things to do
 HANDED_OVER_PART = 0.2  # of `limits.pause_s`
 
@@ -147,6 +157,7 @@ class Leases:
                 now = self._boottime()
                 self._states.own(inode, now + self._limits.turn_s, now)
                 self._states[inode].grant = Grant(inode in rows.only_user)
+                self._states[inode].proof = rows.proofs.get(inode, b"")
 
     async def return_some(self, connection: Connection) -> bool:
         """Give leases back if there are too many, least recently used first.
@@ -550,6 +561,16 @@ class Leases:
         if sys.byteorder == "little":
             inodes.byteswap()
         return inodes.tobytes(), len(ahead)
+
+    def proofs(self) -> dict[int, bytes]:
+        """The proofs of ownership for a report. Inodes that are in use come first."""
+        proven = [(inode, state) for inode, state in self._states.items() if state.proof]
+
+        def urgency(pair: tuple[int, InodeState]) -> tuple[bool, float]:
+            inode, state = pair
+            return state.is_awaited or inode in self.session.opens, state.last_used
+
+        return {inode: state.proof for inode, state in nlargest(PROOFS_MAX, proven, key=urgency)}
 
     def introduced(self, connection: Connection) -> None:
         """The leases were reported to the leader on this connection."""

@@ -31,8 +31,10 @@ from dfs.messages.operations import (
     CloneChunks,
     CommitWrite,
     InheritQuota,
+    MakeJunction,
     Operation,
     RemoveDirectory,
+    RemoveJunction,
     Rename,
     SetAttributes,
     SetClass,
@@ -52,7 +54,8 @@ from dfs.namespace.tables import EXTENTS
 OF_FILE = (CommitWrite, SetContents, AllocateChunks, SetAttributes)  # recalls may wait for these
 OF_WRITES = (CommitWrite, SetContents, AllocateChunks)  # a pause waits for these
 REMOVING = (Unlink, RemoveDirectory)
-_FOR_THE_LEADER = (CloneChunks, SetQuota, InheritQuota, SetClass)  # needs more than rows
+# These need more than rows.
+_FOR_THE_LEADER = (CloneChunks, SetQuota, InheritQuota, SetClass, MakeJunction, RemoveJunction)
 ROUNDS = 4  # of asking for rows, before the leader carries out the operation
 SERIES_NS = 10**9  # the longest time between two removals of one series
 REMOVED_NEXT = 128  # the most files to ask for along with one that is being removed

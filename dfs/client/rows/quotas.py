@@ -59,8 +59,12 @@ class QuotaReservations:
         """The quota that inodes need which are about to change."""
         found: list[Use] = []
         for inode in touched:
-            if inode.quota:
-                before = self._leases.held.inode(inode.number)
+            if not inode.quota or inode.entries:  # a directory that has entries is counted already
+                continue
+            before = self._leases.held.inode(inode.number)
+            if before is None and inode.nlink:
+                found.append(Use(inode.quota, files=1, bytes=inode.allocated_bytes))
+            else:
                 found += [use for use in uses(before, inode) if use.files > 0 or use.bytes > 0]
         return found
 

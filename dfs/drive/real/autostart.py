@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import plistlib
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -65,6 +66,15 @@ def entry(platform: str = sys.platform) -> Entry:
     start = ["systemctl", "--user", "enable", "--now", str(path)]
     stop = ["systemctl", "--user", "disable", "--now", path.name]
     return Entry(path, os.fsencode("\n".join(lines)), start, stop)
+
+
+def tray_entry() -> Entry:
+    """The desktop starts the icon, since systemd's services may begin before it."""
+    config = _variables().get("XDG_CONFIG_HOME") or Path.home() / ".config"
+    program = re.sub(r'["`$\\]', r"\\\g<0>", COMMAND[0]).replace("\\", "\\\\").replace("%", "%%")
+    command = f'"{program}" {" ".join(COMMAND[1:-1])} tray'
+    text = f"[Desktop Entry]\nType=Application\nName=dfs drive\nExec={command}\n"
+    return Entry(Path(config, "autostart", f"{NAME}-tray.desktop"), os.fsencode(text), [], [])
 
 
 def _quoted(word: str) -> str:

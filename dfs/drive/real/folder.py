@@ -53,6 +53,7 @@ class RealFolder:
         self._root = os.fsencode(windows.long_path(path))
         self._prefix = os.path.join(self._root, b"")
         self._own = os.lstat(os.path.join(self._root, OWN))
+        self._top_inode = os.stat(self._root).st_ino & _NUMBER_MASK
         if self._own.st_mode & 0o077:  # a restore may have opened it; it has copies of all files
             with suppress(OSError):
                 os.chmod(os.path.join(self._root, OWN), 0o700)
@@ -101,7 +102,8 @@ class RealFolder:
                 flags = os.O_DIRECTORY | (os.O_NOFOLLOW if directory.path else 0)
                 descriptor = os.open(path, how | flags)
             found = os.stat(path if descriptor is None else descriptor)
-            is_same = directory.inode in (0, found.st_ino & _NUMBER_MASK)
+            inode = directory.inode if directory.path else self._top_inode
+            is_same = inode in (0, found.st_ino & _NUMBER_MASK)
             is_expected = is_same and self._kind(found) == "folder"
         except OSError as error:
             if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):

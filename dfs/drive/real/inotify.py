@@ -89,7 +89,7 @@ class _Watches:
     def _add_one(self, path: bytes) -> list[bytes]:
         """Returns the subdirectories."""
         full, prefix = self._top + path, path and path + b"/"
-        if path == OWN or os.lstat(full).st_dev != self._device:
+        if os.path.basename(path) == OWN or os.lstat(full).st_dev != self._device:
             return []
         mask = _CHANGES | _ONLYDIR | _DONT_FOLLOW | _EXCL_UNLINK
         watch = _checked(self._libc.inotify_add_watch(self._descriptor, full, mask))

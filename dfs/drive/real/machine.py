@@ -6,7 +6,7 @@ import errno
 import os
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, closing
 from functools import partial
 from threading import Lock
 from typing import TypeVar
@@ -14,6 +14,7 @@ from unicodedata import normalize
 
 import trio
 
+from dfs.drive.real import settings
 from dfs.errors import Failure
 from dfs.rest import RestClient
 
@@ -108,10 +109,15 @@ class Connection:
     async def shared_folders(self, name: str) -> dict[int, str]:
         """Return ids and names of the received shares with that name, `MAKER/NAME`, or share id."""
         found = {}
-        for one in (await self.rest.call("GET", "/shares"))["received"]:
+        for one in (await self.rest.call("GET", "/shares", {"received": "true"}))["received"]:
             own = one["file"]["file_name"]
             names = own, one["file"]["path"], f"{one['maker']}/{own}", one["share_id"]
             is_meant = normalize("NFC", name) in (normalize("NFC", other) for other in names)
             if is_meant and one["file"]["kind"] == "folder":
                 found[int(one["file"]["file_id"])] = own
         return found
+
+
+def logged_in(url: str) -> closing[RestClient]:
+    """A context with a client that has this machine's login. Raises Failure CONFIG."""
+    return closing(RestClient(url, settings.read_machine().token_for(url), RETRY_FOR_S))

@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import sqlite3
 from collections import deque
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import NoReturn
@@ -19,20 +19,22 @@ import trio
 from filelock import Timeout
 from msgspec.structs import replace
 
+from dfs.drive.choices import Followed
 from dfs.drive.engine import Engine, Setup
-from dfs.drive.names import IGNORE_FILE
-from dfs.drive.real import memory, settings, watcher
+from dfs.drive.real import encrypted, memory, settings, shares, watcher
 from dfs.drive.real.folder import RealFolder
+from dfs.drive.real.journal import Journal
 from dfs.drive.real.machine import Connection, Limit, RealEnv
 from dfs.drive.real.settings import FolderSettings, Own, Report
 from dfs.drive.status import Status
-from dfs.errors import Code, Failure
+from dfs.errors import Failure
 
 POLL_S = 0.5  # for orders and changed settings
 PUBLISH_S = 0.25
 AGAIN_S = 2.0  # after an error
 SLEPT_S = 10.0
 ORDERS_SHOWN = 50
+WAITING_THREADS = 2  # of each folder: for events, and for the feed
 GONE = (
     "the folder or its .dfs is gone, and nothing is deleted meanwhile; "
     "mount its disk, or `dfs drive add` it where it is now"
@@ -47,11 +49,14 @@ class Syncer:
     def __init__(self, folder: str | bytes, limits: tuple[Limit, Limit], show: Show) -> None:
         self._own, self._limits, self._show = Own(folder), limits, show
         self._env = RealEnv()
+        self._outer = self._own.outer()
+        self._followed: dict[object, Followed] = {}  # of the neighbours, by their files' marks
         self._orders = deque[str](maxlen=ORDERS_SHOWN)
         self._describe: Callable[[], Status] | None = None
         self._is_due = trio.Event()
         self._published: Report | None = None
         self._login: tuple[object, object] = None, None
+        self._key_path: Path | None = None
         self.failure: Failure | None = None
 
     async def run(self) -> NoReturn:
@@ -82,37 +87,50 @@ class Syncer:
     async def _locked(self, *, once: bool) -> Status | None:
         status: Status | None
         try:
+            self._key_path = encrypted.key_path(self._own.read())
             marks, wanted = self._marks(), self._own.read()
             status = Status("paused", "`dfs drive resume` goes on")
-            if not wanted.is_paused:
+            if not self._own.is_paused():
                 status = await self._sync(wanted, marks, once=once)
         except (OSError, sqlite3.Error, Failure, ExceptionGroup) as error:
             status = Status("stopped", _explained(error))
         return status
 
     async def _sync(self, wanted: FolderSettings, marks: object, *, once: bool) -> Status | None:
+        key = encrypted.key_of(wanted)
         machine, folder = settings.read_machine(), RealFolder(self._own.folder)
-        if wanted.url not in machine.tokens:
-            raise Failure(Code.CONFIG, f"you are not logged in: `dfs drive login {wanted.url}`")
-        connection = Connection(wanted.url, machine.tokens[wanted.url], *self._limits)
+        connection = Connection(wanted.url, machine.token_for(wanted.url), *self._limits)
+        find: Callable[[bytes], Awaitable[list[int]]] = connection.find
+        if self._outer is not None:
+            accepted = self._own.accepted()
+            if accepted is None or not self._own.is_accepted():  # another has taken its name
+                return Status("stopped", shares.STRAY)
+            self._own.remember_name()
+            find = partial(shares.offered_tops, connection.rest, accepted)
         rules, status = self._own.rules(wanted.excluded, folder.refusal), None
         with closing(_connect(self._own.database)) as database, closing(connection.rest):
             connection.is_current = lambda: self._marks() == marks
-            top = wanted.top, wanted.path, connection.find, partial(self._remember, wanted)
-            about = rules, machine.device, *top, self._changed
+            setup = Setup(
+                env=self._env,
+                folder=folder,
+                database=database,
+                transport=connection,
+                rules=rules,
+                device=machine.device,
+                top=wanted.top,
+                path=wanted.path,
+                find=find,
+                remember=partial(self._remember, wanted),
+                report=self._changed,
+                followed=self._own.followed(),
+                keep_followed=self._own.keep_followed,
+                is_share=self._outer is not None,
+                neighbours=self._neighbours,
+                record=Journal(self._own).add,
+                key=key,
+            )
             async with trio.open_nursery() as nursery:
-                engine = Engine(
-                    Setup(
-                        self._env,
-                        folder,
-                        database,
-                        connection,
-                        *about,
-                        followed=self._own.followed(),
-                        keep_followed=self._own.keep_followed,
-                    ),
-                    nursery,
-                )
+                engine = Engine(setup, nursery)
                 self._take_orders(engine)
                 self._is_due = trio.Event()
                 self._publish(Status("syncing"))
@@ -124,20 +142,33 @@ class Syncer:
                         watcher.watch, self._own.folder, engine.hint, engine.renamed
                     )
                 await engine.run(once=once)
-                status, self.failure = engine.status(), engine.failure
+                status = shares.with_strays(self._own, engine.status())
+                self.failure = engine.failure
                 nursery.cancel_scope.cancel()
         return status
 
+    def _neighbours(self) -> list[Followed]:
+        outer = self._outer or self._own
+        others = (one for one in (outer, *outer.shares()) if one.folder != self._own.folder)
+        by_mark = {_mark(one.followed_path): one for one in others}
+        self._followed = {
+            mark: self._followed.get(mark) or one.followed() for mark, one in by_mark.items()
+        }
+        return [one for one in self._followed.values() if one.ignored]
+
     def _remember(self, known: FolderSettings, top: int, path: bytes) -> None:
-        if (top, path) != (known.top, known.path):
+        """Another synced folder may have taken this one's place meanwhile."""
+        if (top, path) != (known.top, known.path) and self._own.read().top == known.top:
             self._own.write(replace(self._own.read(), top=top, path=path))
             known.top, known.path = top, path
 
     def _marks(self) -> object:
         """Return what changes when the engine has to begin again."""
-        ignored = Path(self._own.folder, os.fsdecode(IGNORE_FILE))
         self._follow_machine()
-        return _mark(self._own.settings_path), _mark(ignored), self._login[1]
+        folders = filter(None, (self._own, self._outer))
+        files = [(_mark(one.settings_path), _mark(one.ignore_path)) for one in folders]
+        key = self._key_path and _mark(self._key_path)
+        return files, _mark(self._own.mark_path) is None, self._login[1], key
 
     def _follow_machine(self) -> None:
         """This precedes each request, so a new limit holds as soon as its command has returned."""
@@ -181,7 +212,7 @@ class Syncer:
             if began_s >= next_s or engine.phase not in (phase, "syncing"):
                 assert self._describe is not None
                 self._is_due, phase = trio.Event(), engine.phase
-                self._publish(self._describe())
+                self._publish(shares.with_strays(self._own, self._describe()))
                 next_s = began_s + 50 * (trio.current_time() - began_s)
             await trio.sleep(PUBLISH_S)
 
@@ -193,23 +224,40 @@ class Syncer:
         self._show(self._own.folder, status)
 
 
+def last_status(own: Own) -> Status:
+    """Return what a folder's client has last reported, or why there is none."""
+    if not own.settings_path.exists():
+        return Status("stopped", GONE)
+    report = own.last_report()
+    last = Status("syncing") if report is None else report.status
+    if own.is_paused():
+        return replace(last, phase="paused", message="`dfs drive resume` goes on")
+    with suppress(OSError):
+        if own.is_running() or last.phase == "stopped":
+            return last
+    since = "" if report is None else f'; its last state was "{last.phase}"'
+    return replace(last, phase="stopped", message=f"`dfs drive run` is not running{since}")
+
+
 async def run_all(show: Show) -> NoReturn:
     """Sync the machine's folders, also those that are added later, until cancelled."""
-    limits, scopes, mark = (Limit(), Limit()), dict[bytes, trio.CancelScope](), object()
+    limits, scopes = (Limit(), Limit()), dict[str, trio.CancelScope]()
+    threads = trio.to_thread.current_default_thread_limiter()
+    spare_threads = threads.total_tokens
 
-    async def run_one(folder: bytes, scope: trio.CancelScope) -> None:
+    async def run_one(folder: str, scope: trio.CancelScope) -> None:
         with scope:
             await Syncer(folder, limits, show).run()
 
     async with trio.open_nursery() as nursery:
         while True:
-            if mark != (mark := _mark(settings.machine_path())):
-                machine = settings.read_machine()
-                for folder in [folder for folder in scopes if folder not in machine.folders]:
-                    scopes.pop(folder).cancel()
-                for folder in (folder for folder in machine.folders if folder not in scopes):
-                    scopes[folder] = trio.CancelScope()
-                    nursery.start_soon(run_one, folder, scopes[folder])
+            folders = [own.folder for own in settings.synced_folders()]
+            threads.total_tokens = spare_threads + WAITING_THREADS * len(folders)
+            for folder in [folder for folder in scopes if folder not in folders]:
+                scopes.pop(folder).cancel()
+            for folder in (folder for folder in folders if folder not in scopes):
+                scopes[folder] = trio.CancelScope()
+                nursery.start_soon(run_one, folder, scopes[folder])
             await trio.sleep(2 * POLL_S)
     raise AssertionError("only cancelling ends it")
 

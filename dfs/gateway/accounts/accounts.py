@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from dfs.client import Client
 from dfs.daemon import memory_budget
 from dfs.files.documents import Documents
+from dfs.gateway.accounts.full_names import FullNames
 from dfs.gateway.accounts.groups import Groups
 from dfs.gateway.accounts.system_users import Machine
 from dfs.messages.common import Credentials
@@ -81,6 +82,7 @@ class Accounts:
     def __init__(self, env: Env, client: Client, machine: Machine | None = None) -> None:
         self.documents = Documents(env, client, Account, "people")
         self.groups = Groups(env, client, machine)
+        self.full_names = FullNames(env, client)
         self.machine = machine
         self._client = client
         self._former = Documents(env, client, tuple[FormerName, ...], "former-names")
@@ -99,6 +101,7 @@ class Accounts:
     async def remove(self, uid: int) -> None:
         """Remove an account's document. Its name is kept."""
         await self._keep_name(uid, None)
+        await self.full_names.set(uid, "")
         await self.documents.remove(str(uid))
 
     async def _keep_name(self, uid: int, new_name: str | None) -> None:
@@ -112,6 +115,17 @@ class Accounts:
             return found
         first = None if await self.find(uid) else await self._first_names.read(str(uid))
         return (FormerName(first, NEVER_NS, is_deleted=True),) if first else ()
+
+    async def deleted_called(self, name: str) -> list[int]:
+        """Return the uids without an account that have had that name."""
+        uids = {int(uid) for uid in (*await self._former.names(), *await self._first_names.names())}
+        return [
+            uid
+            for uid in sorted(uids)
+            if any(former.name == name for former in await self.former_names(uid))
+            and await self.find(uid) is None
+            and await self.groups.documents.read(str(uid)) is None
+        ]
 
     async def ever_called(self, name: str) -> Callable[[int, int], bool] | None:
         """Return a test of whether a uid, at a time, was a person who has or had that name.
@@ -170,6 +184,10 @@ class Accounts:
             return known.name
         former = await self.former_names(uid)
         return former[-1].shown if former else f"user {uid}"
+
+    async def display_name(self, uid: int) -> str:
+        """Return the name under which pages show a uid: the full name, if there is one."""
+        return await self.full_names.of(uid) or await self.shown(uid)
 
 
 class Names:

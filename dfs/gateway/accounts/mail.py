@@ -21,6 +21,7 @@ import idna
 from msgspec.structs import replace
 
 from dfs.client import Client
+from dfs.client.shards.isolation import has_missed, one_request
 from dfs.errors import printable
 from dfs.gateway.accounts.accounts import Account, Accounts
 from dfs.gateway.accounts.invitations import Invitations
@@ -116,7 +117,10 @@ class MailSender:
         """Returns the letter for the next attempt; None if it is done with."""
         server = await self._notices.outbox.server()
         account = await self._accounts.active(letter.uid)
-        news = await self._unmailed(letter.uid) if letter.kind == "notices" else []
+        with one_request():
+            news = await self._unmailed(letter.uid) if letter.kind == "notices" else []
+            if has_missed():
+                return replace(letter, due_ns=now_ns + AGAIN_NS)
         if letter.kind == "notices" and news:
             due_ns = (await self._notices.of(letter.uid)).mailed_ns + PAUSE_NS
             if due_ns > now_ns:

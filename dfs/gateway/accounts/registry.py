@@ -10,11 +10,14 @@ import os
 import re
 import stat
 
+from dfs.admin import spreading
+from dfs.admin.volumes import Terms
 from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.files.documents import Documents
 from dfs.files.user_files import HIDDEN, Files
 from dfs.gateway.accounts.accounts import NUMBERS_FOLDER, Account, Accounts, Role
+from dfs.gateway.accounts.favourites import Favourites
 from dfs.gateway.accounts.groups import Group
 from dfs.gateway.accounts.notices import Notices
 from dfs.gateway.accounts.sessions import Sessions
@@ -52,9 +55,15 @@ class Registry:
         self.sessions, self.tokens = Sessions(env, client), Tokens(env, client)
         self.shares = Shares(env, client)
         self.notices = Notices(env, client, self.accounts)
+        self.favourites = Favourites(env, client)
         self.teams = Documents(env, client, int, TEAMS)
         self._numbers = Documents(env, client, str, NUMBERS_FOLDER)
-        self.files, self._machine = Files(env, client, ROOT), machine
+        self._env, self._client, self._machine = env, client, machine
+
+    @property
+    def files(self) -> Files:
+        """The files as root, for steps that begin now. A gateway outlives its sessions."""
+        return Files(self._env, self._client, ROOT)
 
     async def named(self, name: str) -> Account:
         """Return the account with that name."""
@@ -66,7 +75,7 @@ class Registry:
     async def check_name(self, name: str) -> None:
         """Refuse a name that a new account cannot have."""
         if not self._machine.rules:
-            _check_spelling(name)
+            _check_spelling(name, "; the full name may have any letters")
         if await self.accounts.by_name(name) is not None:
             raise refusal(f"there is an account {name} already: `dfs user set` changes it")
 
@@ -96,28 +105,37 @@ class Registry:
 
     async def make_home(self, account: Account) -> None:
         """Make the home, with mode 0700. A directory that exists stays as it is."""
-        names = home_names(account.home or "/")
+        names, files = home_names(account.home or "/"), self.files
         found, is_new = await self.make_folder(account.home or "/", 0o700)
         if is_new:
-            await self.files.give(found.inode, account.uid, account.gid)
-        await self.files.commit()
+            await files.give(found.inode, account.uid, account.gid)
+        await files.commit()
         if is_new or not names or found.uid == account.uid:
             return
         is_namesakes = found.uid != 0 and names[-1] == os.fsencode(account.name)
         if is_namesakes or not may(found, account.credentials, READ | EXECUTE):
             remedy = "move it away, or choose another --home"
             if found.uid and await self.accounts.find(found.uid) is None:
+                if account.home == f"/home/{account.name}":
+                    remedy = f"run `dfs user hand-over {account.name}`, {remedy}"
                 remedy += f"; for the same person, create the account with --uid {found.uid}"
             raise refusal(f"{account.home} exists and belongs to uid {found.uid}: {remedy}")
 
     async def make_folder(self, path: str, mode: int) -> tuple[Attributes, bool]:
-        """Return a directory, and whether it was missing. Those above it get mode 0755."""
-        names, is_new = home_names(path), False
-        found = await self.files.attributes(self.files.client.root_inode)
+        """Return a directory, and whether it was missing. Those above it get mode 0755.
+
+        In a spread directory it is made as a volume.
+        """
+        names, is_new, files = home_names(path), False, self.files
+        found = await files.attributes(self._client.root_inode)
         for depth, name in enumerate(names, 1):
-            child = await self.files.child(found.inode, name)
+            child = await files.child(found.inode, name)
             is_new, wanted = child is None, mode if depth == len(names) else 0o755
-            found = child or await self.files.make_directory(found.inode, name, wanted)
+            if is_new and (placed := await spreading.place_in(self._client, found.inode)):
+                own = b"/" + b"/".join(names[:depth])
+                root = await spreading.create(self._client, own, placed, mode=wanted, terms=Terms())
+                child = await files.attributes(root)
+            found = child or await files.make_directory(found.inode, name, wanted)
             if not stat.S_ISDIR(found.mode):
                 raise refusal(f"a file conflicts with {path}: choose another path")
         return found, is_new
@@ -130,6 +148,7 @@ class Registry:
         for name in await self.tokens.of(uid):
             await self.tokens.documents.remove(name)
         await self.notices.inboxes.remove(str(uid))
+        await self.favourites.remove_all(uid)
         await self.accounts.remove(uid)
 
     async def gid_for(self, name: str) -> int:
@@ -151,7 +170,11 @@ class Registry:
         raise refusal(f"all numbers up to {NUMBERS[-1]} were used: choose one with --uid")
 
 
-def _check_spelling(name: str) -> None:
-    if not _NAME.fullmatch(name):
+def is_login_name(name: str) -> bool:
+    return bool(_NAME.fullmatch(name))
+
+
+def _check_spelling(name: str, hint: str = "") -> None:
+    if not is_login_name(name):
         rule = "up to 32 of a-z, 0-9, _ . and -, with a letter first"
-        raise refusal(f"{name!r} cannot be a name: use {rule}")
+        raise refusal(f"{name!r} cannot be a name: use {rule}{hint}")

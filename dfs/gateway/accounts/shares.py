@@ -25,6 +25,7 @@ from dfs.daemon import memory_budget
 from dfs.files.documents import Documents
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.tokens import Tokens, digest_of
+from dfs.messages.identities import FileIdentity
 from dfs.runtime import Env
 from dfs.upgrade import levels
 
@@ -165,6 +166,17 @@ class Shares:
         place = {"inode": inode, "folder": folder, "name": name.hex()}
         place |= {"seen_ns": self._client.now_ns(), "has_name": True, **more}
         await self.set(id, **place)
+
+    async def follow_identity(self, share: Share, new: FileIdentity) -> None:
+        """Have a share lead to its file's copy in another shard. Its terms stay."""
+        since_ns = await self.began_ns(share)
+
+        def moved(old: Share) -> Share:
+            place = {"inode": new.holder, "folder": old.folder and new.directory}
+            since = since_ns if old == share else old.since_ns
+            return msgspec.structs.replace(old, identity=new.number, since_ns=since, **place)
+
+        await self._shares.change(share.id, moved)
 
     async def update(self, share: Share, **fields: int) -> None:
         """Change a share, unless it has changed since it was read."""

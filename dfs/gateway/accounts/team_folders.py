@@ -21,11 +21,12 @@ async def make_team_folder(
     registry: Registry, path: str, gid: int, *, recursive: bool = False
 ) -> AsyncIterator[tuple[bytes, Attributes]]:
     """Make the folder or change it, and yield each name and file that is done. Raises Failure."""
+    files = registry.files
     top, _ = await registry.make_folder(path, 0o700)
-    files, waiting = registry.files, [(os.fsencode(path), top)]
+    waiting = [(os.fsencode(path), top)]
     while waiting:
         name, folder = waiting.pop()
-        await _open_to_group(files, folder, gid)
+        await open_to_group(files, folder, gid)
         yield name, folder
         if not recursive:
             break
@@ -35,13 +36,13 @@ async def make_team_folder(
             if stat.S_ISDIR(entry.attributes.mode):
                 waiting.append((entry.name, entry.attributes))
             elif stat.S_ISREG(entry.attributes.mode):
-                await _open_to_group(files, entry.attributes, gid)
+                await open_to_group(files, entry.attributes, gid)
                 yield entry.name, entry.attributes
     await files.commit()
     await registry.teams.put(str(top.inode), lambda _: gid)
 
 
-async def _open_to_group(files: Files, found: Attributes, gid: int) -> None:
+async def open_to_group(files: Files, found: Attributes, gid: int) -> None:
     """Let a group do with a folder or a regular file what its owner may."""
     is_folder, inode = stat.S_ISDIR(found.mode), found.inode
     allowed = 0o7 if is_folder else found.mode >> 6 & 0o7

@@ -20,6 +20,7 @@ from dfs.runtime import Env
 
 PREFIX, DEVICE = "dfs_", "device-"
 SECRET_BYTES = 32
+KEPT_BYTES = 32 << 20  # for the tokens of all devices that can wait at one gateway
 
 
 class Token(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -53,17 +54,22 @@ class Tokens:
 
     def __init__(self, env: Env, client: Client) -> None:
         self._env = env
-        self.documents = Documents(env, client, Token, "tokens")
+        self.documents = Documents(env, client, Token, "tokens", kept_bytes=KEPT_BYTES)
+
+    def new_secret(self) -> str:
+        return PREFIX + self._env.random.token(SECRET_BYTES).hex()
 
     async def create(self, token: Token) -> str:
         """Store a token, and return its secret."""
-        secret = PREFIX + self._env.random.token(SECRET_BYTES).hex()
+        secret = self.new_secret()
         await self.documents.add(name_of(digest_of(secret), token), token)
         return secret
 
     async def find(self, secret: str) -> Token | None:
         """Return the token with that secret; None if there is none, or it has ended."""
         digest = digest_of(secret)
+        if self.documents.known(DEVICE + digest) is not None:  # a missing name costs more to find
+            return await self.by_digest(DEVICE + digest)
         return await self.by_digest(digest) or await self.by_digest(DEVICE + digest)
 
     async def by_digest(self, digest: str) -> Token | None:

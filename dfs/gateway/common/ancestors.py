@@ -12,13 +12,13 @@ from contextlib import aclosing
 from typing import NamedTuple
 
 from dfs.client import Client
+from dfs.client.shards.places import names_of
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring
 from dfs.files.user_files import is_errno
 from dfs.layout import PATH_MAX_BYTES
 from dfs.lru import LruCache
 from dfs.messages.common import Attributes
-from dfs.messages.names import GetNames, Names
 
 REMEMBERED = 50_000
 DEPTH_MAX = PATH_MAX_BYTES // 2
@@ -58,10 +58,14 @@ class AncestryFinder:
                 if above := await self._to_directory(directory):
                     yield (*above, step)
 
+    async def first(self, inode: int) -> Ancestry:
+        """Return one path to an inode; () if it has none."""
+        async with aclosing(self.to(inode)) as ancestries:
+            return await anext(ancestries, None) or ()  # Python 3.11 fails on a tuple as default
+
     async def path_of(self, inode: int) -> bytes:
         """Return one path of an inode; b"" if it has none."""
-        async with aclosing(self.to(inode)) as ancestries:
-            steps = await anext(ancestries, ())
+        steps = await self.first(inode)
         return b"/" + b"/".join(step.name for step in steps[1:]) if steps else b""
 
     async def _to_directory(self, inode: int) -> Ancestry:
@@ -102,8 +106,7 @@ class AncestryFinder:
             if is_errno(failure, errno.ENOENT):
                 return ()
             raise
-        answer = await self._client.cluster_call(GetNames(inode), Names)
-        return answer.names
+        return await names_of(self._client, inode)
 
     async def _checked(self, inode: int, directory: int, name: bytes) -> Step | None:
         with ignoring(errno.ENOENT, errno.ENOTDIR):

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from dfs.client import Client, OpenFile, origin, versions
 from dfs.client.paging import Pages
 from dfs.client.tree import require
-from dfs.errors import Failure, ignoring, os_failure
+from dfs.errors import NO_SNAPSHOT, Failure, ignoring, os_failure
 from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import HIDDEN, is_errno, stamp_of
 from dfs.gateway.common.rights import Node, Right, first_allowed
@@ -308,6 +308,9 @@ class History:
         return InSnapshot(name, snapshot, at) if is_reached else None
 
     async def _entry(self, directory: int, name: bytes) -> Attributes | None:
-        with ignoring(errno.ENOENT, errno.ESTALE):
+        try:
             return None if name.startswith(HIDDEN) else await self._client.lookup(directory, name)
-        return None
+        except Failure as failure:
+            if is_errno(failure, errno.ENOENT, errno.ESTALE) or failure.detail == NO_SNAPSHOT:
+                return None
+            raise

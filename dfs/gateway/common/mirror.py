@@ -6,13 +6,17 @@ After a forced promotion they also give files other ETags (`version_of`).
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NoReturn
+from typing import NoReturn, TypeVar
 
 import trio
 
 from dfs.client import Client
+from dfs.client.shards.isolation import used_clients
 from dfs.errors import Code, Failure
+from dfs.http.connection import Response
 from dfs.messages.common import Attributes
+
+T = TypeVar("T")
 
 LOOK_S = 1.0  # as often as heartbeats tell the role
 
@@ -28,8 +32,9 @@ def is_mirror(client: Client) -> bool:
     return client.shared.sessions.serves_until_ns > 0
 
 
-def promotions_of(client: Client) -> int:
-    return client.shared.sessions.promotions
+def promotions_of(client: Client, inode: int = 0) -> int:
+    """Return the forced promotions of the shard that has the inode."""
+    return client.known_client(inode).shared.sessions.promotions
 
 
 def version_of(file: Attributes, promotions: int) -> int:
@@ -42,13 +47,27 @@ def version_of(file: Attributes, promotions: int) -> int:
 
 def must_be_current(client: Client) -> None:
     """Raise MirrorError if the mirror is too far behind: it may lack a revocation (M11)."""
-    if is_mirror(client) and client.now_ns() > client.shared.sessions.serves_until_ns:
-        raise MirrorError("This site is a mirror, and too far behind its source")
+    for shard in used_clients(client):
+        if is_mirror(shard) and shard.now_ns() > shard.shared.sessions.serves_until_ns:
+            raise MirrorError("This site is a mirror, and too far behind its source")
+
+
+async def unless_behind(client: Client, answering: Awaitable[T]) -> T:
+    """Return a request's answer, unless a shard that it has used is too far behind."""
+    answer = await answering
+    try:
+        if len(client.shards) > 1:
+            must_be_current(client)
+    except MirrorError:
+        if isinstance(answer, Response) and answer.pieces is not None:
+            await answer.pieces.aclose()
+        raise
+    return answer
 
 
 def must_be_source(client: Client) -> None:
     """Raise MirrorError at a mirror. A sync client would take its older files for a restore."""
-    if is_mirror(client):
+    if any(map(is_mirror, used_clients(client))):
         raise MirrorError("This site is a read-only mirror")
 
 

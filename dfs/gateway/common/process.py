@@ -10,13 +10,15 @@ from dataclasses import dataclass, field
 import trio
 
 from dfs import config
-from dfs.client import Client, open_client
+from dfs.client import Client
+from dfs.client.shards.router import open_router
 from dfs.config.key_file import refuse_credential
 from dfs.gateway.common.metrics import Meter
 from dfs.gateway.common.mirror import unless_mirror
 from dfs.http.proxies import Proxies
 from dfs.http.server import Server
 from dfs.http.tls import Certificate
+from dfs.metrics.families import Collector
 from dfs.metrics.jobs import JobMetrics
 from dfs.metrics.monitor import Monitor
 from dfs.periodic import Periodic
@@ -37,12 +39,17 @@ class Listening:
 
 @dataclass(frozen=True)
 class Service:
-    """What a kind of gateway runs. `jobs` and other `chores` run beside it, except at a mirror."""
+    """What a kind of gateway runs. `jobs` and other `chores` run beside it, except at a mirror.
+
+    `reading_jobs` also run there. `collectors` have further metrics.
+    """
 
     server: Server
     meter: Meter
     chores: Sequence[Callable[[], Awaitable[object]]] = ()
     jobs: Sequence[Periodic] = ()
+    reading_jobs: Sequence[Periodic] = ()
+    collectors: Sequence[Collector] = ()
 
 
 async def serve(
@@ -58,16 +65,19 @@ async def serve(
     certificate = Certificate(*listening.certificate) if listening.certificate else None
     description = f"{kind} gateway, pid {os.getpid()}, {listening.listen}"
     refuse_credential(settings.key_file, "a gateway")
-    async with open_client(env, settings, description, sync=False) as client:
+    async with open_router(env, settings, description, sync=False, orders_removals=False) as client:
         service = make(client, certificate)
         service.server.budget.limit_bytes = settings.gateway.memory_bytes
         client.shared.leases.held.most_bytes = settings.gateway.names_bytes
-        meters = service.meter, JobMetrics(service.jobs)
+        job_metrics = JobMetrics((*service.jobs, *service.reading_jobs))
+        meters: list[Collector] = [service.meter, job_metrics, *service.collectors]
         chores = [*service.chores, *(job.run for job in service.jobs)]
         monitor = Monitor(env, listening.metrics_listen, settings.metrics, meters, lambda: ())
         async with trio.open_nursery() as nursery:
             await nursery.start(monitor.run)  # first: whoever can connect finds it, too
             nursery.start_soon(unless_mirror, client, chores)
+            for job in service.reading_jobs:
+                nursery.start_soon(job.run)
             address = await nursery.start(service.server.run, listening.listen)
             log.info("%s: serving %s://%s", env.name, "https" if certificate else "http", address)
             task_status.started(address)

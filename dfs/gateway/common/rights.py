@@ -17,10 +17,13 @@ import unicodedata
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
+from functools import partial
 from itertools import dropwhile
 from typing import NamedTuple, TypeVar
 
 from dfs.client import Client
+from dfs.client.shards.isolation import lookup_or_stand_in
+from dfs.client.shards.places import names_of
 from dfs.daemon import memory_budget
 from dfs.errors import ignoring, os_failure
 from dfs.files.identities import IdentityFinder
@@ -28,9 +31,9 @@ from dfs.files.user_files import CHANGE, HIDDEN
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder, Step
 from dfs.layout import NAME_MAX_BYTES, PATH_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes, Credentials
-from dfs.messages.names import GetNames, Names
 from dfs.messages.trash import ListLost, LostNames
 from dfs.namespace import snapshot_inodes
+from dfs.namespace.flags import STAND_IN
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, sticky_forbids
 
 T = TypeVar("T")
@@ -81,6 +84,11 @@ class Node:
     @property
     def is_folder(self) -> bool:
         return stat.S_ISDIR(self.attributes.mode)
+
+    @property
+    def is_away(self) -> bool:
+        """Whether it is the stand-in of a volume that cannot be reached."""
+        return bool(self.attributes.flags & STAND_IN)
 
     @property
     def directory(self) -> int:
@@ -232,8 +240,7 @@ class Finder:
             with ignoring(errno.ENOENT):
                 return await self.by_id(identity.holder)
             return None
-        lost = await self._client.cluster_call(GetNames(inode, lost=True), Names)
-        for directory, name in reversed(lost.names):
+        for directory, name in reversed(await names_of(self._client, inode, lost=True)):
             async with aclosing(self._ancestries.to(directory)) as ancestries:
                 ancestry = await anext(ancestries, None)
             folder = None if ancestry is None else await self._reached(ancestry)
@@ -267,6 +274,12 @@ class Finder:
         found = await self._entry(folder.inode, name)
         return None if found is None else folder.below(name, found)
 
+    async def child_as_listed(self, folder: Node, name: bytes) -> Node | None:
+        """Like `child`, but a volume whose shard is away is a stand-in."""
+        folder.caller_for(EXECUTE)
+        found = await self._entry(folder.inode, name, as_listed=True)
+        return None if found is None else folder.below(name, found)
+
     async def alike(self, directory: int, name: bytes) -> Step | None:
         """Return the entry of that name, in any of its `spellings`. It checks no permissions."""
         for spelling in spellings(name):
@@ -274,11 +287,14 @@ class Finder:
                 return Step(spelling, found)
         return None
 
-    async def _entry(self, directory: int, name: bytes) -> Attributes | None:
+    async def _entry(
+        self, directory: int, name: bytes, *, as_listed: bool = False
+    ) -> Attributes | None:
+        lookup = partial(lookup_or_stand_in, self._client) if as_listed else self._client.lookup
         if name in (b".", b".."):
             return None
         with ignoring(errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG):
-            found = await self._client.lookup(directory, name)
+            found = await lookup(directory, name)
             self._ancestries.remember(found.inode, directory, name)
             return found
         return None

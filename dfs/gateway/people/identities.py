@@ -102,6 +102,11 @@ class Identities:
         account = identity and await self._apply(provider, groups, identity.uid)
         if not account or not account.enabled:
             raise RefusedError("your account is disabled here")
+        if isinstance(claims.get("name"), str) and not await self._accounts.full_names.of(
+            account.uid
+        ):
+            with ignoring(Code.CONFIG):  # it cannot be a full name
+                await self._accounts.full_names.set(account.uid, claims["name"])
         if not account.email and (email := trusted_email(claims, provider)):
             with ignoring(Code.CONFIG):  # another account has that address
                 return await self._people.change(account, await self._people.checked(email=email))

@@ -19,8 +19,12 @@ NO_SECOND_FACTOR = {"factor": "", "factor_offered": "", "recovery": ()}
 ENABLED = {"enabled": True, "is_suspended": False}
 
 
+def _needs_home(account: Account) -> bool:
+    return account.enabled and account.role != "guest"
+
+
 class People:
-    """The accounts of a cluster. `values` are fields of an account, from `checked`."""
+    """The accounts of a cluster. `values` are fields of an account and `full_name`."""
 
     def __init__(self, env: Env, client: Client, machine: Machine) -> None:
         self.registry, self.machine = Registry(env, client, machine), machine
@@ -34,6 +38,8 @@ class People:
             raise refusal('with people = "system" names and groups are the machine\'s: use usermod')
         if (email := values.get("email")) and not ("@" in email and email.isprintable()):
             raise refusal(f"{email!r} is no e-mail address: give one such as ann@example.org")
+        if "full_name" in values:
+            values["full_name"] = self.accounts.full_names.checked(values["full_name"])
         if values.get("home"):
             home_names(values["home"])
         if groups is not None:
@@ -47,18 +53,28 @@ class People:
         self, name: str, role: Role, uid: int | None, values: dict[str, Any]
     ) -> Account:
         """Make an account and its home."""
+        values = dict(values)
+        full_name = values.pop("full_name", "")
         draft = await self.registry.draft(name, role, uid)
         in_s3 = await self.keys.users.read(str(draft.uid))
         home, email = "" if role == "guest" else f"/home/{name}", in_s3.email if in_s3 else ""
         account = replace(draft, **{"home": home, "email": email} | values)
         await self._must_be_free_in_s3(account.uid, name, values.get("email", ""))
         await self.registry.add(account)
+        await self.accounts.full_names.set(account.uid, full_name)
         await follow(self.keys, self.accounts, account.uid)
         return account
 
     async def change(self, old: Account, values: dict[str, Any]) -> Account:
-        """A new password logs out the account's browsers."""
+        """A new password logs out the account's browsers.
+
+        A guest who becomes a user gets a home, and so does a leaver who is enabled again.
+        """
+        values = dict(values)
+        full_name = values.pop("full_name", None)
         account = replace(old, **values)
+        if _needs_home(account) and not _needs_home(old) and not account.home:
+            account = replace(account, home=values.setdefault("home", f"/home/{account.name}"))
         new = {key: value for key, value in values.items() if value != getattr(old, key)}
         await self._must_be_free_in_s3(old.uid, new.get("name", ""), new.get("email", ""))
         if "home" in values:
@@ -67,6 +83,8 @@ class People:
             values = values | {"invitation": ""}
         await withdraw(self.keys, old, account)
         await self.accounts.set(account.uid, **values)
+        if full_name is not None:
+            await self.accounts.full_names.set(account.uid, full_name)
         if values.get("password"):
             await self.registry.sessions.end_all(account.uid)
         await follow(self.keys, self.accounts, account.uid)

@@ -40,6 +40,7 @@ _STATUS = {
     "InvalidRetentionPeriod": 400,
     "InvalidTag": 400,
     "KeyTooLongError": 400,
+    "KMS.NotFoundException": 400,
     "MalformedACLError": 400,
     "MalformedPolicy": 400,
     "MalformedPOSTRequest": 400,

@@ -10,9 +10,10 @@ import logging
 
 from dfs.audit.events import EventSender
 from dfs.client import Client, origin
+from dfs.client.shards.isolation import one_request
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Failure
-from dfs.gateway.common.mirror import must_be_current
+from dfs.gateway.common.mirror import must_be_current, unless_behind
 from dfs.gateway.common.revocation import TransferGuard
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import cors, routing
@@ -75,7 +76,8 @@ class Gateway:
         """Answer a request. Errors become answers, too."""
         request.id = self._env.random.token(ID_BYTES).hex().upper()
         began = self._env.clock.monotonic()
-        operation, response = await self._dispatch(request)
+        with one_request():
+            operation, response = await self._dispatch(request)
         response.headers |= stamps(request.id, http_time(self._env.clock.wall_ns()))
         self.meter.answered(operation, response.status, self._env.clock.monotonic() - began)
         return response
@@ -107,7 +109,7 @@ class Gateway:
                 guard = TransferGuard(self._env, lambda: call.is_still_allowed())
                 guard.guard_request(request)  # before the call takes the body
                 call: Call = await self._call(request, operation, bucket, key)
-                response = guard.guard_response(await handler(call))
+                response = guard.guard_response(await unless_behind(self._client, handler(call)))
         except S3Error as error:
             response = _refusal(request, error)
         except Failure as failure:

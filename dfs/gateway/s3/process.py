@@ -51,7 +51,10 @@ async def run(
         expiry = Expiry(parts, holders, wanted.day_s)
         jobs = parts.buckets.job, expiry.job, Delivery(env, parts.notices, holders).job
         server = Server(env, gateway, certificate, proxies=wanted.proxies)
-        return Service(server, gateway.meter, jobs=jobs)
+        keys = parts.data_keys
+        return Service(
+            server, gateway.meter, jobs=jobs, reading_jobs=keys.jobs, collectors=(keys.cache,)
+        )
 
     listening = Listening(wanted.listen, wanted.certificate, wanted.metrics_listen, wanted.proxies)
     await serve(env, settings, "S3", listening, make, stop, task_status)

@@ -45,6 +45,7 @@ class Embedded:
     """See `Engine`. The directory exists, and only this user can read it."""
 
     name = "tantivy"
+    keeps_removed_s = 0.0
 
     def __init__(self, directory: str) -> None:
         self._directory, self._schema = directory, _schema()
@@ -197,7 +198,8 @@ class Embedded:
             return tantivy.Query.boolean_query(either)
         if term.is_prefix:
             pattern = re.sub(r"[^a-z0-9]", lambda one: rf"\x{{{ord(one[0]):x}}}", term.tokens[0])
-            return tantivy.Query.regex_query(self._schema, field, f"{pattern}.*")
+            start = ".*" if term.is_infix else ""
+            return tantivy.Query.regex_query(self._schema, field, f"{start}{pattern}.*")
         if len(term.tokens) == 1:
             return self._is(field, term.tokens[0])
         return tantivy.Query.phrase_query(self._schema, field, list(term.tokens))

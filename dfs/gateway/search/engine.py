@@ -49,6 +49,7 @@ class Engine(Protocol):
     """An index. Methods raise Failure. One thread changes it, while others may search."""
 
     name: str
+    keeps_removed_s: float  # a purge may spare what was removed so recently
 
     def open(self) -> str:
         """Make the index if it is missing. Returns `stored` of `PROGRESS`; "" if there is none."""

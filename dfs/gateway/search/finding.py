@@ -4,6 +4,9 @@ Every hit is checked with the person's present rights before it counts. A hit ne
 list its folder, or a share. A hit in the text also needs the right to read the file, which must be
 as it was indexed. Hits in names come first, and among each kind the newest. There are no scores:
 they would depend on other people's files.
+
+Each shard is searched by itself, from its tops and from its volumes below the others. One that is
+away makes the answer incomplete.
 """
 
 from __future__ import annotations
@@ -12,23 +15,28 @@ import errno
 import logging
 from collections import deque
 from collections.abc import Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import NamedTuple
 
 import trio
 
 from dfs.client import Client
+from dfs.client.shards.isolation import unless_away
+from dfs.client.shards.volume_index import VolumeIndex
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring
 from dfs.files.user_files import listed
 from dfs.gateway.common.ancestors import AncestryFinder
+from dfs.gateway.common.encrypted_folders import EncryptedFolders
 from dfs.gateway.common.media_types import kinds_of
 from dfs.gateway.common.rights import Finder, Node
 from dfs.gateway.search import words
 from dfs.messages.common import Credentials
 from dfs.messages.search import GetSearch, Hit, Hits, Reach, Search, SearchStatus
 from dfs.namespace.permissions import EXECUTE, READ
+from dfs.namespace.shard_inodes import shard_of
 from dfs.upgrade.levels import OFFICE
 
 log = logging.getLogger(__name__)
@@ -37,6 +45,7 @@ KINDS = ("file", "folder", "link", "image", "video", "audio", "text", "pdf")
 FOLDERS_MAX, QUESTION_MAX = 50_000, 1000
 TIME_S, ANSWER_S = 10.0, 3.0
 AT_ONCE = 32
+RECENT_INDEX_S, RECENT_WALK_S = 2.0, 1.0
 
 
 class Wanted(NamedTuple):
@@ -69,14 +78,81 @@ class Searcher:
         wanted: Wanted,
         tops: Sequence[Node],
         shared: Sequence[Node] = (),
+        volumes: VolumeIndex | None = None,
     ) -> None:
+        self._volumes, self._shard = volumes or VolumeIndex(client), client.shard
         self._client, self._ancestries, self._finder = client, ancestries, finder
         self._wanted = wanted._replace(words=wanted.words[:QUESTION_MAX])
         self._tops = {top.inode: top for top in (*tops, *shared)}
         self._shared = {top.inode: top for top in shared}
         self._parts, self._found = words.name_forms(self._wanted.words), Found()
+        self._page_hits = wanted.limit + 1
+        self._encrypted = EncryptedFolders(client)
 
     async def find(self) -> Found:
+        if len(self._client.shards) == 1:
+            return await self._find_in_shard()
+        parts = await self._in_all_shards(TIME_S)
+        hits = (hit for part in parts for hit in part.files.values())
+        order = sorted(hits, key=self._rank)
+        is_all = all(self._add(*hit) for hit in order)
+        self._found.complete = is_all and all(part.complete for part in parts)
+        self._found.in_contents = all(part.in_contents for part in parts)
+        return self._found
+
+    def _rank(self, hit: tuple[Node, str]) -> tuple[bool, int]:
+        return not self._has_name(hit[0]), -hit[0].attributes.mtime_ns
+
+    async def _in_all_shards(self, time_s: float) -> list[Found]:
+        """Return what each shard has. The first one has the volumes whose own names fit."""
+        named, tops = Found(in_contents=True), dict(self._tops)
+        with self._client.shared.env.clock.move_on_after(time_s):
+            named.complete = await self._add_volumes(tops, named)
+        parts: dict[int, Searcher] = {}
+        for inode, top in tops.items():
+            if (shard := shard_of(inode)) not in parts:
+                parts[shard] = self._for_shard(shard)
+            parts[shard]._tops[inode] = top
+            parts[shard]._shared |= {inode: top} if inode in self._shared else {}
+
+        async def search(part: Searcher) -> None:
+            await unless_away(self._client, next(iter(part._tops)), part._find_in_shard, None)
+
+        try:
+            async with trio.open_nursery() as nursery:
+                for part in parts.values():
+                    nursery.start_soon(search, part)
+        except* Failure as group:
+            raise group.exceptions[0] from None
+        return [named, *(part._found for part in parts.values())]
+
+    def _for_shard(self, shard: int) -> Searcher:
+        about = self._client, self._ancestries, self._finder, self._wanted
+        part = type(self)(*about, tops=(), volumes=self._volumes)
+        part._shard = shard
+        return part
+
+    async def _add_volumes(self, tops: dict[int, Node], named: Found) -> bool:
+        """Add the volumes below the tops that the person reaches. Returns whether all answer."""
+        is_all = True
+        for top in self._tops.values():
+            for volume in await self._volumes.below(top.attributes):
+                finding = partial(self._reached, volume.root)
+                found = await unless_away(self._client, volume.root, finding, None)
+                is_all &= found is not None
+                for node in found or ():
+                    memory_budget.take(node.weight)
+                    tops.setdefault(node.inode, node)
+                    if self._is_listed(node) and self._has_name(node):
+                        named.files[node.inode] = node, ""
+        return is_all
+
+    async def _reached(self, root: int) -> list[Node]:
+        with ignoring(errno.ENOENT):
+            return [await self._finder.by_id(root)]
+        return []
+
+    async def _find_in_shard(self) -> Found:
         found = self._found
         with self._client.shared.env.clock.move_on_after(TIME_S):
             for address, is_whole in await self._processes():
@@ -96,7 +172,9 @@ class Searcher:
     async def _processes(self) -> list[tuple[str, bool]]:
         if self._client.shared.sessions.level < OFFICE:
             return []
-        status = await self._client.cluster_call(GetSearch(), SearchStatus)
+        status = await (await self._client.client_in(self._shard)).cluster_call(
+            GetSearch(), SearchStatus
+        )
         return [(one.address, one.is_whole and not one.problem) for one in status.reports[:2]]
 
     def _add(self, node: Node, snippet: str = "") -> bool:
@@ -124,7 +202,7 @@ class Searcher:
 
     async def _ask(self, address: str, *, in_text: bool) -> bool:
         """Returns whether all hits are added."""
-        wanted, offset, limit = self._wanted, 0, self._wanted.limit + 1
+        wanted, offset, limit = self._wanted, 0, self._page_hits
         reaches = tuple(
             Reach(top.inode, Credentials(one.caller.uid, one.caller.gid, one.caller.groups))
             for top in self._tops.values()
@@ -141,9 +219,8 @@ class Searcher:
                 offset=offset,
                 limit=limit,
             )
-            answer = (
-                await self._client.shared.pool.call(address, asked, timeout_s=ANSWER_S)
-            ).message
+            pool = (await self._client.client_in(self._shard)).shared.pool
+            answer = (await pool.call(address, asked, timeout_s=ANSWER_S)).message
             assert isinstance(answer, Hits)
             for start in range(0, len(answer.hits), AT_ONCE):
                 some = answer.hits[start : start + AT_ONCE]
@@ -174,12 +251,13 @@ class Searcher:
             raise group.exceptions[0] from None
         return nodes
 
-    def _counts(self, node: Node, hit: Hit, in_text: bool) -> bool:
+    def _is_listed(self, node: Node) -> bool:
         is_below = any(step.attributes.inode in self._tops for step in node.ancestry[:-1])
-        is_listed = (
-            is_below and (above := node.parent) is not None and above.right_to(READ | EXECUTE)
-        )
-        if not (is_listed or node.inode in self._shared):
+        above = node.parent if is_below else None
+        return above is not None and above.right_to(READ | EXECUTE) is not None
+
+    def _counts(self, node: Node, hit: Hit, in_text: bool) -> bool:
+        if not (self._is_listed(node) or node.inode in self._shared):
             return False
         if not in_text:
             return self._has_name(node)
@@ -198,9 +276,12 @@ class Searcher:
             await trio.lowlevel.checkpoint()
             if (folder := pending.popleft()).right_to(READ | EXECUTE) is None:
                 continue
+            if await self._encrypted.cover(folder):
+                continue
             with ignoring(errno.ENOENT, errno.ENOTDIR):
-                async for entry in listed(self._client, folder.inode):
-                    if (node := folder.below(entry.name, entry.attributes)) is None:
+                async for entry in listed(self._client, folder.inode, stand_ins=True):
+                    node = folder.below(entry.name, entry.attributes)
+                    if node is None or shard_of(node.inode) != shard_of(folder.inode):
                         continue
                     if self._has_name(node) and not self._add(node):
                         return False
@@ -209,3 +290,50 @@ class Searcher:
                         memory_budget.take(node.weight)
                         pending.append(node)
         return len(seen) < FOLDERS_MAX
+
+
+class RecentSearcher(Searcher):
+    """Finds what has changed last, apart from dot files and the temporary files of programs.
+
+    Every start page asks for this. So without an index it walks only for a moment.
+    """
+
+    _is_walking = False
+
+    async def newest(self) -> list[Node]:
+        if len(self._client.shards) == 1:
+            await self._find_in_shard()
+        else:
+            for part in await self._in_all_shards(RECENT_WALK_S):
+                self._found.files |= part.files
+        return self._by_time()[: self._wanted.limit]
+
+    async def _find_in_shard(self) -> Found:
+        clock = self._client.shared.env.clock
+        self._page_hits = max(self._page_hits, AT_ONCE)
+        with clock.move_on_after(RECENT_INDEX_S), suppress(Failure):
+            for address, is_whole in await self._processes():
+                if is_whole:
+                    await self._ask(address, in_text=False)
+                    return self._found
+        self._is_walking = True
+        with clock.move_on_after(RECENT_WALK_S):
+            await self._walk()
+        return self._found
+
+    def _by_time(self) -> list[Node]:
+        nodes = (node for node, _ in self._found.files.values())
+        return sorted(nodes, key=lambda node: -node.attributes.mtime_ns)
+
+    def _add(self, node: Node, snippet: str = "") -> bool:
+        if not self._is_walking:
+            return super()._add(node, snippet)
+        files = self._found.files
+        files[node.inode] = node, snippet
+        if len(files) > self._wanted.limit:
+            del files[self._by_time()[-1].inode]
+        return True
+
+    def _has_name(self, node: Node) -> bool:
+        is_hidden = any(step.name.startswith((b".", b"~$")) for step in node.ancestry)
+        return not is_hidden and self._fits(node)

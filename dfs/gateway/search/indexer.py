@@ -4,8 +4,10 @@ It works in rounds. Each ends with one change of the engine, which includes the 
 process goes on from there. The index is a cache: it is built anew if the feed refuses its cursor,
 or if the cluster has a lower stamp at `search/ID` than the index, as after a restore.
 
-A file is read once it has rested, and only if its folder is indexed. Fresh changes come before
-folders that wait to be listed.
+A file is read once it has rested, and only if its folder is indexed and not encrypted. Fresh
+changes come before folders that wait to be listed.
+
+Each shard has its own index, which ends at junctions.
 """
 
 from __future__ import annotations
@@ -27,14 +29,18 @@ from dfs.client import Client
 from dfs.errors import ChangedError, Code, Failure, ignoring
 from dfs.files.documents import Documents
 from dfs.files.user_files import HIDDEN
+from dfs.gateway.common.encrypted_folders import is_marked
 from dfs.gateway.common.mirror import is_mirror
+from dfs.gateway.search.cleaning import Cleaning
 from dfs.gateway.search.documents import FOLDER, Name, Reader, Stored
 from dfs.gateway.search.engine import FORMAT, PROGRESS, Document, Engine
+from dfs.gateway.search.exclusions import Exclusions
 from dfs.gateway.search.folders import Folder, Folders, inside
 from dfs.gateway.search.purging import Purger
 from dfs.messages.common import Attributes
 from dfs.messages.feed import Changed, GetChanges
 from dfs.messages.names import GetNames, Names
+from dfs.namespace.flags import JUNCTION
 from dfs.namespace.queries import Listed
 from dfs.periodic import Periodic
 
@@ -81,10 +87,14 @@ class _Round:
 class Indexer:
     """One index. `folders` and the figures may be read at any time."""
 
-    def __init__(self, client: Client, engine: Engine) -> None:
+    def __init__(
+        self, client: Client, engine: Engine, exclusions: Exclusions | None = None
+    ) -> None:
+        self._exclusions = exclusions
         self._env, self._client, self._engine = client.shared.env, client, engine
         self._reader = Reader(client)
         self._purger = Purger(self._env, engine)
+        self.cleaning = Cleaning(self._env, self._purger, engine.keeps_removed_s)
         self._stamps = Documents(self._env, client, int, "search")
         self._progress = Progress(FORMAT, "", 0, 0, 0)
         self._waiting: dict[int, _Waiting] = {}
@@ -116,6 +126,7 @@ class Indexer:
 
     async def open(self) -> None:
         """Take up the engine's progress. Raises Failure."""
+        self.cleaning.restart()
         stored, progress = await self._blocking(self._engine.open), None
         with suppress(msgspec.DecodeError):
             progress = msgspec.json.decode(stored, type=Progress)
@@ -136,6 +147,7 @@ class Indexer:
 
     async def _begin_anew(self, why: str) -> None:
         log.info("%s: the index is built from the start: %s", self._env.name, why)
+        self.cleaning.restart()
         now = await self._client.cluster_call(GetChanges(), Changed)
         id = self._progress.id or self._env.random.token(8).hex()
         self._progress = Progress(FORMAT, id, now.feed, now.number, now.repairs)
@@ -156,6 +168,8 @@ class Indexer:
                 raise
             await self._begin_anew(failure.message)
             return
+        for root in await self._exclusions.refresh() if self._exclusions else ():
+            self._waiting.setdefault(root, _Waiting(0, 0, is_folder=True))
         began_s = clock.monotonic()
         while clock.monotonic() < began_s + ROUND_S and self._round.letters < ROUND_LETTERS:
             if not await self._index_due(began_s + ROUND_S) and not await self._list():
@@ -163,6 +177,7 @@ class Indexer:
                 break
         if self._round.changes or self._round.labels:
             await self._commit()
+        self.cleaning.committed()
         if self._waiting and clock.monotonic() < began_s + PAUSE_S:
             await clock.sleep(PAUSE_S)
 
@@ -171,6 +186,7 @@ class Indexer:
     async def _follow(self) -> None:
         progress, has_more = self._progress, True
         waits = progress.is_whole and not self._waiting and not progress.unlisted
+        cleaning = self._client.shared.sessions.cleaning
         waits = waits and not self._purger.is_busy
         while has_more and len(self._waiting) < WAITING_MAX:
             asked = GetChanges(progress.feed, progress.number, waits, True)
@@ -190,6 +206,8 @@ class Indexer:
                 due_s = now_s + REST_S * (not is_folder)
                 self._waiting[one.inode] = _Waiting(due_s, since_s, known, is_folder)
             progress.number, has_more, waits = page.number, page.has_more, False
+        if not has_more and not progress.unlisted:
+            self.cleaning.caught_up(cleaning, self._waiting)
 
     async def _list(self) -> bool:
         """List a page of a folder. Returns False if none waits."""
@@ -257,6 +275,7 @@ class Indexer:
         if not is_resting:
             self._waiting[inode] = _Waiting(entry.due_s, now_s, entry.names)
         self._round.changes[inode] = document
+        self.cleaning.seen(inode)
         self._round.letters += len(document.text) + len(document.stored) if document else 0
         self.indexed += document is not None
         for folder in self.folders.remove(inode) if document is None else ():
@@ -274,11 +293,13 @@ class Indexer:
         for folder, _ in shown if entry.is_folder else ():
             if folder not in self.folders and folder in self._waiting and inode in self.folders:
                 await self._index(folder)  # or a tree that moves into a new folder is read again
-        return [one for one in shown if one[0] in self.folders]
+        indexed = [one for one in shown if one[0] in self.folders]
+        return [one for one in indexed if not await is_marked(self._client, one[0])]
 
     async def _enter(self, folder: Attributes, parent: int) -> bool:
-        """Returns False for a folder that is ignored."""
-        if await self._reader.is_ignored(folder.inode):
+        """Returns False for a folder that is ignored, or is a volume of another shard."""
+        is_excluded = self._exclusions is not None and folder.inode in self._exclusions.roots
+        if folder.flags & JUNCTION or is_excluded or await self._reader.is_ignored(folder.inode):
             return False
         if folder.inode not in self.folders:
             self._progress.unlisted[folder.inode] = b""

@@ -50,10 +50,12 @@ class OpenSearch:
     """See `Engine`. The URL may name a user, and an index as its path."""
 
     name = "opensearch"
+    keeps_removed_s = 120.0
 
-    def __init__(self, url: str, password: str = "") -> None:
+    def __init__(self, url: str, password: str = "", shard: int = 0) -> None:
         parts = urlsplit(url)
         host, index = parts.netloc.rpartition("@")[2], parts.path.strip("/") or INDEX
+        index += f"-shard-{shard}" if shard else ""
         self._url, self._headers = f"{parts.scheme}://{host}/{index}", {}
         if parts.username:
             login = f"{unquote(parts.username)}:{password}".encode()
@@ -199,4 +201,6 @@ def _term(field: str, term: Term) -> Json:
     if term.respelled:
         either = [_term(field, one) for one in term.alternatives()]
         return {"bool": {"should": either, "minimum_should_match": 1}}
+    if term.is_infix:
+        return {"wildcard": {field: f"*{term.tokens[0]}*"}}
     return {"prefix" if term.is_prefix else "match_phrase": {field: " ".join(term.tokens)}}

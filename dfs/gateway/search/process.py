@@ -10,11 +10,12 @@ from functools import partial
 import trio
 
 from dfs import config
-from dfs.client import open_client
 from dfs.client.masters.direct_queries import endpoint_of
+from dfs.client.shards.router import open_router
 from dfs.config.key_file import refuse_credential
 from dfs.errors import Code, Failure
 from dfs.gateway.search.engine import Engine
+from dfs.gateway.search.exclusions import Exclusions
 from dfs.gateway.search.service import Service
 from dfs.metrics.jobs import JobMetrics
 from dfs.metrics.monitor import Monitor
@@ -32,6 +33,7 @@ class Wanted:
     listen: str
     advertise: str = ""
     metrics_listen: str = ""
+    shard: int | None = None  # None: that of the configuration
 
 
 async def run(
@@ -47,10 +49,12 @@ async def run(
     description = f"search, pid {os.getpid()}"
     async with (
         # It reads each file once, which would only fill the disk cache.
-        open_client(env, replace(settings, cache_dir=""), description, sync=False) as client,
+        open_router(env, replace(settings, cache_dir=""), description, sync=False) as whole,
         trio.open_nursery() as nursery,
     ):
-        service = Service(client, wanted.engine)
+        client = await whole.client_in(whole.shard if wanted.shard is None else wanted.shard)
+        exclusions = None if client is whole.first_client else Exclusions(whole, client.shard)
+        service = Service(client, wanted.engine, exclusions)
         try:
             await service.indexer.open()
         except Failure as failure:
@@ -62,7 +66,7 @@ async def run(
         await nursery.start(monitor.run)
         try:
             listening = partial(
-                serve, endpoint_of(env, settings), wanted.listen, service.handlers()
+                serve, endpoint_of(env, client.shared.config), wanted.listen, service.handlers()
             )
             address: str = await nursery.start(listening)
         except OSError as error:

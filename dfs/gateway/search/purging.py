@@ -36,6 +36,12 @@ class Purger:
         self._deferred_until_s = math.inf
         self.is_busy = False
         self.problem = ""
+        self.purged_s = -math.inf  # when the last purge began that has succeeded
+
+    def hurry(self) -> None:
+        """End the pause, unless the last purge has failed."""
+        if not self.problem:
+            self._due_s = 0.0
 
     async def step(self, *, changes_wait: bool = False) -> None:
         """Do the next step, if one is due. Raises Failure(DISK): the index must be opened again."""
@@ -55,6 +61,7 @@ class Purger:
             return
         self.is_busy = bool(goes_on)
         if goes_on is None:
+            self.purged_s = self._began_s
             self._end("")
 
     def _is_due(self, changes_wait: bool) -> bool:

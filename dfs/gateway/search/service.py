@@ -17,6 +17,7 @@ from dfs.errors import Code, Failure
 from dfs.gateway.search import words
 from dfs.gateway.search.documents import STORED_LETTERS, Stored, reader_labels
 from dfs.gateway.search.engine import Engine, Query
+from dfs.gateway.search.exclusions import Exclusions
 from dfs.gateway.search.indexer import Indexer
 from dfs.messages.common import Credentials, Done
 from dfs.messages.search import REPORT_S, Hit, Hits, Search, SearchReport
@@ -31,9 +32,11 @@ LONG_SNIPPETS_LETTERS = 4 << 20  # searched for the snippets of one answer, beyo
 class Service:
     """One search process."""
 
-    def __init__(self, client: Client, engine: Engine) -> None:
+    def __init__(
+        self, client: Client, engine: Engine, exclusions: Exclusions | None = None
+    ) -> None:
         self._env, self._client, self._engine = client.shared.env, client, engine
-        self.indexer = Indexer(client, engine)
+        self.indexer = Indexer(client, engine, exclusions)
         self._searches, self._seconds = 0, 0.0
         client.use.counts = False
         self.address = ""  # at which others reach this process. `job` tells the leader
@@ -97,6 +100,7 @@ class Service:
             documents,
             indexer.waiting,
             indexer.problem,
+            indexer.cleaning.done,
         )
         await self._client.shared.leader.call(report, Done)
 

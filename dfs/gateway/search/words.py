@@ -79,9 +79,14 @@ class Term(NamedTuple):
     tokens: tuple[str, ...]
     is_prefix: bool = False
     respelled: tuple[str, ...] = ()  # these tokens match, too
+    is_infix: bool = False  # a prefix that may also begin inside a token, as in a compound
 
     def alternatives(self) -> list[Term]:
-        return [Term(one, self.is_prefix) for one in (self.tokens, self.respelled) if one]
+        return [
+            Term(one, self.is_prefix, is_infix=self.is_infix)
+            for one in (self.tokens, self.respelled)
+            if one
+        ]
 
 
 def folded(text: str) -> str:
@@ -181,7 +186,8 @@ def text_terms(question: str) -> list[Term]:
             least = PREFIX_LEAST if word.endswith("*") else BARE_PREFIX_LEAST
             is_prefix = bool(word) and len(found) == 1 and len(found[0]) >= least
             respelled = tuple(tokens(_without_umlauts(phrase or word))[: len(found)])
-            terms.append(Term(found, is_prefix, () if respelled == found else respelled))
+            is_infix = is_prefix and word.startswith("*") and len(found[0]) >= BARE_PREFIX_LEAST
+            terms.append(Term(found, is_prefix, () if respelled == found else respelled, is_infix))
     return terms[:TERMS_MAX]
 
 
@@ -202,6 +208,8 @@ def position_of(text: str, terms: list[Term], *, in_any_spelling: bool = False) 
 def _pattern(term: Term) -> re.Pattern[str]:
     letter = rf"[^\W_{_UNSPACED}]"
     first, *others = map(re.escape, term.tokens)
+    if term.is_infix:
+        return re.compile(first)
     if re.match(letter, term.tokens[0]):  # a pattern that begins with plain text is much faster
         first += f"(?<!{letter}{first})"
     ends_word = not term.is_prefix and re.match(letter, term.tokens[-1])

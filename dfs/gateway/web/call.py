@@ -13,10 +13,12 @@ from urllib.parse import quote
 import msgspec
 
 from dfs.client import origin
+from dfs.crypt import marks
 from dfs.daemon import memory_budget
 from dfs.errors import Failure
 from dfs.files.user_files import Files, is_errno
 from dfs.gateway.accounts.principal import Principal
+from dfs.gateway.common.encrypted_folders import is_plain_in_encrypted
 from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.common.rights import Finder, Node, Right
 from dfs.gateway.web import authentication
@@ -155,7 +157,14 @@ class Call:
         raise WebError(410, "replaced", text, help, file_id=str(new.inode))
 
     async def require_free(self, folder: Node, name: bytes, *, comes_or_goes: bool = False) -> None:
-        """Raise 423 if a lock of WebDAV forbids changing that name."""
+        """Raise 423 if a lock of WebDAV forbids changing that name.
+
+        Raise 409 if it is a new plain name in an encrypted folder (E6).
+        """
+        if comes_or_goes and await is_plain_in_encrypted(self.parts.client, folder, name):
+            text = "The folder is end-to-end encrypted, and takes no unencrypted files."
+            help = "Unlock it with `dfs crypt` on your computer, and add them there."
+            raise WebError(409, marks.REFUSAL, text, help)
         locks = self.parts.locks
         await locks.require_free(folder.ancestry, name, self.held, comes_or_goes=comes_or_goes)
 

@@ -10,10 +10,12 @@ from __future__ import annotations
 import errno
 import hashlib
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 import msgspec
 
 from dfs.client import Client, snapshots
+from dfs.client.shards.isolation import unless_away
 from dfs.errors import ignoring
 from dfs.files.documents import Documents
 from dfs.files.identities import IdentityFinder
@@ -24,6 +26,7 @@ from dfs.gateway.common.election import Turn
 from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.shared_file_replacement import RECORD_S, Replacements
+from dfs.messages.identities import FileIdentity
 from dfs.messages.names import GetNames, Names
 from dfs.namespace.saves import GAP_NS
 from dfs.periodic import Periodic
@@ -89,9 +92,22 @@ class Comments:
         )
         self.jobs = self._replacements.job, tidying
 
+    @property
+    def anchors(self) -> Shares:
+        return self._anchors
+
     async def thread_of(self, node: Node, *, make: bool = False) -> str:
         """Return the name of a file's document in `threads`; "" if it has none."""
-        for anchor in await self._anchors.of((await self._identities.held_by(node.inode)).number):
+        identity = await self._identities.held_by(node.inode)
+        return await self._thread_of(node, identity.number, make=make)
+
+    async def count(self, node: Node, identity: int) -> int:
+        """Return how many comments a file with that identity, or 0, has."""
+        name = await self.threads.has_folder() and await self._thread_of(node, identity)
+        return len(await self.threads.read(name) or ()) if name else 0
+
+    async def _thread_of(self, node: Node, identity: int, *, make: bool = False) -> str:
+        for anchor in await self._anchors.of(identity):
             return anchor.id
         folder = 0 if node.is_folder else node.ancestry[-2].attributes.inode
         place = node.inode, folder, node.name.hex()
@@ -126,6 +142,12 @@ class Comments:
                     moved = msgspec.structs.replace(anchor, name=name.hex(), **place)
                     await self._anchors.put(anchor, moved)
 
+    async def follow_identity(self, old: int, new: FileIdentity) -> None:
+        """Give a file's comments to its copy in another shard."""
+        for anchor in await self._anchors.of(old):
+            place = {"inode": new.holder, "folder": anchor.folder and new.directory}
+            await self._anchors.update(anchor, identity=new.number, **place)
+
     async def _tidy_in_turn(self) -> None:
         if await self.threads.has_folder() and await self._turn.take():
             await self.tidy()
@@ -133,7 +155,8 @@ class Comments:
     async def tidy(self) -> None:
         await self._replacements.record()
         async for anchor in self._anchors.each():
-            if await self._is_gone_for_good(anchor):
+            asking = partial(self._is_gone_for_good, anchor)
+            if await unless_away(self._client, anchor.inode, asking, instead=False):
                 await self.threads.remove(anchor.id)
                 await self._anchors.remove(anchor)
 
@@ -147,7 +170,7 @@ class Comments:
             return False
         if exists or now_ns < anchor.seen_ns + GAP_NS:  # it may be in the middle of a save
             return False
-        kept = (await snapshots.listed(self._client)).snapshots
+        kept = (await snapshots.listed(await self._client.client_of(anchor.identity))).snapshots
         return all(snapshot.taken_ns > anchor.seen_ns for snapshot in kept)
 
     async def _exists(self, inode: int) -> bool:

@@ -16,6 +16,7 @@ from dfs.gateway.common.rights import Node
 from dfs.gateway.common.rights import numbered as numbered
 from dfs.gateway.web.call import Call, number_of
 from dfs.gateway.web.errors import WebError, not_found
+from dfs.namespace.flags import check_not_junction
 from dfs.namespace.permissions import EXECUTE, READ
 
 PAGE = 1000
@@ -25,6 +26,7 @@ def must_be_folder(node: Node) -> Node:
     """Return the node. Raises ENOTDIR."""
     if not node.is_folder:
         raise os_failure(errno.ENOTDIR)
+    check_not_junction(node.attributes, node.inode)
     return node
 
 
@@ -49,9 +51,12 @@ async def by_meant_name(call: Call, node: Node, folder: str | None) -> Node:
 
 
 async def page(call: Call, folder: Node, after: bytes, limit: int) -> tuple[list[Node], bool]:
-    """Return up to `limit` entries behind a name, and whether they are the last. Raises EACCES."""
+    """Return up to `limit` entries behind a name, and whether they are the last. Raises EACCES.
+
+    An entry may be the stand-in of a volume.
+    """
     found = list[Node]()
-    async for node in entries(call, folder, after, min(PAGE, limit + 1)):
+    async for node in entries(call, folder, after, min(PAGE, limit + 1), stand_ins=True):
         if len(found) == limit:
             return found, False
         memory_budget.take(node.weight)
@@ -60,12 +65,12 @@ async def page(call: Call, folder: Node, after: bytes, limit: int) -> tuple[list
 
 
 async def entries(
-    call: Call, folder: Node, after: bytes = b"", page: int = PAGE
+    call: Call, folder: Node, after: bytes = b"", page: int = PAGE, *, stand_ins: bool = False
 ) -> AsyncIterator[Node]:
     """Yield all entries in the order of their names' bytes. Raises EACCES."""
     must_be_folder(folder).caller_for(READ | EXECUTE)
     count = 0
-    async for one in listed(call.parts.client, folder.inode, after, page=page):
+    async for one in listed(call.parts.client, folder.inode, after, page=page, stand_ins=stand_ins):
         if (node := folder.below(one.name, one.attributes)) is not None:
             yield node
         if (count := count + 1) % PAGE == 0:

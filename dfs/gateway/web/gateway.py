@@ -10,10 +10,11 @@ import logging
 from email.utils import formatdate
 
 from dfs.client import Client, origin
+from dfs.client.shards.isolation import one_request
 from dfs.errors import Failure
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common.metrics import Meter
-from dfs.gateway.common.mirror import must_be_current, must_be_source
+from dfs.gateway.common.mirror import must_be_current, must_be_source, unless_behind
 from dfs.gateway.common.revocation import TransferGuard
 from dfs.gateway.web import authentication, errors
 from dfs.gateway.web.api.schemas import Error
@@ -60,6 +61,10 @@ class Gateway:
 
     async def answer(self, request: Request) -> Response:
         """Return the answer. Raises only OSError, if the client has left."""
+        with one_request():
+            return await self._recorded(request)
+
+    async def _recorded(self, request: Request) -> Response:
         if (person := self.parts.events.origin_of(request.address)) is None:
             return await self._respond(request)
         with origin.working_for(person):
@@ -121,7 +126,7 @@ class Gateway:
         call = Call(self.parts, request, segments, principal)
         guard = TransferGuard(self._env, call.is_still_allowed)
         guard.guard_request(request)
-        answer = await route.handler(call)
+        answer = await unless_behind(self._client, route.handler(call))
         if isinstance(answer, Response):
             return guard.guard_response(answer)
         return Response(204) if answer is None else json_response(answer, route.status)
@@ -147,6 +152,7 @@ class Server(server.Server):
     ) -> None:
         super().__init__(env, certificate, proxies=proxies)
         self._gateway = gateway
+        self._dated = -1, ""  # a second, and its text
 
     async def _answer(self, request: Request) -> Response:
         began_s = self._env.clock.monotonic()
@@ -158,7 +164,9 @@ class Server(server.Server):
         return response
 
     def _date(self) -> dict[str, str]:
-        return {"Date": formatdate(self._env.clock.wall_ns() // 10**9, usegmt=True)}
+        if (now_s := self._env.clock.wall_ns() // 10**9) != self._dated[0]:
+            self._dated = now_s, formatdate(now_s, usegmt=True)
+        return {"Date": self._dated[1]}
 
     def _note(self, about: str, sent_bytes: int, id_: str) -> None:
         self._gateway.meter.sent_bytes += sent_bytes

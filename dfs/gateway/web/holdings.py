@@ -9,10 +9,12 @@ would take space, and a later share would revive them.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from msgspec.structs import replace
 
 from dfs.client import Client
+from dfs.client.shards.isolation import unless_away
 from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts.accounts import Accounts
@@ -66,7 +68,7 @@ class PermittedNotices(Notices):
 
     def __init__(self, env: Env, client: Client, accounts: Accounts, holdings: Holdings) -> None:
         super().__init__(env, client, accounts)
-        self._holdings = holdings
+        self._holdings, self._cluster = holdings, client
         self._identities = IdentityFinder(client)
 
     async def inode_of(self, notice: Notice) -> int:
@@ -82,5 +84,9 @@ class PermittedNotices(Notices):
     async def _is_permitted(self, uid: int, notice: Notice) -> bool:
         if notice.kind not in ("share", "comment"):
             return True
+        asking = partial(self._may_open, uid, notice)
+        return await unless_away(self._cluster, notice.inode, asking, instead=False)
+
+    async def _may_open(self, uid: int, notice: Notice) -> bool:
         node = await self._holdings.node_for(uid, await self.inode_of(notice))
         return node is not None and (notice.kind == "share" or node.may_comment)

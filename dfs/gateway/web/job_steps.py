@@ -34,6 +34,7 @@ from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import Keep, Rename
 from dfs.messages.trash import BringBack, BroughtBack
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns
+from dfs.namespace.shard_inodes import shard_of
 
 NUMBERED_MAX = 1000  # files of one name that `keep_both` numbers
 
@@ -246,8 +247,10 @@ class Work:
             self._claim.release(but=held)
             if removes:
                 await trees.must_remove(files, [top])
+                must_have_no_volume([top])
             items = await trees.survey(files, top, *how)
             if removes:
+                must_have_no_volume(items)
                 await trees.must_remove(files, items)
             if reads:
                 trees.must_read(files, items)
@@ -281,7 +284,8 @@ class Work:
         files, items = await self._survey(node, reads=True, removes=True)
         rename = Rename(node.directory, node.name, place.folder.inode, place.name, 0, files.caller)
         # What a receiver takes out of a share stays its owner's file, which he can restore.
-        if files.caller.actor is None or files.caller in place.folder.callers_for(CHANGE):
+        stays_same = files.caller.actor is None or files.caller in place.folder.callers_for(CHANGE)
+        if stays_same:
             await files.client.expect_copy_move(rename)
         top, made = await self._copy(items, files, place, moves=True)
         names = [step.name for step in place.folder.ancestry]
@@ -294,6 +298,8 @@ class Work:
             if node.is_folder:
                 await move_by_copy.mark(files, made[node.inode], node.inode)
             await move_by_copy.follow(self._call.parts, people, items, top, made)
+            if stays_same and shard_of(node.inode) != shard_of(place.folder.inode):
+                await move_by_copy.follow_into_shard(self._call.parts, items, top, made)
             await trees.remove(files, items, Progress(), unchanged=True)
         except Failure as failure:
             raise _source_stays() from failure
@@ -399,6 +405,13 @@ async def _is_version_of(history: History, version: Version, file: Node) -> bool
     is_in_place = (file.directory, file.name) == (history.folder.inode, version.name)
     own = await history.of_file(file.name, file.attributes) if is_in_place else []
     return any(one.inode == version.inode for one in own)
+
+
+def must_have_no_volume(items: Sequence[Item]) -> None:
+    """Raise 409 if one is the root of another shard's volume, which cannot be removed."""
+    if any(shard_of(item.attributes.inode) != shard_of(item.directory) for item in items):
+        text = "It is, or contains, a volume, which only an operator can remove."
+        raise WebError(409, "volume", text, "Delete or move what is in it.")
 
 
 def _folder_exists() -> WebError:

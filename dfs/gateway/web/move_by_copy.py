@@ -1,9 +1,12 @@
 """The extra steps of a move that copies and deletes, so that its files get new inodes.
 
 Tokens follow, and shares and comments without an identity; the masters move the others
-(`master.state.copy_moves`). While the source is removed, the copy of a folder has the
-attribute `COPY_OF` with the source's inode. It stays if the move ends halfway, also when the
-gateway dies. So the rest of the source is never taken for a replacement of the whole copy.
+(`master.state.copy_moves`). An identity cannot leave its shard. So in another one the copy gets
+a new identity, and the records that name the old one are changed.
+
+While the source is removed, the copy of a folder has the attribute `COPY_OF` with the source's
+inode. It stays if the move ends halfway, also when the gateway dies. So the rest of the source is
+never taken for a replacement of the whole copy.
 """
 
 from __future__ import annotations
@@ -18,9 +21,11 @@ from dfs.files.user_files import Files, attribute_of
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.parts import Parts
 from dfs.messages.common import ROOT
+from dfs.messages.identities import FileIdentity
 from dfs.messages.operations import RemoveXattr, SetXattr
 
 COPY_OF = b"trusted.web.copy_of"
+ASKED_AT_ONCE = 1000  # identities
 
 
 async def mark(files: Files, copy: int, source: int) -> None:
@@ -59,6 +64,34 @@ async def follow(
                 await parts.shares.move(share.id, *place, owner=top.attributes.uid)
         if top.is_folder:
             await _follow_tokens(parts, uid, made)
+
+
+async def follow_into_shard(
+    parts: Parts, items: Sequence[Item], top: Item, made: Mapping[int, int]
+) -> None:
+    """Let the shares, comments and favourites of a tree lead to its copy in another shard."""
+    identities, successors = parts.share_rights.identities, dict[int, FileIdentity]()
+    copied = [item for item in items if item.attributes.inode in made]
+    for start in range(0, len(copied), ASKED_AT_ONCE):
+        some = copied[start : start + ASKED_AT_ONCE]
+        found = await identities.of_versions([item.attributes.inode for item in some])
+        for item, old in zip(some, found, strict=True):
+            if old.holder == item.attributes.inode:
+                folder = top.directory if item is items[0] else made[item.directory]
+                number = await identities.assign(made[old.holder], folder)
+                successors[old.number] = FileIdentity(number, made[old.holder], folder)
+    if successors:
+        await follow_identities(parts, successors)
+
+
+async def follow_identities(parts: Parts, successors: Mapping[int, FileIdentity]) -> None:
+    """Change the records that name these identities. It can be repeated."""
+    async for share in parts.shares.each():
+        if new := successors.get(share.identity):
+            await parts.shares.follow_identity(share, new)
+    for old, new in successors.items():
+        await parts.comments.follow_identity(old, new)
+    await parts.favourites.follow({old: new.number for old, new in successors.items()})
 
 
 async def _follow_tokens(parts: Parts, uid: int, made: Mapping[int, int]) -> None:

@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Awaitable, Callable, Container
-from contextlib import aclosing
 from functools import partial
 
 import msgspec
 
 from dfs.client import Client
+from dfs.client.shards.isolation import unless_away
 from dfs.files.documents import Documents
 from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts.accounts import Accounts
@@ -74,7 +74,7 @@ class NameLocks:
         ancestries: AncestryFinder,
         may_hold: Callable[[Lock], Awaitable[bool]] | None = None,
     ) -> None:
-        self._may_hold = may_hold
+        self._may_hold, self._client = may_hold, client
         self._env, self._accounts, self._ancestries = env, accounts, ancestries
         self._documents = Documents(env, client, Locks, "locks")
         self.job = Periodic(env, "locks", self.purge, lambda: env.clock.about(TIDY_S))
@@ -104,14 +104,16 @@ class NameLocks:
         return [lock for _, lock in found if await self.is_in_force(lock)]
 
     async def is_in_force(self, lock: Lock) -> bool:
-        return self._may_hold is None or await self._may_hold(lock)
+        if self._may_hold is None:
+            return True
+        return await unless_away(self._client, lock.folder, partial(self._may_hold, lock), True)
 
     async def below(self, folder: int) -> list[Lock]:
         """Return the locks on all that is in a folder."""
         found = list[Lock]()
         for lock in await self._living():
-            async with aclosing(self._ancestries.to(lock.folder or folder)) as paths:
-                path = await anext(paths, ())
+            finding = partial(self._ancestries.first, lock.folder or folder)
+            path = await unless_away(self._client, lock.folder, finding, instead=())
             found += [lock] * (
                 lock.folder != 0 and folder in (one.attributes.inode for one in path)
             )
@@ -143,7 +145,7 @@ class NameLocks:
                 raise await self.refusal(locks[0])
 
     async def refusal(self, lock: Lock) -> WebError:
-        text = f"{await self._accounts.shown(lock.uid)} has locked it."
+        text = f"{await self._accounts.display_name(lock.uid)} has locked it."
         return WebError(423, "locked", text, "Wait until it is closed there, or save a copy.")
 
     async def take(self, above: Ancestry, name: bytes, lock: Lock, tree: int = 0) -> None:

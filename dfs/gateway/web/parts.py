@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence, Sized
+from functools import partial
 from urllib.parse import urlsplit
 from weakref import WeakSet
 
 from dfs.audit.events import EventSender
 from dfs.client import Client
+from dfs.client.shards.isolation import unless_away
+from dfs.client.shards.places import volume_on
+from dfs.client.shards.volume_index import VolumeIndex
 from dfs.files.documents import Documents
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.invitations import Invitations
@@ -16,7 +21,7 @@ from dfs.gateway.accounts.principal import Principal
 from dfs.gateway.accounts.registry import TEAMS
 from dfs.gateway.accounts.second_factor import Factors
 from dfs.gateway.accounts.sessions import Sessions
-from dfs.gateway.accounts.shares import Shares
+from dfs.gateway.accounts.shares import Share, Shares
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.tokens import Tokens
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
@@ -25,7 +30,6 @@ from dfs.gateway.people.identities import Identities
 from dfs.gateway.people.management import People
 from dfs.gateway.web.comments import Comments
 from dfs.gateway.web.editing.log import Logs
-from dfs.gateway.web.feed_reader import Feed
 from dfs.gateway.web.holdings import Holdings, PermittedNotices
 from dfs.gateway.web.jobs import Jobs
 from dfs.gateway.web.login_checks import LoginChecks
@@ -36,6 +40,7 @@ from dfs.gateway.web.staged_backups import StagedBackups
 from dfs.gateway.web.sync.outlines import Outlines
 from dfs.gateway.web.thumbnails import Thumbnails
 from dfs.gateway.web.uploads import Uploads
+from dfs.gateway.web.waiting import Feeds
 from dfs.gateway.workers.pool import Workers
 from dfs.runtime import Env
 
@@ -69,15 +74,21 @@ class Parts:
         self.locks = NameLocks(env, client, self.accounts, self.ancestries, self.holdings.may_hold)
         self.backups = StagedBackups(env, client, self.ancestries, self.holdings)
         self.people = People(env, client, machine or Machine(env, rules=False))
+        self.favourites = self.people.registry.favourites
         self.identities = Identities(env, client, self.people)
         self.events = EventSender(client, "web gateway")
         self.edits = Logs(env, client)
         self.thumbnails = Thumbnails(env)
         self.markdown = Workers(env, "dfs.gateway.web.markdown")
         self.extraction = Workers(env, "dfs.gateway.workers.extraction")
-        self.feed = Feed(env, client)
+        self.feeds = Feeds(env, client)
+        self.feed = self.feeds.of(0)
+        self.volumes = VolumeIndex(client)
 
         self.outlines = Outlines(env, client)
+        self.confirmed_removals = Documents(
+            env, client, list[tuple[int, int, int]], "confirmed-removals", decoded=8
+        )
         self.uploads = Uploads(env, client, self.holdings.may_upload)
         self.jobs = Jobs(env, client)
         self.zips: WeakSet[Sized] = WeakSet()  # those that are being sent; each knows its entries
@@ -90,11 +101,31 @@ class Parts:
 
         return Finder(self.client, self.ancestries, rights_on)
 
+    def finder_without_shares(self, principal: Principal) -> Finder:
+        """Unlike `finder`, it needs no request to a leader for files that are cached."""
+
+        async def rights_on(_: Ancestry) -> Sequence[Right]:
+            return self._own(principal)
+
+        return Finder(self.client, self.ancestries, rights_on)
+
     async def team_folders(self, principal: Principal) -> list[Node]:
         """Return the team folders of the principal's groups."""
-        gids, finder = (principal.account.gid, *principal.account.groups), self.finder(principal)
-        inodes = [int(name) async for name, gid in self.teams.each() if gid in gids]
-        return [node for inode in inodes if (node := await reached(finder.by_id(inode)))]
+        inodes, finder = await self._teams_of(principal), self.finder(principal)
+        return [node for inode in inodes if (node := await self.unless_away(finder, inode))]
+
+    async def unless_away(self, finder: Finder, inode: int) -> Node | None:
+        """Return a file for a list; None if it is out of reach, or if its shard is away.
+
+        An answer that goes without one says so (`dfs.client.shards.isolation.has_missed`).
+        """
+        return await unless_away(self.client, inode, lambda: reached(finder.by_id(inode)), None)
+
+    async def home_unless_away(self, principal: Principal) -> Node | None:
+        """Like `unless_away`, for the principal's home."""
+        finder, home = self.finder(principal), os.fsencode(principal.account.home)
+        root = await volume_on(self.client, home)
+        return await unless_away(self.client, root, lambda: reached(finder.by_path(home)), None)
 
     async def shared_with(self, principal: Principal) -> list[Node]:
         """Return the principal's team folders, and what others have shared, the oldest first."""
@@ -102,11 +133,20 @@ class Parts:
 
     async def received_by(self, principal: Principal) -> list[Received]:
         """Like `shared_with`, with what `shared_names` needs."""
-        found: dict[int, Received] = {}
-        for team in await self.team_folders(principal):
-            found[team.inode] = Received(team, [f"folder-{team.inode}"], since_ns=0)
-        finder = self.finder(principal)
-        for share in await self.shares.received(principal.account):
+        return (await self.received_or_away(principal))[0]
+
+    async def received_or_away(
+        self, principal: Principal
+    ) -> tuple[list[Received], dict[str, bool]]:
+        """Also returns the keys of those whose shard is away, and whether each is a folder."""
+        found, away, finder = dict[int, Received](), dict[str, bool](), self.finder(principal)
+
+        async def team(inode: int) -> bool:
+            if node := await reached(finder.by_id(inode)):
+                found[inode] = Received(node, [f"folder-{inode}"], since_ns=0)
+            return True
+
+        async def given(share: Share) -> bool:
             if node := await reached(finder.by_id(await self.share_rights.top_of(share))):
                 keys = [f"folder-{node.inode}"] if node.is_folder else []
                 first = Received(node, keys, await self.shares.began_ns(share))
@@ -114,7 +154,21 @@ class Parts:
                 received.keys.append(f"share-{share.id}")
                 if share.identity:
                     received.keys.append(f"identity-{share.identity}")
-        return list(found.values())
+            return True
+
+        for inode in await self._teams_of(principal):
+            if not await unless_away(self.client, inode, partial(team, inode), instead=False):
+                away[f"folder-{inode}"] = True
+        for share in await self.shares.received(principal.account):
+            if not await unless_away(
+                self.client, share.inode, partial(given, share), instead=False
+            ):
+                away[f"share-{share.id}"] = not share.folder
+        return list(found.values()), away
+
+    async def _teams_of(self, principal: Principal) -> list[int]:
+        gids = principal.account.gid, *principal.account.groups
+        return [int(name) for name, gid in (await self.teams.all()).items() if gid in gids]
 
     def _own(self, principal: Principal) -> list[Right]:
         if principal.account.role == "guest":

@@ -15,6 +15,7 @@ from dfs.gateway.web.api import (
     credentials,
     files,
     jobs,
+    marks,
     notices,
     openapi,
     people,
@@ -24,6 +25,7 @@ from dfs.gateway.web.api import (
     shares,
     shortcuts,
     sizes,
+    start,
     sync,
     trash,
     uploads,
@@ -33,7 +35,7 @@ from dfs.gateway.web.dav import methods as dav
 from dfs.gateway.web.editing import calls as editing
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import account, links, login, provider_login
-from dfs.gateway.web.sync import batches, contents, following
+from dfs.gateway.web.sync import batches, confirmations, contents, following
 from dfs.http.connection import Request
 
 # The first route that fits is taken.
@@ -59,11 +61,14 @@ ROUTES: tuple[Route, ...] = (
     *following.ROUTES,
     *contents.ROUTES,
     *batches.ROUTES,
+    *confirmations.ROUTES,
     *search.ROUTES,
     *previews.ROUTES,
     *sizes.ROUTES,
     *comments.ROUTES,
     *notices.ROUTES,
+    *marks.ROUTES,
+    *start.ROUTES,
     *editing.ROUTES,
     # -- jobs, trash, search, news
     *jobs.ROUTES,
@@ -87,16 +92,21 @@ class Router:
 
     def __init__(self, routes: Iterable[Route]) -> None:
         self._routes = [(_pattern(route.path), route) for route in routes]
+        self._fixed: dict[tuple[str, str], Route] = {}  # those without segments that were found
 
     def find(self, request: Request) -> tuple[Route, dict[str, str]]:
         """Return the request's route, and the segments that it names. Raises 400, 404, 405."""
         path, allowed = request.raw_path, dict[str, list[str]]()
         method = "GET" if request.method == "HEAD" else request.method
+        if (known := self._fixed.get((method, path))) is not None:
+            _refuse_repeated(known, request)
+            return known, {}
         for pattern, route in self._routes:
             found = pattern.fullmatch(path)
             if found is not None and route.method == method:
                 _refuse_repeated(route, request)
-                segments = found.groupdict().items()
+                if not (segments := found.groupdict().items()):
+                    self._fixed[method, path] = route
                 return route, {name: unquote(at, errors="surrogateescape") for name, at in segments}
             if found is not None:
                 allowed.setdefault(route.path, []).append(route.method)

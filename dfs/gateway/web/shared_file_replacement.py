@@ -21,6 +21,7 @@ from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.shares import Share, Shares
+from dfs.gateway.common.election import Turn
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.trash import How, ListLost, LostName, LostNames
 from dfs.namespace import acls
@@ -50,6 +51,7 @@ class Replacements:
         self._identities = IdentityFinder(client)
         self._had_identities = False  # at the last `record`
         self._due_s = 0.0
+        self._turn = Turn.of(env, client, job_name, 3 * RECORD_S)
         self.job = Periodic(
             env, job_name, self._record_if_due, self._interval_s, starts_at_once=True
         )
@@ -71,7 +73,10 @@ class Replacements:
         return self._env.clock.about(RECORD_S) if self._had_identities else LEVEL_POLL_S
 
     async def _record_if_due(self) -> None:
+        """Each gateway reads all shares when it starts, and later only one does."""
         has_identities = self._identities.is_available
+        if self._had_identities and not await self._turn.take():
+            return
         if has_identities or self._env.clock.monotonic() >= self._due_s:
             await self.record()
             self._had_identities = has_identities

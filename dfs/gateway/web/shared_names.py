@@ -10,7 +10,7 @@ ended or its file was renamed, and a newcomer gets a number.
 from __future__ import annotations
 
 import errno
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from itertools import count
 
@@ -65,6 +65,11 @@ class SharedNames:
                 str(uid), lambda now: assigned(now or (), received)[0]
             )
         return assigned(stored, received)[1]
+
+    async def reserved_for(self, uid: int, keys: Container[str]) -> list[Reservation]:
+        """Return the latest reservation for each file that has one of these keys."""
+        stored = await self._documents.read(str(uid)) or ()
+        return list({key: one for one in stored for key in one.keys if key in keys}.values())
 
 
 def assigned(

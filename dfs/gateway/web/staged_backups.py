@@ -8,10 +8,12 @@ read the file. What he has uploaded there himself stays. The document `web-backu
 from __future__ import annotations
 
 import errno
+from functools import partial
 
 import msgspec
 
 from dfs.client import Client
+from dfs.client.shards.isolation import unless_away
 from dfs.errors import ignoring
 from dfs.files.documents import Documents
 from dfs.files.identities import IdentityFinder
@@ -58,14 +60,20 @@ class StagedBackups:
     async def purge(self) -> None:
         """Remove the backups whose right has ended, and forget those that are gone."""
         async for inode, backup in self._documents.each():
-            paths = [path async for path in self._ancestries.to(int(inode))]
-            staged = [path[-1] for path in paths if path[-2].attributes.inode == backup.staging]
-            if staged and await self._may_read(backup):
-                continue
-            with ignoring(errno.EPERM, errno.ESTALE):  # the next purge tries again
-                for step in staged:
-                    await self._files.unlink(backup.staging, step.name, stamp_of(step.attributes))
-                await self._documents.remove(inode)
+            purging = partial(self._purge, inode, backup)
+            await unless_away(self._files.client, backup.staging, purging, None)
+
+    async def _purge(self, inode: str, backup: Backup) -> None:
+        paths = [path async for path in self._ancestries.to(int(inode))]
+        staged = [path[-1] for path in paths if path[-2].attributes.inode == backup.staging]
+        if staged:
+            asking = partial(self._may_read, backup)
+            if await unless_away(self._files.client, backup.original, asking, instead=True):
+                return
+        with ignoring(errno.EPERM, errno.ESTALE):  # the next purge tries again
+            for step in staged:
+                await self._files.unlink(backup.staging, step.name, stamp_of(step.attributes))
+            await self._documents.remove(inode)
 
     async def _may_read(self, backup: Backup) -> bool:
         inode = backup.original

@@ -8,27 +8,32 @@ writes to the file any more. `doubt-INDEX` says that two requests may have writt
 same time. Its hash is checked again at the end.
 
 `web-uploaded/ID` keeps the answer of a completed upload for clients that ask again.
+
+Both are in the shard of the upload's folder (S8). Outside of shard 0 the id ends with `-sSHARD`.
 """
 
 from __future__ import annotations
 
 import errno
 from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
-from typing import Literal
+from functools import partial
+from typing import Literal, NamedTuple
 
 import msgspec
 
 from dfs.client import Client
+from dfs.client.shards.isolation import in_each_shard, unless_away
 from dfs.daemon import memory_budget
 from dfs.errors import ignoring
 from dfs.files.documents import Documents
 from dfs.files.leftovers import Leftovers
-from dfs.files.user_files import HIDDEN, Files
+from dfs.files.user_files import Files
 from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Rename
 from dfs.namespace.queries import Listed
+from dfs.namespace.shard_inodes import numbers, shard_of
 from dfs.periodic import Periodic
 from dfs.runtime import Buffer, Env
 
@@ -78,6 +83,14 @@ class Completed(msgspec.Struct, frozen=True):
     file: File
 
 
+class Records(NamedTuple):
+    """The uploads of one shard."""
+
+    shard: int
+    open: Documents[Upload]
+    completed: Documents[Completed]
+
+
 class Uploads:
     """All uploads. An id begins with the uid of whoever has begun it.
 
@@ -93,35 +106,51 @@ class Uploads:
         self._may_upload = may_upload
         self._env, self._client = env, client
         self._files = Files(env, client, ROOT, lasts=True)
-        self.open = Documents(env, client, Upload, OPEN, "meta")
-        self.completed = Documents(env, client, Completed, COMPLETED)
+        self._records: dict[int, Records] = {}
+        _, self.open, self.completed = self.in_shard(0)
         self.leftovers = Leftovers(env, client)
         self.job = Periodic(
             env, "uploads", self.expire, lambda: env.clock.about(SWEEP_S), starts_at_once=True
         )
 
-    def new_id(self, uid: int) -> str:
-        return f"{uid}-{self._env.random.token(ID_BYTES).hex()}"
+    def in_shard(self, shard: int) -> Records:
+        if shard not in self._records:
+            env, client = self._env, self._client
+            self._records[shard] = Records(
+                shard,
+                Documents(env, client, Upload, OPEN, "meta", shard=shard),
+                Documents(env, client, Completed, COMPLETED, shard=shard),
+            )
+        return self._records[shard]
 
-    async def count_of(self, uid: int) -> int:
-        """Return how many uploads a person has in progress."""
-        return len(await self._listed(await self._below(OPEN), b"%d-" % uid))
+    def of(self, id: str) -> Records:
+        """Return the records that have an upload with that id, if any do."""
+        shards = (one for one in self._client.shards if id.endswith(f"-s{one}"))
+        return self.in_shard(next(shards, 0))
+
+    def new_id(self, uid: int, folder: int = 0) -> str:
+        id, shard = f"{uid}-{self._env.random.token(ID_BYTES).hex()}", shard_of(folder)
+        return f"{id}-s{shard}" if shard else id
+
+    async def count_of(self, uid: int, folder: int = 0) -> int:
+        """Return how many uploads a person has in progress in a folder's shard."""
+        return len(await self._listed(await self._below(shard_of(folder), OPEN), b"%d-" % uid))
 
     async def needed(self, upload: Upload) -> list[int]:
         """Return the indexes of the pieces that are missing."""
         if upload.state != "open":
             return []
-        listed = await self._listed(await self._below(OPEN, upload.id), _PIECE)
+        listed = await self._listed(await self._state_of(upload), _PIECE)
         there = {int(entry.name.removeprefix(_PIECE)) for entry in listed}
         return [index for index in range(upload.count) if index not in there]
 
     async def is_claimed(self, upload: Upload) -> bool:
         """Whether a request may still be writing."""
-        return bool(await self._listed(await self._below(OPEN, upload.id), _CLAIM))
+        return bool(await self._listed(await self._state_of(upload), _CLAIM))
 
     async def doubted(self, upload: Upload) -> list[int]:
         """Return the indexes of the pieces with a hash that two requests may have written."""
-        listed = await self._listed(await self._below(OPEN, upload.id), _DOUBT)
+        listed = await self._listed(await self._state_of(upload), _DOUBT)
         return [int(entry.name.removeprefix(_DOUBT)) for entry in listed]
 
     async def _note_rivals(self, files: Files, state: int, index: int) -> None:
@@ -136,7 +165,7 @@ class Uploads:
     ) -> None:
         """Write a piece, unless it is there, and return when it is durable. Raises ENOENT."""
         files, piece = self._files.anew(), _PIECE + b"%d" % index
-        state = await self._below(OPEN, upload.id)
+        state = await self._state_of(upload)
         claim = _CLAIM + b"%d-" % index + files.hidden_name()
         if await files.child(state, piece) is None:
             await files.touch(state, claim)
@@ -144,7 +173,7 @@ class Uploads:
                 await files.commit()
                 if index in upload.hashes:
                     await self._note_rivals(files, state, index)
-                now = await self.open.read(upload.id)
+                now = await self.of(upload.id).open.read(upload.id)
                 if now is not None and now.state == "open":
                     await self._write(files, upload, index, data, caller)
                     await files.perform(Rename(state, claim, state, piece, 0, ROOT))
@@ -174,7 +203,7 @@ class Uploads:
 
     async def mark_written(self, upload: Upload, indexes: Iterable[int]) -> None:
         """Note pieces that are durable in the file, of an upload whose id nobody knows yet."""
-        files, state = self._files.anew(), await self._below(OPEN, upload.id)
+        files, state = self._files.anew(), await self._state_of(upload)
         for index in indexes:
             await files.touch(state, _PIECE + b"%d" % index)
         await files.commit()
@@ -191,14 +220,19 @@ class Uploads:
 
     async def purge(self, id: str) -> None:
         """Remove an upload and its hidden file."""
-        upload = await self.open.read(id)
+        upload = await self.of(id).open.read(id)
         if upload is not None:
             await self.drop_file(upload)
-        await self.open.remove_all(id)
+        await self.of(id).open.remove_all(id)
 
     async def purge_forbidden(self) -> None:
         """Remove the uploads of people who have lost their right. They take the folder's quota."""
-        async for id, upload in self.open.each():
+        for shard in self._client.shards:
+            purging = partial(self._purge_forbidden, shard)
+            await unless_away(self._client, numbers(shard).start, purging, None)
+
+    async def _purge_forbidden(self, shard: int) -> None:
+        async for id, upload in self.in_shard(shard).open.each():
             uid = int(id.partition("-")[0])
             if self._may_upload and not await self._may_upload(uid, upload.folder):
                 with ignoring(errno.ENOENT, errno.EPERM):
@@ -206,31 +240,41 @@ class Uploads:
 
     async def expire(self) -> None:
         """Remove abandoned uploads, old answers and leftovers."""
-        await self.purge_forbidden()
-        for id in await self._older(OPEN, IDLE_S):
+        await in_each_shard(self._client, self._expire)
+        await self.remove_leftovers(self._env.clock.wall_ns())
+
+    async def _expire(self, shard: int) -> None:
+        await self._purge_forbidden(shard)
+        for id in await self._older(shard, OPEN, IDLE_S):
             # One folder that cannot be changed must not stop the rest.
             with ignoring(errno.ENOENT, errno.EPERM):
                 await self.purge(id)
-        for id in await self._older(COMPLETED, ANSWER_S):
-            await self.completed.remove(id)
-        await self.remove_leftovers(self._env.clock.wall_ns())
+        for id in await self._older(shard, COMPLETED, ANSWER_S):
+            await self.in_shard(shard).completed.remove(id)
 
     async def remove_leftovers(self, now_ns: int) -> None:
         """Remove the old hidden files that belong to no upload."""
         notes = await self.leftovers.due(now_ns)
-        in_use = {upload.hidden async for _, upload in self.open.each()} if notes else set()
+        await in_each_shard(self._client, partial(self._remove_leftovers, notes))
+
+    async def _remove_leftovers(self, due: list[str], shard: int) -> None:
+        notes = [note for note in due if shard_of(int(note.partition("-")[2])) == shard]
+        uploads = self.in_shard(shard).open
+        in_use = {upload.hidden async for _, upload in uploads.each()} if notes else set()
         for note in notes:
             await self.leftovers.remove(note, in_use)
 
-    async def _older(self, folder: str, age_s: float) -> list[str]:
+    async def _older(self, shard: int, folder: str, age_s: float) -> list[str]:
         until_ns = self._env.clock.wall_ns() - age_s * 1e9
-        listed = await self._listed(await self._below(folder), b"")
+        listed = await self._listed(await self._below(shard, folder), b"")
         return [entry.name.decode() for entry in listed if entry.attributes.mtime_ns < until_ns]
 
-    async def _below(self, *names: str) -> int:
+    async def _state_of(self, upload: Upload) -> int:
+        return await self._below(self.of(upload.id).shard, OPEN, upload.id)
+
+    async def _below(self, shard: int, *names: str) -> int:
         """Return a directory of the gateways; 0 if it is missing."""
-        path = HIDDEN, *(name.encode() for name in names)
-        return await self._files.descend(self._client.root_inode, path) or 0
+        return await self._files.gateway_folder(*names, shard=shard) or 0
 
     async def _listed(self, directory: int, prefix: bytes) -> list[Listed]:
         found = list[Listed]()

@@ -55,6 +55,7 @@ def preload() -> None:
     import pypdf
 
     importlib.import_module("dfs.gateway.workers.office")
+    importlib.import_module("dfs.gateway.workers.outlook")
     for package in (encodings, email, pypdf, chardet.pipeline):
         for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
             with suppress(ImportError):  # those of other systems, and optional ones
@@ -173,6 +174,15 @@ def _mail(data: bytes) -> Iterator[Block]:
     return _message(email.message_from_bytes(data, policy=email.policy.default))
 
 
+def _outlook(data: bytes) -> Iterator[Block]:
+    """Other programs use the same ending for plain text."""
+    from dfs.gateway.workers import outlook
+
+    if data.startswith(outlook.MAGIC):
+        return _message(outlook.as_mail(data))
+    return _plain(decoded(data) or "")
+
+
 def _message(message: EmailMessage) -> Iterator[Block]:
     raw_headers = {name.title(): value for name, value in message.raw_items()}
     yield Block("h2", [_header_text(raw_headers.get("Subject", ""))])
@@ -225,4 +235,5 @@ READERS: dict[str, tuple[str, Callable[[bytes], Iterator[Block]]]] = {
     "pdf": ("pdf", _pdf),
     "html": ("html htm xhtml", _html),
     "mail": ("eml mht mhtml", _mail),
+    "outlook": ("msg", _outlook),
 }

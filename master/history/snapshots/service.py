@@ -13,7 +13,6 @@ import errno
 import logging
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from itertools import count, islice
 
 import trio
@@ -28,6 +27,7 @@ from dfs.messages.snapshots import (
     Creating,
     ListSnapshots,
     RemoveSnapshot,
+    Schedule,
     SetAccess,
     SetSchedule,
     Snapshot,
@@ -36,6 +36,7 @@ from dfs.messages.snapshots import (
 from dfs.messages.trash import Eviction
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.records import NUMBER_END
+from dfs.namespace.shared_settings import name_at
 from dfs.rpc import Handlers, Request
 from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
@@ -48,7 +49,7 @@ from master.history.snapshots.taking import Taking, accepted, busy, commit
 from master.history.trash import Trash
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import snapshots
+from master.state import shards, snapshots
 from master.state.commands import DropSnapshot, ShowSnapshot, SweepPast, TakeSnapshot
 from master.state.level import level_at_least
 from master.state.mirror import records as mirror
@@ -243,8 +244,16 @@ class SnapshotService:
         snapshots.check_new(self._tables, name)
 
     def name_for_now(self) -> bytes:
-        now = datetime.fromtimestamp(self._raft.clock.now_ns() // 10**9, UTC)
-        return now.strftime("%Y-%m-%dT%H.%MZ").encode()
+        return name_at(self._raft.clock.now_ns())
+
+    def _scheduled_name(self, schedule: Schedule) -> bytes:
+        """Shards name a snapshot after the time when it was last due, however late each is (S9)."""
+        if not shards.is_one_of_several(self._tables):
+            return b""
+        now_ns = self._raft.clock.now_ns()
+        return self._unused(
+            name_at(now_ns - (now_ns - schedule.due_ns) % (schedule.every_s * 10**9))
+        )
 
     def _unused(self, stem: bytes) -> bytes:
         """Return that name, with a number after it if it is taken."""
@@ -328,7 +337,8 @@ class SnapshotService:
             self._meter.schedule_problem = ""
         if not due or self._env.clock.monotonic() < self._retry_at:
             return False
-        command = TakeSnapshot(b"", min(due, key=lambda one: one.due_ns).every_s, 0)
+        first = min(due, key=lambda one: one.due_ns)
+        command = TakeSnapshot(self._scheduled_name(first), first.every_s, 0)
         try:
             if not self._disk_space.has_for_names():
                 raise busy("the masters' disks are nearly full")

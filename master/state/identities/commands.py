@@ -7,7 +7,7 @@ import errno
 from dfs.messages.common import Done
 from dfs.messages.identities import AssignIdentity, FileIdentity, PassIdentity
 from dfs.namespace.refusals import refusal
-from master.state import effects
+from master.state import effects, volume_holds
 from master.state.identities import records
 from master.state.identities.records import Version
 from master.state.transaction import Transaction
@@ -17,6 +17,7 @@ def assign_identity(transaction: Transaction, command: AssignIdentity) -> FileId
     """See `AssignIdentity`. Raises ENOENT."""
     if records.held_by(transaction.tables, command.inode) is None:
         transaction.rows().inode(command.inode)
+        volume_holds.must_be_writable(transaction.tables, command.inode)  # its copy would lack it
         version = Version(transaction.take_number(), transaction.now_ns, command.directory)
         _give(transaction, command.inode, version)
     return records.described(transaction.tables, command.inode)

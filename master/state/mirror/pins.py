@@ -4,8 +4,8 @@ A pin is a clone without a name, as readers make it themselves at a source. It i
 round, snapshot or comparison sees it, and the reaper frees it once it is closed. No chunk of a
 mirror changes in place, so nothing has to be synced first.
 
-The source gives out a mirror's inode numbers. So pins have numbers from `FIRST_PIN` on, which
-`next_inode` does not reach. Each uses up a chunk handle, which makes its number unique.
+The source gives out a mirror's inode numbers. So pins have numbers that `next_inode` does not reach
+(`dfs.namespace.shard_inodes`). Each uses up a chunk handle, which makes its number unique.
 """
 
 from __future__ import annotations
@@ -18,19 +18,18 @@ from dfs.messages.mirror import Pinned, PinVersion
 from dfs.namespace.queries import inode_record
 from dfs.namespace.records import key, range_of
 from dfs.namespace.refusals import check_regular, refusal
-from dfs.namespace.snapshot_inodes import INODE_END
+from dfs.namespace.shard_inodes import pins, shard_of
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
-from master.state import effects, volumes
+from master.state import effects, shards, volumes
 from master.state.mirror import records
 from master.state.transaction import Transaction
 
-PIN_NUMBERS = INODE_END // 8
-FIRST_PIN = INODE_END - PIN_NUMBERS
+FIRST_PIN, PIN_NUMBERS = pins(0).start, len(pins(0))  # in shard 0
 CHUNKS_MAX = 16_384  # that one command shares: 1 TiB
 
 
 def is_pin(inode: int) -> bool:
-    return FIRST_PIN <= inode < INODE_END
+    return inode in pins(shard_of(inode))
 
 
 def pin_version(transaction: Transaction, command: PinVersion) -> Pinned:
@@ -41,7 +40,8 @@ def pin_version(transaction: Transaction, command: PinVersion) -> Pinned:
     check_regular(file)
     if file.extents > CHUNKS_MAX:
         raise refusal(errno.EFBIG, f"a pin of inode {file.number}")
-    number = FIRST_PIN + counters.next_handle % PIN_NUMBERS
+    numbers = pins(shards.own(tables))
+    number = numbers[counters.next_handle % len(numbers)]
     if not records.is_mirror(tables) or tables.get(INODES, key(number)) is not None:
         raise refusal(errno.EINVAL, f"a pin of inode {file.number}")
     counters.next_handle += 1

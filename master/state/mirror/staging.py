@@ -13,7 +13,7 @@ from itertools import islice
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.mirror import Site, StageExtent, StageRows
-from dfs.namespace import site_rows
+from dfs.namespace import shard_inodes, site_rows
 from dfs.namespace.records import (
     NUMBER_END,
     Extent,
@@ -28,7 +28,7 @@ from dfs.namespace.refusals import refusal
 from dfs.namespace.site_rows import LIMITS, TRASH_DAYS
 from dfs.namespace.snapshot_inodes import INODE_END
 from dfs.namespace.tables import DENTRIES, EXTENTS, INODES
-from master.state import chunks, past, quota_use, references, snapshots, storage_classes
+from master.state import chunks, past, quota_use, references, shards, snapshots, storage_classes
 from master.state.chunkmap import find_chunk
 from master.state.commands import DropSnapshot
 from master.state.mirror import records
@@ -46,7 +46,9 @@ def put_site(transaction: Transaction, command: PutSite) -> Done:
     site, counters = records.site_of(transaction.tables), transaction.counters
     if site != command.before or site.is_landing or command.after.is_landing:
         raise Failure(Code.UNAVAILABLE, "the site's role or round has changed meanwhile")
-    if not 0 <= command.jump < INODE_END - counters.next_inode:
+    shard = shards.own(transaction.tables)
+    end = shard_inodes.numbers(shard).stop if shard else INODE_END
+    if not 0 <= command.jump < end - counters.next_inode:
         raise refusal(errno.EOVERFLOW, "inode numbers have become too high for a promotion")
     counters.next_inode += command.jump
     records.put_site(transaction.tables, command.after)

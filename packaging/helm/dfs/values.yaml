@@ -14,6 +14,7 @@ oneNode: false # for trying: servers may share a node, so the loss of that node 
 clientConfig: "" # more lines for client.toml
 listenHost: "[::]" # IPv6 and IPv4, or IPv4 alone on nodes without IPv6
 caConfigMap: "" # a ConfigMap with further certificate authorities under `ca.crt`
+kmsSecret: "" # a Secret with `kms.toml` and its token, for chunkservers, S3 gateways and the admin pod
 env: [] # for servers, gateways and the admin pod, such as [{name: HTTPS_PROXY, value: "http://proxy:3128"}]
 
 diskCache:
@@ -40,6 +41,12 @@ chunkservers:
   resources: {requests: {cpu: 250m, memory: 512Mi}}
   nodeSelector: {}
   tolerations: []
+
+region: "" # of these servers, which are shard 0
+regionLabel: topology.kubernetes.io/region # servers with a region run only on nodes with this label; "": anywhere
+# Further shards, such as [{number: 1, region: eu, chunkservers: {replicas: 5}}]. Their `masters` and
+# `chunkservers` inherit the settings above, except for `ids` and `replicas`.
+shards: []
 
 web:
   replicas: 0

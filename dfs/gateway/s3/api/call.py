@@ -16,6 +16,7 @@ from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Request, number_in
 from dfs.gateway.s3.store.buckets import Bucket, Buckets
 from dfs.gateway.s3.store.cipher import Secret
+from dfs.gateway.s3.store.data_keys import DataKeys
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.notifications import Notice, Notices
@@ -64,6 +65,10 @@ class Parts:
     secrets: Documents[Secret]
     notices: Notices
     warnings: PolicyWarnings
+    data_keys: DataKeys = field(init=False)
+
+    def __post_init__(self) -> None:  # older programs do not pass it
+        object.__setattr__(self, "data_keys", DataKeys(self.env, self.objects.client))
 
 
 @dataclass(slots=True)

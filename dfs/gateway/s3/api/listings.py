@@ -206,7 +206,9 @@ async def _described(call: Call, found: Found) -> dict[str, Any]:
         "ETag": f'"{found.etag}"',
         "ChecksumAlgorithm": kinds or None,
         "Size": found.size_bytes,
-        "StorageClass": await call.parts.objects.classes.shown(call.bucket, found),
+        "StorageClass": await call.parts.objects.classes_of(found.directory).shown(
+            call.bucket, found
+        ),
     }
 
 

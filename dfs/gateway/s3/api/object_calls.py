@@ -141,7 +141,7 @@ async def head_object(call: Call) -> Response:
 
 
 async def _class_headers(call: Call, found: Found) -> dict[str, str]:
-    name = await call.parts.objects.classes.shown(call.bucket, found)
+    name = await call.parts.objects.classes_of(found.directory).shown(call.bucket, found)
     restored = {"x-amz-restore": 'ongoing-request="false"'} if name in classes.ARCHIVES else {}
     return {} if name == classes.STANDARD else {classes.HEADER: name, **restored}
 
@@ -210,7 +210,9 @@ async def get_attributes(call: Call) -> Response:
         "ETag": found.etag,
         "Checksum": sums or None,
         "ObjectParts": _parts(call, found.record) if found.record.parts else None,
-        "StorageClass": await call.parts.objects.classes.shown(call.bucket, found),
+        "StorageClass": await call.parts.objects.classes_of(found.directory).shown(
+            call.bucket, found
+        ),
         "ObjectSize": found.size_bytes,
     }
     if not asked <= known.keys():
@@ -281,7 +283,8 @@ async def describe(call: Call) -> Record:
     record.acl = await acls.of_headers(call, call.identity.uid, call.bucket.owner)
     record.lock = locks.of_headers(call)
     asked = call.header(classes.HEADER)
-    record.storage_class = await call.parts.objects.classes.asked(asked, call.bucket, call.key)
+    known = await call.parts.objects.classes_at(call.bucket, call.key)
+    record.storage_class = await known.asked(asked, call.bucket, call.key)
     record.class_name = "" if record.storage_class is None else asked.upper()
     return record
 

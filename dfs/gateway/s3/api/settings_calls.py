@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -284,6 +284,7 @@ class Kept:
     action: str  # the name after s3:Get and s3:Put
     missing: tuple[str, str]
     deletes_with: str = ""
+    check: Callable[[Call, dict[str, Any]], Awaitable[None]] | None = None  # against the cluster
 
     async def get(self, call: Call) -> Response:
         """Return the configuration."""
@@ -296,7 +297,10 @@ class Kept:
     async def put(self, call: Call) -> Response:
         """Check and store the configuration."""
         call.must(f"s3:Put{self.action}")
-        await _set(call, self.root, self.parse(await call.payload.whole(DOCUMENT_MAX_BYTES)))
+        value = self.parse(await call.payload.whole(DOCUMENT_MAX_BYTES))
+        if self.check is not None:
+            await self.check(call, value)
+        await _set(call, self.root, value)
         return Response(200)
 
     async def delete(self, call: Call) -> Response:
@@ -320,6 +324,7 @@ ENCRYPTION = Kept(
         "ServerSideEncryptionConfigurationNotFoundError",
         "The server side encryption configuration was not found",
     ),
+    check=encryption.check_default,
 )
 LIFECYCLE = Kept(
     lifecycle.CONFIGURATION,
@@ -344,7 +349,7 @@ async def put_lifecycle(call: Call) -> Response:
     call.must(f"s3:Put{LIFECYCLE.action}")
     value = LIFECYCLE.parse(await call.payload.whole(DOCUMENT_MAX_BYTES))
     for name in lifecycle.classes_in(value):
-        await call.parts.objects.classes.named(name, call.bucket)
+        await call.parts.objects.classes_of(call.bucket.directory).named(name, call.bucket)
     least = call.header(_LEAST, _LEAST_DEFAULT)
     await _set(call, LIFECYCLE.root, value)
     await _set(call, _LEAST, least)

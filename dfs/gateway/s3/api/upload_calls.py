@@ -220,7 +220,7 @@ async def list_parts(call: Call) -> Response:
         "UploadId": upload.id,
         "Initiator": await owner_of(call, upload.owner),
         "Owner": await owner_of(call, owner),
-        "StorageClass": await call.parts.objects.classes.name(upload.record.storage_class),
+        "StorageClass": await _class_of(call, upload),
         "PartNumberMarker": after,
         "NextPartNumberMarker": found[:limit][-1].number if found[:limit] else 0,
         "MaxParts": limit,
@@ -285,6 +285,10 @@ async def _listed(call: Call, upload: Upload, names: Names) -> dict[str, Any]:
         "UploadId": upload.id,
         "Initiator": owner,
         "Owner": owner,
-        "StorageClass": await call.parts.objects.classes.name(upload.record.storage_class),
+        "StorageClass": await _class_of(call, upload),
         "Initiated": iso_time(upload.begun_ns),
     }
+
+
+async def _class_of(call: Call, upload: Upload) -> str:
+    return await call.parts.objects.classes_of(upload.directory).name(upload.record.storage_class)

@@ -7,7 +7,10 @@ and opened after one that grants them.
 
 If the directory of a bucket is removed on a mount, the bucket is gone. If the bucket kept versions,
 its owner gets these back by creating it again. Otherwise its name is free. If a directory of that
-name is restored below `/s3` from a backup, it belongs to the bucket again.
+name is restored below `/s3` from a backup, it belongs to the bucket again. Old versions stay in
+their shard, so a bucket that has them takes only a directory there.
+
+If `/s3` is a spread directory, each new bucket is a volume.
 """
 
 from __future__ import annotations
@@ -16,12 +19,17 @@ import errno
 import re
 import stat
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import msgspec
 
+from dfs.admin import spreading
+from dfs.admin.volumes import Terms
 from dfs.client import Client
-from dfs.errors import Failure, ignoring
+from dfs.client.shards.isolation import unless_away
+from dfs.client.tree import Place
+from dfs.errors import Code, Failure, ignoring
 from dfs.gateway.s3.api.payload import DECODED
 from dfs.gateway.s3.auth.authorization import is_public_policy
 from dfs.gateway.s3.auth.keys import Identity, Keys
@@ -30,11 +38,13 @@ from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import directories
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.documents import Documents
-from dfs.gateway.s3.store.files import HIDDEN, Files
+from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.record import Grant
+from dfs.gateway.s3.store.sections import Section, Sections
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import SetXattr
 from dfs.namespace import acls
+from dfs.namespace.shard_inodes import shard_of
 from dfs.periodic import Periodic
 from dfs.runtime import Env
 
@@ -68,6 +78,10 @@ class Bucket(msgspec.Struct, omit_defaults=True):
         """Whether there may be old versions."""
         return bool(self.versioning)
 
+    @property
+    def section(self) -> Section:
+        return Section(self.name, self.directory)
+
 
 class Buckets:
     """All buckets of a cluster."""
@@ -77,6 +91,7 @@ class Buckets:
         self._files = Files(env, client, ROOT, umask=0, lasts=True)
         self._keys = Keys(env, client)
         self.documents = Documents(env, client, Bucket, "buckets", "settings", decoded=DECODED)
+        self.sections = Sections(env, client)
         # Gateways of earlier versions may still run beside this one, and leave buckets open.
         self.job = Periodic(
             env,
@@ -100,7 +115,11 @@ class Buckets:
         if bucket is None or await self._has_directory(bucket):
             return bucket
         restored = None if bucket.as_mounted else await self._directory_of(name)
-        if restored is None or restored.uid != bucket.owner:
+        if (
+            restored is None
+            or restored.uid != bucket.owner
+            or not _may_move(bucket, restored.inode)
+        ):
             return None
         return await self._move(bucket, restored.inode)
 
@@ -125,6 +144,8 @@ class Buckets:
         """Have the bucket use another directory from now on."""
         gone = bucket.directory, bucket.born_ns
         born_ns = (await self._client.attributes(directory)).btime_ns
+        if shard_of(directory) == bucket.section.shard:
+            await self.sections.pass_on(bucket.section, Section(bucket.name, directory))
 
         def change(known: Bucket) -> None:
             if (known.directory, known.born_ns) == gone:
@@ -133,11 +154,14 @@ class Buckets:
         return await self.change(bucket.name, change)
 
     async def owned_by(self, identity: Identity) -> list[Bucket]:
-        """The buckets of a user, by name; all buckets for root."""
+        """The buckets of a user, by name; all for root. Those that are away count, too."""
         found = []
         for name in await self.documents.names():
-            bucket = await self._known(name)
-            if bucket is not None and identity.uid in (0, bucket.owner):
+            bucket = await self.documents.read(name)
+            if bucket is None or identity.uid not in (0, bucket.owner):
+                continue
+            known = partial(self._known, name)
+            if bucket := await unless_away(self._client, bucket.directory, known, instead=bucket):
                 self.documents.claim(name)
                 found.append(bucket)
         return found
@@ -159,14 +183,17 @@ class Buckets:
             if identity.uid not in (0, gone.owner):
                 raise S3Error("BucketAlreadyExists", f"somebody else has old versions in {name!r}")
             owner = msgspec.structs.replace(identity.credentials, uid=gone.owner)
-            return await self._move(gone, await self._make_directory(name, owner))
+            directory = await self._make_directory(name, owner, gone.section.shard)
+            if not _may_move(gone, directory):
+                raise _is_taken(name)
+            return await self._move(gone, directory)
         directory = await self._make_directory(name, identity.credentials)
         bucket = Bucket(name, directory, identity.uid, self._env.clock.wall_ns(), acl=acl)
         if locks:
             bucket.locks, bucket.versioning = True, "Enabled"
         return await self._add(bucket)
 
-    async def _make_directory(self, name: str, owner: Credentials) -> int:
+    async def _make_directory(self, name: str, owner: Credentials, shard: int | None = None) -> int:
         """Create a directory that belongs to the user from the first moment.
 
         An empty one of the same user is used if it exists: an interrupted creation may have left
@@ -174,22 +201,18 @@ class Buckets:
         """
         files = self._files.anew()
         top = (await files.have_directory(self._client.root_inode, TOP, 0o755)).inode
-        hidden = HIDDEN + b"-" + self._env.random.token(8).hex().encode()
-        made = await files.make_directory(top, hidden, CLOSED)
-        await files.give(made.inode, owner.uid, owner.gid)
-        try:
-            await files.give_name(top, hidden, top, name.encode(), exclusive=True)
-            return made.inode
-        except Failure as failure:
-            await files.remove_directory(top, hidden)
-            if failure.errno != errno.EEXIST:
-                raise
+        with ignoring(errno.EEXIST):
+            if placed := await spreading.place_in(self._client, top, shard):
+                terms = Terms(owner=(owner.uid, owner.gid))
+                path = _path_of(name)
+                return await spreading.create(self._client, path, placed, mode=CLOSED, terms=terms)
+            return await _make_closed(files, top, name.encode(), owner)
         found = await files.child(top, name.encode())
         if found is not None and stat.S_ISDIR(found.mode) and found.uid == owner.uid:
             page, _ = await self._client.entries_after(found.inode, b"", 1, b"")
             if not page:
                 return found.inode
-        raise S3Error("BucketAlreadyExists", f"there is something named {name!r} already")
+        raise _is_taken(name)
 
     async def adopt(self, name: str, directory: int, owner: int) -> Bucket:
         """Make a bucket from an existing directory."""
@@ -229,12 +252,15 @@ class Buckets:
 
         Earlier versions let too many users in, and did not store the birth time.
         """
-        for name in await self.documents.names():
-            bucket = await self._known(name)
-            if bucket is not None and bucket.born_ns:
-                await self._open(bucket)
-            elif bucket is not None:
-                await self._move(bucket, bucket.directory)
+        async for name, bucket in self.documents.each():
+            await unless_away(self._client, bucket.directory, partial(self._repair, name), None)
+
+    async def _repair(self, name: str) -> None:
+        bucket = await self._known(name)
+        if bucket is not None and bucket.born_ns:
+            await self._open(bucket)
+        elif bucket is not None:
+            await self._move(bucket, bucket.directory)
 
     async def _open(self, bucket: Bucket) -> None:
         """Give the directory the permissions that follow from the bucket.
@@ -295,12 +321,16 @@ class Buckets:
 
         A directory that existed before the bucket stays.
         """
+        volumes = await self.sections.volumes_in(bucket.section)
         if not bucket.as_mounted:
             await self._remove_directory(bucket)
+        for section in volumes:
+            await self.sections.remove(section)
         await self._purge(bucket)
 
     async def _purge(self, bucket: Bucket) -> None:
         made = bucket.directory, bucket.created_ns
+        await self.sections.remove(bucket.section)
         await self.documents.remove_meant(
             bucket.name, lambda found: (found.directory, found.created_ns) == made
         )
@@ -316,8 +346,45 @@ class Buckets:
             shown = first.decode("utf-8", "replace")
             raise S3Error("BucketNotEmpty", f"there is still {shown!r} in {bucket.name!r}")
         await directories.clear(files, found.inode)
-        if not await self._files.remove_directory(top.inode, bucket.name.encode()):
+        if await spreading.is_volume(self._client, found.inode):
+            await self._remove_volume(Place(top.inode, bucket.name.encode(), _path_of(bucket.name)))
+        elif not await self._files.remove_directory(top.inode, bucket.name.encode()):
             raise S3Error("BucketNotEmpty", f"something was put into {bucket.name!r} just now")
+
+    async def _remove_volume(self, place: Place) -> None:
+        try:
+            await spreading.remove(self._client, place)
+        except Failure as failure:
+            if failure.errno == errno.ENOTEMPTY:
+                raise S3Error("BucketNotEmpty", "something was put into it just now") from None
+            if failure.errno == errno.EBUSY and failure.code is Code.CONFIG:
+                text = "the bucket is a volume with credentials: ask the operator to revoke them"
+                raise S3Error("InvalidBucketState", text) from None
+            raise
+
+
+async def _make_closed(files: Files, top: int, name: bytes, owner: Credentials) -> int:
+    hidden = files.hidden_name()
+    made = await files.make_directory(top, hidden, CLOSED)
+    await files.give(made.inode, owner.uid, owner.gid)
+    try:
+        await files.give_name(top, hidden, top, name, exclusive=True)
+    except Failure:
+        await files.remove_directory(top, hidden)
+        raise
+    return made.inode
+
+
+def _path_of(name: str) -> bytes:
+    return b"/%b/%b" % (TOP, name.encode())
+
+
+def _may_move(bucket: Bucket, directory: int) -> bool:
+    return not bucket.keeps_versions or shard_of(directory) == bucket.section.shard
+
+
+def _is_taken(name: str) -> S3Error:
+    return S3Error("BucketAlreadyExists", f"there is something named {name!r} already")
 
 
 def check_name(name: str) -> None:

@@ -26,6 +26,7 @@ from dfs.runtime import Buffer
 BLOCK_BYTES = 16
 ENDLESS = 1 << 62
 CUSTOMER, OURS, NAMED = "customer", "AES256", "aws:kms"
+NAMELESS = "aws/s3"  # the key's name if the client gives none
 
 Stream = Callable[[Buffer], bytes]
 
@@ -45,9 +46,16 @@ class Sealed(msgspec.Struct, frozen=True, omit_defaults=True):
     kind: str  # where the secret comes from: CUSTOMER, OURS or NAMED
     nonce: str
     key_id: str = ""  # the key's name, for NAMED
-    check: str = ""  # identifies the right secret
+    # Identifies the right secret: a digest, after "NAME:" if the secret is that data key. The name
+    # has no field of its own, since older gateways drop unknown fields when they change a record.
+    check: str = ""
     parts: tuple[Run, ...] = ()  # the parts of a multipart upload
     begin: bytes = b""  # the first encrypted bytes; a file that begins differently was written anew
+
+    @property
+    def data_key(self) -> str:
+        """The name of its data key; "" if it has none."""
+        return self.check.rpartition(":")[0]
 
 
 class Secret(msgspec.Struct):

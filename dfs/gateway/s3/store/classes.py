@@ -47,10 +47,10 @@ LARGE_BYTES = 64 << 30  # a larger file gets its class in several steps
 
 
 class Classes:
-    """The cluster's classes, as one gateway knows them."""
+    """The classes of one shard, as one gateway knows them. Each shard has its own numbers."""
 
-    def __init__(self, env: Env, client: Client) -> None:
-        self._env, self._client = env, client
+    def __init__(self, env: Env, client: Client, shard: int = 0) -> None:
+        self._env, self._client, self._shard = env, client, shard
         self._by_number: dict[int, StorageClass] = {}
         self._by_name: dict[str, int] = {}
         self._fresh_until = 0.0  # monotonic
@@ -60,7 +60,7 @@ class Classes:
             await self._fetch()
 
     async def _fetch(self) -> None:
-        known = (await classes.listed(self._client)).classes
+        known = (await classes.listed(await self._client.client_in(self._shard))).classes
         self._by_number = {one.number: one for one in known}
         self._by_name = {one.name.upper(): one.number for one in known}
         self._fresh_until = self._env.clock.monotonic() + FRESH_S

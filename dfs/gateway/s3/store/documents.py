@@ -2,6 +2,7 @@
 
 They are below `/.dfs-s3`, which only root may enter:
     state/secret         the secret with which objects are encrypted (`encryption`)
+    kms/…                key ids and their wrapped data keys (`key_ids`)
     state/expiry         the gateway that carries out the lifecycle rules (`expiry`)
     state/delivery       the gateway that notifies webhooks (`notifications`)
     events/TIME…         changes of which webhooks have to be notified
@@ -11,6 +12,8 @@ They are below `/.dfs-s3`, which only root may enter:
     buckets/NAME/settings    a bucket (`buckets`)
     buckets/NAME/uploads/ID/…    a multipart upload (`uploads`)
     buckets/NAME/versions/…      old versions (`versions`)
+
+The last two are in the shard of their objects (`sections`).
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 The kinds are:
     customer    the client sends a key with each request, and only the client has it
     AES256      the cluster's secret, which only root can read
-    aws:kms     a secret made from the cluster's secret and the name that the client gives the key,
-                or Amazon's default name if it gives none
+    aws:kms     a data key of the key id that the client names, if that is registered (`data_keys`).
+                Otherwise a secret made from the cluster's secret and that id
 
 A bucket may have a default for requests that do not ask for encryption. On a mount an encrypted
 object is a file with the encrypted bytes.
@@ -21,13 +21,14 @@ from dfs.gateway.s3 import checksums, xml
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.cipher import CUSTOMER, NAMED, OURS, Sealed, Sealer, Secret
+from dfs.gateway.s3.store.cipher import NAMELESS as NAMELESS
 
 CONFIGURATION = "ServerSideEncryptionConfiguration"
 HEADER = "x-amz-server-side-encryption"
 KEY_ID = f"{HEADER}-aws-kms-key-id"
 KEY_BYTES, NONCE_BYTES, CHECK_BYTES = 32, 16, 8
 SECRET = "/.dfs-s3/state/secret"
-NAMELESS = "aws/s3"  # the key's name if the client gives none
+DATA_KEY = "x-dfs-data-key"
 _KEY_ID_MAX = 2048
 _BY_DEFAULT = "ApplyServerSideEncryptionByDefault"
 
@@ -42,13 +43,14 @@ async def for_new(call: Call) -> Sealer | None:
         if not kind:
             return None
     nonce = call.parts.env.random.token(NONCE_BYTES)
-    if key is None:
-        _must_be_known(kind, key_id)
-        key_id = key_id or (NAMELESS if kind == NAMED else "")
-        key = await _secret(call, kind, key_id, new=True)
-    else:
-        kind = CUSTOMER
-    return Sealer(Sealed(kind, nonce.hex(), key_id, _check(key, nonce)), key)
+    if key is not None:
+        return Sealer(Sealed(CUSTOMER, nonce.hex(), "", _check(key, nonce)), key)
+    _must_be_known(kind, key_id)
+    key_id = key_id or (NAMELESS if kind == NAMED else "")
+    data_keys = call.parts.data_keys
+    name = await data_keys.name_for_new(call.bucket.name, key_id) if kind == NAMED else ""
+    key = await (data_keys.key(name) if name else _secret(call, kind, key_id, new=True))
+    return Sealer(Sealed(kind, nonce.hex(), key_id, _check(key, nonce, name)), key)
 
 
 def _must_be_known(kind: str, key_id: str) -> None:
@@ -71,11 +73,14 @@ async def for_old(call: Call, sealed: Sealed | None, source: str = "") -> Sealer
         return None
     if is_customers and key is None:
         raise S3Error("InvalidRequest", "it is encrypted with a key that has to be sent along")
+    if name := sealed.data_key:
+        key = await call.parts.data_keys.key(name)
     secret = key or await _secret(call, sealed.kind, sealed.key_id)
-    if not hmac.compare_digest(_check(secret, bytes.fromhex(sealed.nonce)), sealed.check):
+    if not hmac.compare_digest(_check(secret, bytes.fromhex(sealed.nonce), name), sealed.check):
         if is_customers:
             raise S3Error("InvalidRequest", "it is encrypted with another key")
-        raise S3Error("InternalError", f"it was encrypted with another {SECRET} than there is")
+        origin = f"data key {name}" if name else SECRET
+        raise S3Error("InternalError", f"it was encrypted with another {origin} than there is")
     return Sealer(sealed, secret)
 
 
@@ -93,7 +98,8 @@ def shown(call: Call, sealed: Sealed | None) -> dict[str, str]:
     if sealed.kind == CUSTOMER:
         names = f"{HEADER}-customer-algorithm", f"{HEADER}-customer-key-md5"
         return {name: call.header(name) for name in names}
-    return {HEADER: sealed.kind} | ({KEY_ID: sealed.key_id} if sealed.key_id else {})
+    fields = {HEADER: sealed.kind, KEY_ID: sealed.key_id, DATA_KEY: sealed.data_key}
+    return {name: value for name, value in fields.items() if value}
 
 
 def etag_of(sealed: Sealed | None, md5: bytes) -> str:
@@ -123,8 +129,9 @@ def _customer_key(call: Call, source: str = "") -> bytes | None:
     return raw
 
 
-def _check(key: bytes, nonce: bytes) -> str:
-    return hmac.digest(key, b"check" + nonce, hashlib.sha256)[:CHECK_BYTES].hex()
+def _check(key: bytes, nonce: bytes, data_key: str = "") -> str:
+    digest = hmac.digest(key, b"check" + nonce, hashlib.sha256)[:CHECK_BYTES].hex()
+    return f"{data_key}:{digest}" if data_key else digest
 
 
 # -- the cluster's secret
@@ -161,6 +168,18 @@ def configuration_in(body: bytes) -> dict[str, Any]:
     kind, key_id = _by_default(value)
     _must_be_known(kind, key_id)
     return value
+
+
+async def check_default(call: Call, configuration: dict[str, Any]) -> None:
+    """Raise S3Error if the bucket may not use the key id of this default."""
+    if key_id := default_key_id(configuration):
+        await call.parts.data_keys.name_for_new(call.bucket.name, key_id)
+
+
+def default_key_id(configuration: dict[str, Any] | None) -> str:
+    """The key id that a bucket's default uses; "" if that is not SSE-KMS."""
+    kind, key_id = _by_default(configuration)
+    return (key_id or NAMELESS) if kind == NAMED else ""
 
 
 def _by_default(configuration: dict[str, Any] | None) -> tuple[str, str]:

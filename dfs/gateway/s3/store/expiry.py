@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import stat
 
+from dfs.client.shards.isolation import is_away, one_request
 from dfs.errors import Failure
 from dfs.files import leftovers
 from dfs.gateway.common.election import Holder, Turn
@@ -16,6 +17,7 @@ from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Request
 from dfs.gateway.s3.store import lifecycle
 from dfs.gateway.s3.store.buckets import Bucket
+from dfs.gateway.s3.store.classes import Classes
 from dfs.gateway.s3.store.directories import remove_if_made
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.files import HIDDEN, Files
@@ -45,6 +47,7 @@ class Expiry:
     def __init__(self, parts: Parts, documents: Documents[Holder], day_s: float = DAY_S) -> None:
         self._env, self._parts = parts.env, parts
         self._day_s = day_s
+        self._refreshed: list[Classes] = []  # for the present bucket
         self._pause_s = min(TERM_S / 3, day_s / PASSES_A_DAY)
         self._turn = Turn(parts.env, documents, NAME, 3 * self._pause_s)
         self.job = Periodic(
@@ -70,21 +73,24 @@ class Expiry:
         return next_ns <= self._env.clock.wall_ns() and await self._turn.take()
 
     async def pass_once(self) -> None:
-        """Apply the rules of all buckets."""
+        """Apply the rules of all buckets. Those of a shard that is away wait for a later pass."""
+        client = self._parts.objects.client
         for bucket in await self._parts.buckets.owned_by(Identity(ROOT, NAME)):
             try:
-                await self._apply(bucket)
+                if not await is_away(client, bucket.directory):
+                    with one_request():
+                        await self._apply(bucket)
             except (Failure, S3Error) as error:
                 text = "%s: bucket %s: lifecycle rules wait: %s"
                 log.warning(text, self._env.name, bucket.name, error)
-        await self._tidy_documents()
+        for shard in await client.clients(on_failure=lambda _: None):
+            await self._tidy_documents(shard.shard)
 
-    async def _tidy_documents(self) -> None:
+    async def _tidy_documents(self, shard: int) -> None:
         """Remove documents that gateways have begun to write before they died."""
         files = self._parts.objects.files(Identity(ROOT, NAME))
-        top = await files.child(files.client.root_inode, HIDDEN)
-        if top is not None:
-            await self._remove_leftovers(top.inode, set())
+        if (top := await files.gateway_folder(shard=shard)) is not None:
+            await self._remove_leftovers(top, set())
 
     async def _apply(self, bucket: Bucket) -> None:
         rules = lifecycle.rules_of(bucket.settings)
@@ -92,8 +98,7 @@ class Expiry:
         await self._end_uploads(bucket, rules)
         if not rules and not bucket.locks:
             return
-        if any(rule.transitions or rule.old_transitions for rule in rules):
-            await self._parts.objects.classes.refresh()
+        self._refreshed.clear()
         now_s = self._env.clock.wall_ns() / 1e9
         async for found in Walk(call.files, lambda _: True).keys(bucket.directory, b""):
             # A retention may have ended, or a gateway may have died before it set the protection.
@@ -208,7 +213,11 @@ class Expiry:
 
     async def _move(self, bucket: Bucket, found: Found, name: str) -> None:
         try:
-            await self._parts.objects.classes.move(bucket, found, name)
+            classes = self._parts.objects.classes_of(found.directory)
+            if classes not in self._refreshed:
+                await classes.refresh()
+                self._refreshed.append(classes)
+            await classes.move(bucket, found, name)
         except (Failure, S3Error) as error:
             log.debug("%s: %s keeps its class: %s", self._env.name, found.key, error)
 

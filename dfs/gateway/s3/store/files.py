@@ -69,9 +69,10 @@ class Files(user_files.Files):
     async def entries(
         self, directory: int, after: bytes = b"", page: int = PAGE
     ) -> AsyncIterator[Listed]:
-        """Yield the entries after that name, with their records. Raises EACCES."""
+        """Yield the entries after that name, with their records, or stand-ins. Raises EACCES."""
         await self.acting(directory, READ | EXECUTE)
-        async for entry in listed(self.client, directory, after, page=page, xattr=RECORD):
+        entries = listed(self.client, directory, after, page=page, xattr=RECORD, stand_ins=True)
+        async for entry in entries:
             yield entry
 
     async def record(self, inode: int) -> bytes:

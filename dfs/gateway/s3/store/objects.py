@@ -37,12 +37,14 @@ from dfs.gateway.s3.store.files import Files, is_errno, pieces
 from dfs.gateway.s3.store.notifications import Notice
 from dfs.gateway.s3.store.paths import split
 from dfs.gateway.s3.store.record import Found, Grant, Lock, Record, stamp_of
+from dfs.gateway.s3.store.sections import Sections
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes
 from dfs.namespace import acls
 from dfs.namespace.flags import IMMUTABLE
 from dfs.namespace.permissions import READ, WRITE, may
+from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import when_restored
 from dfs.runtime import Buffer, Env
 
@@ -91,6 +93,22 @@ class Objects:
     def __init__(self, env: Env, client: Client) -> None:
         self._env, self._client = env, client
         self.classes = Classes(env, client)
+        self._classes = {0: self.classes}  # by shard
+        self._sections = Sections(env, client)
+
+    @property
+    def client(self) -> Client:
+        return self._client
+
+    def classes_of(self, inode: int) -> Classes:
+        """The classes as the inode's shard numbers them. `classes` are those of shard 0."""
+        if (shard := shard_of(inode)) not in self._classes:
+            self._classes[shard] = Classes(self._env, self._client, shard)
+        return self._classes[shard]
+
+    async def classes_at(self, bucket: Bucket, key: str) -> Classes:
+        """The same for the shard in which an object with that key lies."""
+        return self.classes_of((await self._sections.of_key(bucket.section, key)).top)
 
     def files(self, identity: Identity) -> Files:
         """The file system as this user may use it, for one request."""
@@ -118,7 +136,7 @@ class Objects:
         record = records.decode(await files.record(found.inode))
         if not (record.is_object if is_directory else stat.S_ISREG(found.mode)):
             return None
-        return Found(key, at, names[-1], found, record, promotions_of(self._client))
+        return Found(key, at, names[-1], found, record, promotions_of(self._client, at))
 
     async def content(self, files: Files, found: Found, start: int, stop: int) -> Content:
         """A range of the object's bytes. A replacement of the object does not change them.
@@ -266,9 +284,8 @@ class Objects:
     ) -> Found:
         attributes = await new.finish()
         await self.describe(files, attributes, record, is_sure=is_sure)
-        found = Found(
-            key, new.directory, new.temporary, attributes, record, promotions_of(self._client)
-        )
+        promotions = promotions_of(self._client, new.directory)
+        found = Found(key, new.directory, new.temporary, attributes, record, promotions)
         return await self.name(files, bucket, found, rules)
 
     async def describe(

@@ -6,7 +6,7 @@ its name. Before a request writes to a place it has to claim it. A part that is 
 the upload was completed, goes to a file of its own. The object is then copied together into a new
 file. This also happens if parts have other lengths, or if a claim is left without a part.
 
-The state of an upload is stored beside the bucket's document: `meta`; for each part `part-NUMBER`,
+The state of an upload is stored in its section (`sections`): `meta`; for each part `part-NUMBER`,
 an empty file with the details in its extended attribute, so that one request lists a thousand
 parts; `claim-NUMBER`; and `completing`, after which no more claims are given.
 
@@ -46,6 +46,7 @@ from dfs.gateway.s3.store.objects import ATTEMPTS as NAME_ATTEMPTS
 from dfs.gateway.s3.store.objects import PRIVATE, Objects, Rules
 from dfs.gateway.s3.store.paths import split
 from dfs.gateway.s3.store.record import Found, Record, stamp_of
+from dfs.gateway.s3.store.sections import Section
 from dfs.messages.common import ROOT
 from dfs.runtime import Buffer, Env
 
@@ -120,19 +121,31 @@ class Uploads:
         self._env, self._client = env, client
         self._buckets, self._objects = buckets, objects
         self._files = Files(env, client, ROOT, lasts=True)
-        # bucket name -> documents, each with its cache
+        # the name of a section -> documents, each with its cache
         self._of_buckets: dict[str, Documents[Upload]] = {}
 
-    def _documents(self, bucket: Bucket) -> Documents[Upload]:
-        found = self._of_buckets.get(bucket.name)
+    async def _section(self, bucket: Bucket, key: str) -> Section:
+        return await self._buckets.sections.of_key(bucket.section, key)
+
+    async def _documents(self, bucket: Bucket, key: str) -> Documents[Upload]:
+        return self._documents_in(await self._section(bucket, key))
+
+    def _documents_in(self, section: Section) -> Documents[Upload]:
+        found = self._of_buckets.get(section.name)
         if found is None:
             if len(self._of_buckets) >= BUCKETS_KEPT:
                 self._of_buckets.clear()
-            folder = f"buckets/{bucket.name}/uploads"
+            folder = f"buckets/{section.name}/uploads"
             found = Documents(
-                self._env, self._client, Upload, folder, "meta", kept_bytes=KEPT_BYTES
+                self._env,
+                self._client,
+                Upload,
+                folder,
+                "meta",
+                kept_bytes=KEPT_BYTES,
+                shard=section.shard,
             )
-            self._of_buckets[bucket.name] = found
+            self._of_buckets[section.name] = found
         return found
 
     async def begin(self, files: Files, bucket: Bucket, upload: Upload) -> str:
@@ -143,28 +156,34 @@ class Uploads:
         await new.file.close()
         upload.directory, upload.file = new.directory, new.temporary.decode()
         id_ = self._env.random.token(ID_BYTES).hex()
-        await self._documents(bucket).add(id_, upload)
+        section = await self._section(bucket, upload.key)
+        await self._buckets.sections.prepare(section)
+        stored = msgspec.structs.replace(upload, key=upload.key.removeprefix(section.prefix))
+        await self._documents_in(section).add(id_, stored)
         return id_
 
     async def find(self, bucket: Bucket, key: str, id_: str) -> Upload:
         """The upload with that key and id. Raises S3Error NoSuchUpload."""
-        upload = await self._documents(bucket).read(id_)
-        if upload is None or upload.key != key:
+        section = await self._section(bucket, key)
+        upload = await self._documents_in(section).read(id_)
+        if upload is None or section.prefix + upload.key != key:
             raise S3Error("NoSuchUpload", f"there is no upload {id_!r} of this key")
-        return await self._at_this_site(upload, id_)
+        return await self._at_this_site(upload, id_, key)
 
-    async def _at_this_site(self, upload: Upload, id_: str) -> Upload:
+    async def _at_this_site(self, upload: Upload, id_: str, key: str) -> Upload:
         """The upload may have begun before a switch-over, where classes have other numbers."""
-        number = await self._objects.classes.recorded(upload.record)
+        number = await self._objects.classes_of(upload.directory).recorded(upload.record)
         record = msgspec.structs.replace(upload.record, storage_class=number)
-        return msgspec.structs.replace(upload, id=id_, record=record)
+        return msgspec.structs.replace(upload, id=id_, key=key, record=record)
 
     async def all(self, bucket: Bucket) -> list[Upload]:
         """All uploads of a bucket, by key and then by their beginning."""
-        documents, uploads = self._documents(bucket), []
-        async for name, upload in documents.each():
-            documents.claim(name)
-            uploads.append(await self._at_this_site(upload, name))
+        uploads = []
+        for section in (bucket.section, *await self._buckets.sections.volumes_in(bucket.section)):
+            documents = self._documents_in(section)
+            async for name, upload in documents.each():
+                documents.claim(name)
+                uploads.append(await self._at_this_site(upload, name, section.prefix + upload.key))
         return sorted(uploads, key=lambda u: (u.key.encode("utf-8", "replace"), u.begun_ns))
 
     # -- parts
@@ -229,10 +248,10 @@ class Uploads:
         def guess(known: Upload) -> Upload:
             return msgspec.structs.replace(known, part_bytes=known.part_bytes or length_bytes)
 
-        changed = await self._documents(bucket).change(upload.id, guess)
+        changed = await (await self._documents(bucket, upload.key)).change(upload.id, guess)
         if changed is None:
             raise _is_over()
-        return await self._at_this_site(changed, upload.id)
+        return await self._at_this_site(changed, upload.id, upload.key)
 
     async def _note(self, folder: int, upload: Upload, part: Part) -> None:
         """Store the details of a part. They replace those of an earlier one."""
@@ -270,7 +289,8 @@ class Uploads:
         return found
 
     async def _folder(self, bucket: Bucket, upload: Upload) -> int:
-        return await self._buckets.documents.directory(bucket.name, "uploads", upload.id)
+        section = await self._section(bucket, upload.key)
+        return await self._buckets.sections.directory(section, "uploads", upload.id)
 
     # -- the end
 
@@ -338,7 +358,8 @@ class Uploads:
 
     async def _hold(self, bucket: Bucket, upload: Upload, rules: Rules) -> Upload:
         """Take the upload for this request alone. Raises S3Error if it is over."""
-        documents, me = self._documents(bucket), self._env.random.token(ID_BYTES).hex()
+        documents = await self._documents(bucket, upload.key)
+        me = self._env.random.token(ID_BYTES).hex()
 
         def take(known: Upload) -> Upload:
             is_free = known.until_ns <= self._env.clock.wall_ns()
@@ -353,7 +374,7 @@ class Uploads:
             await rules.still()
         if known is None:
             raise _is_over()
-        held = msgspec.structs.replace(known, id=upload.id)
+        held = msgspec.structs.replace(known, id=upload.id, key=upload.key)
         if await self._is_named(held):
             await self.purge(bucket, held)
             raise _is_over()
@@ -371,7 +392,7 @@ class Uploads:
 
     async def _hold_on(self, bucket: Bucket, held: Upload, joined: str = "") -> None:
         """Renew this request's hold on the upload. Raises S3Error if it has lost it."""
-        documents = self._documents(bucket)
+        documents = await self._documents(bucket, held.key)
         known, soon_ns = await documents.read(held.id), int(TERM_S / 2 * 1e9)
 
         def stay(known: Upload) -> Upload:
@@ -388,7 +409,6 @@ class Uploads:
 
         The new file is removed.
         """
-        documents = self._documents(bucket)
 
         def leave(known: Upload) -> Upload:
             is_ours = known.holder == held.holder
@@ -396,6 +416,7 @@ class Uploads:
             return left if is_ours else known
 
         with self._files.clearing_up():
+            documents = await self._documents(bucket, held.key)
             known = await documents.read(held.id)
             if known is None or known.holder != held.holder:
                 return
@@ -499,9 +520,10 @@ class Uploads:
     async def abort(self, bucket: Bucket, upload: Upload) -> None:
         """Abort the upload, even if another request is completing it."""
         me = self._env.random.token(ID_BYTES).hex()
-        ended = await self._documents(bucket).change(upload.id, lambda u: self._held_by(u, me))
+        documents = await self._documents(bucket, upload.key)
+        ended = await documents.change(upload.id, lambda u: self._held_by(u, me))
         if ended is not None:
-            await self.purge(bucket, msgspec.structs.replace(ended, id=upload.id))
+            await self.purge(bucket, msgspec.structs.replace(ended, id=upload.id, key=upload.key))
 
     async def purge(self, bucket: Bucket, upload: Upload) -> None:
         """Remove what is left of an upload: its parts, and its file unless that has become the
@@ -510,7 +532,7 @@ class Uploads:
         for name in (upload.file, upload.joined, *(part.file for part in parts)):
             if name:
                 await self._files.unlink(upload.directory, name.encode())
-        await self._documents(bucket).remove_all(upload.id)
+        await (await self._documents(bucket, upload.key)).remove_all(upload.id)
         await directories.tidy(self._files.anew(), bucket.directory, split(upload.key)[0])
 
 

@@ -1,8 +1,8 @@
 """Old versions of objects, in buckets that keep them.
 
-The current version is under its key, like any file. The others are beside the bucket's document
-(`documents`), in directories with the same names as in their keys. Only root can enter these. Each
-old version is a link to the file that was once under the key. So no data is copied to keep it.
+The current version is under its key, like any file. The others are among the records of its
+section (`sections`), in directories with the same names as in their keys. Only root can enter
+these. Each is a link to the file that was once under the key. So no data is copied to keep it.
 
 The name of a version begins with the time at which it was made, counted down, so that the newest
 sorts first. Then come a random part and a letter: `o` for an object; `n` for one that was put while
@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from dfs.client import Client, origin
-from dfs.client.classes import set_class
+from dfs.client.classes import number_in, set_class
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring
 from dfs.files.identities import IdentityFinder
@@ -37,6 +37,7 @@ from dfs.gateway.s3.store.files import RECORD, Files, is_errno
 from dfs.gateway.s3.store.objects import ATTEMPTS, MODE, Objects, Rules
 from dfs.gateway.s3.store.paths import can_be, split
 from dfs.gateway.s3.store.record import Found, Lock, Record
+from dfs.gateway.s3.store.sections import Section, raw
 from dfs.messages.common import ROOT
 from dfs.namespace.storage_classes import key_of
 from dfs.runtime import Env
@@ -84,8 +85,7 @@ class Versions:
             return  # there is only one null version, and this object is it
         files = self._files.anew()
         name = self._name(id_, b"o") if id_ else await self._drop_old_null(bucket, found)
-        directory = await self._node(bucket, found.key, make=True)
-        assert directory is not None
+        directory = await self._make_node(bucket, found.key)
         own = found.attributes.storage_class
         if key_of(own) != key_of((await files.attributes(directory)).storage_class):
             await set_class(self._client, directory, own, ROOT)  # a link needs the same key
@@ -131,8 +131,7 @@ class Versions:
 
     async def mark_deleted(self, bucket: Bucket, key: str) -> str:
         """Add a delete marker. Returns its id."""
-        files, directory = self._files.anew(), await self._node(bucket, key, make=True)
-        assert directory is not None
+        files, directory = self._files.anew(), await self._make_node(bucket, key)
         id_ = "" if bucket.versioning == "Suspended" else self.new_id()
         name = self._name(id_, b"d" if id_ else b"e")
         async with await NewFile.begin(files, directory, MODE) as new:
@@ -181,12 +180,15 @@ class Versions:
 
     async def of_key(self, bucket: Bucket, key: str) -> list[Version]:
         """The old versions of a key, newest first. A directory has none."""
-        has_none = key.endswith("/") or not can_be(key)
-        directory = None if has_none else await self._node(bucket, key, make=False)
-        return [] if directory is None else await self._in(directory, key)
+        found = list[Version]()
+        if not key.endswith("/") and can_be(key):
+            for top, names in await self._tops(bucket, key):
+                if (directory := await self._files.descend(top, names)) is not None:
+                    found += await self._in(directory, key)
+        return found
 
     async def _in(self, directory: int, key: str) -> list[Version]:
-        found, size_bytes, promotions = list[Version](), 0, promotions_of(self._client)
+        found, size_bytes, promotions = list[Version](), 0, promotions_of(self._client, directory)
         async for entry in listed(self._client, directory, MARK, prefix=MARK, xattr=RECORD):
             if stat.S_ISDIR(entry.attributes.mode):
                 continue  # a directory for longer keys
@@ -201,10 +203,17 @@ class Versions:
 
     async def keys(self, bucket: Bucket, start: bytes) -> AsyncIterator[str]:
         """The keys from `start` on that may have old versions, in order."""
-        top = await self._top(bucket, make=False)
-        if top is not None:
-            async for key in self._keys(top, b"", start):
+        if bucket.keeps_versions:
+            own = self._keys(await self._top(bucket.section), b"", start)
+            async for key in _merged(own, self._keys_in_volumes(bucket, start)):
                 yield key.decode("utf-8", "surrogateescape")
+
+    async def _keys_in_volumes(self, bucket: Bucket, start: bytes) -> AsyncIterator[bytes]:
+        for section in await self._buckets.sections.volumes_in(bucket.section):
+            prefix = raw(section.prefix)
+            if prefix >= start[: len(prefix)]:
+                async for key in self._keys(await self._top(section), prefix, start):
+                    yield key
 
     async def _keys(self, directory: int, path: bytes, start: bytes) -> AsyncIterator[bytes]:
         """Sorted by keys: `a` comes before `a-b`, and that before `a/x` (see `walk`)."""
@@ -266,8 +275,9 @@ class Versions:
         record = newest.found.handed_on()
         record.id = "" if newest.id == NULL else newest.id
         like, files = newest.found.attributes, self._files.anew()
-        is_given = like.storage_class == await self._objects.classes.given(bucket, key)
-        storage_class = None if is_given else like.storage_class
+        own = await number_in(self._client, like, (await self._section(bucket, key)).shard)
+        is_given = own == await self._objects.classes.given(bucket, key)
+        storage_class = None if is_given else own
         prepare = None
         if instead_of is not None:
             prepare = partial(version_identities.keep_apart, files, newest.found, instead_of)
@@ -312,8 +322,11 @@ class Versions:
         raise S3Error("OperationAborted", "others lock this version all the time; try again")
 
     async def _tidy(self, bucket: Bucket, key: str) -> None:
-        names, _ = split(key)
-        chain = [await self._top(bucket, make=False)]
+        for top, names in await self._tops(bucket, key):
+            await self._tidy_below(top, names)
+
+    async def _tidy_below(self, top: int, names: list[bytes]) -> None:
+        chain: list[int | None] = [top]
         for name in names:
             above = chain[-1]
             found = None if above is None else await self._files.child(above, name)
@@ -323,12 +336,41 @@ class Versions:
             if above is None or not await self._files.remove_directory(above, names[depth - 1]):
                 return
 
-    async def _top(self, bucket: Bucket, *, make: bool) -> int | None:
-        """The directory with the bucket's old versions."""
-        if not make and not bucket.keeps_versions:
-            return None
-        return await self._buckets.documents.directory(bucket.name, "versions")
+    async def _section(self, bucket: Bucket, key: str) -> Section:
+        return await self._buckets.sections.of_key(bucket.section, key.removesuffix("/"))
 
-    async def _node(self, bucket: Bucket, key: str, *, make: bool) -> int | None:
-        top, names = await self._top(bucket, make=make), split(key)[0]
-        return None if top is None else await self._files.descend(top, names, make=make)
+    async def _top(self, section: Section) -> int:
+        """The directory with a section's old versions."""
+        return await self._buckets.sections.directory(section, "versions")
+
+    async def _tops(self, bucket: Bucket, key: str) -> list[tuple[int, list[bytes]]]:
+        """From where which names lead to a key's versions, the newer ones first.
+
+        A key in a volume may still have versions from before the volume came.
+        """
+        if not bucket.keeps_versions:
+            return []
+        inner = await self._section(bucket, key)
+        sections = dict.fromkeys((inner, bucket.section))
+        return [(await self._top(one), split(key.removeprefix(one.prefix))[0]) for one in sections]
+
+    async def _make_node(self, bucket: Bucket, key: str) -> int:
+        section = await self._section(bucket, key)
+        names, _ = split(key.removeprefix(section.prefix))
+        node = await self._files.descend(await self._top(section), names, make=True)
+        assert node is not None
+        return node
+
+
+async def _merged(one: AsyncIterator[bytes], other: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Yield the keys of two sorted streams in order, each once."""
+    waiting = await anext(other, None)
+    async for key in one:
+        while waiting is not None and waiting <= key:
+            if waiting != key:
+                yield waiting
+            waiting = await anext(other, None)
+        yield key
+    while waiting is not None:
+        yield waiting
+        waiting = await anext(other, None)

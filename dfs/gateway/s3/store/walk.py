@@ -22,6 +22,7 @@ from dfs.gateway.s3.store.files import HIDDEN, Files
 from dfs.gateway.s3.store.record import Found
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.common import Attributes
+from dfs.namespace.flags import STAND_IN
 from dfs.namespace.queries import Listed
 
 PAGE = 1000
@@ -54,7 +55,10 @@ class Walk:
                 heappush(waiting, (entry.name + SLASH, entry.attributes))
             elif stat.S_ISREG(entry.attributes.mode) and entry.name >= rest:
                 record = records.decode(entry.xattr)
-                key, promotions = text(path + entry.name), promotions_of(self._files.client)
+                key, promotions = (
+                    text(path + entry.name),
+                    promotions_of(self._files.client, directory),
+                )
                 yield Found(key, directory, entry.name, entry.attributes, record, promotions)
         while waiting:
             async for found in self._enter(directory, path, start, *heappop(waiting)):
@@ -66,7 +70,8 @@ class Walk:
         key = path + name
         if key < start and not start.startswith(key):
             return
-        record = records.decode(await self._files.record(attributes.inode))
+        is_away = attributes.flags & STAND_IN and not self._enters(key)
+        record = records.decode(b"" if is_away else await self._files.record(attributes.inode))
         as_key = Found(text(key), above, name[:-1], attributes, record)
         if not self._enters(key):
             yield as_key

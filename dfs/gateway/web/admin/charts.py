@@ -13,6 +13,7 @@ from typing import NamedTuple
 from dfs.admin.formatting import duration
 from dfs.admin.overview import Overview, look
 from dfs.client import classes
+from dfs.client.shards.isolation import in_each_shard
 from dfs.files.documents import Documents
 from dfs.gateway.common.election import Turn
 from dfs.gateway.web.admin.frame import Root, size_text
@@ -55,32 +56,40 @@ class Samples:
 
     def __init__(self, parts: Parts) -> None:
         self._parts, self._env = parts, parts.env
-        self._days = Documents(parts.env, parts.client, tuple[Sample, ...], "samples")
+        self._by_shard: dict[int, Documents[tuple[Sample, ...]]] = {}
         self._turn = Turn.of(parts.env, parts.client, "samples", 4 * EVERY_S)
         self.job = Periodic(parts.env, "chart-samples", self._take_if_needed, lambda: EVERY_S)
 
-    async def all(self) -> list[Sample]:
-        return sorted([one async for _, day in self._days.each() for one in day])
+    def _days_of(self, shard: int) -> Documents[tuple[Sample, ...]]:
+        """Each shard has its own samples."""
+        if shard not in self._by_shard:
+            about = self._env, self._parts.client, tuple[Sample, ...], "samples"
+            self._by_shard[shard] = Documents(*about, shard=shard)
+        return self._by_shard[shard]
+
+    async def all(self, shard: int = 0) -> list[Sample]:
+        return sorted([one async for _, day in self._days_of(shard).each() for one in day])
 
     async def _take_if_needed(self) -> None:
         accounts = await self._parts.accounts.all()
         if any(one.role == "admin" for one in accounts) and await self._turn.take():
-            await self.take()
+            await in_each_shard(self._parts.client, self.take)
 
-    async def take(self) -> None:
-        client, now_s = self._parts.client, self._env.clock.wall_ns() // 10**9
+    async def take(self, shard: int = 0) -> None:
+        client, days = await self._parts.client.client_in(shard), self._days_of(shard)
+        now_s = self._env.clock.wall_ns() // 10**9
         view, day = await look(Root(client)), now_s // DAY_S
-        last = (await self._days.read(str(day)) or (Sample(0, 0, 0, 0, 0),))[-1]
+        last = (await days.read(str(day)) or (Sample(0, 0, 0, 0, 0),))[-1]
         saved = last.saved
         if last.time_s // COUNTED_EVERY_S != now_s // COUNTED_EVERY_S:
             uses = (await classes.listed(client, counts=True)).uses
             saved = max(
                 0, sum(view.status.copies * one.plain_bytes - one.stored_bytes for one in uses)
             )
-        await self._days.put(str(day), lambda old: (*(old or ()), sample_of(view, now_s, saved)))
-        for name in await self._days.names():
+        await days.put(str(day), lambda old: (*(old or ()), sample_of(view, now_s, saved)))
+        for name in await days.names():
             if not day - DAYS <= int(name) <= day:
-                await self._days.remove(name)
+                await days.remove(name)
 
 
 def charts_of(samples: Sequence[Sample]) -> list[Chart]:
@@ -103,7 +112,10 @@ def charts_of(samples: Sequence[Sample]) -> list[Chart]:
     ]
 
 
-def line_chart(title: str, values: Sequence[tuple[int, float]], unit: str = "") -> Chart:
+def line_chart(
+    title: str, values: Sequence[tuple[int, float]], unit: str = "", *, top: int = 0
+) -> Chart:
+    """`top` is the value at the upper edge. By default that is a little above the highest."""
     start, span, most = (
         values[0][0],
         values[-1][0] - values[0][0],
@@ -114,8 +126,9 @@ def line_chart(title: str, values: Sequence[tuple[int, float]], unit: str = "") 
         column = (time_s - start) * POINTS // max(1, span)
         heights[column] = max(value, heights.get(column, 0))
     heights.setdefault(POINTS, values[-1][1])
+    scale = max(top, most) if top else (most or 1) / 0.9
     points = (
-        f"{at * WIDTH / POINTS:.0f},{HEIGHT * (1 - 0.9 * value / (most or 1)):.1f}"
+        f"{at * WIDTH / POINTS:.0f},{HEIGHT * (1 - value / scale):.1f}"
         for at, value in heights.items()
     )
     about = (

@@ -9,10 +9,11 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
-from dfs.admin.formatting import duration, human_bytes
+from dfs.admin.formatting import duration
 from dfs.client import Client
+from dfs.client.shards.isolation import has_missed
 from dfs.client.tree import Tree
 from dfs.config import units
 from dfs.errors import Code, Failure
@@ -21,6 +22,7 @@ from dfs.gateway.web.api.schemas import time_of
 from dfs.gateway.web.call import Call, Route
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.pages import Form, form_of, page_for, redirect
+from dfs.gateway.web.pages import size_text as size_text
 from dfs.http.connection import Response, number_in
 from dfs.messages.common import ROOT, Credentials
 
@@ -57,12 +59,16 @@ class Action(NamedTuple):
 
 
 class Page(NamedTuple):
-    """`path` follows /admin, and begins with the page's tab. Its template is `admin_NAME.html`."""
+    """`path` follows /admin, and begins with the page's tab. Its template is `admin_NAME.html`.
+
+    One that `is_of_shard` is about the shard that its query names (`shard_client`).
+    """
 
     path: str
     name: str
     values: Callable[[Call], Awaitable[Values]]
     actions: dict[str, Action]
+    is_of_shard: bool = False
 
     def routes(self) -> tuple[Route, ...]:
         path = f"/admin/{self.path}".rstrip("/")
@@ -84,6 +90,24 @@ class Root:
         return Tree(self.client, self.caller)
 
 
+def shard_asked(call: Call) -> int:
+    shard = number_in(call.request.query.get("shard", "0"))
+    if shard is None or shard not in call.parts.client.shards:
+        raise WebError(404, "not_found", "There is no such shard.", "Choose one on the overview.")
+    return shard
+
+
+async def shard_client(call: Call) -> Client:
+    """Return the client of the shard that a page is about."""
+    return await call.parts.client.client_in(shard_asked(call))
+
+
+def _own_address(call: Call, page: Page, **query: str) -> str:
+    if page.is_of_shard and (shard := shard_asked(call)):
+        query["shard"] = str(shard)
+    return f"{call.request.raw_path}?{urlencode(query)}".removesuffix("?")
+
+
 async def admitted(handler: Callable[[Call], Awaitable[Response]], call: Call) -> Response:
     """Call a handler if the request is an administrator's."""
     if call.known is None or not call.known.session:
@@ -98,7 +122,9 @@ def _rendered(call: Call, page: Page, name: str, status: int, values: Values) ->
         "tabs": TABS,
         "tab": page.path.partition("/")[0],
         "me": call.principal.account,
-        "size": size_text,
+        "shards": call.parts.client.shards if page.is_of_shard else (),
+        "shard": shard_asked(call) if page.is_of_shard else 0,
+        "is_partial": has_missed(),
         "duration": duration,
         "time": lambda time_ns: f"{time_of(time_ns):%Y-%m-%d %H:%M} UTC",
     }
@@ -121,6 +147,8 @@ async def _post(page: Page, call: Call) -> Response:
     fields = " ".join(
         f"{name}={value}" for name, value in form.items() if value and name not in ("do", SURE)
     )
+    if page.is_of_shard and (shard := shard_asked(call)):
+        fields += f" shard={shard}"
     line = f"{call.request.path.removeprefix('/admin/')} {form['do']} {fields}".strip()
     try:
         values = await action.run(call, form)
@@ -130,7 +158,7 @@ async def _post(page: Page, call: Call) -> Response:
         return await _show(page, call, status, problem=problem, form=form, notice="")
     call.record("admin", None, line)
     if values is None:
-        return redirect(f"{call.request.raw_path}?done={form['do']}")
+        return redirect(_own_address(call, page, done=form["do"]))
     return (
         redirect(values["next"])
         if "next" in values
@@ -169,7 +197,8 @@ async def _confirmation(
     providers = [one.provider for one in await parts.identities.providers.of(account.uid)]
     question = action.question.format_map(Form(form | call.segments)) or "Confirm that it is you"
     values = {"question": question, "form": form, "is_proven": is_proven, "providers": providers}
-    values |= {"problem": problem, "back": call.request.raw_path, "destroys": bool(action.question)}
+    back = _own_address(call, page)
+    values |= {"problem": problem, "back": back, "destroys": bool(action.question)}
     return _rendered(call, page, "confirm", 403 if problem else 200, values)
 
 
@@ -187,9 +216,3 @@ def parsed(parse: Callable[[str], float], text: str) -> int:
     except (ValueError, OverflowError) as error:
         example = "10GB" if parse is units.size else "30m, 2h or 7d"
         raise invalid(f"{error}.", f"Write it like {example}.") from None
-
-
-def size_text(size_bytes: int) -> str:
-    """Return a size as commands show it, with the whole unit: 1.5 GiB."""
-    text = human_bytes(size_bytes)
-    return f"{text[:-1]} {text[-1]}{'iB' * (text[-1] != 'B')}"

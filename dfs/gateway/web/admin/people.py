@@ -5,11 +5,16 @@ from __future__ import annotations
 import os
 import re
 import unicodedata
+from functools import partial
 
-from dfs.admin import quota_trees
+from dfs.admin import quota_trees, volumes
+from dfs.client.shards.isolation import note_missed, unless_away
 from dfs.config import units
 from dfs.gateway.accounts.accounts import Account, Role
+from dfs.gateway.accounts.registry import is_login_name
 from dfs.gateway.accounts.team_folders import make_team_folder
+from dfs.gateway.people import handover
+from dfs.gateway.people.claims import name_stem
 from dfs.gateway.people.management import ENABLED, NO_SECOND_FACTOR
 from dfs.gateway.web import authentication
 from dfs.gateway.web.admin.frame import Action, Page, Root, Values, number, parsed
@@ -24,9 +29,8 @@ ROLES: dict[str, Role] = {"user": "user", "guest": "guest", "admin": "admin"}
 
 
 async def _quotas(call: Call) -> dict[str, QuotaStatus]:
-    return {
-        os.fsdecode(one.path): one for one in await quota_trees.all_quotas(Root(call.parts.client))
-    }
+    found = await quota_trees.all_quotas(Root(call.parts.client), note_missed)
+    return {os.fsdecode(one.path): one for one in found}
 
 
 async def _groups(call: Call, account: Account) -> str:
@@ -39,7 +43,23 @@ async def _everybody(call: Call) -> Values:
         one.uid: one.provider async for _, one in call.parts.people.providers.identities.each()
     }
     people = [(one, await _groups(call, one)) for one in accounts]
-    return {"people": people, "quotas": await _quotas(call), "linked": linked, "roles": ROLES}
+    return await _for_handover(call) | {
+        "people": people,
+        "quotas": await _quotas(call),
+        "linked": linked,
+        "roles": ROLES,
+        "full_names": {
+            one.uid: await call.parts.accounts.full_names.of(one.uid) for one in accounts
+        },
+        "leavers": await handover.deleted_with_homes(call.parts.people.registry, waits=False),
+    }
+
+
+async def _for_handover(call: Call) -> Values:
+    accounts = call.parts.accounts
+    able = [one for one in await accounts.all() if one.enabled and one.role != "guest"]
+    receivers = sorted([(one.name, await accounts.full_names.of(one.uid)) for one in able])
+    return {"receivers": receivers, "needs_group": call.parts.people.machine.rules}
 
 
 async def _account(call: Call) -> Account:
@@ -57,8 +77,9 @@ async def _somebody_else(call: Call) -> Account:
 
 async def _person(call: Call) -> Values:
     account, parts = await _account(call), call.parts
-    return {
+    return await _for_handover(call) | {
         "account": account,
+        "full_name": await parts.accounts.full_names.of(account.uid),
         "groups": await _groups(call, account),
         "quota": (await _quotas(call)).get(account.home),
         "identities": await parts.people.providers.of(account.uid),
@@ -85,9 +106,9 @@ def _quota_bytes(form: Form) -> int:
 
 
 async def _set_quota(call: Call, path: str, size_bytes: int) -> None:
-    """0 takes the limit of bytes away. One of files stays."""
+    """0 takes the limit of bytes away. One of files stays, and a volume keeps its quota."""
     root, old = Root(call.parts.client), (await _quotas(call)).get(path)
-    if size_bytes or (old and old.files_max):
+    if size_bytes or (old and (old.files_max or await volumes.find(root.client, old.inode))):
         await quota_trees.set_quota(root, os.fsencode(path), size_bytes, None)
     elif old is not None:
         await quota_trees.remove_quota(root, os.fsencode(path))
@@ -96,7 +117,9 @@ async def _set_quota(call: Call, path: str, size_bytes: int) -> None:
 
 async def _checked(call: Call, form: Form, groups_before: tuple[int, ...] = ()) -> Values:
     groups = None if call.parts.people.machine.rules else form["groups"]
-    values = await call.parts.people.checked(groups, email=form["email"].strip())
+    values = await call.parts.people.checked(
+        groups, email=form["email"].strip(), full_name=form["full_name"]
+    )
     _must_be_for_people(*set(values.get("groups", ())).difference(groups_before))
     return values
 
@@ -110,15 +133,30 @@ async def _invitation(call: Call, account: Account) -> Values:
     return {"invited": account.name, "invitation": url}
 
 
+async def _names(call: Call, form: Form) -> tuple[str, str]:
+    """Return the login name and the full name of somebody who is invited."""
+    name, login, machine = form["name"].strip(), form["login"].strip(), call.parts.people.machine
+    if login:
+        return login, name
+    if is_login_name(name) or machine.rules or not name:
+        return name, ""
+    login = name_stem({"name": ".".join(name.replace(".", " ").split())})
+    if await machine.user(login) or await call.parts.accounts.by_name(login):
+        raise invalid(f"The login name {login} exists already.", "Fill in the one that you want.")
+    return login, name
+
+
 async def _invite(call: Call, form: Form) -> Values:
-    people, name, role, size_bytes = (
-        call.parts.people,
-        form["name"].strip(),
-        _role(form),
-        _quota_bytes(form),
-    )
+    people, role, size_bytes = call.parts.people, _role(form), _quota_bytes(form)
+    name, form["full_name"] = await _names(call, form)
     await people.registry.check_name(name)
-    if known := await people.machine.user(name):
+    leavers = await handover.deleted_with_homes(people.registry, waits=False)
+    known = await people.machine.user(name)
+    for leaver in leavers if role != "guest" else ():
+        if leaver.name == name and not (known and known.uid == leaver.uid):
+            text = f"The files of the deleted account {name} are still there."
+            raise invalid(text, "Hand them over below, or choose another login name.")
+    if known:
         _must_be_for_people(known.uid)
     account = await people.create(name, role, None, await _checked(call, form))
     if account.home and size_bytes:
@@ -130,10 +168,8 @@ async def _change(call: Call, form: Form) -> None:
     account, role = await _account(call), _role(form)
     if role != account.role:
         await _somebody_else(call)
-    is_homeless = role != "guest" and not account.home
-    home = {"home": f"/home/{account.name}"} if is_homeless else {}
     await call.parts.people.change(
-        account, await _checked(call, form, account.groups) | {"role": role} | home
+        account, await _checked(call, form, account.groups) | {"role": role}
     )
 
 
@@ -166,6 +202,22 @@ async def _delete(call: Call, _form: Form) -> Values:
     return {"next": "/admin/people"}
 
 
+async def _hand_over(call: Call, form: Form) -> Values:
+    """The page of one person means that account, and the page of all a deleted one."""
+    people = call.parts.people
+    if "name" in call.segments:
+        account = await _somebody_else(call)
+        leavers = [handover.Leaver(account.name, account.uid, account.home)]
+    else:
+        deleted = await handover.deleted_with_homes(people.registry)
+        leavers = [one for one in deleted if one.name == form["leaver"]]
+    if not leavers:
+        raise invalid("These files are no longer there.", "Look among the team folders.")
+    receiver = await people.registry.named(form["to"])
+    path = await handover.hand_over(people, leavers[0], receiver, form["group"].strip())
+    return {"notice": f"{receiver.name} has the team folder {path} now."}
+
+
 async def _log_out(call: Call, _form: Form) -> None:
     await call.parts.sessions.end_all((await _account(call)).uid, but=call.principal.session)
 
@@ -182,7 +234,8 @@ async def _revoke(call: Call, form: Form) -> None:
 async def _team_paths(call: Call) -> dict[int, tuple[str, int]]:
     """Return path and gid of each team folder, by inode."""
     found = [(int(name), gid) async for name, gid in call.parts.teams.each()]
-    paths = [await call.parts.ancestries.path_of(inode) for inode, _ in found]
+    client, path_of = call.parts.client, call.parts.ancestries.path_of
+    paths = [await unless_away(client, inode, partial(path_of, inode), b"") for inode, _ in found]
     return {
         inode: (os.fsdecode(path), gid)
         for (inode, gid), path in zip(found, paths, strict=True)
@@ -201,6 +254,7 @@ async def _teams(call: Call) -> Values:
             "path": path,
             "group": await call.parts.accounts.groups.name_of(gid),
             "members": ", ".join(one.name for one in accounts if gid in (one.gid, *one.groups)),
+            "guests": [one.name for one in accounts if gid in one.groups and one.role == "guest"],
             "quota": quotas.get(path),
         }
         for inode, (path, gid) in (await _team_paths(call)).items()
@@ -271,7 +325,12 @@ async def _limit_team(call: Call, form: Form) -> None:
     await _set_quota(call, (await _team(call, form))[0], _quota_bytes(form))
 
 
+_OF_EVERYBODY = {
+    "invite": Action(_invite, "", gives_access=True),
+    "hand-over": Action(_hand_over, "", question="Give all files of {leaver} to {to}?"),
+}
 _OF_PERSON = {
+    "hand-over": Action(_hand_over, "", question="Disable {name}, and give their files to {to}?"),
     "change": Action(_change, "The account is changed.", gives_access=True),
     "quota": Action(_limit_home, "The quota is set."),
     "reset": Action(_reset, "", gives_access=True),
@@ -289,14 +348,14 @@ _OF_PERSON = {
 _OF_TEAMS = {
     "make": Action(
         _make_team,
-        "The team folder is made. Its members find it under “Shared”.",
+        "The team folder is made. Its members find it on their start page.",
         gives_access=True,
     ),
     "members": Action(_change_members, "The members are changed.", gives_access=True),
     "quota": Action(_limit_team, "The quota is set."),
 }
 PAGES = (
-    Page("people", "people", _everybody, {"invite": Action(_invite, "", gives_access=True)}),
+    Page("people", "people", _everybody, _OF_EVERYBODY),
     Page("people/{name}", "person", _person, _OF_PERSON),
     Page("teams", "teams", _teams, _OF_TEAMS),
 )

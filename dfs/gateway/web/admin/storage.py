@@ -6,15 +6,17 @@ import os
 
 from dfs.admin import mirror_health, storage_classes
 from dfs.client import classes, snapshots
+from dfs.client.shards.clients import naming_shard
 from dfs.client.tree import naming
 from dfs.config import units
-from dfs.gateway.web.admin.frame import Action, Page, Root, Values, number, parsed
+from dfs.gateway.web.admin.frame import Action, Page, Root, Values, number, parsed, shard_client
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.pages import Form
 from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import Depth, GetMirror, MirrorStatus, PauseMirror, Role, Verify
+from dfs.namespace.shard_inodes import shard_of
 
 SHOWN = 200  # snapshots
 
@@ -46,7 +48,7 @@ async def _end_schedule(call: Call, form: Form) -> None:
 
 
 async def _classes(call: Call) -> Values:
-    known = await classes.available(call.parts.client, counts=True)
+    known = await classes.summed(call.parts.client)
     pairs = zip(known.classes, known.uses, strict=True)
     return {
         "classes": [(one, use, storage_classes.in_words(one, known.classes)) for one, use in pairs]
@@ -55,21 +57,23 @@ async def _classes(call: Call) -> Values:
 
 async def _make_class(call: Call, form: Form) -> None:
     new = StorageClass(0, form["name"].strip(), parsed(units.seconds, form["after"]))
-    await classes.define(call.parts.client, new, ROOT, creates=True)
+    for shard in reversed(await call.parts.client.clients()):  # as `dfs class create` does
+        with naming_shard(shard):
+            await classes.define(shard, new, ROOT, creates=True)
 
 
 async def _give_class(call: Call, form: Form) -> None:
     client, path = call.parts.client, os.fsencode(form["path"].strip())
     one = storage_classes.named((await classes.available(client)).classes, form["class"])
     with naming(path):
-        await classes.set_class(
-            client, (await Root(client).tree.find(path)).inode, one.number, ROOT
-        )
+        inode = (await Root(client).tree.find(path)).inode
+        number = await classes.translated(client, one.number, 0, shard_of(inode))
+        await classes.set_class(client, inode, number, ROOT)
     await client.commit()
 
 
 async def _mirror(call: Call) -> Values:
-    status = await call.parts.client.cluster_call(GetMirror(), MirrorStatus)
+    status = await (await shard_client(call)).cluster_call(GetMirror(), MirrorStatus)
     findings = list(mirror_health.of_site(status))
     return {
         "mirror": status,
@@ -80,11 +84,11 @@ async def _mirror(call: Call) -> Values:
 
 
 async def _pause(call: Call, form: Form) -> None:
-    await call.parts.client.cluster_call(PauseMirror(form["do"] == "pause"), may_last=True)
+    await (await shard_client(call)).cluster_call(PauseMirror(form["do"] == "pause"), may_last=True)
 
 
 async def _verify(call: Call, _form: Form) -> None:
-    await call.parts.client.cluster_call(Verify(Depth.CHECKSUMS), may_last=True)
+    await (await shard_client(call)).cluster_call(Verify(Depth.CHECKSUMS), may_last=True)
 
 
 _FEWER = "Keep {keep} snapshots of the schedule “every {every}”? Older ones of it are removed."
@@ -113,5 +117,5 @@ _OF_MIRROR = {
 PAGES = (
     Page("snapshots", "snapshots", _snapshots, _OF_SNAPSHOTS),
     Page("classes", "classes", _classes, _OF_CLASSES),
-    Page("mirror", "mirror", _mirror, _OF_MIRROR),
+    Page("mirror", "mirror", _mirror, _OF_MIRROR, is_of_shard=True),
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dfs.admin import credentials, top
+from dfs.client.shards.isolation import note_missed
 from dfs.gateway.web.admin.frame import Action, Page, Root, Values
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.pages import Form
@@ -12,7 +13,9 @@ BARS_MAX = 10
 
 
 async def _credentials(call: Call) -> Values:
-    return {"credentials": await credentials.listed(Root(call.parts.client))}
+    found = await credentials.listed(Root(call.parts.client), note_missed)
+    found.sort(key=lambda one: not one.record.is_active)
+    return {"credentials": found, "limits_text": credentials.limits_text}
 
 
 async def _revoke(call: Call, form: Form) -> None:

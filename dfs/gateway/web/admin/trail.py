@@ -10,9 +10,11 @@ from urllib.parse import urlencode
 
 from msgspec.structs import replace
 
+from dfs.admin import audit_settings
 from dfs.audit import reading
 from dfs.audit.records import ACTIONS, Record, path_text
 from dfs.client.origin import Origin
+from dfs.client.shards.isolation import note_missed, unless_away
 from dfs.daemon import memory_budget
 from dfs.gateway.accounts.accounts import Names
 from dfs.gateway.web.admin.frame import Action, Page, Values, admitted, number
@@ -47,7 +49,7 @@ async def _trail(call: Call) -> Values:
     client, names, found = call.parts.client, Names(call.parts.accounts), list[Record]()
     status, question = await reading.status_of(client), await _question(call)
     with call.parts.env.clock.move_on_after(LOOK_S) as looking:
-        async with aclosing(reading.newest_first(client, question)) as pages:
+        async with aclosing(reading.newest_first(client, question, note_missed)) as pages:
             while len(found) <= SHOWN and (page := await anext(pages, None)) is not None:
                 found += page[: SHOWN + 1]
     asked = Form(
@@ -55,9 +57,7 @@ async def _trail(call: Call) -> Values:
     )
     return {
         "settings": status.settings,
-        "folders": [
-            os.fsdecode(await call.parts.ancestries.path_of(one)) for one in status.settings.folders
-        ],
+        "folders": [os.fsdecode(await _path_of(call, one)) for one in status.settings.folders],
         "records": [
             (one, await names.of(one.uid, one.time_ns), time_of(one.time_ns))
             for one in found[:SHOWN]
@@ -68,6 +68,11 @@ async def _trail(call: Call) -> Values:
         "actions": ACTIONS,
         "periods": PERIODS,
     }
+
+
+async def _path_of(call: Call, folder: int) -> bytes:
+    finding = partial(call.parts.ancestries.path_of, folder)
+    return await unless_away(call.parts.client, folder, finding, b"")
 
 
 async def _export(call: Call) -> Response:
@@ -88,6 +93,7 @@ async def _export(call: Call) -> Response:
                 ).encode()
 
     await reading.status_of(call.parts.client)
+    await call.parts.client.clients()  # later, an error could only cut the answer short
     call.record("admin", None, "audit export")
     return Response(200, headers_for(b"audit.csv"), pieces=pieces())
 
@@ -97,7 +103,7 @@ async def _turn_on(call: Call, form: Form) -> None:
     if not 1 <= days <= 36_500:
         raise invalid("Records are kept for 1 to 36,500 days.", "Choose another number.")
     new = replace(old, is_on=True, reads=bool(form["reads"]), keep_days=days)
-    await call.parts.client.cluster_call(new, may_last=True)
+    await audit_settings.change(call.parts.client, new)
 
 
 async def _turn_off(call: Call, _form: Form) -> None:
@@ -105,7 +111,7 @@ async def _turn_off(call: Call, _form: Form) -> None:
     last = Origin(call.request.address, False, call.principal.account.uid)
     last.events["admin", 0, b"", "audit off"] = None
     await call.parts.events.send(last)
-    await call.parts.client.cluster_call(replace(old, is_on=False, folders=()))
+    await audit_settings.change(call.parts.client, replace(old, is_on=False, folders=()))
 
 
 async def _verify(call: Call, _form: Form) -> Values:

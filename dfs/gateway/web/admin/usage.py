@@ -6,9 +6,12 @@ from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from dfs.admin import usage, volumes
+from dfs.client import Client
+from dfs.client.shards.isolation import note_missed
 from dfs.gateway.web.admin.charts import line_chart
-from dfs.gateway.web.admin.frame import Page, Values
+from dfs.gateway.web.admin.frame import Page, Values, shard_client
 from dfs.gateway.web.call import Call
+from dfs.gateway.web.pages import size_text
 from dfs.messages.usage import UsageCount, UsageGroup
 
 FRESH_NS = 900 * 10**9  # an older count is shown while the leader makes the next one
@@ -41,9 +44,7 @@ def _plots(count: UsageCount, names: dict[int, str]) -> list[Bars]:
     labelled = [(usage.volume_label(volume), volume) for volume in count.volumes]
     return [
         _bars("By volume", sizes(count.volumes, usage.volume_label)),
-        _bars(
-            "By owner", sizes(count.owners, lambda one: names.get(one.key, usage.owner_label(one)))
-        ),
+        _bars("By owner", sizes(count.owners, lambda one: usage.owner_label(one, names))),
         _bars("By storage class", sizes(count.classes, usage.class_label)),
         _bars("By time since the last change", sizes(count.ages, usage.age_label), by_size=False),
         _bars("In the trash", ((label, one.trash_bytes) for label, one in labelled)),
@@ -51,19 +52,31 @@ def _plots(count: UsageCount, names: dict[int, str]) -> list[Bars]:
     ]
 
 
+async def _with_paths(call: Call, shard: Client, count: UsageCount) -> UsageCount:
+    """Give the volumes the paths that they have in the whole namespace."""
+    return await usage.summed(call.parts.client, {shard: count}) if shard.shard else count
+
+
 async def _usage(call: Call) -> Values:
-    client = call.parts.client
-    found = await usage.progress(client, client.now_ns() - FRESH_NS)
+    client = await shard_client(call)
+    since_ns = client.now_ns() - FRESH_NS
+    found = await usage.progress(client, since_ns)
     names = {account.uid: account.name for account in await call.parts.accounts.all()}
     used = [(sample.at_ns // 10**9, sample.used_bytes) for sample in found.samples]
-    blocked = (one for one in await volumes.listed(client) if one.blocked)
+    blocked = (one for one in await volumes.listed(call.parts.client, note_missed) if one.blocked)
+    count = found.count and await _with_paths(call, client, found.count)
     return {
         "progress": found,
-        "outlook": usage.outlook(found.samples),
-        "chart": line_chart("Used space", used),
-        "plots": _plots(found.count, names) if found.count else [],
+        "is_counting": found.count is None or found.count.began_ns < since_ns,
+        "outlook": usage.outlook(found.samples, size_text),
+        "chart": line_chart(
+            "The disks as in df, including what other programs store there",
+            used,
+            top=found.samples[-1].total_bytes,
+        ),
+        "plots": _plots(count, names) if count else [],
         "blocked": [(one.path.decode(errors="replace"), one.blocked) for one in blocked],
     }
 
 
-PAGES = (Page("usage", "usage", _usage, {}),)
+PAGES = (Page("usage", "usage", _usage, {}, is_of_shard=True),)

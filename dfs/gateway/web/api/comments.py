@@ -13,6 +13,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from dfs.client import origin
+from dfs.client.classes import protection_in
 from dfs.errors import os_failure
 from dfs.gateway.accounts.accounts import Names
 from dfs.gateway.accounts.notices import Notice
@@ -40,6 +41,7 @@ class Comment(Struct):
     created_at: datetime
     text: str
     may_remove: bool
+    author_full_name: str = ""
 
 
 class Comments(Struct):
@@ -64,7 +66,10 @@ def _may_remove(call: Call, node: Node, comment: stored.Comment) -> bool:
 
 async def _shown(call: Call, node: Node, one: stored.Comment) -> Comment:
     author = await Names(call.parts.accounts).of(one.uid, one.time_ns)
-    return Comment(one.id, author, time_of(one.time_ns), one.text, _may_remove(call, node, one))
+    has_uid_still = author == await call.parts.accounts.shown(one.uid)
+    full_name = await call.parts.accounts.full_names.of(one.uid) if has_uid_still else ""
+    may_remove = _may_remove(call, node, one)
+    return Comment(one.id, author, time_of(one.time_ns), one.text, may_remove, full_name)
 
 
 async def listed(call: Call) -> Comments:
@@ -89,15 +94,14 @@ async def add(call: Call) -> Comment:
         return (*(old or ()), new)
 
     name = await parts.comments.thread_of(node, make=True)
-    thread = await parts.comments.threads.put(
-        name, adding, protect_as=node.attributes.storage_class
-    )
+    protect_as = await protection_in(parts.client, node.attributes, 0)
+    thread = await parts.comments.threads.put(name, adding, protect_as=protect_as)
     call.record("comment", node)
     uids = dict.fromkeys((node.attributes.uid, *(one.uid for one in thread)))
     others = [uid for uid in uids if uid != account.uid and await _still_may(call, uid, node)]
     notice = Notice(
         "comment",
-        account.name,
+        await parts.accounts.display_name(account.uid),
         node.inode,
         text_of(node.name),
         text,
@@ -105,7 +109,7 @@ async def add(call: Call) -> Comment:
         identity=(await parts.share_rights.identities.held_by(node.inode)).number,
         comment=new.id,
     )
-    await parts.notices.send(others, notice, protect_as=node.attributes.storage_class)
+    await parts.notices.send(others, notice, protect_as=protect_as)
     return await _shown(call, node, new)
 
 

@@ -12,6 +12,7 @@ from msgspec import Struct
 from dfs.errors import os_failure
 from dfs.files.user_files import CHANGE
 from dfs.gateway.common.ancestors import Step
+from dfs.gateway.common.encrypted_folders import EncryptedFolders
 from dfs.gateway.common.rights import Node, check_name
 from dfs.gateway.web import folders, team_moves
 from dfs.gateway.web.api.schemas import File, shown
@@ -56,15 +57,29 @@ class FileChange(Struct, forbid_unknown_fields=True):
 
 async def described(call: Call, node: Node) -> File:
     """Return a file as JSON has it."""
-    return shown(node, await call.parts.accounts.shown(node.attributes.uid), call.began_ns)
+    accounts, uid = call.parts.accounts, node.attributes.uid
+    full_name = await accounts.full_names.of(uid)
+    file = shown(node, await accounts.shown(uid), call.began_ns, owner_full_name=full_name)
+    file.is_encrypted = await EncryptedFolders(call.parts.client).cover(node)
+    return file
 
 
 async def all_described(call: Call, nodes: Sequence[Node]) -> list[File]:
     """Return files as JSON has them."""
     uids = dict.fromkeys(node.attributes.uid for node in nodes)
     owners = {uid: await call.parts.accounts.shown(uid) for uid in uids}
+    full_names = {uid: await call.parts.accounts.full_names.of(uid) for uid in uids}
     now_ns, promotions = call.began_ns, call.promotions
-    return [shown(node, owners[node.attributes.uid], now_ns, promotions) for node in nodes]
+    files = [
+        shown(
+            node, owners[node.attributes.uid], now_ns, promotions, full_names[node.attributes.uid]
+        )
+        for node in nodes
+    ]
+    encrypted = EncryptedFolders(call.parts.client)
+    for node, file in zip(nodes, files, strict=True):
+        file.is_encrypted = await encrypted.cover(node)
+    return files
 
 
 async def by_id(call: Call) -> File:

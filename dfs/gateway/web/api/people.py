@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import errno
+from functools import partial
 
 from msgspec import Struct
 
+from dfs.client.shards.isolation import unless_away
+from dfs.client.shards.places import volume_on
 from dfs.errors import ignoring
 from dfs.gateway.accounts.accounts import Role
 from dfs.gateway.common.rights import Node
+from dfs.gateway.search.words import folded
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 
 FOUND_MAX = 20
@@ -33,12 +37,14 @@ class Me(Struct):
     home_folder_id: str | None
     space: Space
     public_url: str | None = None
+    full_name: str = ""
 
 
-class Named(Struct):
+class Named(Struct, omit_defaults=True):
     """A person or a group."""
 
     name: str
+    full_name: str = ""
 
 
 class People(Struct):
@@ -58,13 +64,23 @@ async def _home(call: Call) -> Node | None:
 
 
 async def me(call: Call) -> Me:
-    account, home = call.principal.account, await _home(call)
+    """A person whose home is away can still use the rest."""
+    client, account = call.parts.client, call.principal.account
+    top = call.principal.top or await volume_on(client, bytes_of(account.home))
+    home, space = await unless_away(client, top, partial(_space, call), (top, Space(0, 0)))
     url = call.parts.url or None
+    full_name = await call.parts.accounts.full_names.of(account.uid)
+    home_id = str(home) if home else None
+    return Me(account.uid, account.name, account.role, home_id, space, url, full_name)
+
+
+async def _space(call: Call) -> tuple[int, Space]:
+    """Return the home's inode, or 0, and its space."""
+    home = await _home(call)
     if home is None or not home.is_folder:
-        return Me(account.uid, account.name, account.role, None, Space(0, 0), url)
+        return 0, Space(0, 0)
     found = await call.parts.client.stat_fs(home.inode)
-    space = Space(found.total_bytes, found.available_bytes)
-    return Me(account.uid, account.name, account.role, str(home.inode), space, url)
+    return home.inode, Space(found.total_bytes, found.available_bytes)
 
 
 async def people(call: Call) -> People:
@@ -73,15 +89,16 @@ async def people(call: Call) -> People:
         return People([], [])
     everybody = [account for account in await accounts.all() if account.enabled]
     gids = {gid for one in everybody for gid in (one.gid, *one.groups) if gid != one.uid}
-    groups = [await accounts.groups.name_of(gid) for gid in sorted(gids)]
-    text = call.request.query.get("q", "").casefold()
-    return People(_with(text, [account.name for account in everybody]), _with(text, groups))
+    groups = [Named(await accounts.groups.name_of(gid)) for gid in sorted(gids)]
+    users = [Named(one.name, await accounts.full_names.of(one.uid)) for one in everybody]
+    text = folded(call.request.query.get("q", ""))
+    return People(_with(text, users), _with(text, groups))
 
 
-def _with(text: str, names: list[str]) -> list[Named]:
-    found = [name for name in names if text in name.casefold()]
-    found.sort(key=lambda name: (not name.casefold().startswith(text), name))
-    return [Named(name) for name in found[:FOUND_MAX]]
+def _with(text: str, named: list[Named]) -> list[Named]:
+    found = [one for one in named if text in folded(one.name) or text in folded(one.full_name)]
+    found.sort(key=lambda one: (not folded(one.name).startswith(text), one.name))
+    return found[:FOUND_MAX]
 
 
 ROUTES = (

@@ -6,6 +6,8 @@ import stat
 from itertools import groupby
 from typing import Literal
 
+from msgspec import Struct
+
 from dfs.client import origin
 from dfs.files.content import start_of
 from dfs.files.user_files import Files
@@ -20,6 +22,7 @@ from dfs.gateway.workers.extraction import Block
 from dfs.gateway.workers.plain_text import decoded
 from dfs.http.connection import Response
 from dfs.namespace.permissions import READ
+from dfs.runtime import Buffer
 
 SIZE, SIZE_MAX = 256, 2048
 MARKDOWN_MAX_BYTES = 256 << 10
@@ -27,6 +30,12 @@ DOCUMENT_MAX_BYTES = 8 << 20
 TEXT_SHOWN_BYTES = 512 << 10
 BLOCKS_SHOWN = 2000
 _FOR_A_MONTH = "private, max-age=2592000, immutable"
+
+
+class Draft(Struct, forbid_unknown_fields=True):
+    """Markdown that need not be saved yet."""
+
+    text: str
 
 
 def version_in_url(call: Call, node: Node) -> str:
@@ -57,8 +66,20 @@ async def markdown(call: Call) -> Response:
     node, workers = await call.node(), call.parts.markdown
     files = _reading(call, node, MARKDOWN_MAX_BYTES)
     async with workers.turns:
-        data = await start_of(files, node.inode, MARKDOWN_MAX_BYTES)
-        document = await workers.output(data, DOCUMENT_MAX_BYTES)
+        return await _tree_of(call, await start_of(files, node.inode, MARKDOWN_MAX_BYTES))
+
+
+async def draft(call: Call) -> Response:
+    data = (await call.json(Draft)).text.encode()
+    if len(data) > MARKDOWN_MAX_BYTES:
+        text = f"Only texts of up to {MARKDOWN_MAX_BYTES >> 10} KiB have a preview."
+        raise WebError(415, "no_preview", text, "You can still edit this one.")
+    async with call.parts.markdown.turns:
+        return await _tree_of(call, data)
+
+
+async def _tree_of(call: Call, data: Buffer) -> Response:
+    document = await call.parts.markdown.output(data, DOCUMENT_MAX_BYTES)
     if not document:
         raise _no_preview("The text makes too large a document.")
     return Response(200, {"Content-Type": "application/json"}, document)
@@ -115,6 +136,7 @@ _FILE, _SMALL = API + "/files/{file_id}", {"size": int, "v": str}
 ROUTES = (
     Route("GET", f"{_FILE}/thumbnail", thumbnail, "A small picture", bytes, query=_SMALL),
     Route("GET", f"{_FILE}/markdown", markdown, "Markdown as a tree of elements", Document),
+    Route("POST", f"{API}/markdown", draft, "A draft as a tree of elements", Document, Draft),
     Route(
         "GET",
         f"{_FILE}/document",

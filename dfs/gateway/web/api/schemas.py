@@ -41,6 +41,8 @@ class File(Struct):
 
     A folder's `etag` also says when it was seen, so it differs in each answer.
     `may`: read it; write to it, or into the folder; rename or remove it; share it.
+    `is_encrypted`: it is an end-to-end encrypted folder, or lies in one.
+    `is_unavailable`: its servers do not answer just now, so only its id and name are sure.
     """
 
     file_id: str
@@ -55,6 +57,9 @@ class File(Struct):
     may: list[May]
     etag: str
     type: str
+    owner_full_name: str = ""
+    is_encrypted: bool = False
+    is_unavailable: bool = False
 
 
 def text_of(name: bytes) -> str:
@@ -83,7 +88,9 @@ def claimed_for(path: bytes) -> int:
     return 2 * memory_budget.ENTRY_BYTES + 10 * len(path)
 
 
-def shown(node: Node, owner: str, now_ns: int = 0, promotions: int = 0) -> File:
+def shown(
+    node: Node, owner: str, now_ns: int = 0, promotions: int = 0, owner_full_name: str = ""
+) -> File:
     """Return a file as JSON has it. `owner` is the name of its uid (`Accounts.shown`)."""
     path = node.path
     memory_budget.take(claimed_for(path))
@@ -101,6 +108,8 @@ def shown(node: Node, owner: str, now_ns: int = 0, promotions: int = 0) -> File:
         _may(node, parent),
         etag_of(found, now_ns, promotions=promotions),
         type_of(node.name) if kind == "file" else "",
+        owner_full_name,
+        is_unavailable=node.is_away,
     )
 
 

@@ -7,6 +7,7 @@ from datetime import UTC
 from msgspec import Struct
 
 from dfs.client import origin
+from dfs.client.shards.isolation import has_missed
 from dfs.config import units
 from dfs.gateway.common.rights import Node
 from dfs.gateway.search.finding import KINDS, Searcher, Wanted
@@ -14,7 +15,6 @@ from dfs.gateway.web.api.files import all_described
 from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.errors import invalid
-from dfs.gateway.web.share_rights import reached
 
 FOUND, FOUND_MAX = 200, 1000
 
@@ -35,23 +35,23 @@ class Found(Struct, omit_defaults=True):
 async def search(call: Call) -> Found:
     parts, wanted = call.parts, await _wanted(call)
     found = await Searcher(
-        parts.client, parts.ancestries, call.finder, wanted, *await _tops(call)
+        parts.client, parts.ancestries, call.finder, wanted, *await tops_of(call), parts.volumes
     ).find()
     files = await all_described(call, [node for node, _ in found.files.values()])
     snippets = {str(inode): text for inode, (_, text) in found.files.items() if text}
     for inode in snippets:
         origin.note_read(int(inode), "a search's snippet")
-    return Found(files, found.complete, snippets, found.in_contents)
+    return Found(files, found.complete and not has_missed(), snippets, found.in_contents)
 
 
-async def _tops(call: Call) -> tuple[list[Node], list[Node]]:
+async def tops_of(call: Call) -> tuple[list[Node], list[Node]]:
     """Return the folder that is named; else the principal's home, and what is shared."""
     principal, finder = call.principal, call.finder
     if call.request.query.get("under"):
         return [await call.node(call.request.query["under"])], []
     if principal.top:
         return [await finder.by_id(principal.top)], []
-    home = await reached(finder.by_path(bytes_of(principal.account.home)))
+    home = await call.parts.home_unless_away(principal)
     return [home] if home else [], await call.parts.shared_with(principal)
 
 

@@ -9,19 +9,24 @@ from __future__ import annotations
 import errno
 import stat
 from datetime import datetime
+from functools import partial
 from typing import Annotated, Any
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
 from dfs.client import origin
+from dfs.client.shards.isolation import has_missed, unless_away
+from dfs.crypt import marks
 from dfs.daemon import memory_budget
 from dfs.errors import ignoring, os_failure
 from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts import shares as stored
 from dfs.gateway.accounts.notices import Notice
 from dfs.gateway.accounts.shares import GIVEN_MAX
+from dfs.gateway.common.encrypted_folders import EncryptedFolders
 from dfs.gateway.common.rights import Node
+from dfs.gateway.search.words import folded
 from dfs.gateway.web.api.content import save_options_of
 from dfs.gateway.web.api.files import described
 from dfs.gateway.web.api.schemas import File, Kind, text_of, time_of
@@ -33,10 +38,11 @@ from dfs.gateway.web.saving import Destination
 from dfs.gateway.web.share_rights import reached
 from dfs.http.connection import Body
 from dfs.namespace.permissions import EXECUTE, READ, WRITE
+from dfs.namespace.shard_inodes import shard_of
 
 Permission = stored.Permission
 Limit = Annotated[int, Meta(ge=1, lt=2**62)]
-FILES_MAX, BYTES_MAX = 1000, 10**10  # what a link takes by default
+FILES_MAX, BYTES_MAX = 1000, 10 << 30  # what a link takes by default
 Names = Annotated[list[Annotated[str, Meta(max_length=256)]], Meta(max_length=50)]
 LATEST_NS = 2**63 - 1
 
@@ -80,7 +86,10 @@ class NewShares(Struct, forbid_unknown_fields=True):
 
 
 class Share(Struct, omit_defaults=True):
-    """A share. Only its maker gets a link's `url`, and none for a link from before 0.9.0."""
+    """A share. Only its maker gets a link's `url`, and none for a link from before 0.9.0.
+
+    Somebody else's share `is_suspended` while its maker is disabled or cannot reach the file.
+    """
 
     share_id: str
     file: File
@@ -94,6 +103,9 @@ class Share(Struct, omit_defaults=True):
     expires_at: datetime | None
     message: str
     uploads: Uploads | None = None
+    maker_full_name: str = ""
+    user_full_name: str = ""
+    is_suspended: bool = False
 
 
 class Made(Struct):
@@ -105,13 +117,15 @@ class Made(Struct):
 class Shares(Struct, omit_defaults=True):
     """The shares of a person. `by_others` are shares of their files, and lack messages.
 
-    `teams` are the team folders of the person's groups.
+    `teams` are the team folders of the person's groups. With `is_partial`, some servers have not
+    answered: their team folders and `by_others` are missing, and other files are unavailable.
     """
 
     given: list[Share]
     received: list[Share]
     by_others: list[Share] = []
     teams: list[File] = []
+    is_partial: bool = False
 
 
 async def give(call: Call) -> Made:
@@ -128,6 +142,9 @@ async def give(call: Call) -> Made:
     new = [(one, "") for one in await _for_people(call, model, wanted)]
     if wanted.link is not False:
         await _must_allow_link(call, node)
+        if await EncryptedFolders(call.parts.client).cover(node):
+            text = "It is end-to-end encrypted, so nobody could open it through a link."
+            raise WebError(409, marks.REFUSAL, text, "Share it with people who have accounts.")
         new.append(await _link(call, model, wanted))
     await _require_space(call, len(new))
     identity = await call.parts.share_rights.identify(node)
@@ -161,7 +178,7 @@ async def _notify(call: Call, shares: list[stored.Share], node: Node) -> None:
             uids.append(account.uid)
     notice = Notice(
         "share",
-        maker.name,
+        await call.parts.accounts.display_name(maker.uid),
         node.inode,
         text_of(node.name),
         shares[0].message,
@@ -216,6 +233,8 @@ async def _for_people(call: Call, model: stored.Share, wanted: NewShares) -> lis
     found = []
     for name in dict.fromkeys(wanted.users):
         account = await call.parts.accounts.by_name(name)
+        if account is None:
+            await _refuse_full_name(call, name)
         if account is None or account.uid == model.maker:
             raise invalid(f"Nobody else is called {name!r}.", "Check the name.")
         found.append(replace(model, id=call.parts.shares.new_id(), user=account.uid))
@@ -225,6 +244,19 @@ async def _for_people(call: Call, model: stored.Share, wanted: NewShares) -> lis
             raise invalid(f"No group is called {name!r}.", "Check the name.")
         found.append(replace(model, id=call.parts.shares.new_id(), group=gid))
     return found
+
+
+async def _refuse_full_name(call: Call, name: str) -> None:
+    """Anybody can take any full name, so the maker has to see whom it means."""
+    accounts = call.parts.accounts
+    logins = [
+        one.name
+        for one in await accounts.all()
+        if one.enabled and folded(await accounts.full_names.of(one.uid)) == folded(name)
+    ]
+    if name and logins:
+        text = f"{name!r} is a full name, which several people can have."
+        raise invalid(text, f"Give the login name: {' or '.join(sorted(logins))}.")
 
 
 async def _link(call: Call, model: stored.Share, wanted: NewShares) -> tuple[stored.Share, str]:
@@ -317,21 +349,41 @@ async def listed(call: Call) -> Shares:
         text = "Only an administrator sees all shares."
         raise WebError(403, "forbidden", text, "Leave out `all`.")
     only = node.inode if node else 0
-    given = await _reachable(call, await shares.given(account.uid), only)
     received = await _reachable(call, await shares.received(account), only)
-    by_others = []
-    async for share in shares.each():
-        if share.maker == account.uid:
-            continue
-        if is_all and node is None:
-            top = await reached(call.finder.by_id(await call.parts.share_rights.top_of(share)))
-        elif (top := await _of_own_file(call, share, node, of_any=is_all)) is None:
-            continue
-        memory_budget.take(stored.SHARE_BYTES)
-        file = _missing(share) if top is None else await described(call, top)
-        by_others.append(await _shown(call, replace(share, message=""), file))
+    given, by_others = list[Share](), list[Share]()
+    if call.request.query.get("received") != "true":
+        given = await _reachable(call, await shares.given(account.uid), only)
+        by_others = await _by_others(call, node, is_all=is_all)
     teams = [] if node else await call.parts.team_folders(call.principal)
-    return Shares(given, received, by_others, [await described(call, one) for one in teams])
+    shown_teams = [await described(call, one) for one in teams]
+    return Shares(given, received, by_others, shown_teams, has_missed())
+
+
+async def _by_others(call: Call, node: Node | None, *, is_all: bool) -> list[Share]:
+    """It reads all shares of the cluster."""
+    found = []
+    async for share in call.parts.shares.each():
+        if share.maker != call.principal.account.uid and _may_cover(share, node):
+            showing = partial(_by_other, call, share, node, is_all=is_all)
+            if shown := await unless_away(call.parts.client, share.inode, showing, None):
+                found.append(shown)
+    return found
+
+
+def _may_cover(share: stored.Share, node: Node | None) -> bool:
+    return node is None or shard_of(share.inode) in (0, shard_of(node.inode))
+
+
+async def _by_other(
+    call: Call, share: stored.Share, node: Node | None, *, is_all: bool
+) -> Share | None:
+    if is_all and node is None:
+        top = await reached(call.finder.by_id(await call.parts.share_rights.top_of(share)))
+    elif (top := await _of_own_file(call, share, node, of_any=is_all)) is None:
+        return None
+    memory_budget.take(stored.SHARE_BYTES)
+    file = _missing(share) if top is None else await described(call, top)
+    return await _shown(call, replace(share, message=""), file)
 
 
 def _is_administrator(call: Call) -> bool:
@@ -372,15 +424,28 @@ async def _owner_of(call: Call, inode: int) -> int | None:
 
 async def _reachable(call: Call, shares: list[stored.Share], only: int) -> list[Share]:
     """Return the shares whose files the principal reaches; with `only`, those of that inode."""
-    found = []
+    found: list[Share | None] = []
     for share in shares:
-        top = await call.parts.share_rights.top_of(share)
-        node = await reached(call.finder.by_id(top)) if only in (0, top) else None
-        if node is not None:
-            found.append(await _shown(call, share, await described(call, node)))
-        elif share.maker == call.principal.account.uid and not (only or call.principal.top):
-            found.append(await _shown(call, share, _missing(share)))
-    return found
+        if not only or shard_of(only) == shard_of(share.inode):
+            showing = partial(_if_reachable, call, share, only)
+            shown = await unless_away(call.parts.client, share.inode, showing, UNSET)
+            found.append(await _away(call, share) if shown is UNSET else shown)
+    return [one for one in found if one is not None]
+
+
+async def _if_reachable(call: Call, share: stored.Share, only: int) -> Share | None:
+    top = await call.parts.share_rights.top_of(share)
+    node = await reached(call.finder.by_id(top)) if only in (0, top) else None
+    if node is not None:
+        return await _shown(call, share, await described(call, node))
+    is_listed = share.maker == call.principal.account.uid and not (only or call.principal.top)
+    return await _shown(call, share, _missing(share)) if is_listed else None
+
+
+async def _away(call: Call, share: stored.Share) -> Share | None:
+    """Nothing can say now whether a token for one folder reaches the file."""
+    file = replace(_missing(share), is_unavailable=True)
+    return None if call.principal.top else await _shown(call, share, file)
 
 
 def _missing(share: stored.Share) -> File:
@@ -399,7 +464,8 @@ async def end(call: Call) -> None:
     if not principal.may_change:
         raise os_failure(errno.EACCES)
     await call.parts.shares.remove(share)
-    shared_inode = await call.parts.share_rights.top_of(share)
+    finding = partial(call.parts.share_rights.top_of, share)
+    shared_inode = await unless_away(call.parts.client, share.inode, finding, 0)
     origin.note("unshare", shared_inode, detail=await _in_words(call, share))
     if share.may_change:
         await call.parts.uploads.purge_forbidden()
@@ -431,6 +497,7 @@ async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -
     if share.files_max:
         arrived = await shares.uploaded.read(share.id) or stored.Uploaded()
         uploads = Uploads(arrived.files, arrived.bytes, share.files_max, share.bytes_max)
+    is_own = share.maker == call.principal.account.uid
     return Share(
         share.id,
         file,
@@ -444,7 +511,17 @@ async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -
         time_of(share.expires_ns) if share.expires_ns else None,
         share.message,
         uploads,
+        maker_full_name=await accounts.full_names.of(share.maker),
+        user_full_name="" if share.user is None else await accounts.full_names.of(share.user),
+        is_suspended=not (is_own or file.is_unavailable or await _gives_access(call, share)),
     )
+
+
+async def _gives_access(call: Call, share: stored.Share) -> bool:
+    with ignoring(errno.ENOENT):
+        await call.parts.share_rights.open(share)
+        return True
+    return False
 
 
 async def replace_content(call: Call) -> File:
@@ -467,12 +544,11 @@ async def replace_file(call: Call, node: Node, options: SaveOptions, body: Body)
     return Node(new.ancestry, tuple(moved))
 
 
+_OF_LISTS = {"file_id": str, "all": bool, "received": bool}
 ROUTES = (
     Route("PUT", API + "/files/{file_id}/content", replace_content, "Replace a file", File, bytes),
     Route("POST", API + "/files/{file_id}/share", give, "Share", Made, NewShares, status=201),
-    Route(
-        "GET", f"{API}/shares", listed, "One's shares", Shares, query={"file_id": str, "all": bool}
-    ),
+    Route("GET", f"{API}/shares", listed, "One's shares", Shares, query=_OF_LISTS),
     Route("PATCH", API + "/shares/{share_id}", change, "Change a share", Share, ShareChange),
     Route(
         "DELETE", API + "/shares/{share_id}", end, "End a share", query={"file_id": str}, status=204

@@ -1,7 +1,8 @@
 """The long poll for changes in the folders that a principal may list.
 
-A cursor is a position in the feed. After a part of a page it also has the number of the changes
-that were sent, and a checksum of them all: a page that has changed meanwhile is sent again.
+A cursor has a position in the feed of each shard that it concerns. After a part of a page it also
+has the number of the changes that were sent, and a checksum of them all: a page that has changed
+meanwhile is sent again. The changes of a shard that is away come when it is back.
 """
 
 from __future__ import annotations
@@ -9,25 +10,34 @@ from __future__ import annotations
 import re
 import stat
 import zlib
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from functools import partial
 
 from msgspec import Struct
 
-from dfs.client.feed import Cursor
+from dfs.client.feed import AWAY, Cursor, Positions, positions_in, positions_text
+from dfs.client.shards.isolation import unless_away
+from dfs.client.shards.volume_index import VolumeBelow
 from dfs.daemon import memory_budget
 from dfs.errors import Code, ignoring
+from dfs.files.documents import noting_reads
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import authentication
 from dfs.gateway.web.api.files import described
 from dfs.gateway.web.api.schemas import File, claimed_for, text_of
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.errors import WebError, invalid
-from dfs.gateway.web.feed_reader import Page
+from dfs.gateway.web.feed_reader import Page, permissions_of
 from dfs.gateway.web.share_rights import reached
+from dfs.gateway.web.waiting import Grounds
+from dfs.messages.common import Attributes
 from dfs.namespace.permissions import EXECUTE, READ
+from dfs.namespace.shard_inodes import numbers, shard_of
 
 CHANGES_MAX = 1000
 WAIT_MAX_S = 60
-_CURSOR = re.compile(r"([1-9a-f][0-9a-f]{0,15})-([0-9]{1,18})(?:-([0-9]{1,6})-([0-9]{1,10}))?")
+_PART = re.compile(r"(.{1,2000}-[0-9]+)-([0-9]{1,6})-([0-9]{1,10})")
 
 
 class Change(Struct):
@@ -55,25 +65,59 @@ class Delta(Struct):
 
 
 async def delta(call: Call) -> Delta:
-    query, feed = call.request.query, call.parts.feed
-    wait_s = call.number("wait", 0, WAIT_MAX_S)
+    query, wait_s = call.request.query, call.number("wait", 0, WAIT_MAX_S)
     limit = call.number("limit", CHANGES_MAX, CHANGES_MAX) or 1
-    top = (await call.node(query["under"])).inode if query.get("under") else 0
+    under = await call.node(query["under"]) if query.get("under") else None
+    client = call.parts.client
+    top = under.attributes if under else await client.attributes(client.root_inode)
     if not query.get("cursor"):
-        return Delta([], str(await feed.end()), False)
+        shards = await _volumes_by_shard(call, top)
+        return Delta([], positions_text({one: await _end(call, one) for one in shards}), False)
     answer = await _claimed(call, query["cursor"], top, limit)
     with call.parts.env.clock.move_on_after(wait_s):
         while not answer.changes:
-            cursor = Cursor.parse(answer.next_cursor)
-            cursor = cursor if answer.has_more else await feed.wait_past(cursor)
+            if not answer.has_more:
+                await _wait(call, answer, under, top.inode)
             await _confirm(call)
-            answer = await _claimed(call, str(cursor), top, limit)
+            answer = await _claimed(call, answer.next_cursor, top, limit)
     if not answer.has_more and answer.next_cursor != query["cursor"]:  # the page may be an old one
-        answer.has_more = answer.next_cursor != str(await feed.end())
+        for shard, cursor in positions_in(answer.next_cursor).items():
+            answer.has_more |= await _end(call, shard) not in (cursor, AWAY)
     return answer
 
 
-async def _claimed(call: Call, cursor: str, top: int, limit: int) -> Delta:
+async def _end(call: Call, shard: int) -> Cursor:
+    feed = call.parts.feeds.of(shard)
+    return await unless_away(call.parts.client, numbers(shard).start, feed.end, AWAY)
+
+
+async def _volumes_by_shard(call: Call, top: Attributes) -> dict[int, list[VolumeBelow]]:
+    """Return the shards that have files at or below the top, with their volumes there."""
+    found: dict[int, list[VolumeBelow]] = {shard_of(top.inode): []}
+    for volume in await call.parts.volumes.below(top):
+        found.setdefault(shard_of(volume.root), []).append(volume)
+    return found
+
+
+async def _wait(call: Call, answer: Delta, under: Node | None, top: int) -> None:
+    """Wait until there may be changes. The answer's cursor moves on meanwhile."""
+    positions = positions_in(answer.next_cursor)
+    with noting_reads() as documents:
+        await _confirm(call)
+    try:
+        with as_too_old():
+            await call.parts.feeds.wait(positions, top, grounds_of(under, documents))
+    finally:
+        answer.next_cursor = positions_text(positions)
+
+
+def grounds_of(folder: Node | None, documents: Iterable[int]) -> Grounds:
+    """Return what the rights on a folder depend on."""
+    above = (step.attributes for step in folder.ancestry[:-1]) if folder else ()
+    return dict.fromkeys(documents) | {one.inode: permissions_of(one) for one in above}
+
+
+async def _claimed(call: Call, cursor: str, top: Attributes, limit: int) -> Delta:
     """Like `_next`. Only the result stays claimed: most rounds of a wait find nothing."""
     with memory_budget.claiming(memory_budget.separate()):
         answer = await _next(call, cursor, top, limit)
@@ -89,28 +133,83 @@ async def _confirm(call: Call) -> None:
         raise authentication.unknown()
 
 
-async def _next(call: Call, text: str, top: int, limit: int) -> Delta:
-    """Return the changes of one page of the feed, as many as the limit allows."""
-    found = _CURSOR.fullmatch(text)
-    if found is None:
-        raise invalid("That is no cursor.", "Use a `next_cursor`, or begin without one.")
-    cursor = Cursor(int(found[1], 16), int(found[2]))
-    page = await page_after(call, cursor)
-    mine = await _visible(call, page, top)
-    check = zlib.crc32(repr([(folder.inode, name) for folder, name, _ in mine]).encode())
-    start = int(found[3]) if found[4] == str(check) else 0
-    changes = [await _change(call, page, *one) for one in mine[start : start + limit]]
-    if start + limit < len(mine):
-        return Delta(changes, f"{cursor}-{start + limit}-{check}", True)
-    return Delta(changes, str(page.end), page.is_full)
+async def _next(call: Call, text: str, top: Attributes, limit: int) -> Delta:
+    """Return the changes of one page of a feed, as many as the limit allows."""
+    asked, sent, check = _parsed(text)
+    if shard_of(top.inode) not in asked:
+        raise too_old()
+    volumes = await _volumes_by_shard(call, top)
+    positions = {shard: asked.get(shard, AWAY) for shard in (*asked, *volumes) if shard in volumes}
+    has_more = False
+    for shard, cursor in list(positions.items()):
+        reading = partial(_read, call, shard, cursor, top.inode, volumes[shard])
+        with as_too_old():
+            found = await unless_away(call.parts.client, numbers(shard).start, reading, None)
+        if found is None:
+            continue
+        page, mine = found
+        now = zlib.crc32(repr([(folder.inode, name) for folder, name, _ in mine]).encode())
+        start = sent if check == now else 0
+        changes = [await _change(call, page, *one) for one in mine[start : start + limit]]
+        if start + limit < len(mine):
+            first = {shard: cursor} | positions
+            return Delta(changes, f"{positions_text(first)}-{start + limit}-{now}", True)
+        del positions[shard]  # it is the last one next time, so that no shard is starved
+        positions[shard], has_more = page.end, has_more or page.is_full
+        if changes:
+            return Delta(changes, positions_text(positions), has_more or len(positions) > 1)
+    return Delta([], positions_text(positions), has_more)
+
+
+def _parsed(text: str) -> tuple[Positions, int, int | None]:
+    """Return the positions, how many changes of the first one's page were sent, and their sum."""
+    part = _PART.fullmatch(text)
+    with ignoring(Code.CONFIG):
+        if part is None:
+            return positions_in(text), 0, None
+        return positions_in(part[1]), int(part[2]), int(part[3])
+    raise invalid("That is no cursor.", "Use a `next_cursor`, or begin without one.")
+
+
+async def _read(
+    call: Call, shard: int, cursor: Cursor, top: int, volumes: list[VolumeBelow]
+) -> tuple[Page, list[tuple[Node, bytes, int]]]:
+    """Without a position in a shard, its volumes are reported as new names."""
+    feed = call.parts.feeds.of(shard)
+    if cursor != AWAY:
+        page = await feed.after(feed.skip(cursor, top))
+        return page, await _visible(call, page, top) if top in page.trees else []
+    if not volumes:
+        raise too_old()
+    changed = {(one.directory, one.name): one.root for one in volumes}
+    page = Page(await feed.end(), False, changed, renamed=frozenset(changed))
+    return page, await _visible(call, page, 0)
+
+
+def must_be_known(call: Call, positions: Positions) -> None:
+    """Raise 410 if the cursor has a shard that the cluster lacks."""
+    if any(shard not in call.parts.client.shards for shard in positions):
+        raise too_old()
+
+
+def too_old() -> WebError:
+    help = "List the folders again, and begin without a cursor."
+    return WebError(410, "cursor", "The cursor is too old.", help)
+
+
+@contextmanager
+def as_too_old() -> Iterator[None]:
+    """A context in which STALE_VERSION becomes 410."""
+    with ignoring(Code.STALE_VERSION):
+        yield
+        return
+    raise too_old()
 
 
 async def page_after(call: Call, cursor: Cursor) -> Page:
-    """Return the next page of the feed. Raises 410."""
-    with ignoring(Code.STALE_VERSION):
+    """Return the next page of shard 0's feed. Raises 410."""
+    with as_too_old():
         return await call.parts.feed.after(cursor)
-    help = "List the folders again, and begin without a cursor."
-    raise WebError(410, "cursor", "The cursor is too old.", help)
 
 
 async def _visible(call: Call, page: Page, top: int) -> list[tuple[Node, bytes, int]]:
@@ -130,7 +229,7 @@ async def _listable(call: Call, directory: int) -> Node | None:
 
 
 async def _change(call: Call, page: Page, folder: Node, name: bytes, inode: int) -> Change:
-    node = await call.finder.child(folder, name)
+    node = await call.finder.child_as_listed(folder, name)
     file = None if node is None else await described(call, node)
     id = str(inode if node is None else node.inode)
     mode = None if node is None else stat.S_IMODE(node.attributes.mode)

@@ -6,6 +6,7 @@ import errno
 import heapq
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
+from functools import partial
 from itertools import groupby
 from typing import Literal
 
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 
 from dfs.client import origin
 from dfs.client.paging import Pages
+from dfs.client.shards.isolation import unless_away
 from dfs.daemon import memory_budget
 from dfs.errors import os_failure
 from dfs.files.user_files import CHANGE
@@ -43,6 +45,7 @@ from dfs.messages.trash import (
     LossesOf,
     PurgeLost,
 )
+from dfs.namespace.shard_inodes import numbers, shard_of
 from dfs.upgrade.levels import OFFICE
 
 LISTED, LISTED_MAX = 1000, 5000
@@ -201,11 +204,21 @@ async def _deleted(call: Call) -> tuple[list[tuple[Node, InTrash]], bool]:
     found, complete = list[tuple[Node, InTrash]](), False
     with call.parts.env.clock.move_on_after(LOOK_S):
         seen, is_whole = set[int](), True
+
+        async def collect(inode: int, first: FindLosses | FindLossesOf, by: int | None) -> bool:
+            """The request goes to the inode's shard."""
+            losing = _losing(call, first, shard_of(inode))
+            collecting = partial(_collect, call, losing, seen, found, by)
+            return await unless_away(call.parts.client, inode, collecting, instead=False)
+
         if top is not None:
-            is_whole = await _collect(call, _losing(call, FindLosses(top.inode)), seen, found)
+            volumes = await call.parts.volumes.below(top.attributes)
+            for inode in (top.inode, *(one.root for one in volumes)):
+                is_whole &= await collect(inode, FindLosses(inode), None)
         if "under" not in call.request.query and call.parts.client.shared.sessions.level >= LEVEL:
             uid = call.principal.account.uid
-            is_whole &= await _collect(call, _losing(call, FindLossesOf(uid)), seen, found, uid)
+            for shard in call.parts.client.shards:
+                is_whole &= await collect(numbers(shard).start, FindLossesOf(uid), uid)
         complete = is_whole
     return found, complete
 
@@ -232,7 +245,7 @@ async def _collect(
 
     Returns whether these are all.
     """
-    memory_budget.take(LOST_PAGE_BYTES)
+    memory_budget.keep("losses", LOST_PAGE_BYTES)
     async with aclosing(folders):
         async for inode in folders:
             folder = None if inode in seen else await reached(call.finder.by_id(inode))
@@ -249,16 +262,19 @@ async def _collect(
     return True
 
 
-async def _losing(call: Call, first: FindLosses | FindLossesOf) -> AsyncGenerator[int, None]:
+async def _losing(
+    call: Call, first: FindLosses | FindLossesOf, shard: int
+) -> AsyncGenerator[int, None]:
     """Yield the folders that have lost names: at and below one, or to one user."""
     pages: Pages[FindLosses | FindLossesOf, Losses | LossesOf] = Pages(
-        call.parts.client.cluster_call,
+        (await call.parts.client.client_in(shard)).cluster_call,
         first,
         lambda asked, page: replace(asked, after=page.after) if page.after else None,
     )
     async for page in pages:
         for inode in page.directories:
-            yield inode
+            if shard_of(inode) == shard:  # not its own inode 1
+                yield inode
 
 
 async def versions(call: Call) -> Versions:

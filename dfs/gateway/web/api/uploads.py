@@ -74,7 +74,7 @@ async def initiate(call: Call) -> UploadState:
     new = await call.json(NewUpload)
     options = Options(new.on_conflict, new.modified_at).for_saving(call, bytes_of(new.file_name))
     to = Destination.of(call, await call.node(new.parent_folder_id), options)
-    id = call.parts.uploads.new_id(call.principal.account.uid)
+    id = call.parts.uploads.new_id(call.principal.account.uid, to.folder.inode)
     upload = Upload(id, to.folder.inode, b"", 0, new.file_size, options)
     upload = replace(upload, hashes=_hashes(upload, new.chunks))
     await to.place()
@@ -89,7 +89,7 @@ async def begin(call: Call, upload: Upload, new: NewFile) -> Upload:
     async with new:
         inode = (await new.finish()).inode
         upload = replace(upload, hidden=new.temporary, inode=inode)
-        await call.parts.uploads.open.add(upload.id, upload)
+        await call.parts.uploads.of(upload.id).open.add(upload.id, upload)
         await new.files.commit()
     return upload
 
@@ -104,7 +104,7 @@ def _hashes(upload: Upload, chunks: list[Chunk]) -> dict[int, str]:
 
 
 async def require_space(call: Call, upload: Upload) -> None:
-    if await call.parts.uploads.count_of(call.principal.account.uid) >= UPLOADS_MAX:
+    if await call.parts.uploads.count_of(call.principal.account.uid, upload.folder) >= UPLOADS_MAX:
         text = f"You have {UPLOADS_MAX} uploads in progress."
         raise WebError(429, "too_many", text, "Complete some, or give them up.", headers=RETRY)
     space = await call.parts.client.stat_fs(upload.folder)
@@ -147,8 +147,8 @@ async def find(call: Call, id: str | None = None) -> tuple[Upload, Destination, 
     id, uploads = call.segments["upload_id"] if id is None else id, call.parts.uploads
     if not id.startswith(f"{call.principal.account.uid}-") or not id.isprintable():
         raise unknown()
-    upload = await uploads.open.read(id)  # first: it is removed after the answer is stored
-    done = await uploads.completed.read(id)
+    upload = await uploads.of(id).open.read(id)  # first: it is removed after the answer is stored
+    done = await uploads.of(id).completed.read(id)
     upload = upload if done is None else done.upload
     folder = None if upload is None else await reached(call.finder.by_id(upload.folder))
     if upload is None or folder is None:
@@ -236,14 +236,14 @@ def _as_asked(call: Call, to: Destination) -> Destination:
 
 
 async def _complete(call: Call, upload: Upload, to: Destination) -> File:
-    uploads = call.parts.uploads
+    answers = call.parts.uploads.of(upload.id).completed
     upload = await sealed(call, upload, to)
     await _must_be_sound(call, upload, to)
     done = Completed(
         replace(upload, hashes={}), await described(call, await _named(call, upload, to))
     )
-    await uploads.completed.add(upload.id, done)
-    return (await uploads.completed.read(upload.id) or done).file
+    await answers.add(upload.id, done)
+    return (await answers.read(upload.id) or done).file
 
 
 async def _must_be_sound(call: Call, upload: Upload, to: Destination) -> None:
@@ -272,14 +272,15 @@ async def sealed(call: Call, upload: Upload, to: Destination) -> Upload:
     if needed := await uploads.needed(upload):
         text = f"{len(needed)} pieces are missing, the first is {needed[0]}."
         raise WebError(409, "incomplete", text, "Send them, and ask again.")
-    closed = await uploads.open.change(upload.id, close)
+    stored = uploads.of(upload.id).open
+    closed = await stored.change(upload.id, close)
     if closed is None:
         raise unknown()
     if closed.state == "sealed":
         return closed
     mine = await _copy(closed, to) if await uploads.is_claimed(closed) else closed
     mine = replace(mine, state="sealed")
-    final = await uploads.open.change(upload.id, lambda u: u if u.state == "sealed" else mine)
+    final = await stored.change(upload.id, lambda u: u if u.state == "sealed" else mine)
     for other in (closed, mine):
         if final is None or other.inode != final.inode:
             await uploads.drop_file(other)

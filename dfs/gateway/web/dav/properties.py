@@ -26,8 +26,15 @@ from dfs.gateway.web.api.schemas import etag_of, text_of, time_of, type_of
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.dav import documents, locking
 from dfs.gateway.web.dav.documents import DAV, tagged
-from dfs.gateway.web.dav.resources import SHARED, Resource, is_shown, shared, staging_of
+from dfs.gateway.web.dav.resources import (
+    SHARED,
+    Resource,
+    is_shown,
+    shared_or_away,
+    staging_of,
+)
 from dfs.gateway.web.errors import WebError, invalid, not_found
+from dfs.gateway.web.folders import must_be_folder
 from dfs.gateway.web.name_locks import Lock
 from dfs.gateway.web.saving import nanoseconds
 from dfs.http.connection import Response
@@ -59,7 +66,8 @@ class _Describer:
 
     async def response(self, resource: Resource, stored: bytes | None) -> str:
         node, live = resource.node, await self._live(resource)
-        if node is not None and node.is_folder and {AVAILABLE, USED} & {*(self.wanted or ())}:
+        wants_space = {AVAILABLE, USED} & {*(self.wanted or ())}
+        if node is not None and node.is_folder and not node.is_away and wants_space:
             space = await self.call.parts.client.stat_fs(node.inode)
             free, total = space.available_bytes, space.total_bytes
             live |= {AVAILABLE: str(free), USED: str(max(0, total - free))}
@@ -120,15 +128,18 @@ async def _entries(
     call: Call, resource: Resource
 ) -> AsyncGenerator[tuple[Resource, bytes | None], None]:
     folder, has_shared = resource.node, not resource.names and not call.principal.top
-    if has_shared and await shared(call):
+    if has_shared and any(await shared_or_away(call)):
         yield Resource((SHARED,), is_virtual=True), None
     if folder is None:
-        for name, top in (await shared(call)).items() if resource.names else ():
+        tops, away = await shared_or_away(call) if resource.names else ({}, [])
+        for name, top in tops.items():
             yield Resource((SHARED, name), top), await _stored(call, top)
+        for unreachable in away:
+            yield unreachable, None
         folder = await staging_of(call) if resource.names else None
     if folder is None:
         return
-    async for one in listed(call.parts.client, folder.inode, page=PAGE, xattr=DEAD):
+    async for one in listed(call.parts.client, folder.inode, page=PAGE, xattr=DEAD, stand_ins=True):
         node = folder.below(one.name, one.attributes)
         if node is not None and is_shown(node) and not (has_shared and one.name == SHARED):
             yield Resource((*resource.names, one.name), node, folder), one.xattr
@@ -153,7 +164,7 @@ async def find(call: Call, resource: Resource) -> Response:
     if depth == "0" or not resource.is_folder:
         return Response(207, dict(documents.TYPE), documents.whole("multistatus", first))
     if resource.node is not None:
-        resource.node.caller_for(READ | EXECUTE)
+        must_be_folder(resource.node).caller_for(READ | EXECUTE)
     return Response(207, dict(documents.TYPE), pieces=describer.pieces(first, resource))
 
 

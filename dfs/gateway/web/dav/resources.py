@@ -18,7 +18,7 @@ from dfs.gateway.common.ancestors import Ancestry
 from dfs.gateway.common.rights import Node, check_name, spellings
 from dfs.gateway.web.api.schemas import etag_of
 from dfs.gateway.web.call import Call, bytes_of
-from dfs.gateway.web.errors import WebError, invalid, not_found
+from dfs.gateway.web.errors import RETRY, WebError, invalid, not_found
 from dfs.gateway.web.share_rights import reached
 from dfs.layout import PATH_MAX_BYTES
 from dfs.namespace.permissions import EXECUTE
@@ -86,8 +86,17 @@ def is_shown(node: Node) -> bool:
 
 async def shared(call: Call) -> dict[bytes, Node]:
     """Return the team folders and shares in `SHARED`."""
-    received = await call.parts.received_by(call.principal)
-    return await call.parts.shared_names.of(call.principal.account.uid, received)
+    return (await shared_or_away(call))[0]
+
+
+async def shared_or_away(call: Call) -> tuple[dict[bytes, Node], list[Resource]]:
+    """Also returns the names of those whose shards are away, which must not look removed."""
+    names, uid = call.parts.shared_names, call.principal.account.uid
+    received, kinds = await call.parts.received_or_away(call.principal)
+    nodes = await names.of(uid, received)
+    reserved = await names.reserved_for(uid, kinds) if kinds else ()
+    folders = {one.name: any(map(kinds.get, one.keys)) for one in reserved if one.name not in nodes}
+    return nodes, [Resource((SHARED, name), is_virtual=kind) for name, kind in folders.items()]
 
 
 async def home_of(call: Call) -> Node | None:
@@ -103,10 +112,13 @@ async def staging_of(call: Call) -> Node | None:
 
 
 async def _in_shared(call: Call, name: bytes) -> Resource:
-    names, tops = (SHARED, name), await shared(call)
+    names, (tops, away) = (SHARED, name), await shared_or_away(call)
     for spelling in spellings(name):
         if spelling in tops:
             return Resource(names, call.noted(tops[spelling]), is_in_shared=True)
+    if any(one.names[1] in spellings(name) for one in away):
+        text = "The servers that have it do not answer just now."
+        raise WebError(503, "unavailable", text, "Try again in a moment.", headers=RETRY)
     staging = await staging_of(call)
     temporary = None if staging is None else await call.finder.child(staging, name)
     if temporary is None or not stat.S_ISREG(temporary.attributes.mode):

@@ -14,7 +14,7 @@ from __future__ import annotations
 import errno
 from dataclasses import replace
 
-from dfs.client.classes import set_class
+from dfs.client.classes import protection_in, set_class
 from dfs.errors import Code, ignoring, os_failure
 from dfs.files.user_files import CHANGE
 from dfs.gateway.common.rights import Node
@@ -26,6 +26,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.trash import SetKeep
 from dfs.namespace import saves
 from dfs.namespace.permissions import WRITE
+from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of, when_restored
 
 
@@ -56,7 +57,9 @@ async def staged(call: Call, resource: Resource) -> Resource:
     folder = await files.have_directory(home.inode, STAGING, 0o700)
     with ignoring(Code.ERRNO):  # a cluster of an older release has no trash
         await files.client.cluster_call(SetKeep(folder.inode, 0, ROOT))
-    strictest = max((node.attributes.storage_class for node in documents), key=key_of)
+    shard = shard_of(folder.inode)
+    numbers = [await protection_in(files.client, node.attributes, shard) for node in documents]
+    strictest = max(numbers, key=key_of)
     if (fitting := when_restored(folder.storage_class, strictest)) != folder.storage_class:
         await set_class(files.client, folder.inode, fitting, ROOT)
     return replace(resource, folder=home.below(STAGING, folder))

@@ -3,6 +3,9 @@
 Every call needs the right to read and replace the file as it is now. So viewers never get the log,
 which has deleted text. A change names the `version` on which it was made, and is transformed over
 those that have come since. Sending it again does no harm.
+
+Typing puts a page's cursor after the change. A page sends its selection only if the news show
+another one, or none: the cursor of a page that has vanished expires.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ from dfs.files.user_files import HIDDEN, Files, stamp_of
 from dfs.gateway.common.mirror import must_be_source
 from dfs.gateway.common.rights import Finder, Node
 from dfs.gateway.web.api.files import FILE
+from dfs.gateway.web.api.schemas import text_of
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.editing import operations
 from dfs.gateway.web.editing.log import (
@@ -42,11 +46,15 @@ from dfs.gateway.web.parts import Parts
 from dfs.messages.common import Attributes
 from dfs.namespace import saves
 from dfs.namespace.permissions import READ, WRITE
+from dfs.upgrade.levels import EVERY_DAY
 
 LOOK_S, WAIT_S = 0.1, 20
 PRESENT_NS = 20 * 10**9  # how often a page is noted as open
 ENTRIES_MAX, HISTORY_LETTERS_MAX = 20_000, 4 << 20  # of one log; the saver ends it at half of that
 BEHIND_MAX, STEPS_MAX, ATTEMPTS = 2000, 1000, 5
+
+PageId = Annotated[str, Meta(min_length=1, max_length=64)]
+Place = Annotated[int, Meta(ge=0, le=2**31)]
 
 
 class Joined(Struct):
@@ -61,9 +69,26 @@ class Typed(Struct, forbid_unknown_fields=True):
     """A change of the text at `version`. A page has a random id, and counts its changes from 1."""
 
     version: int
-    page: Annotated[str, Meta(min_length=1, max_length=64)]
+    page: PageId
     serial: Annotated[int, Meta(ge=1, lt=2**53)]
     steps: Annotated[list[Step], Meta(max_length=STEPS_MAX)]
+
+
+class Selected(Struct, forbid_unknown_fields=True):
+    """A page's selection in the text at `version`, as anchor and head; null when it is closed."""
+
+    version: int
+    page: PageId
+    selection: tuple[Place, Place] | None
+
+
+class PageCursor(Struct):
+    """Where somebody is in the text. Places count code points."""
+
+    page: str
+    name: str
+    anchor: int
+    head: int
 
 
 class Changed(Struct):
@@ -83,6 +108,8 @@ class News(Struct):
     problem: str
     people: list[str]
     file_id: str
+    file_name: str = ""
+    cursors: list[PageCursor] | None = None
 
 
 async def writable(parts: Parts, finder: Finder, folder: int, name: bytes) -> Node:
@@ -162,7 +189,8 @@ async def join(call: Call) -> Joined:
 
 async def _begin(call: Call, key: str, node: Node, identity: int) -> None:
     parts, caller = call.parts, Node(node.ancestry[:-1], node.rights).replacer(node.attributes)
-    if len(await parts.edits.heads.names()) >= FOLLOWED_MAX:
+    heads = parts.edits.heads_in(parts.edits.shard_of(key))
+    if len(await heads.names()) >= FOLLOWED_MAX:
         raise WebError(
             429, "too_many", "Too many texts are being edited.", "Try again later.", headers=RETRY
         )
@@ -186,7 +214,7 @@ async def _begin(call: Call, key: str, node: Node, identity: int) -> None:
         identity=identity,
         storage_class=file.storage_class,
     )
-    await parts.edits.heads.add(key, head, protect_as=file.storage_class)
+    await heads.add(key, head, protect_as=file.storage_class)
 
 
 async def _note_present(call: Call, log: Log) -> bool:
@@ -220,7 +248,11 @@ def _ended() -> WebError:
 
 
 async def follow(call: Call) -> News:
-    (log, _), clock, after = await _log(call), call.parts.env.clock, call.number("after", 0, 2**62)
+    (log, node), clock, after = (
+        await _log(call),
+        call.parts.env.clock,
+        call.number("after", 0, 2**62),
+    )
     until_s = clock.monotonic() + call.number("wait", 0, WAIT_S)
     await _note_present(call, log)
     if after < log.state.joined.get(call.principal.account.uid, log.state.number):
@@ -229,6 +261,7 @@ async def follow(call: Call) -> News:
         (await log.catch_up()).number <= after
         and not log.state.has_ended
         and clock.monotonic() < until_s
+        and not await _is_renamed(call, node)
     ):
         await clock.sleep(LOOK_S)
     _, node = await _log(call)  # the rights may have changed meanwhile
@@ -237,10 +270,58 @@ async def follow(call: Call) -> News:
     since_ns = clock.wall_ns() - 2 * PRESENT_NS - WAIT_S * 10**9
     uids = [uid for uid, time_ns in log.state.seen_ns.items() if time_ns > since_ns]
     uids = [uid for uid in uids if await _is_still_editor(call, uid, node)]
+    names = {uid: await call.parts.accounts.display_name(uid) for uid in uids}
     people, state = sorted([await call.parts.accounts.shown(uid) for uid in uids]), log.state
     changes = [Changed(list(one.steps), one.page) for one in state.changes if one.number > after]
     about = not state.unsaved, state.has_ended, state.problem, people, str(node.inode)
-    return News(state.number, changes, *about)
+    cursors = [
+        PageCursor(page, names[one.uid], one.anchor, one.head)
+        for page, one in state.cursors.items()
+        if one.uid in names and one.time_ns > since_ns
+    ]
+    return News(
+        state.number,
+        changes,
+        *about,
+        file_name=text_of(node.name),
+        cursors=cursors if _has_cursors(call) else None,
+    )
+
+
+async def _is_renamed(call: Call, node: Node) -> bool:
+    """Whether the file has lost the name that the page shows, if the page has said which."""
+    shown = call.request.query.get("name")
+    if shown is None:
+        return False
+    return shown != text_of(node.name) or not await call.finder.alike(node.directory, node.name)
+
+
+def _has_cursors(call: Call) -> bool:
+    return call.parts.client.shared.sessions.level >= EVERY_DAY
+
+
+async def select(call: Call) -> None:
+    """A selection that does not fit is dropped. The page sends it again after the next news."""
+    selected = await call.json(Selected)
+    log, _ = await _log(call)
+    uid = call.principal.account.uid
+
+    def entry(state: State) -> Entry | None:
+        selection = selected.selection
+        oldest = max(state.joined.get(uid, state.number), state.number - BEHIND_MAX)
+        if not oldest <= selected.version <= state.number < ENTRIES_MAX:
+            return None
+        if selection is not None:
+            for change in state.changes:
+                if change.number > selected.version:
+                    anchor, head = (operations.moved(place, change.steps) for place in selection)
+                    selection = anchor, head
+            if max(selection) > len(state.text):
+                return None
+        return Entry("present", call.began_ns, uid, page=selected.page, selection=selection)
+
+    if _has_cursors(call):
+        await log.append(entry)
 
 
 async def _is_still_editor(call: Call, uid: int, node: Node) -> bool:
@@ -283,9 +364,10 @@ async def type_in(call: Call) -> None:
         raise _ended()
 
 
-_EDIT, _FOLLOWING = API + "/edits/{edit_id}", {"after": int, "wait": int}
+_EDIT, _FOLLOWING = API + "/edits/{edit_id}", {"after": int, "wait": int, "name": str}
 ROUTES = (
     Route("POST", f"{FILE}/edit", join, "Edit a text together with others", Joined),
     Route("GET", _EDIT, follow, "The changes after a version", News, query=_FOLLOWING),
     Route("POST", _EDIT, type_in, "Change the text", body=Typed, status=204),
+    Route("PUT", f"{_EDIT}/cursor", select, "Show others your cursor", body=Selected, status=204),
 )

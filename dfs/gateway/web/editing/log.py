@@ -1,7 +1,7 @@
 """The log of one edited file, and the state that follows from it on every gateway.
 
 `edits/file-IDENTITY` is its `Head`; below level 9 that is `edits/FOLDER-DIGEST`. Head and entries
-get the file's storage class if that is encrypted.
+lie in the file's shard (S8), and get its storage class if that is encrypted.
 
 The head is made exclusively, so all gateways begin with the same text. `edit-logs/ID/N` is the
 `Entry` N, from 1 on. That is made exclusively, too: of two gateways that append, one has to read
@@ -23,16 +23,18 @@ import trio
 from dfs.client import Client
 from dfs.errors import os_failure
 from dfs.files.documents import ATTEMPTS, Documents
-from dfs.files.user_files import HIDDEN, Files, Stamp
-from dfs.gateway.web.editing.operations import Operation, Step, applied, transformed
+from dfs.files.user_files import Files, Stamp
+from dfs.gateway.web.editing.operations import Operation, Step, applied, end_of, moved, transformed
 from dfs.gateway.workers.plain_text import encoding_of
 from dfs.messages.common import ROOT, Attributes
+from dfs.namespace.shard_inodes import shard_of
 from dfs.runtime import Env
 
 TEXT_MAX_BYTES = 1 << 20
 LETTERS_MAX = 1 << 20  # that typing may lead to
 WATCHED_NS = 60 * 10**9
 FOLLOWED_MAX = 100
+CURSORS_MAX = 30  # of one log; those that have rested longest are dropped
 LOGS = "edit-logs"
 
 Permissions = tuple[int, int, int, bytes]
@@ -101,7 +103,8 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     """One step of a log.
 
     typed      `uid` has made the change `steps`, the `serial`-th of that `page`
-    present    `uid` has the page open
+    present    `uid` has the page open. From level 12 on it may name a `page`: that has its
+               `selection` there, or without one is closed. Older gateways ignore both
     saving     the file `stamp` has the text after the entry `upto`, and is about to get the name
     saved      it has got the name
     merged     the file was changed from elsewhere, by `steps`, and is `stamp` now
@@ -122,6 +125,19 @@ class Entry(msgspec.Struct, frozen=True, omit_defaults=True):
     permissions: Permissions | None = None
     style: Style | None = None
     replaces: tuple[int, int] = (0, 0)  # of `saving`: inode and size of the file before
+    selection: tuple[int, int] | None = None  # anchor and head
+
+
+class Cursor(NamedTuple):
+    """A page's selection, from `anchor` to `head`, and when the page has last set it."""
+
+    uid: int
+    time_ns: int
+    anchor: int
+    head: int
+
+    def after(self, steps: Operation) -> Cursor:
+        return self._replace(anchor=moved(self.anchor, steps), head=moved(self.head, steps))
 
 
 class Change(NamedTuple):
@@ -150,6 +166,7 @@ class State:
             int, tuple[int, int]
         ] = {}  # by inode: size, and until when it is watched
         self.serials: dict[str, int] = {}
+        self.cursors: dict[str, Cursor] = {}  # by page, the latest last
         self.seen_ns: dict[int, int] = {}  # by uid, the latest last
         self.joined: dict[int, int] = {}  # by uid, the first entry; earlier ones are not for him
         self.typed_ns = self.unsaved_ns = self.present_ns = head.time_ns
@@ -167,6 +184,10 @@ class State:
             case "typed":
                 self.serials[entry.page] = entry.serial
                 self._change(entry.steps, entry)
+                end = end_of(entry.steps)
+                self._place_cursor(entry, (end, end))
+            case "present":
+                self._place_cursor(entry, entry.selection)
             case "appended":
                 self.replaced[entry.stamp[0]] = entry.upto, 2**63
                 self._change((len(self.text), entry.text), entry)
@@ -180,6 +201,13 @@ class State:
                 self.problem, self.has_ended = entry.text, entry.kind == "ended"
         self.permissions = entry.permissions or self.permissions
 
+    def _place_cursor(self, entry: Entry, selection: tuple[int, int] | None) -> None:
+        self.cursors.pop(entry.page, None)
+        if selection is not None:
+            self.cursors[entry.page] = Cursor(entry.uid, entry.time_ns, *selection)
+        if len(self.cursors) > CURSORS_MAX:
+            del self.cursors[next(iter(self.cursors))]
+
     def _change(self, steps: Operation, entry: Entry) -> None:
         self.unsaved_ns = self.unsaved_ns if self.unsaved else entry.time_ns
         self.typed_ns = entry.time_ns
@@ -187,6 +215,7 @@ class State:
 
     def _apply(self, steps: Operation, page: str = "", uid: int = 0) -> Change:
         self.text = applied(self.text, steps)
+        self.cursors = {page: one.after(steps) for page, one in self.cursors.items()}
         self.letters += sum(len(step) if isinstance(step, str) else 1 for step in steps)
         self.changes.append(Change(self.number, steps, page, uid))
         return self.changes[-1]
@@ -231,7 +260,8 @@ class Log:
 
     def __init__(self, env: Env, client: Client, key: str, head: Head) -> None:
         self.key, self.head, self.state = key, head, State(head)
-        self._entries = Documents(env, client, Entry, f"{LOGS}/{head.id}", kept_bytes=1 << 16)
+        folder, shard = f"{LOGS}/{head.id}", shard_of(head.folder)
+        self._entries = Documents(env, client, Entry, folder, kept_bytes=1 << 16, shard=shard)
         self.storage_class = head.storage_class  # of the file, as this gateway last saw it
         self._reading = trio.Lock()
 
@@ -263,12 +293,25 @@ class Logs:
     def __init__(self, env: Env, client: Client) -> None:
         self._env, self._client = env, client
         self._files = Files(env, client, ROOT, lasts=True)
-        self.heads = Documents(env, client, Head, "edits")
+        self._heads: dict[int, Documents[Head]] = {}  # by shard
+        self.heads = self.heads_in(0)
         self._followed: dict[str, Log] = {}
+
+    def heads_in(self, shard: int) -> Documents[Head]:
+        if shard not in self._heads:
+            self._heads[shard] = Documents(self._env, self._client, Head, "edits", shard=shard)
+        return self._heads[shard]
+
+    def shard_of(self, key: str) -> int:
+        """Return the shard that has the log with that key, if any has."""
+        found = re.fullmatch(r"file-([0-9]{1,19})", key)
+        shard = shard_of(int(found[1])) if found else 0
+        return shard if shard in self._client.shards else 0
 
     async def find(self, key: str) -> Log | None:
         """Return the log of a name, caught up; None if it has none."""
-        head, known = await self.heads.read(key), self._followed.pop(key, None)
+        head = await self.heads_in(self.shard_of(key)).read(key)
+        known = self._followed.pop(key, None)
         if head is None:
             return None
         is_known = known is not None and known.head.id == head.id
@@ -282,15 +325,17 @@ class Logs:
 
     async def remove(self, log: Log) -> None:
         """Remove the head of a log that has ended. `sweep` removes its entries."""
-        await self.heads.remove_if(log.key, lambda head: head.id == log.head.id)
+        heads = self.heads_in(self.shard_of(log.key))
+        await heads.remove_if(log.key, lambda head: head.id == log.head.id)
 
-    async def sweep(self) -> None:
+    async def sweep(self, shard: int = 0) -> None:
         """Remove the entries of logs that have been without a head for a while."""
         files, before_ns = self._files, self._client.now_ns() - WATCHED_NS
-        top = await files.descend(self._client.root_inode, (HIDDEN, LOGS.encode()))
+        top = await files.gateway_folder(LOGS, shard=shard)
         if top is not None:
             old = [one async for one in files.listed(top) if one.attributes.mtime_ns < before_ns]
-            heads = {key: head.id.encode() async for key, head in self.heads.each()} if old else {}
+            stored = self.heads_in(shard)
+            heads = {key: head.id.encode() async for key, head in stored.each()} if old else {}
             for one in old:
                 if one.name not in heads.values():
                     await files.empty(one.attributes.inode)

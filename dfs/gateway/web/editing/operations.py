@@ -81,3 +81,14 @@ def difference(old: str, new: str) -> list[Step]:
         _add(steps, length if kind == "equal" else -length)
         _add(steps, "" if kind == "equal" else "".join(after[new_low:new_high]))
     return steps
+
+
+def moved(place: int, operation: Operation) -> int:
+    """Return where a place is after an operation. It stays before what is inserted there."""
+    first = transformed([place, "|"], operation)[0][0]
+    return first if isinstance(first, int) else 0
+
+
+def end_of(operation: Operation) -> int:
+    """Return the place after an operation's last step, in the changed text."""
+    return sum(len(step) if isinstance(step, str) else max(0, step) for step in operation)

@@ -21,6 +21,8 @@ import trio
 from msgspec.structs import replace
 
 from dfs.client import OpenFile, origin
+from dfs.client.classes import translated
+from dfs.client.shards.isolation import in_each_shard
 from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.files.replacing import FinalName
 from dfs.files.user_files import CHANGE, Files, stamp_of
@@ -45,6 +47,7 @@ from dfs.gateway.web.saving import Destination
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Keep
 from dfs.namespace.permissions import READ
+from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of
 from dfs.periodic import Periodic
 
@@ -85,13 +88,18 @@ class Saver:
         return LOOK_S if self._tasks else 1.0
 
     async def _look_at_all(self) -> None:
-        keys = await self._parts.edits.heads.names()
-        async with trio.open_nursery() as nursery:
-            for key in dict.fromkeys((*keys, *self._tasks)):
-                nursery.start_soon(self._look, key)
+        await in_each_shard(self._client, self._look_in)
         if self._env.clock.monotonic() > self._swept_s + SWEEP_S:
             self._swept_s = self._env.clock.monotonic()
-            await self._parts.edits.sweep()
+            await in_each_shard(self._client, self._parts.edits.sweep)
+
+    async def _look_in(self, shard: int) -> None:
+        logs = self._parts.edits
+        keys = await logs.heads_in(shard).names()
+        keys += (key for key in self._tasks if logs.shard_of(key) == shard)
+        async with trio.open_nursery() as nursery:
+            for key in dict.fromkeys(keys):
+                nursery.start_soon(self._look, key)
 
     async def _look(self, key: str) -> None:
         try:
@@ -351,7 +359,9 @@ class Saver:
         home = await self._parts.finder(person).by_path(os.fsencode(person.account.home))
         to = self._destination(home, SaveOptions(name, "keep_both"))
         async with await to.begin_replacing(None, to.leftovers.temporary_name, mode=0o600) as new:
-            await new.protect_as(task.log.storage_class)
+            if key_of(own := task.log.storage_class):
+                shards = shard_of(head.folder), shard_of(home.inode)
+                await new.protect_as(await translated(self._client, own, *shards))
             await new.file.write(0, data)
             await new.finish()
             shown = (await new.publish(to.place)).name.decode(errors="replace")

@@ -10,6 +10,7 @@ from urllib.parse import parse_qsl
 
 import jinja2
 
+from dfs.admin.formatting import human_bytes
 from dfs.gateway.web import authentication
 from dfs.gateway.web.assets import PAGE_POLICY, static_url
 from dfs.gateway.web.call import Call
@@ -28,7 +29,14 @@ def _templates() -> jinja2.Environment:
         loader=loader, autoescape=True, auto_reload=False, trim_blocks=True, lstrip_blocks=True
     )
     templates.filters["printable"] = lambda text: UNPRINTABLE.sub("_", text)
+    templates.globals["size"] = size_text
     return templates
+
+
+def size_text(size_bytes: int) -> str:
+    """Return a size as commands show it, with the whole unit: 1.5 GiB. dom.js has its twin."""
+    text = human_bytes(size_bytes)
+    return f"{text[:-1]} {text[-1]}{'iB' * (text[-1] != 'B')}"
 
 
 def render(template: str, status: int = 200, **values: object) -> Response:

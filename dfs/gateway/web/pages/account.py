@@ -16,8 +16,10 @@ from urllib.parse import quote, urlencode
 import msgspec
 import segno
 
+from dfs import __version__
 from dfs.errors import Code, Failure, ignoring
 from dfs.gateway.accounts import second_factor
+from dfs.gateway.accounts import tokens as stored_tokens
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.web import authentication, errors
 from dfs.gateway.web.api import credentials, people
@@ -35,6 +37,7 @@ Action = Callable[[Call, Form], Awaitable[Response]]
 _DIGEST = re.compile("[0-9a-f]{64}")
 _DAYS = ("7", "30", "90", "365")
 _DONE = {
+    "name": "Your name is changed.",
     "password": "Your password is changed. Your other browsers are logged out.",
     "factor": "Your second factor is off.",
     "provider": "Your account is linked. You can log in there from now on.",
@@ -64,6 +67,7 @@ async def _page(call: Call, status: int = 200, **values: object) -> Response:
         "account.html",
         status,
         account=call.principal.account,
+        full_name=await call.parts.accounts.full_names.of(call.principal.account.uid),
         space=(await people.me(call)).space,
         sessions=(await credentials.list_sessions(call)).sessions,
         devices=[token for token in tokens if token.is_device],
@@ -72,7 +76,6 @@ async def _page(call: Call, status: int = 200, **values: object) -> Response:
         providers=(await providers.documents.all()).values(),
         linked=[one.provider for one in await providers.of(call.principal.account.uid)],
         has_mail=await call.parts.notices.outbox.server(),
-        url=call.parts.url or authentication.origin_of(call.request),
         **values,
     )
 
@@ -104,6 +107,16 @@ async def _proven(call: Call, form: Form) -> Account:
     if account is None:
         raise WebError(403, "wrong", "Your present password is wrong.", "Try again.")
     return account
+
+
+async def change_name(call: Call, form: Form) -> Response:
+    full_names = call.parts.accounts.full_names
+    try:
+        name = full_names.checked(form["full_name"])
+    except Failure as failure:
+        raise invalid(f"Your name is unchanged, because {failure.message}.", "") from None
+    await full_names.set(call.principal.account.uid, name)
+    return redirect("/account?done=name")
 
 
 async def change_password(call: Call, form: Form) -> Response:
@@ -191,6 +204,31 @@ async def add_device(call: Call, form: Form) -> Response:
     return redirect("/account?done=device")
 
 
+async def show_connecting(call: Call, **values: object) -> Response:
+    if not _is_in(call):
+        return redirect("/login?next=/account/connect")
+    return page_for(
+        call,
+        "connect.html",
+        account=call.principal.account,
+        is_laptop=call.request.query.get("way") == "laptop",
+        url=call.parts.url or authentication.origin_of(call.request),
+        version=__version__,
+        **values,
+    )
+
+
+async def connect_by_webdav(call: Call, form: Form) -> Response:
+    """The password is a device's token, which cannot make further tokens."""
+    require_level(call)
+    name = " ".join(form["name"].split())
+    if not (0 < len(name) <= 100 and name.isprintable()):
+        raise invalid("The device needs a name.", "Use up to 100 printable characters.")
+    secret = call.parts.tokens.new_secret()
+    await credentials.add_device(call, stored_tokens.digest_of(secret), name)
+    return await show_connecting(call, secret=secret, device=name)
+
+
 async def end_token(call: Call, _form: Form) -> Response:
     await credentials.end_token(call)
     return redirect("/account?done=token")
@@ -208,6 +246,8 @@ async def link_provider(call: Call, form: Form) -> Response:
 
 _ACTIONS: dict[str, Action] = {
     "providers/{provider}": link_provider,
+    "name": change_name,
+    "connect": connect_by_webdav,
     "mail": choose_mail,
     "password": change_password,
     "factor": offer_factor,
@@ -220,6 +260,7 @@ _ACTIONS: dict[str, Action] = {
 }
 ROUTES = (
     Route("GET", "/account", show, is_open=True),
+    Route("GET", "/account/connect", show_connecting, is_open=True),
     Route("GET", "/account/devices/new", offer_device, is_open=True),
     *(
         Route("POST", f"/account/{path}", partial(_posted, action), is_open=True)

@@ -26,7 +26,7 @@ from dfs.gateway.web.api.schemas import text_of, time_of
 from dfs.gateway.web.call import Call, Route, bytes_of
 from dfs.gateway.web.download import UNPRINTABLE, headers_for
 from dfs.gateway.web.errors import WebError
-from dfs.gateway.web.pages import NEEDS_HTTPS, form_of, link_uploads, page_for, redirect
+from dfs.gateway.web.pages import NEEDS_HTTPS, form_of, link_uploads, page_for, redirect, size_text
 from dfs.http.connection import Response, number_in
 from dfs.namespace.permissions import READ
 
@@ -37,7 +37,6 @@ _PICTURES = (b"png", b"jpg", b"jpeg", b"gif", b"webp", b"bmp", b"tif", b"tiff", 
 _CLUTTER = re.compile(rb"\.DS_Store|\._.*|Thumbs\.db|desktop\.ini", re.DOTALL)
 NEIGHBOURS_MAX = 20_000  # names among which a picture's neighbours are looked for
 _FOR_BYTES = ("download", "inline", "size")  # parameters with which a program expects no page
-_UNITS = ("B", "kB", "MB", "GB", "TB", "PB", "EB")
 
 
 class Row(NamedTuple):
@@ -87,7 +86,10 @@ async def _answer(call: Call) -> Response:
             return await link_uploads.receive(call, share, top)
         if call.segments.get("path"):
             raise os_failure(errno.ENOENT)
-        maker, most = await call.parts.accounts.shown(share.maker), _size(share.bytes_max)
+        maker, most = (
+            await call.parts.accounts.display_name(share.maker),
+            size_text(share.bytes_max),
+        )
         return page_for(call, "link_upload.html", maker=maker, share=share, most=most)
     if is_upload:
         raise WebError(405, "method", "This link takes no uploads.", headers={"Allow": "GET"})
@@ -139,7 +141,7 @@ async def _page(call: Call, share: Share, ancestry: list[Node]) -> Response:
         pictures=[row for row in rows if row.thumbnail],
         neighbours=[one and _row_in(call, steps[-2], one) for one in neighbours],
         after="" if ends else quote(found[-1].name, safe=""),
-        maker=await call.parts.accounts.shown(share.maker),
+        maker=await call.parts.accounts.display_name(share.maker),
         message=share.message,
         opens=headers_for(node.name, inline=True)["Content-Disposition"].startswith("inline"),
     )
@@ -168,14 +170,12 @@ def _row_in(call: Call, folder: Row, node: Node) -> Row:
 
 def _row(call: Call, node: Node, url: str) -> Row:
     name, found = UNPRINTABLE.sub("_", text_of(node.name)) or "Files", node.attributes
-    size, day = "" if node.is_folder else _size(found.size_bytes), time_of(found.mtime_ns).date()
+    size, day = (
+        "" if node.is_folder else size_text(found.size_bytes),
+        time_of(found.mtime_ns).date(),
+    )
     small = f"{url}?v={previews.version_in_url(call, node)}&size=" if _is_picture(node) else ""
     return Row(name, url, node.is_folder, size, day.isoformat(), small)
-
-
-def _size(size_bytes: int) -> str:
-    power = (len(str(size_bytes)) - 1) // 3
-    return f"{size_bytes / 1000**power:.{1 if power else 0}f} {_UNITS[power]}"
 
 
 async def _unlock(call: Call, share: Share) -> Response:

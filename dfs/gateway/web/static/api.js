@@ -1,9 +1,13 @@
 // The calls of the REST interface, and the shapes of their answers.
 
 /** @typedef {{file_id: string, parent_folder_id: string|null, file_name: string, path: string, kind: string,
- *   size: number, modified_at: string, owner: string, may: string[], etag: string, type: string}} Entry */
+ *   size: number, modified_at: string, owner: string, may: string[], etag: string, type: string, owner_full_name?: string, is_encrypted?: boolean,
+ *   is_unavailable?: boolean}} Entry */
 /** @typedef {{kept_id: string, file_name: string, path: string, kind: string, size: number, when: string,
  *   by: string, how: string, modified_at: string}} Kept */
+
+/** The remark under a list that `is_partial`. */
+export const PARTIAL = "Some servers do not answer just now, so something may be missing.";
 
 /** The path below which the gateway runs; "" for none. */
 export const BASE = new URL(import.meta.url).pathname.split("/").slice(0, -3).join("/");
@@ -95,6 +99,9 @@ export async function trail(id, signal) {
   const [{ folders }, folder] = await Promise.all([get(`/files/${id}/ancestors`, signal), get(`/files/${id}`, signal)]);
   return [...folders, folder];
 }
+
+/** Return a file as it is now. A save gives it another id. @type {(id: string, signal?: AbortSignal) => Promise<Entry>} */
+export const present = (id, signal) => get(`/files/${id}`, signal).catch((error) => (error.fileId ? get(`/files/${error.fileId}`, signal) : Promise.reject(error)));
 
 /** Return the id of the folder in which the user begins. @returns {Promise<string>} */
 export const homeId = async () => session.me.home_folder_id ?? (await get("/files?path=/")).file_id;

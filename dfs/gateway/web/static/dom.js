@@ -134,11 +134,13 @@ export function failures(lines) {
   return h("details", { class: "error", open: lines.length < 4 }, h("summary", {}, `${lines.length} failed`), h("ul", {}, items));
 }
 
-/** @param {number} bytes */
+/** Return a size in the units of quotas and of all other pages: the twin of `size_text`. @param {number} bytes */
 export function sizeText(bytes) {
-  const power = Math.min(5, Math.floor(Math.log10(Math.max(bytes, 1)) / 3));
-  const value = bytes / 1000 ** power;
-  return `${value.toFixed(power && value < 10 ? 1 : 0)}\u00a0${["B", "kB", "MB", "GB", "TB", "PB"][power]}`;
+  let [value, power] = [bytes, 0];
+  for (; value >= 999.5; power++) value /= 1024;
+  const digits = power && value < 9.95 ? 1 : 0;
+  const format = { minimumFractionDigits: digits, maximumFractionDigits: digits, roundingMode: /** @type {const} */ ("halfEven") };
+  return `${value.toLocaleString("en", format)}\u00a0${["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][power]}`;
 }
 
 const TIMES = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });

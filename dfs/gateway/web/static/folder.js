@@ -1,15 +1,17 @@
-// The views of files: a folder and the results of a search, with their actions.
+// The views of files: a folder, a collection and the results of a search, with their actions.
 
-import { API, Refusal, call, children, folderName, get, query, session, trail } from "./api.js";
+import { API, call, children, folderName, get, PARTIAL, present, query, Refusal, session, trail } from "./api.js";
 import { showComments } from "./comments.js";
 import { askName, byId, h, save, showingErrors, sizeText } from "./dom.js";
 import { showEditor } from "./editor.js";
 import { showVersions } from "./history.js";
 import { copy, move, moveTo, remove, zip } from "./jobs.js";
 import { list, showCrumbs } from "./list.js";
+import { favouriteAction, marker } from "./marks.js";
 import { follow, presentCursor } from "./news.js";
 import { hasThumbnail, thumbnail } from "./pictures.js";
 import { markOf, showShare, watchShares } from "./share.js";
+import { COLLECTIONS, renewPanels, showPanels } from "./start.js";
 import { isEditable, saveFile, showFile } from "./viewer.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
@@ -17,6 +19,7 @@ import { isEditable, saveFile, showFile } from "./viewer.js";
 const RELOADED_ROWS = 5000; // a larger folder learns of the user's own changes from the news
 const COUNTED_NAMES = 2000; // of a folder whose size is shown without being asked for
 const FOUND = 50;
+const ENCRYPTED = "This folder is end-to-end encrypted, so its files cannot be shown here. Open it on your computer with “dfs crypt”.";
 
 /** The folder that is shown, if any. */
 export const here = { folder: /** @type {Entry|null} */ (null) };
@@ -28,13 +31,14 @@ const keyOf = (name, id) => (name.includes("\ufffd") ? `${name}/${id}` : name);
 /** @type {(file: Entry) => import("./list.js").Row} */
 const rowOf = (file) => ({
   key: keyOf(file.file_name, file.file_id), name: file.file_name, kind: file.kind, type: file.type,
-  size: file.size, when: file.modified_at, detail: file.owner, item: file,
+  size: file.size, when: file.modified_at, detail: file.owner_full_name || file.owner, item: file,
   picture: hasThumbnail(file) ? thumbnail(file) : undefined, mark: markOf(file),
 });
 
 /** @param {Entry} file */
 export function open(file) {
   if (file.kind === "folder") location.hash = `#/folder/${file.file_id}`;
+  else if (file.is_encrypted) location.hash = `#/file/${file.file_id}`;
   else showFile(file, list.shown.map((row) => row.item).filter((item) => item.kind === "file"));
 }
 
@@ -50,8 +54,9 @@ function fileActions(files) {
   return [
     may("read") && { label: "Download", run: () => download(files) },
     isOne && may("share") && { label: "Share", run: () => showShare(file) },
-    isOne && isEditable(file) && { label: "Edit", run: () => showEditor(file) },
+    isOne && !file.is_encrypted && isEditable(file) && { label: "Edit", run: () => showEditor(file) },
     isOne && may("read") && { label: "Comments", run: () => showComments(file) },
+    favouriteAction(files),
     isOne && may("remove") && { label: "Rename", key: "F2", run: () => rename(file) },
     may("remove") && { label: "Move", run: () => move(files) },
     may("read") && { label: "Copy", run: () => copy(files) },
@@ -114,9 +119,9 @@ function chooseTiles(id) {
 
 /** Show a file in its folder, or by itself if only a share reaches it. @param {string} id @param {AbortSignal} signal */
 export async function showOne(id, signal) {
-  const file = await get(`/files/${id}`, signal).catch((error) => (error.fileId ? get(`/files/${error.fileId}`, signal) : Promise.reject(error)));
+  const file = await present(id, signal);
   const folder = file.kind === "folder" ? file.file_id : file.parent_folder_id;
-  if (file.kind === "file") addEventListener("hashchange", () => setTimeout(() => showFile(file, [])), { once: true });
+  if (file.kind === "file" && !file.is_encrypted) addEventListener("hashchange", () => setTimeout(() => showFile(file, [])), { once: true });
   location.replace(folder ? `#/folder/${folder}` : "#/shared");
 }
 
@@ -151,17 +156,27 @@ export async function showFolder(id, signal) {
   if (home > 0) steps.unshift({ text: folderName(folders[0]), href: `#/folder/${folders[0].file_id}` });
   if (!folder.path.startsWith("/")) steps.unshift({ text: "Shared", href: "#/shared" });
   showCrumbs(steps);
+  if (folder.is_encrypted) return showEncrypted(folder);
+  if (id === session.me.home_folder_id) showPanels(signal);
   const load = loader(id, signal);
+  const watchers = [counter(signal), marker(signal)];
   list.begin({
     columns: ["Name", "Owner", "Modified", "Size"], open,
     empty: folder.may.includes("write") ? "This folder is empty. Drop files here to upload them." : "This folder is empty.",
     actions: (files) => (files.length ? fileActions(files) : folderActions(folder)),
-    reload: () => list.rows.size < RELOADED_ROWS && load(), hidesClutter: true, drawn: counter(signal),
+    reload: () => list.rows.size < RELOADED_ROWS && load(), hidesClutter: true, drawn: (rows) => watchers.forEach((watch) => watch(rows)),
     dropInto: folder.may.includes("write") ? moveTo : undefined, onTiles: (areOn) => localStorage.setItem(`tiles ${id}`, `${areOn}`),
   });
   watchShares(signal, () => list.redraw([...list.rows.values()].map((row) => Object.assign(row, { mark: markOf(row.item) }))));
   await load(true);
   await follow(id, cursor, signal, (changes) => apply(id, changes, load), load);
+}
+
+/** Its names would mean nothing, so none are listed. @param {Entry} folder */
+function showEncrypted(folder) {
+  list.begin({ columns: ["Name", "Owner", "Modified", "Size"], open, empty: ENCRYPTED, hidesCount: true, actions: () => [] });
+  here.folder = { ...folder, may: [] }; // nothing can be dropped into it
+  list.set([]);
 }
 
 /** Return what reads the folder. Of two readings at once the later one counts.
@@ -194,6 +209,7 @@ function loader(id, signal) {
 /** A listing in progress may be older than the change, so it begins again.
  * @param {string} id @param {any[]} changes @param {ReturnType<typeof loader>} load */
 async function apply(id, changes, load) {
+  if (changes.length && id === session.me.home_folder_id) renewPanels();
   const ours = changes.filter((change) => change.parent_folder_id === id);
   if (!ours.length) return;
   if (load.running) return load();
@@ -202,6 +218,26 @@ async function apply(id, changes, load) {
     else list.rows.delete(keyOf(file_name, file_id));
   }
   list.arrangeGently();
+}
+
+/** Return the folder of a file, for lists with files from several. @type {(file: Entry) => string} */
+const placeOf = (file) => (file.path.includes("/") ? file.path.replace(/\/[^/]*$/, "") || "/" : "Shared");
+
+/** @param {string} name one of `COLLECTIONS` @param {AbortSignal} signal */
+export async function showCollection(name, signal) {
+  const { title, empty } = COLLECTIONS[name];
+  const reload = async () => {
+    const { files, is_partial } = await get(`/${name}`, signal);
+    list.set(files.map((/** @type {Entry} */ file) => ({ ...rowOf(file), key: file.file_id, detail: placeOf(file) })), is_partial ? PARTIAL : "");
+  };
+  showCrumbs([{ text: title }]);
+  list.begin({
+    columns: ["Name", "Folder", "Modified", "Size"], empty, sort: name === "recent" ? "when" : undefined, reload,
+    open: async (file) => open(Object.assign(file, await present(file.file_id))),
+    drawn: marker(signal), actions: (files) => (files.length ? fileActions(files) : []),
+  });
+  document.addEventListener(name, showingErrors(reload), { signal });
+  await reload();
 }
 
 const KINDS = { "": "Any kind", folder: "Folders", file: "Files", image: "Pictures", video: "Videos", audio: "Sound", text: "Text", pdf: "PDF" };
@@ -214,7 +250,7 @@ export async function showSearch(under, q, signal) {
     const since = +age.value && new Date(Date.now() - age.value * 864e5).toISOString();
     const { files, complete, snippets = {}, in_contents } = await get(`/search?${query({ q, under, kind: kind.value, since, limit })}`, signal);
     const rows = files.map((/** @type {Entry} */ file, /** @type {number} */ rank) =>
-      ({ ...rowOf(file), key: file.path, detail: file.path.replace(/\/[^/]*$/, ""), snippet: snippets[file.file_id], rank }));
+      ({ ...rowOf(file), key: file.path, detail: placeOf(file), snippet: snippets[file.file_id], rank }));
     more.hidden = complete || files.length < limit || limit >= 1000;
     list.set(rows, complete ? (in_contents ? "" : "Only names were searched.") : "There may be more.");
   };
@@ -226,6 +262,6 @@ export async function showSearch(under, q, signal) {
   showCrumbs([...above, { text: `Search for “${q}”` }]);
   byId("narrow").append(more, kind, age);
   byId("search").q.value = q;
-  list.begin({ columns: ["Name", "Folder", "Modified", "Size"], empty: "Nothing was found.", sort: "rank", rowPx: 62, open, reload, actions: (files) => (files.length ? fileActions(files) : []) });
+  list.begin({ columns: ["Name", "Folder", "Modified", "Size"], empty: "Nothing was found. A star finds a part of a word: *book finds “notebook”.", sort: "rank", rowPx: 62, drawn: marker(signal), open, reload, actions: (files) => (files.length ? fileActions(files) : []) });
   await reload();
 }

@@ -2,19 +2,21 @@
 // Only the visible rows are in the document. As a grid, the rows are tiles, several on a line.
 
 import { button, byId, counted, fill, h, printable, sizeText, showingErrors, timeParts } from "./dom.js";
+import { fileIcon } from "./icons.js";
 import { showMenu } from "./menu.js";
 import { comparing, orderOf, sortedByWorker } from "./order.js";
 
 /** @typedef {{key: string, name: string, kind: string, type?: string, size: number, when: string, detail: string,
- *   item: any, order?: string, folded?: string, picture?: string, mark?: string, snippet?: string, sizeText?: string, rank?: number}} Row */
+ *   item: any, order?: string, folded?: string, picture?: string, mark?: string, symbols?: any[], snippet?: string, sizeText?: string, rank?: number}} Row */
 /** @typedef {{label: string, run: () => any, key?: string, primary?: boolean}} Action */
 /** @typedef {{columns: string[], empty: string, sort?: string, open: (item: any) => any,
- *   actions: (items: any[]) => Action[], reload?: () => any, rowPx?: number, hidesClutter?: boolean,
+ *   actions: (items: any[]) => Action[], reload?: () => any, rowPx?: number, hidesClutter?: boolean, hidesCount?: boolean, hasLongDetail?: boolean,
  *   dropInto?: (items: any[], folderId: string) => any, drawn?: (rows: Row[]) => void, onTiles?: (areOn: boolean) => void}} View
  *   `dropInto` moves what was dragged. `drawn` learns which rows are visible. With `onTiles` the view can be a grid. */
 
 const ROW_PX = 44; // as in files.css
 const TILE_PX = 180; // at least, but a phone has three on a line
+const SNIPPET_PX = 36; // of the list's width, for each letter before a snippet's hit
 const SPARE_ROWS = 8;
 const PICTURE_AFTER_MS = 100; // rows that are scrolled past ask for no thumbnail
 const CLUTTER = /^(\.DS_Store|\._.*|\.localized|Thumbs\.db|desktop\.ini|~\$.*|\.~lock\..*#)$/s;
@@ -38,7 +40,10 @@ function pictureOf(src) {
 /** Return a snippet in which the words of the search stand out. @param {string} text */
 function marked(text) {
   const words = byId("search").q.value.match(/[\p{L}\p{N}]{2,}/gu) ?? [];
-  return words.length ? text.split(new RegExp(`(${words.join("|")})`, "iu")).map((part, at) => (at % 2 ? h("mark", {}, part) : part)) : [text];
+  const parts = words.length ? text.split(new RegExp(`(${words.join("|")})`, "iu")) : [text];
+  const fitting = Math.floor(byId("list").clientWidth / SNIPPET_PX);
+  if (parts.length > 1 && parts[0].length > fitting) parts[0] = `…${[...parts[0]].slice(-fitting).join("").replace(/^\S*\s/, "")}`;
+  return parts.map((part, at) => (at % 2 ? h("mark", {}, part) : part));
 }
 
 class List {
@@ -90,6 +95,8 @@ class List {
   redraw(rows) {
     for (const row of rows) this.#drawn.get(row)?.querySelector(".mark")?.replaceChildren(row.mark ?? "");
     for (const row of rows) this.#drawn.get(row)?.querySelector(".size")?.replaceChildren(sizeOf(row));
+    for (const row of rows) this.#drawn.get(row)?.querySelector(".symbols")?.replaceChildren(...(row.symbols ?? []).filter(Boolean));
+    this.#drawActions();
   }
 
   /** Let an element take rows that are dragged onto it. @param {HTMLElement} element @param {string} folderId */
@@ -123,6 +130,7 @@ class List {
     byId("tiles").hidden = !view.onTiles;
     this.showTiles(false);
     this.#grid.classList.toggle("tall", Boolean(view.rowPx));
+    this.#grid.classList.toggle("long-detail", Boolean(view.hasLongDetail));
     this.#drawHead();
     this.#rearrange();
   }
@@ -233,7 +241,7 @@ class List {
   #selected() {
     const [all, chosen] = [this.#head.querySelector("input"), this.chosen.size];
     if (all) Object.assign(all, { checked: chosen > 0, indeterminate: chosen > 0 && chosen < this.shown.length });
-    const parts = [counted(this.shown.length), chosen && `${chosen.toLocaleString()} selected`, this.#isLoading ? "loading…" : this.#isSorting && "sorting…", this.#remark];
+    const parts = [!this.view.hidesCount && counted(this.shown.length), chosen && `${chosen.toLocaleString()} selected`, this.#isLoading ? "loading…" : this.#isSorting && "sorting…", this.#remark];
     byId("count").textContent = parts.filter(Boolean).join(" · ");
     this.#drawActions();
     this.#draw();
@@ -321,7 +329,7 @@ class List {
   /** @param {Row} row */
   #element(row) {
     const cell = (/** @type {string} */ name, /** @type {any[]} */ ...parts) => h("div", { role: "gridcell", class: name }, ...parts);
-    const icon = row.kind === "folder" ? h("i", { class: "icon folder", role: "img", "aria-label": "Folder" }) : h("i", { class: `icon ${row.type?.split("/")[0] ?? ""}` });
+    const icon = fileIcon(row.name, row.kind, row.type);
     const ondragstart = (/** @type {DragEvent} */ event) => {
       if (!this.chosen.has(row.key)) this.#choose(this.shown.indexOf(row), {});
       event.dataTransfer?.setData(DRAGGED, "");
@@ -330,7 +338,7 @@ class List {
     const element = h("div", { role: "row", class: "row", ...how },
       cell("box", h("label", {}, h("input", { type: "checkbox", tabindex: -1, "aria-label": `Select ${row.name}` }))),
       cell("order", h("span", { class: "face" }, icon, row.picture && pictureOf(row.picture)), h("button", { class: "name", tabindex: -1, title: row.name }, row.name),
-        h("span", { class: "mark" }, row.mark), row.snippet && h("span", { class: "snippet" }, ...marked(row.snippet))),
+        h("span", { class: "symbols" }, row.symbols), h("span", { class: "mark" }, row.mark), row.snippet && h("span", { class: "snippet" }, ...marked(row.snippet))),
       cell("detail", row.detail), cell("when", ...timeParts(row.when)), cell("size", sizeOf(row)));
     if (this.view.dropInto && row.kind === "folder") this.takeDrops(element, row.item.file_id);
     return element;
@@ -387,7 +395,7 @@ class List {
     if (key === " ") return () => this.#choose(this.#at, { toggles: true });
     if (key === "Enter") return () => this.shown[this.#at] && this.view.open(this.shown[this.#at].item);
     if (key === "Escape" || (key === "a" && control)) return () => this.#chooseAll(key === "a");
-    return this.#actions().find((action) => action.key === key)?.run;
+    return control && key.length === 1 ? undefined : this.#actions().find((action) => action.key === key)?.run;
   }
 }
 

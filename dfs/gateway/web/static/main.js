@@ -1,13 +1,15 @@
 // Starts the page, chooses the view by the address, and takes what is dropped, picked or typed.
 
 import { get, homeId, session } from "./api.js";
-import { byId, fill, sizeText, showingErrors } from "./dom.js";
+import { byId, fill, h, sizeText, showingErrors } from "./dom.js";
 import { dropped } from "./dropped.js";
-import { here, open, showFolder, showOne, showSearch } from "./folder.js";
+import { here, open, showCollection, showFolder, showOne, showSearch } from "./folder.js";
 import { showTrash } from "./history.js";
+import { avatar, icon } from "./icons.js";
 import { list, showCrumbs } from "./list.js";
 import { watchNotices } from "./notices.js";
 import { showShares } from "./share.js";
+import { COLLECTIONS } from "./start.js";
 import { picked, upload } from "./upload.js";
 
 let visit = new AbortController();
@@ -17,7 +19,8 @@ let under;
 /** @type {(target: EventTarget, name: string, act: (event: any) => any) => void} */
 const on = (target, name, act) => target.addEventListener(name, showingErrors(act));
 
-/** Addresses: #/, #/folder/ID, #/file/ID, #/search/ID/TEXT, #/search/all/TEXT, #/trash, #/trash/ID and #/shared. */
+/** Addresses: #/, #/folder/ID, #/file/ID, #/search/ID/TEXT, #/search/all/TEXT, #/trash, #/trash/ID, #/shared,
+ * #/recent, #/favourites and #/teams. */
 async function route() {
   visit.abort();
   const { signal } = (visit = new AbortController());
@@ -38,6 +41,7 @@ async function route() {
 /** @param {string} place @param {string} text @param {AbortSignal} signal */
 async function show(place, text, signal) {
   if (place === "shared") return showShares(signal, open);
+  if (Object.hasOwn(COLLECTIONS, place)) return showCollection(place, signal);
   if (place === "file" && under) return showOne(under, signal);
   if (place === "trash") return showTrash(under, signal);
   if (place === "search") return showSearch(under, decodeURIComponent(text ?? ""), signal);
@@ -47,10 +51,12 @@ async function show(place, text, signal) {
 /** Take away all that belongs to the view before. @param {string} place */
 function clear(place) {
   const links = [...byId("places").children];
-  links.forEach((link, at) => (link.ariaCurrent = at === Math.max(0, ["", "shared", "trash"].indexOf(place)) ? "page" : null));
-  links[2].href = place === "folder" && under && under !== session.me.home_folder_id ? `#/trash/${under}` : "#/trash";
+  const current = links.find((link) => link.hash.split("/")[1] === place) ?? links[0];
+  for (const link of links) link.ariaCurrent = link === current ? "page" : null;
+  byId("trash").href = place === "folder" && under && under !== session.me.home_folder_id ? `#/trash/${under}` : "#/trash";
   for (const box of document.querySelectorAll("dialog")) if (box.matches(".viewer")) box.close();
   fill(byId("narrow"));
+  fill(byId("start"));
   byId("search").q.placeholder = !under || under === session.me.home_folder_id ? "Search your files" : "Search below this folder";
   if (place !== "search") byId("search").reset();
   list.begin({ columns: ["Name", "Owner", "Modified", "Size"], empty: "", open() {}, actions: () => [] });
@@ -88,9 +94,11 @@ function takeUploads() {
 }
 
 async function start() {
+  for (const link of byId("places").children) link.prepend(icon(link.dataset.icon));
   const me = (session.me = await get("/me"));
-  byId("account").textContent = me.name;
-  byId("account").ariaLabel = `Account of ${me.name}`;
+  const name = me.full_name || me.name;
+  fill(byId("account"), avatar(name), h("bdi", {}, name));
+  byId("account").ariaLabel = `Account of ${name}`;
   byId("admin").hidden = me.role !== "admin";
   watchNotices(byId("bell"));
   if (me.space.total) byId("space").textContent = `${sizeText(me.space.free)} free`;

@@ -1,6 +1,7 @@
 // Changes of a text: the twin of editing/operations.py, which describes them. A text is an array of code points.
 
 /** @typedef {(number|string)[]} Operation */
+/** @typedef {{from: number, to: number, insert: string}} Edit A replacement, in UTF-16 units of the text before all edits. */
 
 /** @type {(text: string) => string[]} */
 export const lettersOf = (text) => Array.from(text);
@@ -16,8 +17,13 @@ function add(steps, step) {
 /** @param {string[]} letters @param {Operation} steps */
 export function applied(letters, steps) {
   let at = 0;
-  const parts = steps.map((step) => (typeof step === "string" ? lettersOf(step) : letters.slice(at, (at += Math.abs(step)) * +(step > 0))));
-  return /** @type {string[]} */ ([]).concat(...parts, letters.slice(at));
+  /** @type {string[]} */ const result = [];
+  for (const step of steps) {
+    if (typeof step === "string") for (const letter of step) result.push(letter);
+    else if (step < 0) at -= step;
+    else for (const end = Math.min(at + step, letters.length); at < end; at++) result.push(letters[at]);
+  }
+  return result.concat(letters.slice(at));
 }
 
 /** Return each of two operations as it applies after the other. At one place, the text of `first` comes first.
@@ -79,4 +85,50 @@ export function typed(old, now, caret) {
 export function moved(place, steps) {
   const [first] = transformed([place, "|"], steps)[0];
   return typeof first === "number" ? first : 0;
+}
+
+/** Return how many UTF-16 units these letters have. @param {string[]} letters @param {number} from @param {number} to */
+export function unitsIn(letters, from, to) {
+  let units = 0;
+  for (let at = from; at < Math.min(to, letters.length); at++) units += letters[at].length;
+  return units;
+}
+
+/** @param {string[]} letters @param {Operation} steps */
+export function editsOf(letters, steps) {
+  /** @type {Edit[]} */ const edits = [];
+  let [at, from] = [0, 0];
+  for (const step of steps) {
+    if (typeof step === "string") {
+      edits.push({ from, to: from, insert: step });
+      continue;
+    }
+    const to = from + unitsIn(letters, at, at + Math.abs(step));
+    if (step < 0) edits.push({ from, to, insert: "" });
+    [at, from] = [at + Math.abs(step), to];
+  }
+  return edits;
+}
+
+/** @param {string} text @param {Edit[]} edits in the order of the text */
+export function stepsOf(text, edits) {
+  /** @type {Operation} */ const steps = [];
+  let at = 0;
+  for (const { from, to, insert } of edits) {
+    add(steps, lettersOf(text.slice(at, from)).length);
+    add(steps, -lettersOf(text.slice(from, to)).length);
+    add(steps, insert);
+    at = to;
+  }
+  return steps;
+}
+
+/** Return the first steps of an operation, and an operation that then does the rest.
+ * @param {Operation} steps @param {number} count */
+export function split(steps, count) {
+  if (steps.length <= count) return [steps, []];
+  /** @type {Operation} */ const rest = [];
+  for (const step of steps.slice(0, count)) add(rest, typeof step === "string" ? lettersOf(step).length : Math.max(0, step));
+  for (const step of steps.slice(count)) add(rest, step);
+  return [steps.slice(0, count), rest];
 }

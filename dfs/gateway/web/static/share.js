@@ -1,29 +1,30 @@
 // Sharing: the dialog of one file, and the view of all shares.
 
-import { API, call, get, query, session } from "./api.js";
+import { API, call, get, PARTIAL, query, session } from "./api.js";
 import { button, byId, closer, counted, dialog, fill, footer, h, save, showingErrors, sizeText, timeText } from "./dom.js";
 import { list, showCrumbs } from "./list.js";
+import { favouriteAction, marker } from "./marks.js";
 import { upload } from "./upload.js";
 import { saveFile } from "./viewer.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 /** @typedef {{share_id: string, file: Entry, maker: string, user: string|null, group: string|null, is_link: boolean,
  *   url: string|null, has_password: boolean, permission: string, expires_at: string|null, message: string,
- *   uploads?: {files: number, bytes: number, max_files: number, max_bytes: number}}} Share */
+ *   maker_full_name?: string, user_full_name?: string, is_suspended?: boolean, uploads?: {files: number, bytes: number, max_files: number, max_bytes: number}}} Share */
 
 const GROUP = "group:";
 const MARKS_MS = 30000; // for which the marks of shared files are taken to be right
-const GB = 1e9;
+const GIB = 2 ** 30;
 
 const marks = { byId: /** @type {Map<string, string>} */ (new Map()), readAt: -Infinity, show: () => {} };
 
 /** Return the word with which the list marks a shared file. @type {(file: Entry) => string|undefined} */
-export const markOf = (file) => marks.byId.get(file.file_id);
+export const markOf = (file) => [marks.byId.get(file.file_id), file.is_encrypted && "Encrypted", file.is_unavailable && "Unavailable"].filter(Boolean).join(" · ") || undefined;
 
 async function readMarks() {
   marks.readAt = performance.now();
   const { given, by_others = [], teams = [] } = await get("/shares");
-  const shares = [...given, ...by_others].sort((a, b) => a.is_link - b.is_link);
+  const shares = [...given, ...by_others].filter((share) => !share.is_suspended).sort((a, b) => a.is_link - b.is_link);
   marks.byId = new Map([...teams.map((/** @type {Entry} */ team) => [team.file_id, "Team"]), ...shares.map((share) => [share.file.file_id, share.is_link ? "Link" : "Shared"])]);
   marks.show();
 }
@@ -34,8 +35,14 @@ export function watchShares(signal, show) {
   if (performance.now() > marks.readAt + MARKS_MS) readMarks().catch(() => {});
 }
 
+/** People choose their full names, so only the login name tells them apart. @type {(name: string, fullName?: string) => string} */
+const person = (name, fullName) => (fullName ? `${fullName} (${name})` : name);
+
 /** @type {(share: Share) => string} */
-const receiver = (share) => (share.is_link ? `Anyone with the link${share.has_password ? " and its password" : ""}` : share.user ?? `Group ${share.group}`);
+const maker = (share) => person(share.maker, share.maker_full_name);
+
+/** @type {(share: Share) => string} */
+const receiver = (share) => (share.is_link ? `Anyone with the link${share.has_password ? " and its password" : ""}` : share.user ? person(share.user, share.user_full_name) : `Group ${share.group}`);
 
 /** `file_id` names one's own file in a folder that somebody else has shared. @type {(share: Share, file_id?: string) => Promise<void>} */
 const end = (share, file_id) => call("DELETE", `/shares/${encodeURIComponent(share.share_id)}${file_id ? `?file_id=${file_id}` : ""}`);
@@ -48,8 +55,8 @@ function whoField() {
   const options = h("datalist", { id: "people" });
   const oninput = async () => {
     const { users, groups } = await get(`/people?${query({ q: input.value.replace(GROUP, "") })}`).catch(() => ({ users: [], groups: [] }));
-    const names = [...users.map((/** @type {any} */ user) => user.name), ...groups.map((/** @type {any} */ group) => GROUP + group.name)];
-    fill(options, names.map((value) => h("option", { value })));
+    fill(options, users.map((/** @type {any} */ user) => h("option", { value: user.name }, user.full_name)),
+      groups.map((/** @type {any} */ group) => h("option", { value: GROUP + group.name })));
   };
   const input = h("input", { list: "people", required: true, autocomplete: "off", autocapitalize: "none", oninput });
   return [input, options];
@@ -75,7 +82,8 @@ const permissionField = (file, chosen = "view") => h("select", {},
 const endOfDay = (input) => (input.value ? new Date(`${input.value}T23:59:59`).toISOString() : null);
 
 /** @type {(share: Share) => string} */
-function terms({ permission, expires_at, uploads }) {
+function terms({ permission, expires_at, uploads, is_suspended }) {
+  if (is_suspended) return "suspended";
   const arrived = uploads ? `, has taken ${counted(uploads.files, "file")} and ${sizeText(uploads.bytes)} of ${sizeText(uploads.max_bytes)}` : "";
   return `may ${permission}${expires_at ? ` until ${timeText(expires_at)}` : ""}${arrived}`;
 }
@@ -85,21 +93,21 @@ function change(share, done) {
   const permission = permissionField(share.file, share.permission);
   const lastDay = h("input", { type: "date", value: share.expires_at && new Date(share.expires_at).toLocaleDateString("sv") });
   const [password, dropping] = [h("input", { type: "password", autocomplete: "new-password" }), h("input", { type: "checkbox" })];
-  const [files, size] = [share.uploads?.max_files, (share.uploads?.max_bytes ?? 0) / GB].map((value, at) => h("input", { type: "number", value, min: at ? 0.001 : 1, step: at ? "any" : 1, required: true }));
+  const [files, size] = [share.uploads?.max_files, +((share.uploads?.max_bytes ?? 0) / GIB).toPrecision(4)].map((value, at) => h("input", { type: "number", value, min: at ? 0 : 1, step: at ? "any" : 1, required: true }));
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     await call("PATCH", `/shares/${share.share_id}`, {
       permission: share.is_link ? undefined : permission.value,
       expires_at: lastDay.value === lastDay.defaultValue ? undefined : endOfDay(lastDay),
       password: dropping.checked ? null : password.value || undefined,
-      ...(share.uploads && { max_files: +files.value, max_bytes: Math.round(size.value * GB) }),
+      ...(share.uploads && { max_files: +files.value, max_bytes: size.value === size.defaultValue ? undefined : Math.round(size.value * GIB) }),
     });
     box.close();
     await done();
   };
   const box = dialog(receiver(share), h("form", { onsubmit }, !share.is_link && field("Permission", permission), field("Last day (optional)", lastDay),
     share.is_link && field("New password (optional)", password), share.has_password && h("label", {}, dropping, " Remove the password"),
-    share.uploads && h("div", { class: "line fields" }, field("Files at most", files), field("GB at most", size)),
+    share.uploads && h("div", { class: "line fields" }, field("Files at most", files), field("GiB at most", size)),
     footer(closer(), h("button", { class: "primary" }, "Save"))));
 }
 
@@ -114,7 +122,7 @@ export async function showShare(file) {
     who.focus();
   };
   const line = (/** @type {Share} */ share, /** @type {boolean} */ isMine) => {
-    const by = isMine ? "" : `, shared by ${share.maker}${share.file.file_id === file.file_id ? "" : ` with the folder “${share.file.file_name}”`}`;
+    const by = isMine ? "" : `, shared by ${maker(share)}${share.file.file_id === file.file_id ? "" : ` with the folder “${share.file.file_name}”`}`;
     return h("li", { "data-id": share.share_id },
       h("div", { class: "line" }, h("span", {}, receiver(share), h("small", { class: "quiet" }, terms(share), by, share.message && ` · ${share.message}`)),
         isMine && button("Change", () => change(share, async () => (await refresh(), who.focus()))),
@@ -172,13 +180,13 @@ function pickVersion(old) {
 export async function showShares(signal, open) {
   const rowOf = (/** @type {Share} */ share, /** @type {boolean} */ isMine) => ({
     key: `${isMine}/${share.share_id}`, name: share.file.file_name, kind: share.file.kind, type: share.file.type, size: share.file.size, when: share.file.modified_at,
-    detail: `${isMine ? `To: ${receiver(share)}${share.maker === session.me.name ? "" : `, by ${share.maker}`}` : `From: ${share.maker}`} (${share.permission})${share.message ? `: ${share.message}` : ""}`, item: { ...share, isMine },
+    detail: `${share.is_suspended ? "Suspended. " : ""}${share.file.is_unavailable ? "Unavailable. " : ""}${isMine ? `To: ${receiver(share)}${share.maker === session.me.name ? "" : `, by ${maker(share)}`}` : `From: ${maker(share)}`} (${share.permission})${share.message ? `: ${share.message}` : ""}`, item: { ...share, isMine },
   });
   const reload = async () => {
-    const { given, received, by_others = [], teams = [] } = await get("/shares", signal);
+    const { given, received, by_others = [], teams = [], is_partial } = await get("/shares", signal);
     const teamRow = (/** @type {Entry} */ file) => ({ ...rowOf(/** @type {any} */ ({ share_id: file.file_id, file }), false), detail: "Team folder" });
     marks.readAt = -Infinity;
-    list.set([...teams.map(teamRow), ...received.map((/** @type {Share} */ share) => rowOf(share, false)), ...[...given, ...by_others].map((/** @type {Share} */ share) => rowOf(share, true))]);
+    list.set([...teams.map(teamRow), ...received.map((/** @type {Share} */ share) => rowOf(share, false)), ...[...given, ...by_others].map((/** @type {Share} */ share) => rowOf(share, true))], is_partial ? PARTIAL : "");
   };
   const endAll = async (/** @type {Share[]} */ shares) => {
     for (const share of shares) await end(share);
@@ -190,9 +198,10 @@ export async function showShares(signal, open) {
     shares.length === 1 && !shares[0].isMine && shares[0].file.kind === "file" && shares[0].file.may.includes("write") && { label: "Upload new version", run: () => pickVersion(shares[0].file) },
     shares.length === 1 && shares[0].isMine && shares[0].maker === session.me.name && { label: "Change", run: () => change(shares[0], reload) },
     shares.length === 1 && shares[0].isMine && shares[0].file.may.includes("share") && { label: "Share", run: () => showShare(shares[0].file) },
+    shares.length && favouriteAction(shares.map((share) => share.file)),
     shares.length && shares.every((share) => share.isMine) && { label: "Stop sharing", run: () => endAll(shares) },
   ].filter(Boolean);
   showCrumbs([{ text: "Shared" }]);
-  list.begin({ columns: ["Name", "Shared", "Modified", "Size"], empty: "Nothing is shared by you or with you.", open: (share) => open(share.file), actions, reload });
+  list.begin({ columns: ["Name", "Shared", "Modified", "Size"], hasLongDetail: true, empty: "Nothing is shared by you or with you.", open: (share) => open(share.file), actions, reload, drawn: marker(signal) });
   await reload();
 }

@@ -5,6 +5,7 @@ import { showComments } from "./comments.js";
 import { button, closer, dialog, fill, h, printable, save, sizeText } from "./dom.js";
 import { showEditor } from "./editor.js";
 import { hasThumbnail, thumbnail } from "./pictures.js";
+import { built } from "./preview.js";
 import { onSwipe } from "./swipe.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
@@ -12,10 +13,9 @@ import { onSwipe } from "./swipe.js";
 const TEXT_BYTES = 512 << 10;
 const EDITED_BYTES = 1 << 20;
 const ORIGINAL_BYTES = 300e3; // a larger picture is shown by a preview
-const DOCUMENTS = /\.(doc[xm]?|dot[xm]|xls[xm]?|xlt[xm]|ppt[xm]?|ppsx?|potx|od[tspg]|ot[tsp]|rtf|epub|eml|mht|mhtml)$/i;
+const DOCUMENTS = /\.(doc[xm]?|dot[xm]|xls[xm]?|xlt[xm]|ppt[xm]?|ppsx?|potx|od[tspg]|ot[tsp]|rtf|epub|eml|msg|mht|mhtml)$/i;
 const TEXTS = /^[^.]*$|\.(txt|md|markdown|rst|org|tex|csv|tsv|log|json|ya?ml|toml|ini|conf|cfg|xml|html?|css|js|ts|py|sh|c|h|cpp|rs|go|java|sql)$/i;
 const PLAIN_PICTURES = /^image\/(png|jpeg|gif|webp|avif|bmp|svg\+xml)$/;
-const TAGS = new Set("p h1 h2 h3 h4 h5 h6 ul ol li blockquote pre code em strong s del a hr br table thead tbody tr th td".split(" "));
 
 /** Return the address if the present entry of the browser's history is the viewer's. Back from there closes it. */
 const viewerEntry = () => history.state?.viewer && location.href;
@@ -117,11 +117,4 @@ async function textOf(file, src) {
   const text = asUtf8(await response.arrayBuffer(), isCut) ?? (await get(`/files/${file.file_id}/document?as=text`)).nodes[0]?.text;
   if (text === undefined) return noPreview(file);
   return h("article", {}, h("pre", {}, new Text(text)), isCut && h("p", { class: "quiet" }, "This is the beginning. Download the file for the rest."));
-}
-
-/** Return a node of Markdown as an element or as text. @param {any} node @returns {any} */
-function built(node) {
-  const inside = node.children?.length ? node.children.map(built) : new Text(node.text ?? "");
-  const href = node.tag === "a" && /^(https?|mailto):/i.test(node.href ?? "") && node.href;
-  return h(TAGS.has(node.tag) ? node.tag : "span", href ? { href, target: "_blank", rel: "noopener noreferrer" } : {}, inside);
 }

@@ -27,6 +27,7 @@ from dfs.gateway.web.api.files import mover
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import WebError
+from dfs.gateway.web.job_steps import item_of, must_have_no_volume
 from dfs.gateway.web.saving import MODE, Destination
 from dfs.gateway.web.sync import originals
 from dfs.gateway.web.sync.contents import outline_of
@@ -46,6 +47,7 @@ from dfs.messages.operations import (
 from dfs.namespace import acls
 from dfs.namespace.contents import FIRST_CONTENTS_VERSION
 from dfs.namespace.permissions import in_group, owns
+from dfs.namespace.shard_inodes import shard_of
 from dfs.sync import messages
 from dfs.sync.messages import MakeFolder, Move, Remove, Result, Save, Touch
 
@@ -56,6 +58,8 @@ async def batch(call: Call) -> Response:
     wanted = await body_of(call, messages.Batch)
     scope, results, made = await Scope.of(call, wanted.top), [], list[int]()
     async with scope.stamped(wanted.stamp) as stamp:
+        await stamp.cover(change.folder for change in wanted.changes)
+        await stamp.cover(one.new_folder for one in wanted.changes if isinstance(one, Move))
         for kind, changes in groupby(wanted.changes, type):
             some = list[Result]()
             for change in changes:
@@ -112,7 +116,7 @@ async def _save(scope: Scope, save: Save) -> messages.Node:
         _must_match(hashlib.sha256(save.data).digest(), save.sum)
     encrypted_class = await originals.encrypted_class(scope, save)
     is_plain = _is_new_and_plain(save) and not (encrypted_class or save.revives)
-    if is_plain and call.parts.client.shared.leases.small_files:
+    if is_plain and call.parts.client.known_client(save.folder).shared.leases.small_files:
         await to.require_free(FinalName(save.name, None))
         return _entry(scope, folder, save.name, await _create_small(to, save))
     written: list[Attributes] = []
@@ -314,6 +318,7 @@ async def _remove(scope: Scope, remove: Remove) -> None:
         raise os_failure(errno.ESTALE)
     await scope.call.require_removable(node)
     if node.is_folder:
+        must_have_no_volume([item_of(node)])
         await _clear_hidden(scope, node.inode)
         expects = node.inode, (await scope.root.attributes(node.inode)).ctime_ns
         await scope.root.perform(
@@ -334,7 +339,8 @@ async def _clear_hidden(scope: Scope, folder: int) -> None:
         if not (is_hidden := entry.name.startswith(HIDDEN)):
             break
     if is_hidden:
-        async for id, upload in store.open.each(f"{scope.call.principal.account.uid}-"):
+        own = f"{scope.call.principal.account.uid}-"
+        async for id, upload in store.in_shard(shard_of(folder)).open.each(own):
             if upload.folder == folder and upload.is_of_device:
                 await store.purge(id)
 

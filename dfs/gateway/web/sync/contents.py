@@ -31,7 +31,7 @@ from dfs.messages.common import ROOT
 from dfs.namespace.permissions import READ
 from dfs.runtime import Buffer
 from dfs.sync import deltas, messages
-from dfs.sync.messages import DATA_MAX_BYTES, SMALL_BYTES, Fetched, Outlined
+from dfs.sync.messages import DATA_MAX_BYTES, FETCHED_MAX_BYTES, Fetched, Outlined
 
 CUT_MAX_BYTES = 256 << 20  # into segments, for one request
 UNNAMED = b"upload"  # a batch says which name an upload gets
@@ -40,7 +40,8 @@ UNNAMED = b"upload"  # a batch says which name an upload gets
 async def fetch(call: Call) -> Response:
     wanted = await body_of(call, messages.Fetch)
     scope, found, read_bytes = await Scope.of(call, wanted.top), [], 0
-    async with scope.stamped(wanted.stamp):
+    async with scope.stamped(wanted.stamp) as stamp:
+        await stamp.cover(file.folder for file in wanted.files)
         for file in wanted.files:
             try:
                 node, data = await _whole(scope, file)
@@ -57,13 +58,13 @@ async def fetch(call: Call) -> Response:
 
 async def _whole(scope: Scope, wanted: messages.File) -> tuple[messages.Node, bytes]:
     node = await scope.child(wanted.folder, wanted.name)
-    if not stat.S_ISREG(node.attributes.mode) or node.attributes.size_bytes >= SMALL_BYTES:
+    if not stat.S_ISREG(node.attributes.mode) or node.attributes.size_bytes >= FETCHED_MAX_BYTES:
         raise os_failure(errno.ESTALE)
     node.caller_for(READ)
     client, found = scope.root.client, node.attributes
     origin.note_read(found.inode)
     cached = client.known_contents(found.inode, found.data_version)
-    row = client.shared.leases.held.record(found.inode)
+    row = client.known_client(found.inode).shared.leases.held.record(found.inode)
     if cached is not None and row and not row.xattr_names_bytes:  # so S3 has not encrypted it
         return described(node), cached
     async with scope.reading(node) as file:
@@ -114,7 +115,7 @@ async def begin_upload(call: Call) -> Response:
         raise invalid("The base is in another folder.", "Name the file that is replaced.")
     options = SaveOptions(UNNAMED)
     to = Destination.of(call, await scope.folder(wanted.folder), options)
-    id = call.parts.uploads.new_id(call.principal.account.uid)
+    id = call.parts.uploads.new_id(call.principal.account.uid, wanted.folder)
     upload = Upload(id, wanted.folder, b"", 0, wanted.size_bytes, options, is_of_device=True)
     await uploads.require_space(call, upload)
     async with await to.begin_replacing(base.attributes if base else None, mode=PRIVATE) as new:

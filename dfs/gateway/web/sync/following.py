@@ -2,33 +2,50 @@
 
 The feed has no entry for what changed in a folder while that was unreadable or not below the top.
 But the folder itself is reported then, so the client knows that it has to list it later.
+
+A top in shard 0 may have volumes of other shards below it. One whose shard is away is reported as
+unreadable, so the client leaves it alone, and the cursor loses its position in that shard. Once it
+is back, or if the position is missing or too old, it is reported as renamed, so the client lists
+it. A client that cannot say which volumes it has as away gets 503 instead.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from contextlib import aclosing
+from functools import partial
 
-from dfs.client.feed import Cursor
+from msgspec.structs import replace
+
+from dfs.client.feed import AWAY, Cursor, Positions, positions_in, positions_text
+from dfs.client.shards.isolation import unavailable, unless_away
+from dfs.client.shards.volume_index import VolumeBelow, may_have_junctions
 from dfs.daemon import memory_budget
 from dfs.errors import Code, Failure, ignoring
+from dfs.files.documents import noting_reads
+from dfs.gateway.common.encrypted_folders import EncryptedFolders, is_marked
+from dfs.gateway.common.mirror import must_be_source
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import folders
-from dfs.gateway.web.api.sync import page_after
+from dfs.gateway.web.api.sync import as_too_old, grounds_of, must_be_known, too_old
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.feed_reader import Page
 from dfs.gateway.web.share_rights import reached
 from dfs.gateway.web.sync.scope import LIST, Scope, answer, body_of, described, refusal_of
 from dfs.gateway.web.sync.stamps import other_history
+from dfs.gateway.web.sync.stamps_of_shards import OtherStamps
 from dfs.http.connection import Response
 from dfs.messages.trash import How, ListLost, LostNames
 from dfs.namespace.permissions import READ
+from dfs.namespace.shard_inodes import numbers, shard_of
 from dfs.sync import messages
 from dfs.sync.messages import Entry, Listing
 
 ENTRIES_MAX = 5000  # in one answer
 VERSIONS_MAX = 100  # of one file
 PAGES_MAX = 20  # of the feed, for one answer
+TOGETHER_S = 0.5  # waits end in groups, which costs less than waking the process for each
 
 
 async def list_folders(call: Call) -> Response:
@@ -43,42 +60,135 @@ async def list_folders(call: Call) -> Response:
         for node in found:
             if node.is_folder:
                 call.parts.ancestries.remember(node.inode, id, node.name)
-        listings.append(Listing([(node.name, described(node)) for node in found], not ends))
+        entries = [(node.name, await _described(scope, node)) for node in found]
+        listings.append(Listing(entries, not ends))
         if not (left := left - len(found)):
             break
     return answer(listings)
 
 
+async def _described(scope: Scope, node: Node) -> messages.Node:
+    """An encrypted folder below the top is left alone, also by older clients (E6)."""
+    if node.is_folder and not node.is_away and await is_marked(scope.call.parts.client, node.inode):
+        return replace(described(node), is_readable=False, is_encrypted=True)
+    return described(node)
+
+
 async def changes(call: Call) -> Response:
     wanted = await body_of(call, messages.GetChanges)
-    entries = list[Entry]()
     scope = await Scope.of(call, wanted.top)
+    asked, shard = _parsed(wanted.cursor) if wanted.cursor else {}, shard_of(scope.top.inode)
+    if asked and asked.get(shard, AWAY) == AWAY:
+        raise too_old()
     async with scope.stamped(wanted.stamp) as stamp:
-        await scope.root.commit()  # what this gateway has changed is in the feed now
-        end, repairs = await call.parts.feed.present()
-        cursor = _parsed(wanted.cursor) if wanted.cursor else end
-        for _ in range(PAGES_MAX):
-            if cursor == end or len(entries) >= ENTRIES_MAX:
-                break
-            page = await page_after(call, cursor)
-            entries += await _entries(scope, page)
-            cursor, end = page.end, max(end, page.end)
-        if entries:  # they say what is there now
-            _, repairs = await call.parts.feed.present()
+        reading = _Reading(scope)
+        with as_too_old():
+            repairs = await reading.read(shard, asked.get(shard))
         if wanted.repairs not in (None, repairs):
             raise other_history()
+        if may_have_junctions(call.parts.client, scope.top.attributes):
+            await reading.read_volumes(asked, wanted.away, await stamp.others())
         made = await stamp.made()
     return answer(
         messages.Changes(
-            entries=entries,
-            cursor=str(cursor),
-            has_more=cursor != end,
+            entries=reading.entries,
+            cursor=positions_text(reading.positions),
+            has_more=reading.has_more,
             may_change=scope.may_change,
             path=scope.top.path,
             repairs=repairs,
             made=made,
+            is_encrypted=await EncryptedFolders(call.parts.client).cover(scope.top),
         )
     )
+
+
+class _Reading:
+    """The changes of one answer, from the feeds of one or several shards."""
+
+    def __init__(self, scope: Scope) -> None:
+        self._scope, self._parts = scope, scope.call.parts
+        self.entries, self.positions, self.has_more = list[Entry](), Positions(), False
+
+    async def read(self, shard: int, cursor: Cursor | None) -> int:
+        """Add a shard's changes. Returns its repairs. Raises STALE_VERSION."""
+        feed, top, entries = self._parts.feeds.of(shard), self._scope.top.inode, list[Entry]()
+        end, repairs = await feed.present()  # what this gateway has changed is in the feed now
+        cursor = cursor or end
+        if cursor.feed != end.feed or cursor > end:
+            raise Failure(Code.STALE_VERSION, "the feed of this cursor is over")
+        for _ in range(PAGES_MAX):
+            cursor = feed.skip(cursor, top)
+            if cursor >= end or len(self.entries) + len(entries) >= ENTRIES_MAX:
+                break
+            page = await feed.after(cursor)
+            entries += await _entries(self._scope, page) if top in page.trees else ()
+            cursor = page.end
+        if entries:  # they say what is there now
+            _, repairs = await feed.present()
+        self.entries += entries
+        self.positions[shard] = cursor
+        self.has_more |= cursor < end
+        return repairs
+
+    async def read_volumes(
+        self, asked: Positions, away: list[int] | None, stamps: OtherStamps
+    ) -> None:
+        """Add the changes of the volumes below the top. The client has some of them as `away`."""
+        were_away = set(away or ())
+        client, by_shard = self._parts.client, defaultdict[int, list[VolumeBelow]](list)
+        for volume in await self._parts.volumes.below(self._scope.top.attributes):
+            by_shard[shard_of(volume.root)].append(volume)
+        for shard in [one for one in stamps.known if one not in by_shard]:
+            leaving = partial(self._leave, shard, stamps)
+            await unless_away(client, numbers(shard).start, leaving, None)
+        for shard, volumes in by_shard.items():
+            reading = partial(self._read_other, shard, asked.get(shard, AWAY), stamps)
+            is_new = await unless_away(client, volumes[0].root, reading, None)
+            if is_new is None:
+                if away is None:
+                    raise unavailable(shard)
+                stamps.leave_out(shard)
+                self.positions[shard] = AWAY
+            for volume in volumes:
+                was_away = volume.root in were_away
+                if is_new is not False or was_away:
+                    await self._add_volume(volume, is_away=is_new is None, was_away=was_away)
+
+    async def _leave(self, shard: int, stamps: OtherStamps) -> None:
+        """A volume may have been removed because a restore had lost it."""
+        if not await stamps.use(shard):
+            raise other_history()
+        stamps.forget(shard)
+
+    async def _read_other(self, shard: int, cursor: Cursor, stamps: OtherStamps) -> bool:
+        """Returns whether the client has to list the shard's volumes."""
+        repairs = None
+        if not await stamps.use(shard):
+            raise other_history()
+        must_be_source(self._parts.client)
+        with ignoring(Code.STALE_VERSION):
+            repairs = None if cursor == AWAY else await self.read(shard, cursor)
+        is_new = repairs is None
+        if not await stamps.use(
+            shard, await self.read(shard, None) if repairs is None else repairs
+        ):
+            raise other_history()
+        return is_new
+
+    async def _add_volume(self, volume: VolumeBelow, *, is_away: bool, was_away: bool) -> None:
+        folder = await _nearest(self._scope, volume.directory)
+        if folder is None or folder.inode != volume.directory or not folder.right_to(LIST):
+            return
+        now = messages.Node("folder", volume.root, 0, 0, 0, (0o700, 0), False, is_away=True)
+        if not is_away:
+            node = await self._scope.finder.child_as_listed(folder, volume.name)
+            if node is None or node.inode != volume.root:
+                return  # the feed will say what has become of it
+            now = await _described(self._scope, node)
+        if not (now.is_away and was_away):
+            memory_budget.take(memory_budget.ENTRY_BYTES)
+            self.entries.append(Entry(volume.directory, volume.name, now, is_renamed=True))
 
 
 async def versions(call: Call) -> Response:
@@ -129,30 +239,35 @@ async def _holder_of(scope: Scope, identity: int) -> Entry | None:
         if node is not None and len(node.ancestry) > 1:
             folder = await scope.folder(node.ancestry[-2].attributes.inode)
             if folder.right_to(LIST):
-                return Entry(folder.inode, node.name, described(node))
+                return Entry(folder.inode, node.name, await _described(scope, node))
     return None
 
 
 async def wait(call: Call) -> Response:
-    wanted, feed = await body_of(call, messages.Wait), call.parts.feed
-    scope = await Scope.of(call, wanted.top)
-    top, cursor, has_changes = scope.top.inode, _parsed(wanted.cursor), False
-    with call.parts.env.clock.move_on_after(messages.WAIT_MAX_S):
+    wanted, has_changes = await body_of(call, messages.Wait), False
+    scope, positions = await Scope.for_waiting(call, wanted.top), _parsed(wanted.cursor)
+    must_be_known(call, positions)
+    clock = call.parts.env.clock
+    with clock.move_on_after(messages.WAIT_MAX_S - clock.monotonic() % TOGETHER_S), as_too_old():
         while not has_changes:
-            page = await page_after(call, await feed.wait_past(cursor))
-            await scope.confirm()  # the end of a token or share is a change, too
-            changed = page.changed.values()
-            if any(step.attributes.inode in changed for step in scope.top.ancestry[:-1]):
-                scope = await Scope.of(call, top)  # such as a chmod further up
-            has_changes = top in changed or bool(await _folders_below(call, page, top))
-            cursor = cursor if has_changes else max(cursor, page.end)
+            with noting_reads() as documents:
+                await scope.confirm()  # the end of a token or share is a change, too
+            grounds = grounds_of(scope.top, documents)
+            has_changes = await call.parts.feeds.wait(positions, wanted.top, grounds)
+            scope = scope if has_changes else await _confirmed(scope)
+    if has_changes:
+        await scope.confirm()
+    return answer(messages.Waited(positions_text(positions), has_changes))
+
+
+async def _confirmed(scope: Scope) -> Scope:
     await scope.confirm()
-    return answer(messages.Waited(str(cursor), has_changes))
+    return await Scope.for_waiting(scope.call, scope.top.inode)  # after a chmod further up
 
 
-def _parsed(cursor: str) -> Cursor:
+def _parsed(cursor: str) -> Positions:
     with ignoring(Code.CONFIG):
-        return Cursor.parse(cursor)
+        return positions_in(cursor)
     raise invalid("That is no cursor.", "Begin without one.")
 
 
@@ -172,8 +287,9 @@ async def _entries(scope: Scope, page: Page) -> list[Entry]:
             found[name] = Entry(*name, described(node))
     for name in page.changed:
         if name[0] in listable:
-            node = await scope.finder.child(listable[name[0]], name[1])
-            found[name] = Entry(*name, described(node) if node else None, name in page.renamed)
+            node = await scope.finder.child_as_listed(listable[name[0]], name[1])
+            now = await _described(scope, node) if node else None
+            found[name] = Entry(*name, now, name in page.renamed)
     memory_budget.take(len(found) * memory_budget.ENTRY_BYTES)
     return list(found.values())
 

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from itertools import dropwhile
 
+from dfs.client.classes import protection_in
 from dfs.errors import Code, ignoring
 from dfs.gateway.common.history import History
 from dfs.gateway.web.sync.scope import Scope
 from dfs.messages.common import Attributes
 from dfs.namespace.permissions import READ, WRITE
-from dfs.namespace.storage_classes import key_of
+from dfs.namespace.shard_inodes import shard_of
 from dfs.sync.messages import BeginUpload, File, Save
 
 
@@ -40,7 +41,9 @@ async def encrypted_class(scope: Scope, wanted: Save | BeginUpload) -> int:
         with ignoring(Code.ERRNO):
             node = await scope.finder.child(await scope.folder(wanted.folder), wanted.copy_of)
             original = node.attributes if node else None
-    return original.storage_class if original and key_of(original.storage_class) else 0
+    if original is None:
+        return 0
+    return await protection_in(scope.call.parts.client, original, shard_of(wanted.folder))
 
 
 async def revive(scope: Scope, save: Save, inode: int) -> None:

@@ -43,7 +43,8 @@ class Outlines:
 
     async def of(self, file: OpenFile, version: Attributes) -> Outlined:
         """Return the outline of a version; an empty one if that needs more time. Raises ESTALE."""
-        key = self._client.session, version.inode, version.data_version, version.size_bytes
+        session = self._client.known_client(version.inode).session
+        key = session, version.inode, version.data_version, version.size_bytes
         entry = self._known.get(key) or _Entry()
         self._keep(key, entry, version.size_bytes)
         claim_reading(version.size_bytes)

@@ -6,14 +6,18 @@ import errno
 import stat
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from functools import partial
 from typing import TypeVar
 
 import msgspec
 
 from dfs.client import OpenFile, origin
+from dfs.client.shards.isolation import or_unavailable
+from dfs.client.shards.volume_index import may_have_junctions
 from dfs.errors import Code, Failure, os_failure
 from dfs.files import encrypted
 from dfs.files.user_files import stamp_of
+from dfs.gateway.common.mirror import must_be_source
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import authentication, errors
 from dfs.gateway.web.api.schemas import kind_of
@@ -25,6 +29,7 @@ from dfs.gateway.web.sync.stamps import Stamped, maker_of, stamped
 from dfs.http.connection import Response
 from dfs.messages.common import ROOT, Attributes
 from dfs.namespace.permissions import EXECUTE, READ
+from dfs.namespace.shard_inodes import shard_of
 from dfs.sync import messages
 from dfs.upgrade.levels import SYNC
 
@@ -68,8 +73,9 @@ def described(node: Node) -> messages.Node:
         0 if is_folder else found.size_bytes,
         0 if is_folder else found.mtime_ns,
         (found.mode & (0o700 if found.acl else 0o777), found.gid),
-        node.right_to(LIST if is_folder else READ) is not None,
+        node.right_to(LIST if is_folder else READ) is not None and not node.is_away,
         has_usual_acl=bool(found.acl and folder_has_acl and found.mode & stat.S_IRGRP),
+        is_away=node.is_away,
     )
 
 
@@ -97,6 +103,17 @@ class Scope:
             text = "The synced folder is removed, or you may no longer read it."
             help = "Restore it, ask its owner, or `dfs drive remove` it and add another."
             raise WebError(404, "top_gone", text, help)
+        must_be_source(call.parts.client)  # with the top's shard
+        return cls(call, call.noted(node))
+
+    @classmethod
+    async def for_waiting(cls, call: Call, top: int) -> Scope:
+        """Like `of`, but `top` has the rights of shares only if it needs them to be listed."""
+        require_level(call)
+        node = await reached(call.parts.finder_without_shares(call.principal).by_id(top))
+        if node is None or not node.is_folder or not node.right_to(LIST):
+            return await cls.of(call, top)
+        must_be_source(call.parts.client)
         return cls(call, call.noted(node))
 
     @property
@@ -114,18 +131,26 @@ class Scope:
 
     def stamped(self, stamp: messages.Stamp) -> AbstractAsyncContextManager[Stamped]:
         """See `dfs.gateway.web.sync.stamps`."""
-        return stamped(
-            self.root, self.call.principal.account.uid, stamp, maker_of(self.call.principal)
-        )
+        principal, shard = self.call.principal, shard_of(self.top.inode)
+        return stamped(self.root, principal.account.uid, stamp, maker_of(principal), shard)
 
     async def folder(self, id: int) -> Node:
         """Return the top, or a folder below it. Raises ENOENT."""
         if self._last.inode != id:
-            node = must_be_folder(await self.finder.by_id(id))
+            node = must_be_folder(await self._by_id(id))
             if all(step.attributes.inode != self.top.inode for step in node.ancestry):
                 raise os_failure(errno.ENOENT)
             self._last = node
         return self._last
+
+    async def _by_id(self, id: int) -> Node:
+        """A shard that is away must not hold up the client's work in the others for long."""
+        client, shard = self.call.parts.client, shard_of(id)
+        if shard == shard_of(self.top.inode):
+            return await self.finder.by_id(id)
+        if not may_have_junctions(client, self.top.attributes) or shard not in client.shards:
+            raise os_failure(errno.ENOENT)
+        return await or_unavailable(client, id, partial(self.finder.by_id, id))
 
     async def child(self, folder: int, name: bytes) -> Node:
         """Return what a name leads to. Raises ESTALE if there is none."""

@@ -1,6 +1,6 @@
 """Tells a sync client when the cluster, or the client itself, was restored from a backup.
 
-Each synced folder of a device has an empty file `drives/UID-DRIVE` among the gateways' documents.
+Each synced folder of a device has an empty file `drives/UID-DRIVE` in the `/.dfs-s3` of its shard.
 Its attribute `NUMBER` is the number of the client's last request, in decimal digits. It is set
 after the request has read and changed what it does, and is committed with that. So a state of the
 cluster that has a number also has everything that the client learnt up to that request.
@@ -17,33 +17,68 @@ digits with spaces between. So a client that has lost the answer can tell them f
 
 The attribute `MAKER` names the token that has made the stamp, after `LIMITED` if that is for one
 folder or for reading. Those stamps are counted apart, so they never displace their owner's others.
+
+`stamps_of_shards` adds what a folder needs that has volumes of other shards below it.
 """
 
 from __future__ import annotations
 
 import errno
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
+from functools import partial
 
+from dfs.client.shards.isolation import or_unavailable
 from dfs.errors import ignoring
 from dfs.files.user_files import HIDDEN, Files, attribute_of
 from dfs.gateway.accounts.principal import Principal
 from dfs.gateway.web.errors import WebError
+from dfs.gateway.web.sync.stamps_of_shards import NUMBER as NUMBER
+from dfs.gateway.web.sync.stamps_of_shards import SHARDS, Find, OtherStamps
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetXattr
+from dfs.namespace.shard_inodes import shard_of
 from dfs.sync.messages import Stamp
 
 FOLDER = HIDDEN, b"drives"
-NUMBER, MADE = b"user.dfs.stamp", b"user.dfs.made"
+MADE = b"user.dfs.made"
 MAKER, LIMITED = b"user.dfs.maker", b"limited "
 STAMPS_MAX = 500  # of one person, and as many of their limited tokens
+PAGE = 16  # most people have fewer, and the rest of a page would be the stamps of others
 
 
 class Stamped:
     """The stamp's file, during one request."""
 
-    def __init__(self, root: Files, inode: int, stamp: Stamp) -> None:
-        self._root, self._inode, self._stamp = root, inode, stamp
+    def __init__(self, root: Files, inode: int, stamp: Stamp, find: Find | None = None) -> None:
+        self._root, self._inode, self._stamp, self._find = root, inode, stamp, find
+        self._others: OtherStamps | None = None
+
+    async def others(self) -> OtherStamps:
+        """Return the stamps in other shards. Only a top in shard 0 has any."""
+        if self._others is None:
+            assert self._find is not None
+            stored = await attribute_of(self._root.client, self._inode, SHARDS, ROOT) or b""
+            self._others = OtherStamps(self._root, self._inode, stored, self._find)
+        return self._others
+
+    async def cover(self, folders: Iterable[int]) -> None:
+        """Call this before folders are used that may lie in other shards. Raises 409."""
+        client = self._root.client
+        if len(client.shards) == 1 or shard_of(self._inode):
+            return
+        for shard, folder in {shard_of(one): one for one in folders}.items():
+            if shard and shard in client.shards:
+                using = partial((await self.others()).use, shard)
+                if not await or_unavailable(client, folder, using):
+                    raise other_history()
+
+    async def set(self, before: bytes) -> None:
+        if self._others is not None:
+            await self._others.set(self._stamp.number)
+        number = b"%d" % self._stamp.number
+        await self._root.perform(SetXattr(self._inode, NUMBER, number, 0, ROOT, before))
+        await self._root.commit()
 
     async def note_made(self, folders: list[int]) -> None:
         value = b" ".join(b"%d" % one for one in (self._stamp.number, *folders))
@@ -58,17 +93,18 @@ class Stamped:
 
 @asynccontextmanager
 async def stamped(
-    root: Files, uid: int, stamp: Stamp, maker: bytes = b""
+    root: Files, uid: int, stamp: Stamp, maker: bytes = b"", shard: int = 0
 ) -> AsyncIterator[Stamped]:
     """A context for a request's work. All is committed at its end. Raises 409 `other_history`."""
-    inode = await _find(root, uid, stamp, maker)
+    find = partial(_find, root, uid, stamp, maker)
+    if not (inode := await find(shard, not stamp.seen)):
+        raise other_history()
     stored = await attribute_of(root.client, inode, NUMBER, ROOT) or b""
     if not _is_known(stamp, int(stored or 0)):
         raise other_history()
-    yield Stamped(root, inode, stamp)
+    yield (held := Stamped(root, inode, stamp, find))
     with ignoring(errno.ESTALE, errno.ENOENT):
-        await root.perform(SetXattr(inode, NUMBER, b"%d" % stamp.number, 0, ROOT, stored))
-        await root.commit()
+        await held.set(stored)
         return
     text = "A later request of this device has overtaken this one."
     raise WebError(503, "unavailable", text, "Try again.")
@@ -78,21 +114,19 @@ def _is_known(stamp: Stamp, last: int) -> bool:
     return stamp.seen <= last < stamp.number and not any(a < last < b for a, b in stamp.gaps)
 
 
-async def _find(root: Files, uid: int, stamp: Stamp, maker: bytes) -> int:
-    folder = await root.descend(root.client.root_inode, FOLDER, make=True)
+async def _find(root: Files, uid: int, stamp: Stamp, maker: bytes, shard: int, make: bool) -> int:
+    folder = await root.gateway_folder(FOLDER[-1].decode(), shard=shard, make=True)
     assert folder is not None
     prefix = b"%d-" % uid
     name = prefix + stamp.drive.encode()
     found = await root.child(folder, name)
-    if found is None and not stamp.seen:
+    if found is None and make:
         await _make_room(root, folder, prefix, maker)
         await root.touch(folder, name)
         found = await root.child(folder, name)
         if found is not None and maker:
             await root.perform(SetXattr(found.inode, MAKER, maker, 0, ROOT))
-    if found is None:
-        raise other_history()
-    return found.inode
+    return 0 if found is None else found.inode
 
 
 def maker_of(principal: Principal) -> bytes:
@@ -102,7 +136,7 @@ def maker_of(principal: Principal) -> bytes:
 
 async def _make_room(root: Files, folder: int, prefix: bytes, maker: bytes) -> None:
     """Remove the least recently used stamps of the token that has most."""
-    entries = [one async for one in root.listed(folder, prefix)]
+    entries = [one async for one in root.listed(folder, prefix, PAGE)]
     if len(entries) < STAMPS_MAX:
         return
     by_maker = dict[bytes, list[bytes]]()

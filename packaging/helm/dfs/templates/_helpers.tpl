@@ -1,4 +1,29 @@
-{{/* Templates that take a list get the chart's context first, and then the component's name. */}}
+{{/* Templates that take a list get the chart's context first, and then the component's name.
+The context of a further shard has its own Values, and a Prefix for the names of its components. */}}
+
+{{/* All shards as JSON, each with Shard, Prefix and Values. Further ones inherit the settings of
+shard 0, but not its numbers of servers: these change only with an operator's steps in that shard. */}}
+{{- define "dfs.shards" -}}
+{{- $all := list (dict "Shard" "0" "Prefix" "" "Values" .Values) }}
+{{- $numbers := list }}
+{{- range $own := .Values.shards }}
+{{- $number := include "dfs.text" ($own.number | default 0) }}
+{{- if or (not (regexMatch "^([1-9]|[1-3][0-9]|4[0-8])$" $number)) (has $number $numbers) }}
+{{- fail "each entry of `shards` needs a `number` of its own, from 1 to 48" }}
+{{- end }}
+{{- if $.Values.externalMasters }}{{ fail "`shards` cannot be added to `externalMasters`: install them where those run" }}{{ end }}
+{{- $numbers = append $numbers $number }}
+{{- $defaults := dict "masters" (dict "ids" (list 1 2 3)) "chunkservers" (dict "replicas" 3) }}
+{{- $values := mergeOverwrite (deepCopy $.Values) $defaults (pick $own "masters" "chunkservers") }}
+{{- $_ := set $values "region" $own.region }}
+{{- $all = append $all (dict "Shard" $number "Prefix" (printf "shard%s-" $number) "Values" $values) }}
+{{- end }}
+{{- toJson $all }}
+{{- end }}
+
+{{- define "dfs.name" -}}
+{{ (first .).Release.Name }}-{{ (first .).Prefix | default "" }}{{ index . 1 }}
+{{- end }}
 
 {{/* A value as text. Helm reads numbers as floats, and would print 1000000 as 1e+06. */}}
 {{- define "dfs.text" -}}
@@ -39,7 +64,7 @@ env:
 {{/* Kubernetes refuses any change of a StatefulSet's claims, so one that exists keeps its size. */}}
 {{- define "dfs.claimSize" -}}
 {{- $top := first . }}
-{{- $before := lookup "apps/v1" "StatefulSet" $top.Release.Namespace (print $top.Release.Name "-" (index . 1)) }}
+{{- $before := lookup "apps/v1" "StatefulSet" $top.Release.Namespace (include "dfs.name" .) }}
 {{- if $before }}{{ (first $before.spec.volumeClaimTemplates).spec.resources.requests.storage }}
 {{- else }}{{ include "dfs.text" (index $top.Values (print (index . 1) "s")).size }}
 {{- end }}
@@ -48,24 +73,24 @@ env:
 {{- define "dfs.selector" -}}
 app.kubernetes.io/name: dfs
 app.kubernetes.io/instance: {{ (first .).Release.Name }}
-app.kubernetes.io/component: {{ index . 1 }}
+app.kubernetes.io/component: {{ (first .).Prefix | default "" }}{{ index . 1 }}
 {{- end }}
 
 {{- define "dfs.metadata" -}}
-name: {{ (first .).Release.Name }}-{{ index . 1 }}
+name: {{ include "dfs.name" . }}
 labels: {{- include "dfs.selector" . | nindent 2 }}
 {{- end }}
 
 {{/* The address of a StatefulSet's pods, after their number. */}}
 {{- define "dfs.domain" -}}
 {{- $top := first . -}}
-.{{ $top.Release.Name }}-{{ index . 1 }}.{{ $top.Release.Namespace }}.svc.{{ $top.Values.clusterDomain }}
+.{{ include "dfs.name" . }}.{{ $top.Release.Namespace }}.svc.{{ $top.Values.clusterDomain }}
 {{- end }}
 
 {{- define "dfs.masters" -}}
 {{- $addresses := list }}
 {{- range $at, $_ := .Values.masters.ids }}
-{{- $addresses = append $addresses (printf "%s-master-%d%s:7001" $.Release.Name $at (include "dfs.domain" (list $ "master"))) }}
+{{- $addresses = append $addresses (printf "%s-%d%s:7001" (include "dfs.name" (list $ "master")) $at (include "dfs.domain" (list $ "master"))) }}
 {{- end }}
 {{- .Values.externalMasters | default $addresses | toJson }}
 {{- end }}
@@ -81,10 +106,16 @@ masters are needed then. */}}
 labels:
   {{- include "dfs.selector" . | nindent 2 }}
   dfs-job: dfs-{{ index . 1 }}{{ if has (index . 1) (list "master" "chunkserver") }}s{{ end }}
+  {{- if (first .).Prefix }}
+  shard: {{ quote (first .).Shard }}
+  {{- end }}
 annotations:
   {{- $values := (first .).Values }}
   {{- $own := get (dict "master" $values.masters.config "chunkserver" $values.chunkservers.config) (index . 1) }}
   checksum/config: {{ list $own $values.clientConfig $values.cluster $values.listenHost (include "dfs.masters" (first .)) | toJson | sha256sum }}
+  {{- if and $values.region (has (index . 1) (list "master" "chunkserver")) }}
+  region: {{ include "dfs.text" $values.region | quote }}
+  {{- end }}
   {{- if and ($values.diskCache).size (not (has (index . 1) (list "master" "chunkserver"))) }}
   checksum/disk-cache: {{ toJson $values.diskCache.size | sha256sum }}
   {{- end }}

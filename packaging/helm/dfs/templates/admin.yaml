@@ -19,4 +19,10 @@ spec:
           workingDir: /tmp
           {{- include "dfs.env" . | nindent 10 }}
           {{- include "dfs.mounts" . | nindent 10 }}
+            {{- if .Values.kmsSecret }}
+            - {name: kms, mountPath: /kms, readOnly: true}
+            {{- end }}
       {{- include "dfs.pod" . | nindent 6 }}
+        {{- with .Values.kmsSecret }}
+        - {name: kms, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}

@@ -1,6 +1,7 @@
 {{- range $role, $port := dict "web" 8080 "s3" 9000 "search" 7020 }}
 {{- $this := list $ $role }}
 {{- $own := index $.Values $role }}
+{{- $kmsSecret := and (eq $role "s3") $.Values.kmsSecret }}
 {{- if $own.replicas }}
 {{- if and (eq $role "web") (not $own.tlsSecret) (not (contains "--proxy" (toJson $own.args))) }}
 {{- fail "the web gateway needs HTTPS: set web.tlsSecret, or add --proxy=NETWORK to web.args" }}
@@ -58,7 +59,13 @@ spec:
             {{- if $own.tlsSecret }}
             - {name: tls, mountPath: /tls}
             {{- end }}
+            {{- if $kmsSecret }}
+            - {name: kms, mountPath: /kms, readOnly: true}
+            {{- end }}
       {{- include "dfs.pod" $ | nindent 6 }}
+        {{- with $kmsSecret }}
+        - {name: kms, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
         {{- with $own.tlsSecret }}
         - {name: tls, secret: {secretName: {{ . }}, defaultMode: 0440}}
         {{- end }}

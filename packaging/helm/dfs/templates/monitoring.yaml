@@ -4,6 +4,7 @@ kind: PodMonitor
 metadata: {name: {{ .Release.Name }}, labels: {{ toJson .Values.monitoring.labels }}}
 spec:
   jobLabel: dfs-job
+  podTargetLabels: [shard]
   selector:
     matchLabels: {app.kubernetes.io/name: dfs, app.kubernetes.io/instance: {{ .Release.Name }}}
   podMetricsEndpoints: [{port: metrics}]

@@ -1,9 +1,15 @@
 {{- if not .Values.externalMasters }}
+{{- range $shard := include "dfs.shards" . | fromJsonArray }}
+{{- $_ := set $shard "Release" $.Release }}
 {{- range $role, $own := dict "master" .Values.masters "chunkserver" .Values.chunkservers }}
-{{- $this := list $ $role }}
+{{- $this := list $shard $role }}
+{{- $nodes := deepCopy ($own.nodeSelector | default dict) }}
+{{- if and $shard.Values.region $.Values.regionLabel }}
+{{- $_ := set $nodes $.Values.regionLabel (include "dfs.text" $shard.Values.region) }}
+{{- end }}
 {{- $isMaster := eq $role "master" }}
 {{- $port := ternary 7001 7002 $isMaster }}
-{{- $secrets := dict "keys" $own.keysSecret "buckets" $own.bucketsSecret }}
+{{- $secrets := dict "keys" $own.keysSecret "buckets" $own.bucketsSecret "kms" (and (not $isMaster) $.Values.kmsSecret) }}
 ---
 apiVersion: v1
 kind: Service
@@ -20,7 +26,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata: {{- include "dfs.metadata" $this | nindent 2 }}
 spec:
-  serviceName: {{ $.Release.Name }}-{{ $role }}
+  serviceName: {{ include "dfs.name" $this }}
   replicas: {{ if $isMaster }}{{ len $own.ids }}{{ else }}{{ $own.replicas }}{{ end }}
   podManagementPolicy: Parallel # for the start; upgrades go pod by pod
   selector:
@@ -39,7 +45,7 @@ spec:
     spec:
       {{- include "dfs.user" $ | nindent 6 }}
       terminationGracePeriodSeconds: 90
-      nodeSelector: {{ toJson $own.nodeSelector }}
+      nodeSelector: {{ toJson $nodes }}
       tolerations: {{ toJson $own.tolerations }}
       {{- if not $.Values.oneNode }}
       affinity:
@@ -51,7 +57,7 @@ spec:
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
               podAffinityTerm:
-                topologyKey: {{ $.Values.chunkservers.zoneLabel }}
+                topologyKey: {{ $shard.Values.chunkservers.zoneLabel }}
                 labelSelector:
                   matchLabels: {{- include "dfs.selector" $this | nindent 20 }}
       {{- end }}
@@ -77,14 +83,14 @@ spec:
               at=${POD##*-}
               {
                 {{- if $isMaster }}
-                read -ra ids </etc/dfs/ids
+                read -ra ids </etc/dfs/{{ $shard.Prefix }}ids
                 echo "id = ${ids[at]}"
                 {{- else }}
                 echo "id = $((at + 1))"
                 cat /tmp/zone
                 {{- end }}
                 echo "advertise = \"$POD{{ include "dfs.domain" $this }}:{{ $port }}\""
-                cat /etc/dfs/{{ $role }}.toml
+                cat /etc/dfs/{{ $shard.Prefix }}{{ $role }}.toml
               } >/tmp/{{ $role }}.toml
               exec dfs {{ $role }} run --config /tmp/{{ $role }}.toml
           {{- include "dfs.env" $ | nindent 10 }}
@@ -111,5 +117,6 @@ spec:
           projected:
             sources: [{serviceAccountToken: {path: token}}, {configMap: {name: kube-root-ca.crt}}]
         {{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
