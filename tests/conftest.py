@@ -94,6 +94,17 @@ def pytest_pycollect_makeitem():
     return made
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call():
+    """trio wraps Ctrl-C in a group, which pytest would take for the failure of one test."""
+    try:
+        return (yield)
+    except BaseExceptionGroup as group:
+        if group.subgroup(KeyboardInterrupt):
+            raise KeyboardInterrupt from group
+        raise
+
+
 @pytest.hookimpl(tryfirst=True)  # before xdist looks at the marks
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """No process is to begin a long test when the others have nothing left to do."""

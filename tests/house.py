@@ -28,7 +28,7 @@ SIMULATED_WORLD = "tests/simulation/world"
 # Who may import whom, beside itself.
 MAY_IMPORT = {"dfs": (), "master": ("dfs",), "chunkserver": ("dfs",), "fuse": ("dfs",)}
 # The packages of dfs that stand on its core, and those of them that each may import beside itself.
-_COMMON = ("client", "files", "gateway.common")
+_COMMON = ("client", "files", "crypt", "gateway.common")
 _BESIDE_WEB = ("gateway.workers", "gateway.search", "gateway.people")
 _GATEWAYS = ("gateway.accounts", "gateway.s3", "gateway.web", *_BESIDE_WEB, "audit")
 LAYERS = {
@@ -45,13 +45,27 @@ LAYERS = {
     "gateway.search": (*_COMMON, "gateway.workers"),
     "gateway.people": (*_COMMON, "audit", "gateway.accounts", "gateway.s3"),
     "gateway.web": (*_COMMON, *_BESIDE_WEB, "admin", "audit", "gateway.accounts"),
+    "moves": (*_COMMON, *_GATEWAYS, "admin"),
     "rest": (),
-    "drive": ("rest",),
-    "library": ("client", "files", "rest", "gateway.s3", "local"),  # S3's records; a default path
+    "crypt": ("rest",),
+    "drive": ("rest", "crypt"),
+    # The last three for S3's records, a default path, and the sync client's logins.
+    "library": ("client", "files", "rest", "crypt", "gateway.s3", "local", "drive"),
     **dict.fromkeys(("aio", "fsspec"), ("library",)),
     **dict.fromkeys(
         ("cli", "local"),
-        (*_COMMON, *_GATEWAYS, "admin", "library", "cli", "local", "drive", "rest", "mirror"),
+        (
+            *_COMMON,
+            *_GATEWAYS,
+            "admin",
+            "library",
+            "cli",
+            "local",
+            "drive",
+            "rest",
+            "mirror",
+            "moves",
+        ),
     ),
 }
 CYCLE_MODULES = 3  # no more may import each other in a circle
@@ -130,8 +144,11 @@ ALLOWED: dict[tuple[str, str], str] = {
     ("dfs/library/aio.py", ""): "waits in the event loop of the program that uses it",
     ("dfs/library/blocking.py", "concurrent.futures"): "waits in the thread of its caller",
     ("dfs/library/web_handles.py", "tempfile"): "the local copy of a file, on any system",
+    ("dfs/library/encrypted", "os.urandom"): "nonces, on any system",
+    ("dfs/crypt/keyring.py", ""): "the user's own keys, on any system",
     ("dfs/rest/", ""): "runs on systems where dfs/runtime does not",
     ("dfs/drive/real/", ""): "the seams of the sync client, which runs where dfs/runtime does not",
+    ("dfs/drive/desktop/", ""): "the user's desktop, which is not simulated",
     ("dfs/fsspec.py", ""): "the threads and local files of a blocking caller",
     ("dfs/cli/", ""): "the user's own files, terminal and processes",
     ("dfs/local", ""): "starts, watches and ends the processes of a cluster on this machine",

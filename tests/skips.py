@@ -25,7 +25,7 @@ OF_THE_MACHINE = (
 )
 SET_UP_BY_HAND = ("needs (fsx|pjdfstest)", "needs root, systemd")  # the second is Kubernetes
 INSTALLED_ONLY_FOR_ALL = (
-    "(sshd|testparm|promtool|actionlint) is not installed",
+    "(sshd|testparm|promtool|actionlint|vault) is not installed",
     "needs helm",
     "iproute2",
 )

@@ -10,13 +10,16 @@ import os
 from functools import partial
 from itertools import count
 from posixpath import basename, dirname
+from urllib.parse import quote
 
 import dfs
 from tests.across.model import Document, Grant
 from tests.across.office import ENCRYPTED, TEAM
 from tests.across.ways import WAYS, Dav, Device, Editor, Mount, Pages
+from tests.waiting import until
 
 DOCUMENTS_MAX = 7
+CLEANING_IS_PENDING = 4  # the exit code of `dfs erase`
 LOCK = '<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope></lockinfo>'
 
 
@@ -41,13 +44,16 @@ class Actions:
         cards += [self.delete_and_restore, self.restore_version, self.restore_from_snapshot]
         self._chance.shuffle(cards)
         cards.insert(len(cards) // 2, self.save_with_credentials)
+        cards.insert(len(cards) * 3 // 4, self.save_in_accepted_share)
+        cards.insert(len(cards) // 3, self.erase_and_reuse_name)
+        cards.insert(len(cards) * 2 // 3, self.pass_through_encrypted_folder)
         return cards
 
     def begin(self):
         """Each folder gets a document of the same name. One has a quota, so moves there copy."""
         ann = self._office.ann
         for folder in self._model.folders:
-            ann.shell('mkdir "$1"', folder)
+            self._office.make_folder(folder)
             self._attach_all(self._create(Pages(self._office, ann), f"{folder}/notes.txt"), ann)
         self._office.dfs("quota", "set", self._model.folders[1], "--bytes", "1G")
         return [ann.name]
@@ -94,12 +100,18 @@ class Actions:
         getattr(way, how)(document.path, document.contents[-1])
 
     def _move(self, document, way):
+        """Returns whether the document has stayed in its shard."""
         old, new = document.path, self._new_path(document, way)
         print(f"    {way.person} moves {old} to {new}")
         way.move(old, new)
         document.path = new
         if new.startswith(TEAM) and not old.startswith(TEAM):
             document.private_to = None
+        stays = self._office.shard_of(dirname(old)) == self._office.shard_of(dirname(new))
+        if not stays and not way.carries_shares_to_other_shards:
+            self._model.ended_links += [one.url for one in document.grants if one.url]
+            document.grants, document.comments = [], []
+        return stays
 
     def _share(self, document, maker, **terms):
         route = f"/files/{self._model.id_of(document)}/share"
@@ -136,12 +148,13 @@ class Actions:
         return [way.person.name]
 
     def move(self, kind):
-        """The last version has to follow."""
+        """The last version has to follow, but not into another shard."""
         document, way = self._draw(kind)
         self._save(document, Pages(self._office, way.person))
         with way.in_use():
-            self._move(document, way)
-        self._kept_id(document, way.person, document.contents[-2])
+            stays = self._move(document, way)
+        if stays:
+            self._kept_id(document, way.person, document.contents[-2])
         return [way.person.name]
 
     def move_and_save(self, kind):
@@ -175,6 +188,11 @@ class Actions:
         way = kind(self._office, self._chance.choice(self._office.members))
         folders = self._model.folders
         old = self._chance.choice([one for one in folders if one.startswith(TEAM)])
+        self._rename_folder(old, way)
+        return [way.person.name]
+
+    def _rename_folder(self, old, way):
+        folders = self._model.folders
         new = f"{TEAM}/folder {next(self._numbers)}"
         with way.in_use():
             way.move(old, new)
@@ -182,7 +200,6 @@ class Actions:
         for document in self._model.present:
             if dirname(document.path) == old:
                 document.path = f"{new}/{basename(document.path)}"
-        return [way.person.name]
 
     # -- rights
 
@@ -207,6 +224,34 @@ class Actions:
         getattr(Dav(self._office, self._office.cy), how)(address, document.contents[-1])
         self._end(document, grant)
         return [way.person.name, "cy"]
+
+    def save_in_accepted_share(self):
+        """Cy syncs a document's folder, which is renamed. He goes on writing after its end."""
+        (document, way), model = self._draw(Device), self._model
+        maker, laptop, folder = way.person, self._office.cy.home_laptop, dirname(document.path)
+        route = f"/files/{way.id_of(folder)}/share"
+        (share,) = maker.rest("POST", route, users=["cy"], permission="edit")["shares"]
+        laptop.ok("accept", share["share_id"], "--as", "theirs")
+        laptop.sync()
+        wanted = {
+            f"Shared with me/theirs/{basename(one.path)}".encode(): one.contents[-1]
+            for one in model.present
+            if dirname(one.path) == folder and maker in model.users_of(one)
+        }
+        assert laptop.files() == wanted, "files of an accepted share"
+        inner = f"Shared with me/theirs/{basename(document.path)}"
+        document.contents.append(self._text())
+        (laptop.folder / inner).write_bytes(document.contents[-1])
+        self._rename_folder(folder, Mount(self._office, maker))
+        laptop.sync()
+        assert self._office.on_mount(document.path).read_bytes() == document.contents[-1]
+        maker.rest("DELETE", f"/shares/{share['share_id']}")
+        self._save(document, Pages(self._office, maker))
+        (laptop.folder / inner).write_bytes(b"too late")
+        assert laptop.sync()["theirs"]["state"] == "stopped"
+        assert laptop.files() == wanted | {inner.encode(): b"too late"}, "files of an ended share"
+        assert not os.listdir(self._office.on_mount("/home/cy")), "a share's files in Cy's home"
+        return [maker.name, "cy"]
 
     def end_share_with_lock(self):
         """Cy's lock ends with his right, and does not return with the next one."""
@@ -282,6 +327,45 @@ class Actions:
         self._office.dfs("versions", document.path, "--restore", f"@{snapshot}")
         document.contents.append(earlier)
         return ["root", way.person.name]
+
+    # -- privacy
+
+    def erase_and_reuse_name(self):
+        """Snapshots lose only that document, and its successor inherits nothing."""
+        kind = self._chance.choice(WAYS)
+        (document, way), office = self._draw(kind), self._office
+        path, snapshot = document.path, f"erasure-{next(self._numbers)}"
+        self._attach_all(document, way.person)
+        office.dfs("snapshot", "create", snapshot)
+        with way.in_use():
+            self._save(document, way, self._chance.choice(way.saves))
+        others = {one.path: one.contents[-1] for one in self._model.present if one is not document}
+        office.dfs("erase", path, "--id", snapshot, "--yes", code=CLEANING_IS_PENDING)
+        past = f"/.snapshots/{snapshot}"
+        until(lambda: not office.on_mount(past + path).exists(), 60)
+        assert {at: office.on_mount(past + at).read_bytes() for at in others} == others
+        self._model.erase(document)
+        self._create(Pages(office, way.person), path)
+        return [way.person.name]
+
+    def pass_through_encrypted_folder(self):
+        """Ann encrypts a text in a folder. It is renamed, deleted and restored without the key."""
+        ann, scratch, old = self._office.ann, self._office.scratch, "/home/ann/safe"
+        new, kinds = f"{old} {next(self._numbers)}", [one for one in WAYS if one.reaches_homes]
+        way = self._chance.choice([one for one in kinds if hasattr(one, "move")])(self._office, ann)
+        (plain := scratch / "plain.txt").write_bytes(text := self._text())
+        ann.dfs("crypt", "create", "safe", old, "--output", scratch / "safe.pass")
+        ann.dfs("put", plain, "crypt://safe/")
+        way.move(old, new)
+        deleted = ann.rest("DELETE", f"/files/{way.id_of(new)}")
+        ann.rest("POST", f"/kept/{deleted['kept_id']}/restore")
+        assert ann.try_rest("PUT", f"/content{quote(new)}/plain.txt", text).status == 409
+        for stored in self._office.on_mount(new).iterdir():
+            assert stored.name != plain.name
+            assert text[:20] not in stored.read_bytes()
+        ann.dfs("crypt", "unlock", "safe", new, "--passphrase-file", scratch / "safe.pass")
+        assert ann.dfs("cat", "crypt://safe/plain.txt").encode() == text
+        return []
 
     def tidy(self):
         """Delete the least interesting documents, since each check reads all."""

@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import json
 import re
+from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import product
 from urllib.parse import quote, unquote
 
+import dfs
 from tests.across.office import ENCRYPTED, TEAM, Person
 
 NOT_CHANGES = ("read", "refused")
@@ -67,6 +70,12 @@ class Model:
 
     def address_of(self, document):
         return next(at for at, one in self._shared_with_cy().items() if one is document)
+
+    def erase(self, document):
+        """Its name in Cy's "Shared with me" is erased too, so another document may get it."""
+        self.ended_links += [one.url for one in document.grants if one.url]
+        self._addresses = {at: one for at, one in self._addresses.items() if one is not document}
+        document.path, document.grants = "", []
 
     # -- checks
 
@@ -148,11 +157,14 @@ class Model:
 
     def _check_secrets(self):
         """The gateways' own files must not have an encrypted file's text in another class."""
-        for secret in self.secrets:
-            for file in self.office.on_mount("/.dfs-s3").glob("edit*/**/*"):
-                if file.is_file() and secret.strip() in file.read_bytes():
-                    path = f"/{file.relative_to(self.office.mount)}"
-                    assert ENCRYPTED in self.office.dfs("stat", path), f"class of {path}"
+        for secret, config in product(self.secrets, self.office.root.glob("**/client.toml")):
+            with dfs.connect(config) as shard:
+                for folder, _, names in shard.walk("/.dfs-s3"):
+                    for path in (f"{folder}/{name}" for name in names if "/edit" in folder):
+                        with suppress(FileNotFoundError), shard.open(path) as file:
+                            if secret.strip() in file.read():
+                                found = self.office.dfs("stat", path, "--config", config)
+                                assert ENCRYPTED in found, f"class of {path}"
         self.secrets.clear()
 
     def _check_trail(self, actors):

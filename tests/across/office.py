@@ -12,13 +12,15 @@ import re
 import subprocess
 import sys
 from functools import cached_property
+from posixpath import dirname
 from urllib.parse import quote, urlencode
 
 import boto3
 import urllib3
 
 from dfs.fsspec import DfsFileSystem
-from tests.drive.laptops import Laptop
+from dfs.namespace.shard_inodes import shard_of
+from tests.drive.laptops import Laptop, QuickLaptop
 
 PASSWORD = "a long enough password"
 TEAM, BUCKET, ENCRYPTED = "/teams/sales", "sales", "secret"
@@ -26,10 +28,16 @@ OWN_PAGE = {"Sec-Fetch-Site": "same-origin"}
 
 
 class Office:
-    """Ann and Bob are a team, and Cy is not in it."""
+    """Ann and Bob are a team, and Cy is not in it.
 
-    def __init__(self, local, scratch):
-        local.ok("up", "--masters", 1, "--chunkservers", 1)
+    `volumes` has the shards of the team's folders that are volumes. With these there are three
+    shards, and the homes are spread over them. Ann's is not in shard 0.
+    """
+
+    def __init__(self, local, scratch, volumes=None, masters=1):
+        self.volumes, self.root = volumes or {}, local.root
+        shards = ("--shards", 3) if volumes else ()
+        local.ok("up", "--masters", masters, "--chunkservers", 1, *shards)
         # The mount, the gateways and the commands share a disk cache, and keep no data in memory.
         with (local.root / "client.toml").open("a") as config:
             config.write(f'cache_dir = "{scratch}/disk-cache"\n')
@@ -40,6 +48,14 @@ class Office:
         self.mount, self.scratch = local.mount, scratch
         self._variables = os.environ | {"DFS_CONFIG": f"{local.root}/client.toml"}
         self._http = urllib3.PoolManager(retries=False, timeout=60)
+        if volumes:
+            for above in ("/home", dirname(TEAM)):
+                self.on_mount(above).mkdir(0o755, exist_ok=True)
+            self.dfs("volume", "create", "/home/unused", "--shard", 0)
+            self.dfs("volume", "spread", "/home")
+        if TEAM in self.volumes:
+            self.dfs("volume", "create", TEAM, "--shard", self.volumes[TEAM])
+            self.on_mount(TEAM).chmod(0o700)
         self.ann = Person(self, "ann", "--groups", "sales", "--role", "admin")
         self.bob = Person(self, "bob", "--groups", "sales")
         self.cy = Person(self, "cy")
@@ -53,16 +69,27 @@ class Office:
         self.dfs("audit", "on", "--reads")
         self._records_seen = 0
 
-    def dfs(self, *words, text=""):
+    def dfs(self, *words, text="", code=0, **variables):
         command = [sys.executable, "-m", "dfs.cli.main", *map(str, words)]
         done = subprocess.run(
-            command, input=text, env=self._variables, text=True, capture_output=True
+            command, input=text, env=self._variables | variables, text=True, capture_output=True
         )
-        assert done.returncode == 0, (words, done.stderr)
+        assert done.returncode == code, (words, done.stderr)
         return done.stdout
 
     def on_mount(self, path):
         return self.mount / path.lstrip("/")
+
+    def make_folder(self, path):
+        """Make one of Ann's, or of the team."""
+        if path not in self.volumes:
+            return self.ann.shell('mkdir "$1"', path)
+        owner = f"{self.ann.uid}:{self.team_gid}"
+        self.dfs("volume", "create", path, "--shard", self.volumes[path], "--owner", owner)
+        return self.dfs("user", "folder", path, "--group", "sales")
+
+    def shard_of(self, path):
+        return shard_of(self.on_mount(path).stat().st_ino)
 
     def ask(self, method, target, **how):
         return self._http.request(method, self.url + target.removeprefix(self.url), **how)
@@ -87,6 +114,12 @@ class Person:
 
     def __repr__(self):
         return self.name
+
+    def dfs(self, *words):
+        """Run a command as on a laptop, which knows only the web gateway."""
+        own = self._office.scratch / f"settings-of-{self.name}"
+        login = {"DFS_WEB_URL": self._office.url, "DFS_WEB_TOKEN": self.token}
+        return self._office.dfs(*words, DFS_CONFIG="", XDG_CONFIG_HOME=str(own), **login)
 
     def try_rest(self, method, route, data=None, **fields):
         body = json.dumps(fields) if fields else data
@@ -136,6 +169,11 @@ class Person:
     @cached_property
     def fsspec(self):
         return DfsFileSystem(endpoint_url=self._office.url, token=self.token)
+
+    @cached_property
+    def home_laptop(self):
+        home = self._office.scratch / f"home-laptop-of-{self.name}"
+        return QuickLaptop(home, (self._office.url, self.token)).begin(self.name)
 
     @cached_property
     def laptop(self):

@@ -2,7 +2,7 @@
 
 Several people use every way in, in an order that a seed decides. After each action the model checks
 contents, who may read, what is attached to each file, and the audit trail. `DFS_SEEDS=100-120` runs
-other seeds.
+other seeds. `-k shards` runs them on three shards.
 """
 
 from __future__ import annotations
@@ -22,6 +22,10 @@ from tests.local.driver import Local
 
 FIRST, LAST = map(int, os.environ.get("DFS_SEEDS", "1-6").split("-"))
 FRESH = [] if "DFS_SEEDS" in os.environ else marks.fresh_seeds(3)
+LAYOUTS = {
+    "team-in-one": {TEAM: 1},
+    "team-in-all": {f"{TEAM}/limited": 1, f"{TEAM}/plans": 2},
+}
 
 pytestmark = [
     pytest.mark.mount,
@@ -31,10 +35,10 @@ pytestmark = [
 
 
 @pytest.fixture
-def office(tmp_path):
+def office(tmp_path, request):
     local = Local(tmp_path)
     try:
-        office = Office(local, tmp_path)
+        office = Office(local, tmp_path, getattr(request, "param", None))
         yield office
         for record in office.new_records():  # those of an action that has failed
             print(*record.values())
@@ -44,6 +48,17 @@ def office(tmp_path):
 
 @pytest.mark.parametrize("seed", [*marks.seeds(range(FIRST, LAST + 1)), *FRESH])
 def test_files_stay_what_people_expect(office, seed):
+    _play(office, seed)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("office", LAYOUTS.values(), ids=LAYOUTS, indirect=True)
+@pytest.mark.parametrize("seed", [FIRST, marks.FRESH_SEED] if FRESH else range(FIRST, LAST + 1))
+def test_files_stay_what_people_expect_on_three_shards(office, seed):
+    _play(office, seed)
+
+
+def _play(office, seed):
     model = Model(office)
     actions = Actions(model, Random(seed))
     model.check(actions.begin())

@@ -21,6 +21,7 @@ class Way:
     saves = ("write",)
     reaches_homes = True
     takes_team_permissions = False  # what it moves into a team folder
+    carries_shares_to_other_shards = True  # and comments
 
     def __init__(self, office, person):
         self.office, self.person = office, person
@@ -35,6 +36,7 @@ class Way:
 
 class Mount(Way):
     saves = ("write", "rename_over", "back_up_first", "remove_first")
+    carries_shares_to_other_shards = False
 
     def write(self, path, data):
         self.person.shell('cat >"$1"', path, data=data)

@@ -39,8 +39,8 @@ def test_registers_reports_in_pages_and_beats(site: Site) -> None:
             while not any(r.last for r in made.leader.reports):
                 await made.leader.until_heard()
             pages = made.leader.reports
-            assert [len(p.replicas) for p in pages] == [4, 4, 2]
-            assert [p.last for p in pages] == [False, False, True]
+            assert [len(p.replicas) for p in pages] == [0, 4, 4, 2]  # none is urgent
+            assert [p.last for p in pages] == [False, False, False, True]
             told = [(r.handle, r.version, r.length_bytes) for p in pages for r in p.replicas]
             assert told == [(h, 1, h + 1) for h in range(10)]
             beats = await made.leader.until_heartbeats(3)

@@ -85,9 +85,11 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 def running_cluster(root: Path) -> Iterator[Path]:
-    local("up", "--root", root, "--masters", 1, "--base-port", base_port())
-    yield root
-    local("down", "--root", root, "--purge", "--yes")
+    try:
+        local("up", "--root", root, "--masters", 1, "--base-port", base_port())
+        yield root
+    finally:
+        local("down", "--root", root, "--purge", "--yes")
 
 
 @pytest.fixture

@@ -90,3 +90,8 @@ def test_times_for_people(seconds: float, text: str) -> None:
 
 def test_counts_for_people() -> None:
     assert [output.counted(n, "chunk") for n in (0, 1, 2)] == ["0 chunks", "1 chunk", "2 chunks"]
+
+
+def test_columns_line_up_with_wide_characters_and_accents() -> None:
+    rows = [["日本", "1"], ["e\u0301", "2"], ["abc", "3"]]
+    assert output.table(rows) == ["日本  1", "e\u0301     2", "abc   3"]

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
 
 from dfs.client import Client, OpenFile
-from dfs.layout import BLOCK_BYTES, CONTENTS_MAX_BYTES
+from dfs.errors import Failure
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES, CONTENTS_MAX_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import ROOT
-from dfs.messages.operations import Create
+from dfs.messages.metadata import CHUNKS_MAX
+from dfs.messages.operations import Create, SetAttributes
+from dfs.upgrade.levels import EVERY_DAY
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import read_file, simulate
 
@@ -110,6 +114,32 @@ def test_the_allocated_size_follows_writes_and_holes(tmp_path: Path) -> None:
             await file.write(0, b"y")
             await file.clear(BLOCK_BYTES, BLOCK_BYTES, Clearing.HOLE, grows=False)
             assert (await two.attributes(file.inode)).allocated_bytes == 3 * BLOCK_BYTES
+            await file.close()
+
+    simulate(tmp_path, scenario, masters=1)
+
+
+def test_seeking_skips_a_nearly_endless_hole(tmp_path: Path) -> None:
+    """A tenant could otherwise stop every backup of the whole tree with one sparse file."""
+    places = (0, CHUNKS_MAX * CHUNK_BYTES, 1 << 60)
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client("a") as one:
+            await cluster.until_registered(one, 3)
+            while one.shared.sessions.level < EVERY_DAY:
+                await cluster.world.clock.sleep(0.5)
+            file = await small_file(one, b"file")
+            for place in places:
+                await file.write(place, b"x" * BLOCK_BYTES)
+            await one.perform(SetAttributes(file.inode, ROOT, size_bytes=1 << 62))
+            end = 0
+            with cluster.world.clock.fail_after(5):
+                for place in places:
+                    assert await file.seek(end, os.SEEK_DATA) == place
+                    end = await file.seek(place, os.SEEK_HOLE)
+                    assert end == place + BLOCK_BYTES
+                with pytest.raises(Failure, match="no data"):
+                    await file.seek(end, os.SEEK_DATA)
             await file.close()
 
     simulate(tmp_path, scenario, masters=1)

@@ -61,7 +61,10 @@ def test_what_was_synced_survives_power_loss(made: Make, tmp_path: Path) -> None
         assert not outcome.facts, str(outcome)
 
 
-REFUSED = re.compile("would delete|is truncated|differs from the one applied|have no valid header")
+REFUSED = re.compile(
+    "would delete|is truncated|differs from the one applied|have no valid header"
+    "|has lost its replica"
+)
 
 
 def noticed(made: Make, base: Path, fault: str) -> bool:
@@ -70,7 +73,7 @@ def noticed(made: Make, base: Path, fault: str) -> bool:
     outcomes = (rounds.run(seed) for seed in range(ROUNDS_TO_NOTICE))
     try:
         return any(outcome.has_loss for outcome in outcomes)
-    except Unmet:  # servers that notice the loss themselves keep the cluster down
+    except Unmet:  # servers that notice the loss themselves stay down, or keep writers waiting
         return any(REFUSED.search(log.read_text()) for log in base.glob("root/logs/*.log"))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,9 +16,12 @@ from dfs.config import Rpc
 from dfs.errors import Failure
 from dfs.messages.credentials import Credential
 from dfs.rpc import Connection, Endpoint, Identity, connect
+from tests.conftest import EVEN_BUGS
 from tests.simulation.cluster import SimCluster
+from tests.simulation.taps import Taps
 from tests.support.scenarios import simulate
 from tests.support.sim_credentials import key_file, limited_client, make_credential, make_volume
+from tests.volumes.rig import Edit, with_mutants
 
 
 @dataclass
@@ -71,3 +75,25 @@ async def refusal(work: Awaitable[Any], text: str) -> Failure:
     with pytest.raises(Failure, match=text) as caught:
         await work
     return caught.value
+
+
+def fails_with(*edits: Edit):
+    """Add a long case for each edit of the source that must make the test fail."""
+
+    def decorate(original: Callable[..., None]):
+        @with_mutants(edits)
+        def test(edit: Edit | None, request, expected_logs) -> None:
+            fixtures = list(map(request.getfixturevalue, inspect.signature(original).parameters))
+            if edit is None:
+                original(*fixtures)
+                return
+            expected_logs(EVEN_BUGS)
+            noticed = pytest.RaisesExc((AssertionError, pytest.fail.Exception))
+            with Taps() as taps:
+                taps.edit(*edit)
+                with pytest.RaisesGroup(noticed, flatten_subgroups=True, allow_unwrapped=True):
+                    original(*fixtures)
+
+        return test
+
+    return decorate

@@ -8,6 +8,7 @@ import trio
 from chunkserver.server import ChunkServer
 from dfs.config.key_file import Keyring, credential_line
 from dfs.errors import Failure
+from dfs.messages import roles
 from dfs.messages.audit import Event, RecordEvents
 from dfs.messages.chunks import FindReplica, ListReplicas
 from dfs.messages.cluster import GetClusterStatus, ServerMode, SetServerMode
@@ -27,12 +28,13 @@ from dfs.messages.recovery import FindDump
 from dfs.messages.scrubbing import GetScrubStatus
 from dfs.messages.snapshots import RemoveSnapshot
 from dfs.mirror import process
-from dfs.rpc import Endpoint, credential_proofs
-from dfs.rpc.admission import limited_connections
+from dfs.rpc import Endpoint, auth, credential_proofs, handshake
+from dfs.rpc.admission import check_connections, limited_connections
 from dfs.upgrade.levels import OURS, TENANTS
 from master import upgrade
+from master.credentials.admission import MasterAdmission
 from master.state import credentials
-from tests.credentials.tenant import play, refusal, send
+from tests.credentials.tenant import fails_with, play, refusal, send
 from tests.simulation.world.network import SimStream
 from tests.support.scenarios import simulate
 from tests.support.sim_credentials import limited_client, limited_config
@@ -41,6 +43,7 @@ from tests.support.sim_snapshots import take
 SERVER = "chunkserver-1:7000"
 
 
+@fails_with((auth.Acceptor._mac_in, "if not credential_proofs", "if False and credential_proofs"))
 def test_neither_a_wrong_secret_nor_a_dump_opens_anything(tmp_path, expected_logs, monkeypatch):
     expected_logs("refused rogue")
 
@@ -57,8 +60,9 @@ def test_neither_a_wrong_secret_nor_a_dump_opens_anything(tmp_path, expected_log
     play(tmp_path, scenario)
 
 
+@fails_with((handshake.admit, "is_private=acceptor.encrypts", "is_private=True"))
 def test_between_machines_a_credential_needs_tls(tmp_path, expected_logs, monkeypatch):
-    expected_logs("refused rogue")
+    expected_logs("refused rogue|cannot encrypt")  # the servers' own connections are patched, too
 
     async def scenario(t):
         with monkeypatch.context() as patch:
@@ -72,6 +76,10 @@ def test_between_machines_a_credential_needs_tls(tmp_path, expected_logs, monkey
     play(tmp_path, scenario)
 
 
+@fails_with(
+    (handshake.admit, 'identity = Identity("client", 0, "", identity.shard)', "pass"),
+    (roles.check_allowed, "kind not in ALLOWED[credential.role]", "False"),
+)
 def test_each_role_gets_only_its_requests_whatever_it_claims_to_be(tmp_path):
     async def scenario(t):
         await t.another("watch", role=Role.MONITOR)
@@ -86,7 +94,7 @@ def test_each_role_gets_only_its_requests_whatever_it_claims_to_be(tmp_path):
                 GetAdmissions(1, {}),
                 forged,
             ):
-                failure = await refusal(send(master, message), f"'{name}' has the role")
+                failure = await refusal(send(master, message), f"the credential '{name}'")
                 assert failure.errno == errno.EACCES
             for message in (ListReplicas(0, 10), FindReplica(1, 1, 0)):
                 await refusal(send(server, message), "needs the cluster key")
@@ -99,7 +107,7 @@ def test_each_role_gets_only_its_requests_whatever_it_claims_to_be(tmp_path):
             assert (await send(await t.dial(SERVER, "watch"), GetScrubStatus())).server == 1
             await refusal(monitor.cluster_call(back), "needs the role operator")
             for message in (GetChunks(1, 0, 1), RegisterOpens(monitor.session, (1,))):
-                await refusal(monitor.cluster_call(message), "needs the role volume")
+                await refusal(monitor.cluster_call(message), "needs a volume's credential")
         async with limited_client(t.cluster, "ops") as operator:
             await operator.cluster_call(back)
             assert (await take(operator, b"nightly")).name == b"nightly"
@@ -107,6 +115,7 @@ def test_each_role_gets_only_its_requests_whatever_it_claims_to_be(tmp_path):
     play(tmp_path, scenario)
 
 
+@fails_with((MasterAdmission._answer_now, "self._check_sessions(credential, message)", "pass"))
 def test_a_session_belongs_to_its_credential(tmp_path):
     async def scenario(t):
         await t.another("other")
@@ -126,6 +135,7 @@ def test_a_session_belongs_to_its_credential(tmp_path):
     play(tmp_path, scenario)
 
 
+@fails_with((check_connections, "record.limits.connections", "99"))
 def test_connections_and_sessions_are_bounded(tmp_path, expected_logs):
     expected_logs("too many connections")
 

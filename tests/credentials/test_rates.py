@@ -1,12 +1,18 @@
 """Rate limits slow a credential's clients down together, and cause no errors."""
 
+from contextlib import suppress
+
+import pytest
 import trio
 
 from dfs.errors import THROTTLED, Failure
+from dfs.layout import CHUNK_BYTES
+from dfs.messages.chunks import Clearing, ReadChunk
 from dfs.messages.common import ROOT
 from dfs.messages.credentials import LimitCredential, RateLimits
-from dfs.messages.metadata import StatFs
+from dfs.messages.metadata import OpenSession, RegisterOpens, StatFs
 from dfs.messages.operations import MakeDirectory
+from dfs.upgrade.levels import OURS
 from tests.credentials.tenant import play, refusal, send
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_credentials import limited_client
@@ -104,3 +110,67 @@ def test_a_new_limit_lets_clients_send_what_they_have_buffered(tmp_path):
         assert t.clock.monotonic() - began > 3
 
     play(tmp_path, scenario)
+
+
+@pytest.mark.long
+def test_a_throttled_call_ends_but_an_answered_write_waits(tmp_path, expected_logs):
+    expected_logs("rate limit|wait")
+
+    async def scenario(t):
+        t.client.shared.hard = False
+        inode = await write_file(t.client, b"file", bytes(70_000), sync=True)
+        (chunk,) = (await t.client.chunk_map(inode, 0, 1)).chunks
+        address = chunk.replicas[0].address
+        read = ReadChunk(chunk.handle, chunk.version, 0, CHUNK_BYTES, None, chunk.token)
+        with suppress(Failure):  # it uses up the allowance of minutes
+            await send(await t.dial(address), read)
+        file = await t.client.open_file(inode, ROOT, write=True)
+        await file.write(0, b"answered")
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(file.sync)
+            await refusal(t.client.shared.pool.call(address, read, timeout_s=5), "rate limit")
+            await t.clock.sleep(3)
+            await t.admin.cluster_call(LimitCredential("build", RateLimits()))
+        assert t.client.shared.meter.failed_writes
+        await file.close()
+        async with limited_client(t.cluster, "build", "reader") as reader:
+            assert (await read_file(reader, b"file")).startswith(b"answered")
+
+    play(tmp_path, scenario, limits=RateLimits(bytes_per_s=MIB))
+
+
+def test_a_flood_of_heartbeats_or_reports_is_refused_and_spares_other_sessions(tmp_path):
+    async def scenario(t):
+        master = await t.dial()
+        session = (await send(master, OpenSession("flood", OURS))).session
+
+        async def flood(reports: bool):
+            for number in range(1, 1000):
+                await send(master, RegisterOpens(session, (), number * reports, release=OURS))
+
+        for reports in (True, False):
+            await refusal(flood(reports), "rate limit")
+        await send(master, RegisterOpens(t.client.session, (), release=OURS))
+
+    play(tmp_path, scenario, limits=RateLimits(requests_per_s=10))
+
+
+def test_fallocate_counts_and_holds_up_no_other_client(tmp_path):
+    size_bytes = 192 * MIB
+
+    async def scenario(t):
+        inode = await write_file(t.client, b"file", b"", sync=True)
+        file = await t.client.open_file(inode, ROOT, write=True)
+
+        async def allocate():
+            await file.clear(5, size_bytes - 5, Clearing.ROOM, grows=True)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(allocate)
+            await t.clock.sleep(1)
+            assert 0 < (await t.admin.attributes(inode)).size_bytes < size_bytes
+        await file.close()
+        found = await t.admin.attributes(inode)
+        assert (found.size_bytes, found.allocated_bytes) == (size_bytes, size_bytes)
+
+    play(tmp_path, scenario, limits=RateLimits(bytes_per_s=MIB))

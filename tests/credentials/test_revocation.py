@@ -2,12 +2,15 @@
 
 import pytest
 
+from chunkserver.admission import ChunkserverAdmission
 from dfs.messages.chunks import ReadChunk
 from dfs.messages.common import ROOT
 from dfs.messages.credentials import ResumeCredential, RevokeCredential
 from dfs.messages.metadata import StatFs
+from master.credentials.service import CredentialService
 from master.state import credentials
-from tests.credentials.tenant import play, refusal, send
+from master.state.credential_commands import suspend_all
+from tests.credentials.tenant import fails_with, play, refusal, send
 from tests.support import sim_recovery
 from tests.support.scenarios import content, read_file, simulate, write_file
 from tests.support.sim_credentials import key_file, limited_client, make_credential, make_volume
@@ -15,8 +18,21 @@ from tests.support.sim_credentials import key_file, limited_client, make_credent
 DATA = content(1, 70_000)
 
 
-@pytest.mark.parametrize("fault", ["cut off", "restart", "failover"])
+@pytest.mark.parametrize("fault", ["restart", "failover"])
 def test_revocation_is_enforced_within_ten_seconds(tmp_path, expected_logs, fault):
+    revoke_during(fault, tmp_path, expected_logs)
+
+
+@fails_with(
+    (ChunkserverAdmission._is_valid, "return self", "return True or self"),
+    (CredentialService._revoke, "max(0.0, left_s)", "0"),
+    (CredentialService.end_revoked, "self._leases.drop(session)", "pass"),
+)
+def test_a_server_that_is_cut_off_enforces_it_too(tmp_path, expected_logs):
+    revoke_during("cut off", tmp_path, expected_logs)
+
+
+def revoke_during(fault, tmp_path, expected_logs):
     expected_logs("revoked|session|chunkserver|master|build: ")
 
     async def scenario(t):
@@ -73,6 +89,7 @@ def test_a_revoked_name_can_be_used_again_but_not_its_secret(tmp_path, expected_
     play(tmp_path, scenario)
 
 
+@fails_with((suspend_all, "if record.is_active", "if False"))
 def test_a_recovery_suspends_all_credentials(tmp_path, expected_logs):
     sim_recovery.the_noise_of_lost_masters(expected_logs)
     expected_logs("is suspended")

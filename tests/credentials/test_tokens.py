@@ -3,6 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from chunkserver.admission import ChunkserverAdmission
+from chunkserver.token_checks import TokenChecker
+from dfs.chunk import tokens
 from dfs.chunk.checksums import piece_checksums
 from dfs.messages.batched_reads import ChunksUsed, ReadChunks
 from dfs.messages.chunks import (
@@ -22,7 +25,9 @@ from dfs.messages.common import ROOT, Credentials
 from dfs.messages.metadata import GetChunks
 from dfs.messages.new_chunks import CreateChunks, FirstData
 from dfs.messages.operations import AllocateChunks, CloneChunks, CommitWrite, SetAttributes
-from tests.credentials.tenant import play, refusal, send
+from master.credentials.clones import CloneSealer
+from master.state import chunks
+from tests.credentials.tenant import fails_with, play, refusal, send
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_credentials import limited_client
 from tests.support.sim_snapshots import take
@@ -75,6 +80,10 @@ def changes_of(chunk):
     )
 
 
+@fails_with(
+    (tokens._signed, "(access, chunk, addresses)", "(access, addresses)"),
+    (tokens.key_for, "(founding, credential)", "(founding, 0)"),
+)
 def test_a_token_opens_one_chunk_for_one_credential(tmp_path):
     async def scenario(t):
         _, own = await stored(t.client)
@@ -102,6 +111,10 @@ def test_a_token_opens_one_chunk_for_one_credential(tmp_path):
     play(tmp_path, scenario)
 
 
+@fails_with(
+    (TokenChecker._check_chain, "if not fans_out", "if False"),
+    (TokenChecker._check_change, "message.session <= 0", "False"),
+)
 def test_a_writer_can_neither_choose_servers_nor_pose_as_one(tmp_path):
     async def scenario(t):
         _, chunk = await stored(t.client)
@@ -135,6 +148,10 @@ def test_who_may_only_read_gets_no_write_token(tmp_path, rights):
     play(tmp_path, scenario)
 
 
+@fails_with(
+    (ChunkserverAdmission.freezing, "request.message.frontier", "0"),
+    (ChunkserverAdmission._renew, "answer.frontier", "0"),
+)
 def test_an_old_token_cannot_change_a_snapshot_even_after_a_restart(tmp_path):
     async def scenario(t):
         _, chunk = await stored(t.client)
@@ -151,6 +168,7 @@ def test_an_old_token_cannot_change_a_snapshot_even_after_a_restart(tmp_path):
     play(tmp_path, scenario)
 
 
+@fails_with((CloneSealer._is_exposed, "return self", "return False and self"))
 def test_an_old_token_cannot_change_a_clone(tmp_path):
     async def scenario(t):
         inode, chunk = await stored(t.client)
@@ -165,6 +183,7 @@ def test_an_old_token_cannot_change_a_clone(tmp_path):
     play(tmp_path, scenario)
 
 
+@fails_with((chunks._note_written, "chunk and chunk.shared", "False"))
 def test_an_old_token_cannot_fill_the_holes_of_a_clone(tmp_path):
     async def scenario(t):
         inode = await write_file(t.client, b"sparse", b"")

@@ -7,11 +7,14 @@ import re
 import sqlite3
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from random import Random
 from urllib.parse import quote
 
 import trio
 
 from dfs.client.tree import Tree
+from dfs.crypt.keys import Key
+from dfs.crypt.marks import CONFIG_NAME, MARK, MARK_VALUE
 from dfs.drive.engine import Engine, Setup
 from dfs.drive.names import Rules
 from dfs.drive.status import Status
@@ -19,7 +22,7 @@ from dfs.errors import Code, Failure
 from dfs.gateway.web.gateway import Gateway
 from dfs.http.connection import Response
 from dfs.messages.common import ROOT
-from dfs.messages.operations import SetAttributes
+from dfs.messages.operations import SetAttributes, SetXattr
 from dfs.rest import errors
 from tests.drive.fake_folder import FLAVOURS, FakeFolder
 from tests.gateway.web.site import ANN, Site, User, on_site
@@ -129,6 +132,8 @@ class Device:
         self.folder.on_event, self.folder.before_call = self._event, self._call
         self.database = sqlite3.connect(":memory:")
         self.ignored, self.excluded = b"", list[bytes]()
+        self.has_shares = self.is_share = False
+        self.key: Key | None = None
         self.meanwhile: Callable[[], None] = lambda: None  # before each system call
         self.loses_event: Callable[[], bool] = lambda: False
         self.engine: Engine | None = None
@@ -166,7 +171,7 @@ class Device:
         self.folder.was_missed = False
         self.database.rollback()
         self.database.execute("PRAGMA query_only=0")
-        rules = Rules(self.ignored, self.excluded, self.folder.refusal)
+        rules = Rules(self.ignored, self.excluded, self.folder.refusal, has_shares=self.has_shares)
         about = (
             self.link,
             rules,
@@ -179,7 +184,17 @@ class Device:
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
-                    engine = Engine(Setup(self.env, self.folder, self.database, *about), nursery)
+                    engine = Engine(
+                        Setup(
+                            self.env,
+                            self.folder,
+                            self.database,
+                            *about,
+                            is_share=self.is_share,
+                            key=self.key,
+                        ),
+                        nursery,
+                    )
                     self.engine = None if once else engine
                     await engine.run(once=once)
                     status = engine.status()
@@ -240,26 +255,45 @@ class Drives:
     def __init__(self, site: Site, nursery: trio.Nursery, home: int) -> None:
         self.site, self.nursery, self.home, self.clock = site, nursery, home, site.scene.clock
         self.devices: list[Device] = []
+        self.key: Key | None = None
+
+    async def encrypt(self) -> None:
+        """Make the home an encrypted folder, before any device is added."""
+        self._random = Random(0).randbytes
+        self.key = Key(self._random(32))
+        await self.site.mount.perform(SetXattr(self.home, MARK, MARK_VALUE, 0, ROOT))
+        await self.site.put(ANN, f"/ann/{CONFIG_NAME.decode()}", b"{}")
+
+    def stored_path(self, path: bytes) -> bytes:
+        return b"/".join(map(self.key.names.encrypt, path.split(b"/"))) if self.key else path
+
+    def stored(self, data: bytes) -> bytes:
+        return self.key.contents.encrypt(data, self._random) if self.key else data
+
+    def plain(self, stored: bytes) -> bytes:
+        return self.key.contents.decrypt(stored) if self.key else stored
 
     async def device(self, flavour: str = "ext4", account=ANN, top: int = 0) -> Device:
         number = len(self.devices) + 1
         link = Link(self.site, await self.site.user(account, number % 2), self.nursery)
         link.shared = [top] if top else []
         self.devices.append(Device(self.site, f"pc{number}", link, top or self.home, flavour))
+        self.devices[-1].key = self.key if top in (0, self.home) else None
         return self.devices[-1]
 
     async def attributes(self, path: str):
-        return await Tree(self.site.mount, ROOT).find(f"/ann/{path}".encode())
+        return await Tree(self.site.mount, ROOT).find(b"/ann/" + self.stored_path(path.encode()))
 
     async def entries(self, folder: int = 0, above: bytes = b"") -> list:
         """Return path, directory and attributes of all that is in the cluster's folder."""
         found, folder = [], folder or self.home
         entries, ends = await self.site.mount.entries_after(folder, b"", 100_000, b"")
         assert ends
-        for entry in (entry for entry in entries if not entry.name.startswith(b".dfs-s3")):
-            found.append((above + entry.name, folder, entry.attributes))
+        for entry in (one for one in entries if not one.name.startswith((b".dfs-s3", CONFIG_NAME))):
+            path = above + ((self.key and self.key.names.decrypt(entry.name)) or entry.name)
+            found.append((path, folder, entry.attributes))
             if entry.attributes.mode & 0o040000:
-                found += await self.entries(entry.attributes.inode, above + entry.name + b"/")
+                found += await self.entries(entry.attributes.inode, path + b"/")
         return found
 
     async def read(self, inode: int) -> bytes:
@@ -271,7 +305,7 @@ class Drives:
 
     async def tree(self) -> dict[bytes, bytes | None]:
         return {
-            path: None if found.mode & 0o040000 else await self.read(found.inode)
+            path: None if found.mode & 0o040000 else self.plain(await self.read(found.inode))
             for path, _, found in await self.entries()
         }
 
@@ -293,6 +327,15 @@ async def two_devices(drives: Drives, files: dict[str, bytes], flavour="ext4"):
 async def in_turn(*devices: Device) -> None:
     for device in devices:
         await device.sync()
+
+
+async def decide(device: Device, decision) -> None:
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(lambda: device.run(once=False))
+        await device.env.clock.sleep(2)
+        decision(device.engine)
+        await device.env.clock.sleep(2)
+        nursery.cancel_scope.cancel()
 
 
 def with_drives(directory: Path, work: Callable[[Drives], Awaitable[None]], **how) -> None:

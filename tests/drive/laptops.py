@@ -13,6 +13,10 @@ import threading
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from click.testing import CliRunner
+
+from dfs.cli import main
+
 
 def files_below(top: Path) -> dict[bytes, bytes]:
     found = (path for path in top.rglob("*") if not any(p.startswith(".dfs") for p in path.parts))
@@ -23,6 +27,7 @@ class Laptop:
     def __init__(self, home: Path, gateway) -> None:
         self.folder, (self.url, self.token) = home / "Drive", gateway
         self.variables = os.environ | {"XDG_CONFIG_HOME": str(home / "config")}
+        self.variables.pop("DBUS_SESSION_BUS_ADDRESS", None)  # the developer's own desktop
         self._process: subprocess.Popen | None = None
 
     def command(self, *words):
@@ -92,3 +97,31 @@ class Link(socketserver.ThreadingTCPServer):
         self.is_cut = True
         self.shutdown()
         self.server_close()
+
+
+class QuickLaptop(Laptop):
+    """Its commands run in this process, which saves their start. `running` is a real process."""
+
+    def attempt(self, *words):
+        return self.dfs("drive", *words)
+
+    def dfs(self, *words):
+        with CliRunner().isolation(env=dict.fromkeys(os.environ) | self.variables) as streams:
+            code = main.run([*map(str, words)])
+            sys.stdout.flush()
+            sys.stderr.flush()
+            texts = [one.getvalue().decode(errors="surrogateescape") for one in streams[:2] if one]
+        return subprocess.CompletedProcess(words, code, texts[0], texts[-1])
+
+    def json(self, *words):
+        return json.loads(self.ok(*words, "--json"))
+
+    def sync(self) -> dict[str, dict]:
+        """Return the statuses by the folders' names."""
+        statuses = json.loads(self.attempt("status", "--wait", "--json").stdout)
+        return {os.path.basename(one["folder"]): one for one in statuses}
+
+    def refuses(self, text: str, *words) -> None:
+        done = self.attempt(*words)
+        assert (done.returncode > 0, done.stderr.count("\n")) == (True, 1), done
+        assert text in done.stderr, done.stderr

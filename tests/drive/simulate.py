@@ -1,6 +1,7 @@
 """Three devices, a mount and S3 change one folder, while processes die and links and disks fail.
 
-    python -m tests.drive.simulate [--seed S] [--seeds N] [--jobs N] [--story]
+    python -m tests.drive.simulate [--seed S] [--seeds N] [--jobs N] [--story] [--shares]
+                                   [--encrypted]
 
 Each wanted line (`tests.drive.users`) has to survive outside of the trashes, and no file is ever
 torn. In the end all devices have what the cluster has. In one seed of three only one user writes.
@@ -81,8 +82,9 @@ class Run:
     def on_request(self, route: str, body: bytes) -> None:
         if route == "/sync/batch":
             for change in msgspec.msgpack.decode(body, type=messages.Batch).changes:
-                self.tell("  sends", repr(change)[:60], lines_of(getattr(change, "data", b"")))
-                self.edits.must_be_whole(getattr(change, "data", b""))
+                data = self.drives.plain(getattr(change, "data", b""))
+                self.tell("  sends", repr(change)[:60], lines_of(data))
+                self.edits.must_be_whole(data)
 
     # -- faults
 
@@ -182,9 +184,11 @@ class Run:
                 await device.run(once=False)
             await self.clock.sleep(self.random.random() * 0.3)
 
+    async def new_device(self) -> Device:
+        return await self.drives.device(self.random.choice(list(FLAVOURS)))
+
     async def add_device(self, gateway: MortalGateway | None) -> None:
-        random = self.random
-        device = await self.drives.device(random.choice(list(FLAVOURS)))
+        random, device = self.random, await self.new_device()
         self.users.append(
             user := DeviceUser(self.edits, self.drives, device, self.lone is not None)
         )
@@ -263,7 +267,8 @@ class Run:
         found = [one for one in found if one[0].startswith(b"A")]
         for name, folder, inode in found:
             self.tell("renamed:", folder, name)
-            await mount.perform(Rename(folder, name, folder, b"%d" % inode, 0, ROOT))
+            old, new = map(self.drives.stored_path, (name, b"%d" % inode))
+            await mount.perform(Rename(folder, old, folder, new, 0, ROOT))
         await mount.commit()
         return bool(found)
 
@@ -309,7 +314,7 @@ def _short(tree):
     return {path: data and lines_of(data) for path, data in sorted(tree.items())}
 
 
-async def _play(drives: Drives, seed: int, story: bool = False) -> None:
+async def _play(drives: Drives, seed: int, story: bool = False, kind: type[Run] = Run) -> None:
     skip_idle_polls()
     with Taps() as taps:
         taps.replace(trash, "AGAIN_NS", int(1.2e9 * HELD_S))
@@ -318,7 +323,7 @@ async def _play(drives: Drives, seed: int, story: bool = False) -> None:
             taps.replace(tables, "CACHED_MAX", 6)
             taps.replace(tables, "_WHOLE_UP_TO", {1: 3, 2: 8})
             taps.replace(engine, "BACKLOG_STEPS", 1)
-        await Run(drives, seed, story, taps).play()
+        await kind(drives, seed, story, taps).play()
 
 
 def _on_cluster_of(seed: int, work) -> None:
@@ -328,10 +333,10 @@ def _on_cluster_of(seed: int, work) -> None:
         with_drives(Path(directory), work, seed=seed // SEEDS_PER_START)
 
 
-def run(seed: int, story: bool = False) -> str:
+def run(seed: int, story: bool = False, kind: type[Run] = Run) -> str:
     """Return what was wrong, or ""."""
     try:
-        _on_cluster_of(seed, partial(_play, seed=seed, story=story))
+        _on_cluster_of(seed, partial(_play, seed=seed, story=story, kind=kind))
     except Exception as error:  # noqa: BLE001 -- whatever it is, it belongs to this seed
         while isinstance(error, ExceptionGroup):
             error = error.exceptions[0]
@@ -341,19 +346,19 @@ def run(seed: int, story: bool = False) -> str:
     return ""
 
 
-def run_forked(seeds: list[int]) -> list[str]:
+def run_forked(seeds: list[int], kind: type[Run] = Run) -> list[str]:
     """Like `run` for seeds with the same start. The cluster starts once, and is forked for each.
 
     The first seed is not forked, so that the others inherit its warm caches.
     """
-    first, failed = run(seeds[0]), []
+    first, failed = run(seeds[0], kind=kind), []
 
     async def fork_each(drives: Drives) -> None:
         for seed in seeds[1:]:
             if not (child := os.fork()):
                 try:
                     gc.disable()
-                    await _play(drives, seed)
+                    await _play(drives, seed, kind=kind)
                     await drives.clock.sleep(0.001)  # raises if a node has failed
                     os._exit(0)
                 finally:
@@ -362,25 +367,36 @@ def run_forked(seeds: list[int]) -> list[str]:
                 failed.append(seed)
 
     _on_cluster_of(seeds[0], fork_each)
-    return [first, *((run(s) or "only when forked") if s in failed else "" for s in seeds[1:])]
+    return [
+        first,
+        *((run(s, kind=kind) or "only when forked") if s in failed else "" for s in seeds[1:]),
+    ]
 
 
 def main() -> int:
+    from tests.drive.encrypted_run import EncryptedRun, EncryptedSharedRun
+    from tests.drive.shared_run import SharedRun
+
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--seeds", type=int, default=1)
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="processes")
     parser.add_argument("--story", action="store_true", help="tell what users and faults do")
+    parser.add_argument("--shares", action="store_true", help="see tests.drive.shared_run")
+    parser.add_argument("--encrypted", action="store_true", help="see tests.drive.encrypted_run")
     arguments, failed = parser.parse_args(), 0
+    kind = SharedRun if arguments.shares else Run
+    if arguments.encrypted:
+        kind = EncryptedSharedRun if arguments.shares else EncryptedRun
     logging.basicConfig(level=logging.ERROR if arguments.story else logging.CRITICAL)
     seeds = range(arguments.seed, arguments.seed + arguments.seeds)
     groups = [list(group) for _, group in groupby(seeds, lambda seed: seed // SEEDS_PER_START)]
     gc.freeze()
     with ProcessPoolExecutor(min(arguments.jobs, len(groups))) as pool:
         if arguments.story:
-            results = (run(seed, story=True) for seed in seeds)
+            results = (run(seed, story=True, kind=kind) for seed in seeds)
         else:
-            results = chain.from_iterable(pool.map(run_forked, groups))
+            results = chain.from_iterable(pool.map(partial(run_forked, kind=kind), groups))
         for seed, wrong in zip(seeds, results, strict=True):
             failed += bool(wrong)
             if wrong or seed % 100 == 99:

@@ -112,11 +112,14 @@ def test_autostart_gives_systemd_a_unit_and_takes_it_back(tmp_path) -> None:
     (tmp_path / "systemctl").chmod(0o755)
     laptop.variables["PATH"] = str(tmp_path)
     laptop.variables["https_proxy"] = "http://ann:secret@127.0.0.1:3128"
-    laptop.ok("autostart")
+    laptop.ok("autostart", "--tray")
+    (icon,) = tmp_path.rglob("autostart/dfs-drive-tray.desktop")
+    assert icon.read_text().endswith('" -m dfs.cli.main drive tray\n')
     (unit,) = tmp_path.rglob("dfs-drive.service")
     assert f'Environment="XDG_CONFIG_HOME={tmp_path}/100%% mine/config"' in unit.read_text()
     assert ("https_proxy=" in unit.read_text(), unit.stat().st_mode & 0o777) == (True, 0o600)
     laptop.ok("autostart", "--off")
+    assert not icon.exists()
     assert (unit.exists(), calls.read_text().split()) == (False, ["enable", "disable"])
 
 

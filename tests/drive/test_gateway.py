@@ -11,20 +11,23 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from dfs.client import snapshots
+from dfs.client import Client, snapshots
 from dfs.config import MasterLimits
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.gateway.web.saving import Destination
 from dfs.gateway.web.sync import batches, stamps
 from dfs.messages.common import ROOT
 from dfs.messages.feed import GetChanges
-from dfs.messages.operations import SetQuota, SetXattr
+from dfs.messages.operations import SetAttributes, SetQuota, SetXattr
 from dfs.namespace import acls
 from dfs.sync import messages
 from dfs.sync.messages import Batch, File, MakeFolder, Move, Ranges, Remove, Save, Stamp
 from dfs.upgrade.levels import SYNC
 from master import upgrade
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
+from tests.simulation.taps import Taps
+from tests.support import web_shares
+from tests.support.web_files import id_at
 from tests.support.web_login import Browser, logged_in, with_passwords
 
 NUMBERS = itertools.count(1)
@@ -236,5 +239,43 @@ def test_a_request_that_waits_ends_with_its_right(tmp_path, ended, status) -> No
                 else:
                     secret = bob.headers["authorization"].removeprefix("Bearer ")
                     await site.gateways[0].parts.tokens.documents.remove(digest_of(secret))
+
+    on_site(tmp_path, work)
+
+
+def test_waiting_devices_cost_the_leader_nothing_and_a_change_wakes_only_its_own(tmp_path) -> None:
+    async def work(site: Site) -> None:
+        ann, clock = await site.user(ANN, is_device=True), site.scene.clock
+        tops = [int(await site.folder(ANN, f"/ann/{number}")) for number in range(30)]
+        asked, woken = list[type](), list[int]()
+
+        async def wait(top: int, cursor: str) -> None:
+            answer = await post(ann, "wait", messages.Wait(top, cursor))
+            if msgspec.msgpack.decode(answer.data, type=messages.Waited).has_changes:
+                woken.append(top)
+
+        def noting(original, client, message, *more, **named):
+            asked.append(type(message))
+            return original(client, message, *more, **named)
+
+        folder = await site.folder(BOB, "/bob/shared")
+        await web_shares.share(await site.user(BOB), folder, users=["ann"])
+        await site.mount.perform(SetAttributes(int(await id_at(ann, "/ann")), ROOT, mode=0o755))
+        for top in tops:
+            answer = await post(ann, "changes", messages.GetChanges(top, stamp()))
+        cursor = msgspec.msgpack.decode(answer.data, type=messages.Changes).cursor
+        with Taps() as taps:
+            taps.around(Client, "cluster_call", noting)
+            async with trio.open_nursery() as nursery:
+                for top in tops:
+                    nursery.start_soon(wait, top, cursor)
+                await clock.sleep(5)
+                assert set(asked) == {GetChanges}
+                assert len(asked) < len(tops)
+                await site.put(ANN, "/ann/7/new")
+                await site.mount.commit()
+                await clock.sleep(1)
+                assert woken == [tops[7]]
+        assert woken == [tops[7]]
 
     on_site(tmp_path, work)

@@ -10,10 +10,11 @@ from contextlib import closing
 
 import pytest
 
-from dfs.drive import reading, state, trash
+from dfs.drive import mass_removals, reading, scanner, state, trash
 from dfs.gateway.web.sync import batches, stamps
 from tests.conftest import EVEN_BUGS
 from tests.drive import simulate
+from tests.drive.shared_run import SharedRun
 from tests.marks import always, fresh_seeds
 from tests.simulation.taps import Taps
 
@@ -25,6 +26,13 @@ KINDS = len(simulate.KINDS)
 def test_a_seed_passes(seed: int, expected_logs) -> None:
     expected_logs("")
     assert simulate.run(seed) == ""
+
+
+@pytest.mark.long_except("0")
+@pytest.mark.parametrize("seed", [*range(24), *fresh_seeds(8)])
+def test_a_seed_with_an_accepted_share_passes(seed: int, expected_logs) -> None:
+    expected_logs("")
+    assert simulate.run(seed, kind=SharedRun) == ""
 
 
 def replace_any_version(taps: Taps) -> None:
@@ -79,3 +87,17 @@ def test_seeds_find_a_mutant(name: str, expected_logs) -> None:
     with Taps() as taps:
         globals()[name](taps)
         assert any(simulate.run(seed).startswith(beginnings) for seed in tried)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    ("owner", "method", "failure"),
+    [(scanner.Scanner, "_is_share", "leaked"), (mass_removals.MassRemovals, "set_wary", "lost")],
+    ids=["D14", "D16"],
+)
+def test_seeds_with_a_share_find_a_mutant(owner, method, failure, expected_logs) -> None:
+    expected_logs(EVEN_BUGS)
+    with Taps() as taps:
+        taps.replace(owner, method, lambda *_: False)
+        assert any(simulate.run(seed, kind=SharedRun).startswith(failure) for seed in range(40))

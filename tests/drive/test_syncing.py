@@ -7,7 +7,6 @@ from functools import partial
 from random import Random
 
 import pytest
-import trio
 
 from dfs.drive import mass_removals, scanner, state, trash
 from dfs.drive.local_steps import LocalSteps
@@ -20,8 +19,8 @@ from dfs.namespace.tables import DENTRIES
 from master.state import feed
 from master.state.commands import MendRecords, RecordChange
 from tests.drive.devices import (
-    Device,
     chmod,
+    decide,
     in_turn,
     on_drives,
     plain,
@@ -489,15 +488,6 @@ async def test_held_removals_stay_held_while_the_cluster_cannot_be_listed(drives
         assert (await two.sync("incomplete")).held == [8, 0]
 
 
-async def decide(device: Device, decision) -> None:
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(lambda: device.run(once=False))
-        await device.env.clock.sleep(2)
-        decision(device.engine)
-        await device.env.clock.sleep(2)
-        nursery.cancel_scope.cancel()
-
-
 @on_drives
 async def test_mass_removals_wait_in_both_directions_while_others_go_on(drives):
     files = {f"a/{n}": b"%d" % n for n in range(30)}
@@ -509,6 +499,7 @@ async def test_mass_removals_wait_in_both_directions_while_others_go_on(drives):
     assert await drives.files() == files | {"new": b"new"}
     await decide(one, lambda engine: engine.confirm([0, 30]))
     assert await drives.tree() == {b"new": b"new"}
+    await drives.site.gateways[0].parts.confirmed_removals.remove(str(ANN.uid))  # as in two weeks
     assert (await two.sync("incomplete")).held == [30, 0]
     await decide(two, lambda engine: engine.undo())
     await in_turn(two, one)

@@ -35,6 +35,7 @@ pytestmark = [
 
 HOME = "/home/admin"
 LARGE = Random(1).randbytes(3 << 20)
+CRYPTOGRAPHY = "cryptography==42.0.5"  # Wine 8 lacks bcryptprimitives.dll, which newer ones need
 # Wine 8 has no WMI, and knows only one of the ways to ask for a socket's base handle.
 LAUNCHER = """
 import sys
@@ -62,6 +63,8 @@ def install_python(directory: Path) -> Path:
     places = "--constraint", PINS, "--target", directory / "Lib/site-packages"
     libraries = *project["dependencies"], "cffi", "colorama"  # pip reads markers as for Linux
     subprocess.run([sys.executable, *install.split(), *places, *libraries], check=True)
+    older = "--upgrade", "--no-deps", *places[2:], CRYPTOGRAPHY
+    subprocess.run([sys.executable, *install.split(), *older], check=True)
     return directory
 
 
@@ -189,3 +192,18 @@ def test_files_keep_their_names_and_stay_in_their_target(windows, cluster) -> No
         assert b"caf" in windows.run(*words, f"{top}/tree")
     for verb in ("du", "stat"):
         assert b"tree" in windows.run(verb, f"{top}/tree")
+
+
+def test_an_encrypted_folder(windows, cluster) -> None:
+    folder = windows.work / "HR"
+    windows.run("drive", "login", windows.url, "--token", windows.token)
+    windows.run("crypt", "create", "hr", "hr", "--output", "hr.pass")
+    windows.run("put", "-", "crypt://hr/Büro", data=LARGE)
+    windows.run("drive", "add", "HR", "crypt://hr")
+    (folder / "new").write_bytes(LARGE)
+    windows.run("drive", "status", "HR", "--wait")
+    assert (folder / "Büro").read_bytes() == windows.run("cat", "crypt://hr/new") == LARGE
+    assert not cluster.exists(f"{HOME}/hr/new")
+    windows.run("drive", "remove", "HR")
+    windows.run("crypt", "lock", "hr")
+    windows.run("ls", "crypt://hr", code=2)

@@ -182,7 +182,7 @@ class MountUser:
         folders = [drives.home, *(one.inode for _, _, one in found if one.mode & 0o040000)]
         directory, name = random.choice(folders), random.choice(self._edits.names)
         path, parent, old = random.choice(found) if found else (b"", 0, None)
-        own = path.rpartition(b"/")[2]
+        own, name = map(drives.stored_path, (path.rpartition(b"/")[2], name))
         if what < 0.1:
             self._edits.tell("mount mkdir", directory, name)
             await mount.perform(MakeDirectory(directory, name, 0o755, caller))
@@ -199,12 +199,12 @@ class MountUser:
             await mount.perform(RemoveDirectory(parent, own, caller))
         elif what < 0.7:
             self._edits.tell("mount removes", path)
-            data = await drives.read(old.inode)
+            data = drives.plain(await drives.read(old.inode))
             await mount.perform(Unlink(parent, own, caller, (old.inode, old.data_version)))
             self._edits.replaced(data)
         else:
             self._edits.tell("mount opens", path)
-            data = await drives.read(old.inode)
+            data = drives.plain(await drives.read(old.inode))
             await self._rewrite(await mount.open_file(old.inode, caller, write=True), data)
 
     async def _rewrite(self, file, old: bytes) -> None:
@@ -216,6 +216,7 @@ class MountUser:
         edits.written(data + old[len(data) :])
         if len(data) > len(PADDING):  # readers may see any part of a large write
             edits.whole = None
+        data = self._drives.stored(data)
         await file.write(0, data)
         await self._mount.set_attributes(SetAttributes(file.inode, ROOT, size_bytes=len(data)))
         await file.flush()
@@ -241,13 +242,14 @@ class S3User:
         random, edits = self._edits.random, self._edits
         files = [path for path, _, one in await self._drives.entries() if not one.mode & 0o040000]
         new = b"/".join(random.choices(edits.names, k=random.choice((1, 1, 2))))
-        target = "/ann/" + quote(random.choice([new, *files]))
+        target = "/ann/" + quote(self._drives.stored_path(random.choice([new, *files])))
         head, old = await self._s3.ask("GET", target), b""
         condition = {"if-none-match": "*"}
         if head.status == 200:
             old, condition = head.body, {"if-match": head.headers["ETag"]}
             if head.pieces is not None:
                 old = b"".join([bytes(piece) async for piece in head.pieces])
+            old = self._drives.plain(old)
         if old and random.random() < 0.3:
             answer = await self._s3.ask("DELETE", target, b"", condition)
             edits.tell("S3 removes", target, answer.status)
@@ -256,7 +258,7 @@ class S3User:
         before = dict(edits.wanted)
         data = edits.edited(old)
         added = [line for line in edits.wanted if line not in before]
-        answer = await self._s3.ask("PUT", target, data, condition)
+        answer = await self._s3.ask("PUT", target, self._drives.stored(data), condition)
         edits.tell("S3 puts", target, lines_of(data), answer.status)
         assert not re.search(b"NoSuchBucket|AccessDenied", answer.body), answer.body
         if answer.status != 200:

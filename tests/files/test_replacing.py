@@ -8,12 +8,14 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.files.user_files import HIDDEN
+from dfs.files.inheritance import take_after
+from dfs.files.user_files import HIDDEN, Files
 from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.web.gateway import Gateway
 from dfs.library.cluster_side import ClusterSide
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetQuota, SetXattr, Unlink
+from dfs.namespace import acls
 from dfs.namespace.records import range_of
 from dfs.namespace.tables import DENTRIES
 from dfs.runtime import Env
@@ -62,6 +64,23 @@ def test_a_colleagues_file_stays_his_by_every_way(tmp_path: Path) -> None:
             assert (new.uid, new.gid, new.mode & 0o777) == (BOB.uid, TEAM, 0o660), way
             assert await site.mount.get_xattr(new.inode, b"user.note", ROOT) == b"his", way
             assert await names_in(site, folder) == [b"a"], way
+
+    on_site(tmp_path, work)
+
+
+def test_replacing_an_unwritable_file_does_not_open_it_to_its_group(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        await team_folder(site)
+        old = int(await site.put(BOB, "/team/a", b"old", 0o600))
+        allowed = {acls.OWNER: 6, acls.USER: 4, acls.GROUP_OWNER: 0, acls.MASK: 4, acls.OTHERS: 0}
+        acl = acls.pack(tuple(acls.AclEntry(tag, bits, ANN.uid) for tag, bits in allowed.items()))
+        await site.mount.perform(SetAttributes(old, ROOT, gid=TEAM))
+        await site.mount.perform(SetXattr(old, acls.ACCESS, acl, 0, ROOT))
+        await site.put(ANN, "/team/new", b"new")
+        files = Files(site.mount.shared.env, site.mount, ANN)
+        await take_after(files, await stat(site, "/team/new"), await stat(site, "/team/a"))
+        new = await stat(site, "/team/new")
+        assert (new.uid, new.gid, acls.parse(new.acl)) == (ANN.uid, TEAM, acls.parse(acl))
 
     on_site(tmp_path, work)
 

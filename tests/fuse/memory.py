@@ -319,7 +319,7 @@ class MemoryClient:
         assert isinstance(answer, Attributes)
         return self._open(self._merged(answer), operation.caller)
 
-    async def commit(self) -> None:
+    async def commit(self, inode: int = 0) -> None:
         """The "master" knows of every change at once."""
 
     async def sync_all(self) -> None:

@@ -8,7 +8,7 @@ import os
 from dfs.errors import os_failure
 from dfs.messages import common
 from dfs.messages.classes import StorageClass
-from dfs.messages.operations import RenameFlags, SetClass
+from dfs.messages.operations import RenameFlags, SetClass, Unlink
 from dfs.namespace.storage_classes import KEY_SHIFT
 from dfs.runtime.real import RealClock
 from master.state import storage_classes
@@ -72,5 +72,22 @@ def test_a_save_that_cannot_get_the_class_changes_no_name_and_can_be_repeated():
         await operations.rename(ROOT, b"new", ROOT, b"replaced", 0, mount.ctx)
         await mount.create(b"removed", os.O_RDWR | os.O_EXCL)
         assert await class_of(mount, b"replaced") == await class_of(mount, b"removed") == SECRET
+
+    run(body, WithClasses(RealClock()))
+
+
+def test_only_the_next_file_of_a_name_gets_the_class_that_the_name_had():
+    async def body(mount):
+        async def rename_to(name):
+            await mount.create(b"new")
+            await mount.operations.rename(ROOT, b"new", ROOT, name, 0, mount.ctx)
+
+        for name, save in ((b"created", mount.create), (b"renamed", rename_to)):
+            await create_secret(mount, name)
+            await mount.operations.unlink(ROOT, name, mount.ctx)
+            for expected in (SECRET, 0):
+                await save(name)
+                assert await class_of(mount, name) == expected, name
+                await mount.client.perform(Unlink(ROOT, name, common.ROOT))  # by another mount
 
     run(body, WithClasses(RealClock()))

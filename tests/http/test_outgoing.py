@@ -12,10 +12,10 @@ import pytest
 import trio
 from aiosmtpd.controller import Controller
 
-from chunkserver.packs.http_client import HttpClient
 from dfs.gateway.accounts import mail
 from dfs.gateway.accounts.outbox import MailServer
 from dfs.http import authorities, outgoing
+from dfs.http.client import HttpClient
 from dfs.http.forward_proxy import proxy_for
 from dfs.runtime.real import RealEnv
 from tests.cli.operators.receiver import receiving

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
 from tests.kubernetes.cluster import Kubernetes
@@ -51,20 +52,25 @@ class Story:
         gateway = {"replicas": 2, "tlsSecret": "tls"}
         everything = {"web": gateway, "s3": gateway, "search": {"replicas": 1}, "oneNode": False}
         everything |= {"monitoring": {"enabled": True}, "csi": {}}
+        everything |= {"region": "us", "shards": [{"number": 1, "region": "eu"}]}
         known = [f"--api-versions={SNAPSHOTS}/v1"] * bool(self.sidecars)
         for more in (everything, {"externalMasters": ["a:1"], "cluster": "a", "keySecret": "a"}):
             self.k.helm("lint", "--quiet", CHART, self.values(**more))
             text = self.k.helm("template", "dfs", CHART, self.values(**more), *known)
             self.k.kubectl("apply", "--dry-run=server", "--validate=strict", "-f-", text=text)
 
-    def helm_install_gives_a_safe_cluster(self) -> None:
-        for number in range(7):
-            self.on[1].do(f"mkdir /srv/disk-{number}")
-            node = {"matchExpressions": [{"key": HOST, "operator": "In", "values": ["machine-1"]}]}
+    def disks(self, machine: int, names: Iterable[object]) -> None:
+        for number in names:
+            self.on[machine].do(f"mkdir /srv/disk-{number}")
+            host = {"key": HOST, "operator": "In", "values": [f"machine-{machine}"]}
+            node = {"matchExpressions": [host]}
             spec = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"]}
             spec |= {"local": {"path": f"/srv/disk-{number}"}}
             spec |= {"nodeAffinity": {"required": {"nodeSelectorTerms": [node]}}}
             self.k.apply("PersistentVolume", f"disk-{number}", spec=spec)
+
+    def helm_install_gives_a_safe_cluster(self) -> None:
+        self.disks(1, range(7))
         self.k.kubectl("cordon", "machine-2")
         self.k.helm("install", "dfs", CHART, self.values(**self.gateways), "--wait", WAIT)
         self.k.kubectl("uncordon", "machine-2")
@@ -230,6 +236,24 @@ class Story:
         self.settled()
         assert len(before - self.uids()) == 1
 
+    def a_shard_is_added_in_its_region(self) -> None:
+        self.disks(2, ("eu-master", "eu-1", "eu-2"))
+        self.k.kubectl("label", "node/machine-2", "topology.kubernetes.io/region=eu")
+        before, there = self.uids(), {"nodeSelector": {HOST: "machine-2"}}
+        shard = {"number": 1, "region": "eu", "masters": there | {"ids": [1]}}
+        shard |= {"chunkservers": there | {"replicas": 2}}
+        values = f"--set-json=shards={json.dumps([shard])}"
+        self.k.helm("upgrade", "dfs", CHART, "--reuse-values", values, "--wait", WAIT)
+        assert before <= self.uids()
+        shards = json.loads(self.dfs("shard", "list", "--json"))
+        assert [(one["shard"], one["region"]) for one in shards] == [(0, None), (1, "eu")], shards
+        self.dfs("volume", "create", "/clinic", "--region", "eu")
+        self.dfs("put", "/usr/bin/bash", "/clinic/file")
+        self.k.kubectl("delete", "pod", "dfs-shard1-master-0")
+        self.settled()
+        compare = "dfs cat /clinic/file | cmp - /usr/bin/bash"
+        self.k.kubectl("exec", "deploy/dfs-admin", "--", "sh", "-c", compare)
+
     def a_node_shuts_down(self) -> None:
         """Writes that cannot be passed on any more wait on its disk until it is back."""
         self.writer("three", 2)
@@ -259,14 +283,15 @@ STEPS = (
     Story.volumes_grow_and_are_copied_and_deleted,
     Story.a_master_gets_a_new_disk,
     Story.a_node_shuts_down,
+    Story.a_shard_is_added_in_its_region,
 )
 
 
-def main(archives: str, sidecars: str = "") -> None:
+def main(archives: str, sidecars: str = "", *only: str) -> None:
     with machines.made((1, 2), keeps="mknod") as on:
         story = Story(on, Path(archives), Path(sidecars) if sidecars else None)
         try:
-            for step in STEPS:
+            for step in (step for step in STEPS if not only or step.__name__ in only):
                 print(run("date", "+%T"), step.__name__.replace("_", " "))
                 step(story)
         except BaseException:

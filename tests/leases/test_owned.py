@@ -15,6 +15,7 @@ from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.metadata import Numbered
 from dfs.messages.operations import (
+    CreateSmallFile,
     MakeLink,
     MakeSymlink,
     RemoveDirectory,
@@ -22,6 +23,7 @@ from dfs.messages.operations import (
     SetAttributes,
     SetXattr,
     Unlink,
+    for_log,
 )
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
@@ -215,6 +217,27 @@ def test_who_says_it_has_changed_what_others_hold_is_ended(
                 assert await exists(two, b"x", directory)  # in its next session
 
     simulate(tmp_path, scenario)
+
+
+def test_the_log_of_a_refused_change_has_no_contents(tmp_path, expected_logs, caplog) -> None:
+    """No erasure reaches a log file."""
+    expected_logs("refused|files open are lost")
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client("a", sync=False) as one:
+            await make(one, b"first")  # while inode numbers are being fetched
+            await cluster.world.clock.sleep(1)
+            inode = await make(one, b"x", await mkdir(one, b"d"))
+            await one.commit()
+            wrong = SetXattr(inode, b"unknown.name", b"zqxjk", 0, ROOT)
+            with pytest.raises(Failure):
+                await one.shared.sessions.submit_done((Numbered(0, wrong),))
+
+    simulate(tmp_path, scenario)
+    assert "refused: SetXattr(" in caplog.text
+    assert "unknown.name" in caplog.text
+    small = CreateSmallFile(1, b"name", 0o644, b"zqxjk", 0, ROOT)
+    assert "zqxjk" not in caplog.text + for_log(small)
 
 
 def test_changes_go_on_over_a_failover(tmp_path: Path, expected_logs: ExpectedLogs) -> None:

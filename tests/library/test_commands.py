@@ -119,7 +119,17 @@ for line in ("status", "mount x", "local up", "trash empty -y", "ls --config cli
 """
 
 
-def test_the_small_installation_needs_nothing_of_linux(site, here, tmp_path):
+ENCRYPTED = """
+import sys
+from dfs.cli.main import run
+
+create = f"crypt create hr {sys.argv[1]}/hr --output pass"
+for line in (create, "drive --help", "put pass crypt://hr", "ls crypt://hr"):
+    assert run(line.split()) == 0, line
+"""
+
+
+def run_small(site, here, tmp_path, program):
     for package in SMALL["tool"]["setuptools"]["packages"]:
         folder = package.replace(".", "/")
         (tmp_path / folder).mkdir()
@@ -128,16 +138,25 @@ def test_the_small_installation_needs_nothing_of_linux(site, here, tmp_path):
     # Without `site`, an editable installation of the full package cannot fill the gaps.
     paths = [path for path in sys.path if path.endswith("-packages")]
     variables = site.variables | {"PYTHONPATH": os.pathsep.join([str(tmp_path), *paths])}
-    command = [sys.executable, "-S", "-c", WITHOUT_LINUX, here]
+    variables["XDG_CONFIG_HOME"] = str(tmp_path / "config")
+    command = [sys.executable, "-S", "-c", program, here]
     done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
+    return done
+
+
+def test_the_small_installation_needs_nothing_of_linux(site, here, tmp_path):
+    done = run_small(site, here, tmp_path, WITHOUT_LINUX)
     assert all("needs the full installation" in line for line in done.stderr.splitlines()[-5:])
+
+
+def test_the_small_installation_has_encrypted_folders(site, here, tmp_path):
+    assert run_small(site, here, tmp_path, ENCRYPTED).stdout.endswith("\npass\n")
 
 
 def test_the_small_installation_agrees_with_the_full_one():
     small, full = SMALL["project"], tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    assert {*small["dependencies"]} <= {
-        *full["dependencies"],
-        *full["optional-dependencies"]["dev"],
-    }
+    # The full installation runs only on Linux, so it needs no marker for that.
+    on_linux = {name.removesuffix("; sys_platform == 'linux'") for name in small["dependencies"]}
+    assert on_linux <= {*full["dependencies"], *full["optional-dependencies"]["dev"]}
     assert small["entry-points"]["fsspec.specs"] == full["entry-points"]["fsspec.specs"]

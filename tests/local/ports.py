@@ -24,11 +24,12 @@ _in_turn = itertools.cycle(random.sample(_share, len(_share)))
 
 def base_port() -> int:
     """Return a value for `--base-port` of a new cluster."""
-    return next(port for port in itertools.islice(_in_turn, len(_share)) if _is_free(port))
+    bases = itertools.islice(_in_turn, len(_share))
+    return next(base for base in bases if all(map(_is_free, range(base, base + PORTS))))
 
 
 def _is_free(port: int) -> bool:
-    """Whether no cluster runs there: the first master would have exactly that port."""
+    """Whether nothing listens there, such as a server that an interrupted run has left."""
     with socket.socket() as tried:
         tried.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:

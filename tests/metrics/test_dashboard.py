@@ -104,3 +104,23 @@ def test_prometheus_takes_all_rules_and_expressions(tmp_path: Path) -> None:
     command = ["promtool", "check", "rules", str(file), str(ROOT / "docs/alerts.yml")]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")
+@pytest.mark.parametrize("other", [{"dfs_raft_leased": 0, "up": 1}, {"up": 0}])
+def test_one_shards_leader_does_not_hide_the_lack_of_another(other: dict, tmp_path: Path) -> None:
+    series = [(name, "", 1) for name in ("dfs_raft_leased", "up")]
+    series += [(name, ',shard="1"', value) for name, value in other.items()]
+    inputs = [
+        {"series": f'{name}{{job="dfs-masters"{label}}}', "values": f"{value}x5"}
+        for name, label, value in series
+    ]
+    firing = 'count by (shard) (ALERTS{alertname="DfsNoLeader",alertstate="firing"})'
+    samples = [{"labels": '{shard="1"}', "value": 1}]
+    check = {"expr": firing, "eval_time": "3m", "exp_samples": samples}
+    test = {"interval": "1m", "input_series": inputs, "promql_expr_test": [check]}
+    file = tmp_path / "test.yml"
+    file.write_text(json.dumps({"rule_files": [str(ROOT / "docs/alerts.yml")], "tests": [test]}))
+    command = ["promtool", "test", "rules", str(file)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr

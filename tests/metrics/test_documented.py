@@ -41,7 +41,7 @@ def test_every_alert_has_a_section_that_says_what_to_do() -> None:
 def test_names_keep_to_prometheus_conventions(exposed: list[str]) -> None:
     for name in exposed:
         assert re.fullmatch(
-            r"(dfs_(raft|master|chunkserver|client|fuse|rpc|process|s3|web|mirror|audit|search)|process)_\w+",
+            r"(dfs_(raft|master|chunkserver|client|fuse|rpc|process|s3|web|mirror|audit|search|kms)|process)_\w+",
             name,
         )
         assert not re.search(r"_(ms|us|kb|mb|percent|count)(_|$)", name), "base units, please"

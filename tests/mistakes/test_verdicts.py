@@ -18,6 +18,7 @@ import trio
 from dfs.admin.health import Health, State
 from dfs.client import classes
 from dfs.config import MasterLimits
+from dfs.kms.wrapped import FORMAT, WrappedKey, key_file_text
 from dfs.messages.classes import StorageClass
 from dfs.messages.cluster import AcceptDisk, ResetTime, TransferLeadership
 from dfs.messages.common import ROOT
@@ -415,6 +416,13 @@ async def one_server_has_lost_the_key_of_a_class(site: Site) -> None:
 @row(State.ENDANGERED, "CLASS_KEY_MISSING", "cannot be read", remedy=put_keys, masters=1)
 async def all_servers_have_lost_the_key_of_a_class(site: Site) -> None:
     await lose_keys(site, 1, 2, 3)
+
+
+@row(DEGRADED, "KMS_FAILING", "kms.toml: No such file", remedy=put_keys, masters=1)
+async def a_server_has_a_wrapped_key_and_knows_no_service(site: Site) -> None:
+    await put_keys(site)
+    wrapped = key_file_text(WrappedKey(FORMAT, "packs", "vault:v1:AAAA", "00"))
+    site.world.env("chunkserver-2").disk.write_file(f"{KEYS_DIR}/vault.key", wrapped.encode())
 
 
 @row(DEGRADED, "BUCKET_FAILING", "far.toml", masters=1)

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 from tests.packaging.machines import Machine
-from tests.packaging.page import blocks
+from tests.packaging.page import PAGE, blocks
 
 SAFE = "until dfs status --check >/dev/null; do sleep 0.5; done"
 
 
-def install(on: dict[int, Machine]) -> None:
+def install(on: dict[int, Machine], page: Path = PAGE) -> None:
     """All of the page, on the machines 1, 2 and 3."""
-    for block in blocks():
+    for block in blocks(page):
         print(f"on {block.machines}: {block.text.splitlines()[0]}")
         for number in block.machines:
             on[number].type(block.text)

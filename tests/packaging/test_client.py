@@ -68,6 +68,9 @@ def test_it_syncs_once_and_watches(program: Path, local: Local, tmp_path: Path) 
     (laptop.folder / ".dfsignore").write_text("*.o\n")
     laptop.ok("run", "--once")
     assert laptop.files() == files_below(work) == files
+    assert "uploaded" in laptop.ok("activity", laptop.folder / "large")
+    assert "needs a desktop session" in laptop.attempt("tray").stderr
+    laptop.variables["DBUS_SESSION_BUS_ADDRESS"] = f"unix:path={tmp_path}/no-bus"
 
     with laptop.running():  # nothing asks it to look: only events can tell it of the changes
         until(lambda: "not running" not in laptop.ok("status"))
@@ -79,3 +82,21 @@ def test_it_syncs_once_and_watches(program: Path, local: Local, tmp_path: Path) 
         (work / "later").write_bytes(b"later")
         until((laptop.folder / "later").exists, 20)
     assert files_below(work) == files | {b"later": b"later"}
+
+
+def test_it_has_encrypted_folders(program: Path, local: Local, tmp_path: Path) -> None:
+    printed = local.ok("up", "--masters", 1, "--chunkservers", 1, "--web")
+    told = dict(re.findall(r"(DFS_\w+)=(\S+)", printed))
+    laptop = SmallLaptop(tmp_path, (told["DFS_WEB_URL"], told["DFS_WEB_TOKEN"]), program)
+    laptop.ok("login", laptop.url, "--token", laptop.token)
+    (tmp_path / "a").write_text("text")
+    read = "import fsspec; assert fsspec.open('crypt://hr/a').open().read() == b'text'"
+    for command in (
+        (program, "crypt", "create", "hr", "hr", "--output", "hr.pass"),
+        (program, "put", "a", "crypt://hr/"),
+        (program.with_name("python"), "-c", read),
+    ):
+        subprocess.run(command, cwd=tmp_path, env=laptop.variables, check=True)
+    laptop.ok("add", laptop.folder, "crypt://hr")
+    laptop.ok("run", "--once")
+    assert laptop.files() == {b"a": b"text"}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -58,3 +59,19 @@ def test_the_source_distribution_has_documentation_and_packaging(
         names = {name.partition("/")[2] for name in archive.getnames()}
     assert names >= PAGES
     assert {"fuse/_calls.c", "packaging/build", "packaging/debian/control"} <= names
+    assert "packaging/editor/package-lock.json" in names
+
+
+@pytest.mark.long
+def test_a_wheel_is_built_without_codemirror_if_npm_cannot_fetch_it(
+    source: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    copy = shutil.copytree(source, tmp_path / "source")
+    shutil.rmtree(copy / "build", ignore_errors=True)
+    bundle = "dfs/gateway/web/static/codemirror.js"
+    (copy / bundle).write_text("// of other versions")
+    monkeypatch.setenv("npm_config_offline", "true")
+    monkeypatch.setenv("npm_config_cache", str(tmp_path / "empty"))
+    with zipfile.ZipFile(built(copy, tmp_path / "wheels", *WHEEL)) as wheel:
+        assert bundle not in wheel.namelist()
+        assert "dfs/gateway/web/static/plain-field.js" in wheel.namelist()

@@ -11,7 +11,7 @@ import pytest
 
 from dfs.cli.main import cli
 from dfs.config import Chunkserver, Client, Master, load
-from tests.packaging.page import LARGE_MACHINES, blocks
+from tests.packaging.page import LARGE_MACHINES, SHARDS, blocks
 
 UNITS = Path(__file__).parents[2] / "packaging" / "systemd"
 RUNNING = [unit for unit in sorted(UNITS.glob("*.service")) if "ExecStart=" in unit.read_text()]
@@ -81,7 +81,7 @@ def test_a_service_survives_sighup_from_its_first_moment(unit: Path) -> None:
 def test_units_read_the_files_of_the_page(unit: Path) -> None:
     start = next(line for line in unit.read_text().splitlines() if line.startswith("ExecStart="))
     named = {Path(word).name for word in start.split() if word.endswith(".toml")}
-    assert named <= {*FILES, "chunkserver-%i.toml"}
+    assert named <= {*FILES, "chunkserver-%i.toml", "master-%i.toml"}
 
 
 def test_the_servers_of_a_large_machine_differ_in_all_but_the_machine(tmp_path: Path) -> None:
@@ -94,6 +94,20 @@ def test_the_servers_of_a_large_machine_differ_in_all_but_the_machine(tmp_path: 
     assert one["machine"]
 
 
-def test_both_units_of_a_chunkserver_confine_it_alike() -> None:
-    single, template = ((UNITS / f"dfs-chunkserver{at}.service").read_text() for at in ("", "@"))
-    assert single[single.index("UMask") :] == template[template.index("UMask") :]
+def test_the_servers_of_a_further_shard_have_the_files_of_their_units(tmp_path: Path) -> None:
+    lines = blocks(SHARDS)[0].text.replace("/etc/dfs", str(tmp_path)).splitlines()
+    text = "\n".join(line for line in lines if not line.startswith(("install", "systemctl")))
+    subprocess.run(["bash", "-e"], input=f"id=2\n{text}", text=True, check=True)
+    master = load(Master, f"{tmp_path}/master-1.toml")
+    server = load(Chunkserver, f"{tmp_path}/chunkserver-3.toml")
+    assert (master.shard, master.region) == (server.shard, server.region) == (1, "eu")
+    assert (master.data_dir, server.masters) == (
+        "/var/lib/dfs/master-1",
+        (*master.masters.values(),),
+    )
+
+
+@pytest.mark.parametrize("name", ["chunkserver", "master", "mirror"])
+def test_a_unit_and_its_template_confine_alike(name: str) -> None:
+    single, template = ((UNITS / f"dfs-{name}{at}.service").read_text() for at in ("", "@"))
+    assert single.partition("CapabilityB")[2] == template.partition("CapabilityB")[2] != ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -45,7 +46,7 @@ test -f /usr/share/bash-completion/completions/dfs
 /usr/lib/dfs/bin/python3 -c 'import fuse._calls, fuse._runs, master.server, chunkserver.server'
 /usr/lib/dfs/bin/python3 -c 'import dfs.gateway.s3.process, dfs.gateway.web.process'
 /usr/lib/dfs/bin/python3 -c 'import PIL.Image, PIL._webp'
-units="master chunkserver chunkserver@1 s3 web notify linger mount@mnt-dfs"
+units="master master@1 chunkserver chunkserver@1 mirror@1 s3 web notify linger mount@mnt-dfs"
 ! command -v systemd-analyze || systemd-analyze verify --man=no $(printf 'dfs-%s.service ' $units)
 echo mine >/etc/dfs/key
 echo data >/var/lib/dfs/data
@@ -86,6 +87,17 @@ needs_systemd = pytest.mark.skipif(not machines.can_boot(), reason="needs system
 @needs_systemd
 def test_the_installation_page_leads_to_a_cluster_whose_units_work(package: Path) -> None:
     machines.play("tests.packaging.services", package)
+
+
+@needs_systemd
+def test_a_second_shard_shares_the_machines(package: Path) -> None:
+    machines.play("tests.packaging.shards", package)
+
+
+@needs_systemd
+@pytest.mark.skipif(not shutil.which("vault"), reason="vault is not installed")
+def test_the_units_reach_a_key_management_service(package: Path) -> None:
+    machines.play("tests.packaging.key_management", package)
 
 
 @needs_systemd

@@ -81,7 +81,7 @@ def test_every_message_survives_the_wire(cls: type[Message]) -> None:
     @given(messages(cls))
     def check(value: Message) -> None:
         encoded = codec.encode(value)
-        assert msgpack.unpackb(encoded)[0] == wire_id_of(cls)
+        assert msgpack.unpackb(encoded, strict_map_key=False)[0] == wire_id_of(cls)
         decoded = codec.decode(encoded)
         assert decoded == codec.decode_as(cls, encoded) == value
         assert type(decoded) is cls

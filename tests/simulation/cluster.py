@@ -69,6 +69,8 @@ class Knobs:
     mark_gap_s: float = MasterLimits().mark_gap_s
     machines: int = 0  # among which the chunkservers are dealt out; 0: they name none
     disk_cache_bytes: int = 0  # of each client; 0: none
+    report_page: int = ChunkserverLimits().report_page
+    report_pages_per_s: float = MasterLimits().report_pages_per_s
 
     def machine_of(self, server: int) -> str:
         return f"machine-{server % self.machines}" if self.machines else ""
@@ -98,7 +100,8 @@ SYNC_CHUNKS = Knobs(small_files=False, sync=True)
 class SimCluster:
     """Masters `master-N` and chunkservers `chunkserver-N`, N from 1 on.
 
-    With a `prefix`, which all names have, it is a cluster with another key.
+    With a `prefix`, which all names have, it is a cluster with another key, unless it is a further
+    `shard`.
     """
 
     def __init__(
@@ -110,8 +113,12 @@ class SimCluster:
         chunkservers: int = 3,
         knobs: Knobs | None = None,
         prefix: str = "",
+        shard: int = 0,
+        region: str = "",
     ) -> None:
-        self.world, self._prefix, self._key = world, prefix, prefix.encode() + KEY
+        self.world, self._key = world, prefix.encode() + KEY
+        self._prefix = prefix + f"s{shard}-" * bool(shard)
+        self.shard, self.region = shard, region
         self.knobs = knobs or Knobs()
         self.masters = {n: f"{self._prefix}master-{n}:{PORT}" for n in range(1, masters + 1)}
         self.chunkservers = {
@@ -232,7 +239,11 @@ class SimCluster:
             submit_bytes=min(256 << 10, knobs.batch_bytes // 16),
         )
         config = ClientConfig(
-            "sim", str(self._key_file), tuple(self.masters.values()), limits=limits
+            "sim",
+            str(self._key_file),
+            tuple(self.masters.values()),
+            limits=limits,
+            shard=self.shard,
         )
         if knobs.disk_cache_bytes:
             return replace(
@@ -252,6 +263,8 @@ class SimCluster:
             key_file=str(self._key_file),
             masters={str(id): address for id, address in self.masters.items()},
             raft=self.knobs.raft,
+            shard=self.shard,
+            region=self.region,
             limits=MasterLimits(
                 session_ttl_s=self.knobs.session_ttl_s,
                 reap_batch=self.knobs.reap_batch,
@@ -267,6 +280,7 @@ class SimCluster:
                 pack_search_s=self.knobs.pack_search_s,
                 quiet_s=self.knobs.quiet_s,
                 mark_gap_s=self.knobs.mark_gap_s,
+                report_pages_per_s=self.knobs.report_pages_per_s,
             ),
         )
 
@@ -279,10 +293,14 @@ class SimCluster:
             key_file=str(self._key_file),
             masters=self._configured[n],
             limits=ChunkserverLimits(
-                unknown_grace_s=self.knobs.unknown_grace_s, busy_hour_s=self.knobs.busy_hour_s
+                unknown_grace_s=self.knobs.unknown_grace_s,
+                busy_hour_s=self.knobs.busy_hour_s,
+                report_page=self.knobs.report_page,
             ),
             tier=self.tiers.get(n, ""),
             machine=self.knobs.machine_of(n),
+            shard=self.shard,
+            region=self.region,
             keys_dir=KEYS_DIR,
             buckets_dir=BUCKETS_DIR,
             accept_empty_disks=self.knobs.accept_empty_disks,

@@ -56,3 +56,4 @@ class Plan:
     packing: Packing | None = None
     mirror: bool = False  # whether a second site follows the cluster
     credential: str = ""  # clients work in a volume: as "root", as one "user", or "squashed"
+    shards: int = 1  # the cluster is shard 0 of so many

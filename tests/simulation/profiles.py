@@ -44,6 +44,8 @@ class Profile:
     shares_machines: bool = False  # whether there are two chunkservers on each
     caches_in: tuple[str, ...] = ()  # seeds run these profiles in turn, with disk caches
     limited_in: tuple[tuple[str, str], ...] = ()  # the same, each with that `Plan.credential`
+    sharded_in: tuple[str, ...] = ()  # the same, through routers, with further shards
+    reporting_in: tuple[str, ...] = ()  # the same, with full reports that take many seconds
 
 
 PROFILES = {
@@ -148,6 +150,20 @@ PROFILES = {
                 "trees",
                 "folders",
             ),
+        ),
+        Profile(
+            "shards",
+            "other profiles in turn in shard 0; moves, volumes and snapshots across further shards",
+            (),
+            seconds=40.0,
+            sharded_in=("namespace", "locks", "sessions"),
+        ),
+        Profile(
+            "slow-reports",
+            "other profiles in turn, while the chunkservers' full reports take many seconds",
+            (),
+            seconds=40.0,
+            reporting_in=("blocks", "packs", "logs", "machines", "overlays", "blackout", "losses"),
         ),
         Profile(
             "feed",
@@ -273,6 +289,15 @@ def draw(
             strikes=tuple(sorted(strikes, key=lambda strike: strike.at_s)),
             credential=credential,
         )
+    if profile.sharded_in:
+        other = profile.sharded_in[seed % len(profile.sharded_in)]
+        plan = draw(other, seed, seconds=seconds, faults=faults, packs=False)
+        return replace(plan, profile=profile.name, shards=chance.choice((3, 3, 4)))
+    if profile.reporting_in:
+        other = profile.reporting_in[seed % len(profile.reporting_in)]
+        plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)
+        knobs = replace(plan.knobs, report_page=chance.choice((1, 3)), report_pages_per_s=3.0)
+        return replace(plan, profile=profile.name, knobs=knobs)
     if profile.caches_in:
         other = profile.caches_in[seed % len(profile.caches_in)]
         plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)

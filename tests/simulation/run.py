@@ -3,8 +3,8 @@
 The phases are: the cluster starts; the workloads prepare; clients work while faults occur; all
 faults are ended; all chunks must get all their replicas back within a limit of virtual time
 (liveness); the workloads, the monitors and `checks` do their checks. In a plan with packing the
-`archivist` works beside the clients, and has the last word. A plan may have a `second_site`.
-Nothing here depends on the wall clock.
+`archivist` works beside the clients, and has the last word. A plan may have a `second_site`,
+or `further_shards`. Nothing here depends on the wall clock.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from pathlib import Path
 import trio
 
 from dfs.client import Client, open_client
+from dfs.client.shards.router import open_router
 from dfs.messages.common import Credentials
 from dfs.runtime import Env
 from tests.simulation import checks
@@ -29,6 +30,7 @@ from tests.simulation.arena import Arena, Skipped
 from tests.simulation.cluster import SimCluster
 from tests.simulation.commits import Commits
 from tests.simulation.faults import KINDS
+from tests.simulation.further_shards import FurtherShards, is_further
 from tests.simulation.history import History
 from tests.simulation.monitors import MONITORS, Monitor
 from tests.simulation.mutants import Mutant
@@ -91,14 +93,17 @@ def run(plan: Plan, directory: Path, *, mutant: Mutant | None = None) -> Outcome
     """Carry out a plan. Errors of the system are returned, not raised."""
     outcome = Outcome(plan)
     world = World(plan.seed)
-    with Taps() as planted, Taps(is_at_mirror if plan.mirror else None) as taps:
+    is_exempt = is_at_mirror if plan.mirror else is_further if plan.shards > 1 else None
+    with Taps() as planted, Taps(is_exempt) as taps:
         if mutant is not None:
             mutant.plant(planted)
         try:
             with bounded(CPU_MAX_S):
                 begin = partial(_main, world, directory, outcome, planted, taps)
                 world.run(begin, limit_s=LIMIT_S)
-        except (Exception, BaseExceptionGroup, Endless) as error:  # noqa: BLE001  it is the result
+        except (Exception, BaseExceptionGroup, Endless) as error:
+            if isinstance(error, BaseExceptionGroup) and error.subgroup(KeyboardInterrupt):
+                raise KeyboardInterrupt from error
             outcome.failure = innermost(error)
     outcome.virtual_s = world.timeline.now_s
     outcome.trace_hash = world.trace_hash()
@@ -135,6 +140,7 @@ class _Run:
         self._done = {name: trio.Event() for name in self._arena.clients}
         self._archivist = Archivist(self._stage, plan.packing) if plan.packing else None
         self._mirror = SecondSite(self._stage, directory, planted) if plan.mirror else None
+        self._shards = FurtherShards(self._stage, directory) if plan.shards > 1 else None
         self._taps = taps
         self._stage.jobs.attach(taps)
         self._arena.attach(taps)
@@ -161,6 +167,8 @@ class _Run:
                     await workload.prepare(client)
             if self._mirror:
                 await self._within(START_S, "the mirror starts", self._mirror.prepare)
+            if self._shards:
+                await self._within(START_S, "the shards start", self._shards.prepare)
             await self._storm()
             await self._within(START_S, "a leader is there again", cluster.until_leader)
             await self._within(START_S, "all chunkservers are there again", registered)
@@ -202,10 +210,9 @@ class _Run:
         if self._stage.plan.credential:
             config = limited_config(self._stage.cluster, TENANT)
         hard = not knobs.sync and "objects" not in self._stage.plan.workloads  # gateways give up
+        opening = open_router if self._shards else open_client
         async with (
-            open_client(
-                env, config, name, sync=knobs.sync, hard=hard, kernel_caches=hard
-            ) as client,
+            opening(env, config, name, sync=knobs.sync, hard=hard, kernel_caches=hard) as client,
             trio.open_nursery() as nursery,
         ):
             for workload in self._workloads:
@@ -232,6 +239,8 @@ class _Run:
                 nursery.start_soon(self._strike, strike)
             if self._mirror:
                 nursery.start_soon(self._mirror.strike)
+            if self._shards:
+                nursery.start_soon(self._shards.strike)
             remains_s = self._stage.until_s - self._stage.now_s()
             await self._stage.world.clock.sleep(max(0.0, remains_s))
 
@@ -256,6 +265,8 @@ class _Run:
                 await workload.check(client)
         if self._mirror:
             await self._mirror.check(observer)
+        if self._shards:
+            await self._within(LIMIT_S / 3, "the shards are checked", self._shards.check)
         await checks.check(self._stage, observer)
         if self._archivist:
             await self._archivist.check(observer)

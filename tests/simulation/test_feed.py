@@ -8,6 +8,7 @@ from __future__ import annotations
 import random
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -18,7 +19,7 @@ from dfs.config import MasterLimits
 from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
-from dfs.messages.feed import WAIT_S, TurnFeedOff
+from dfs.messages.feed import WAIT_S, GetChanges, TurnFeedOff
 from dfs.messages.operations import Create, MakeLink, RemoveDirectory, Rename
 from master.history import feed as service
 from master.state import feed
@@ -187,6 +188,23 @@ def test_a_reader_that_waits_is_answered_when_a_change_is_committed(tmp_path: Pa
             assert WAIT_S + 0.3 <= clock.monotonic() - began_s < WAIT_S + 0.35
 
     with_client(tmp_path, work, knobs=SYNC)
+
+
+def test_a_deposed_leader_does_not_answer_a_waiting_reader(tmp_path, expected_logs) -> None:
+    expected_logs("")
+
+    async def work(cluster: SimCluster, one: Client) -> None:
+        answer = cluster.leadership().feed.handlers()[GetChanges]
+        cursor = await one.cluster_call(GetChanges())
+        waiting = GetChanges(feed=cursor.feed, number=cursor.number, waits=True)
+        cluster.world.isolate(cluster.leader())
+        await cluster.world.clock.sleep(10)
+        cluster.world.heal()
+        with pytest.raises(Failure) as caught:
+            await answer(SimpleNamespace(message=waiting))
+        assert caught.value.code is Code.NOT_LEADER
+
+    with_client(tmp_path, work, masters=3)
 
 
 def test_sizes_are_told_for_every_name_of_a_file(tmp_path: Path) -> None:

@@ -45,7 +45,7 @@ def test_a_fresh_seed_holds(profile: str, seed: int, expected_logs: ExpectedLogs
     _hold(Job(profile, seed, SECONDS))
 
 
-@pytest.mark.parametrize("profile", always(sorted(PROFILES), "packs"))
+@pytest.mark.parametrize("profile", always(sorted(PROFILES.keys() - {"shards"}), "packs"))
 def test_a_seed_holds_with_a_second_site(profile: str, expected_logs: ExpectedLogs) -> None:
     expected_logs("")
     result = run_here(Job(profile, 1, SECONDS, mirror=True))

@@ -15,7 +15,15 @@ from dfs.client.tree import Tree
 from dfs.config import ChunkserverLimits
 from dfs.errors import Failure
 from dfs.messages.common import ROOT, Attributes
-from dfs.messages.operations import Create, MakeDirectory, RemoveDirectory, SetAttributes, Unlink
+from dfs.messages.operations import (
+    Create,
+    MakeDirectory,
+    MakeLink,
+    RemoveDirectory,
+    SetAttributes,
+    Unlink,
+)
+from dfs.messages.trash import PurgeLost
 from master.check.repair import FindingRepair
 from master.history.restores import Restores
 from master.leases.holders import LeaseHolders
@@ -447,3 +455,26 @@ def test_the_leader_changes_no_rows_that_a_client_may_cache(
                 await clock.sleep(0.01)
 
     simulate(tmp_path, scenario, knobs=SLOW)
+
+
+def test_purging_one_name_leaves_the_earlier_contents_of_a_file_with_another(tmp_path):
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            await until_kept(cluster, client)
+            root, can = client.root_inode, TrashCan(client, ROOT)
+            await write_file(client, b"stays", b"earlier", sync=True)
+            inode = (await client.lookup(root, b"stays")).inode
+            await client.perform(MakeLink(inode, root, b"goes", ROOT))
+            await cluster.world.clock.sleep(AGE_S)
+            await client.perform(SetAttributes(inode, ROOT, size_bytes=0))
+            await client.perform(Unlink(root, b"goes", ROOT))
+            await client.commit()
+            [earlier] = await can.versions(b"/stays")
+            [name] = (one for one in await can.versions(b"/goes") if one.lost.name)
+
+            await client.cluster_call(PurgeLost(root, ((b"goes", name.lost.id),), ROOT))
+
+            assert await can.versions(b"/goes") == []
+            assert await can.versions(b"/stays") == [earlier]
+
+    simulate(tmp_path, scenario)

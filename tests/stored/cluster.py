@@ -134,7 +134,7 @@ def web_api(root: Path, printed: str) -> Callable[..., Any]:
     def call(method: str, route: str, **body: Any) -> Any:
         answer = urllib3.request(method, f"{url}/api/v1{route}", headers=headers, **body)
         assert answer.status < 300, answer.data
-        return answer.json()
+        return answer.json() if answer.data else None
 
     return call
 

@@ -52,6 +52,7 @@ KNOWN = (
     "3c32ec70",
     "2d3aa8b7",
     "3009a548",
+    "e21d43be",
 )
 
 
@@ -172,7 +173,7 @@ def test_snapshots_feed_and_token_of_the_release_before_sync_clients_go_on(
     local.until(lambda: told(local, "status", "--json")["leader"]["level"] >= SYNC)
 
     old = told(local, "snapshot", "list", "--json")
-    assert old == [one | {"cursor": None} for one in then["snapshots"]]
+    assert old == [one | {"cursor": None, "erased_ns": None} for one in then["snapshots"]]
     assert told(local, "snapshot", "diff", *SNAPSHOTS, "--json") == then["diff"]
     for _ in range(2):  # the first one has the index of names made
         changes = told(local, "changes", "/", "--since", then["cursor"])
@@ -212,5 +213,10 @@ def test_links_and_comments_of_the_release_before_identities_follow_their_file(l
     id = call("PUT", f"/content/{HOME}/final", body=b"third")["file_id"]
     assert [one["file"]["file_id"] for one in call("GET", "/shares")["given"]] == [id]
     assert len(call("GET", f"/files/{id}/comments")["comments"]) == 1
+    named = "user", "set", call("GET", "/me")["name"], "--full-name=李明"
+    local.until(lambda: local.dfs("--config", local.root / "client.toml", *named).returncode == 0)
+    assert call("GET", "/me")["full_name"] == "李明"
+    call("PUT", f"/files/{id}/favourite")
+    assert call("GET", f"/marks?ids={id}")["marks"][id] == {"is_favourite": True, "comments": 1}
     for words in (["audit", "verify"], ["fsck"]):
         assert local.dfs("--config", local.root / "client.toml", *words).returncode == 0

@@ -40,6 +40,7 @@ class RawSession:
         self.sequences = count(1)
         self.reports = count(1)
         self.now_ns = 0
+        self.opens: tuple[int, ...] = ()  # in its heartbeats
         self.answers: dict[type, object] = {
             Recall: Recalled(),
             RecallLocks: LocksReturned(2**62, ()),
@@ -80,17 +81,19 @@ class RawSession:
         return (await self.connection.call(message, payload, timeout_s=5)).message
 
     async def report(
-        self, owned: Sequence[int] = (), cached: Sequence[int] = (), opens=(), locks=()
+        self, owned: Sequence[int] = (), cached: Sequence[int] = (), opens=(), locks=(), **fields
     ) -> None:
         held = struct.pack(f">{len(owned) + len(cached)}Q", *owned, *cached)
-        message = RegisterOpens(self.number, opens, next(self.reports), len(owned), locks, OURS)
+        message = RegisterOpens(
+            self.number, opens, next(self.reports), len(owned), locks, OURS, **fields
+        )
         self.now_ns = (await self.ask(message, held)).now_ns
 
     async def keep_alive(self) -> None:
         while True:
             await self._env.clock.sleep(1)
             with suppress(Failure):
-                await self.ask_once(RegisterOpens(self.number, (), release=OURS))
+                await self.ask_once(RegisterOpens(self.number, self.opens, release=OURS))
 
     async def rows(self, *wanted: Wanted) -> dict[int, InodeRows]:
         """Return the first rows of each inode that the answer shows."""

@@ -7,6 +7,11 @@ from typing import Any
 from dfs.http.connection import Request
 from tests.gateway.web.site import Body, User
 
+LOCK = (
+    b'<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope>'
+    b"<locktype><write/></locktype></lockinfo>"
+)
+
 
 async def share(user: User, id: str, **terms: Any) -> Any:
     return (await user.good("POST", f"files/{id}/share", terms))["shares"][0]

@@ -136,19 +136,24 @@ def play(directory: Path, scenario, masters: int = 1, knobs: Knobs | None = None
     simulate(directory, main, masters=masters, knobs=knobs)
 
 
-def case(*edits: Edit, logs: str = "", constants: tuple[Any, ...] = (), **options: Any):
+def with_mutants(edits: tuple[Edit, ...]):
+    mutants = [
+        pytest.param(edit, id=f"mutant-{number}-{edit[0].__name__}", marks=pytest.mark.long)
+        for number, edit in enumerate(edits)
+    ]
+    return pytest.mark.parametrize("edit", [pytest.param(None, id="holds"), *mutants])
+
+
+def case(
+    *edits: Edit, logs: str = "", constants: tuple[Any, ...] = (), play: Any = play, **options: Any
+):
     """Make a scenario a test, and a long one for each edit of the source that must make it fail.
 
-    `constants` are module, name and value of limits that are lowered for it.
+    `constants` are module, name and value of limits that are lowered for it. `play` runs it.
     """
 
     def decorate(scenario: Callable[[Rig], Awaitable[None]]):
-        mutants = [
-            pytest.param(edit, id=f"mutant-{number}-{edit[0].__name__}", marks=pytest.mark.long)
-            for number, edit in enumerate(edits)
-        ]
-
-        @pytest.mark.parametrize("edit", [pytest.param(None, id="holds"), *mutants])
+        @with_mutants(edits)
         def test(edit: Edit | None, tmp_path, expected_logs, monkeypatch) -> None:
             for constant in constants:
                 monkeypatch.setattr(*constant)

@@ -193,6 +193,16 @@ async def test_neither_a_flood_nor_a_hidden_name_displaces_what_the_trash_has(ri
     assert trash.leads_to(rig.tables, folder)
 
 
+@case((losses._lost_ns, "if lost_ns and transaction.is_limited", "if False"))
+async def test_a_removal_that_is_dated_in_the_future_counts_from_now(rig: Rig):
+    raw = await rig.raw()
+    await put(rig.client, rig.ours, b"file")
+    removal = ops.Unlink(rig.ours, b"file", ROOT, keep=ops.Keep.ALONE, called_ns=2**61)
+    await raw.submit(removal)
+    [(_, lost)] = trash.of_name(rig.tables, rig.ours, b"file")
+    assert abs(lost.lost_ns - rig.client.now_ns()) < 60 * 10**9
+
+
 async def save(rig: Rig, name: bytes) -> None:
     """Replace a file of our volume, so that it becomes a version."""
     await put(rig.client, rig.ours, b"new")
@@ -235,7 +245,7 @@ async def test_renames_do_not_thin_out_the_versions_of_other_files(rig: Rig):
     assert trash.of_name(rig.tables, rig.ours, b"a")
 
 
-@case((restored_versions.leave, "clone.data_version = 0", "pass"))
+@case((restored_versions.clone_for_trash, "clone.data_version = 0", "pass"))
 async def test_a_truncation_after_a_restore_leaves_the_version_alone(rig: Rig):
     raw = await rig.raw(rig.theirs)
     await rig.clock.sleep(5)  # younger contents are not kept

@@ -136,6 +136,23 @@ def test_a_mount_from_fstab_begins_without_a_master_and_shows_the_volumes_snapsh
         (mount / "new").touch()
 
 
+def test_a_mount_shows_its_credentials_rights_and_is_not_taken_for_another(site: Site):
+    site.start(masters=1)
+    reader, writer = site.credential("reader", "--read-only"), site.credential("writer")
+    mount = site.mount(reader)
+    assert not os.access(mount, os.W_OK)
+    assert site.local.dfs("mount", mount, "--config", reader).returncode == 0
+    done = site.local.dfs("mount", mount, "--config", writer)
+    assert done.returncode == 1
+    assert "with another credential, reader" in done.stderr
+    done = site.local.dfs("ls", mount, "--config", site.local.root / "client.toml")
+    assert "another cluster or volume" in done.stderr
+
+    site.admin("rm", "-r", "/acme")
+    with pytest.raises(AssertionError, match="opens a volume that was removed"):
+        site.mount(writer)
+
+
 @pytest.mark.skipif("DFS_PJDFSTEST" not in os.environ, reason="needs pjdfstest")
 def test_pjdfstest_passes(site: Site):
     site.start(masters=1)

@@ -20,8 +20,10 @@ from master.access.holdings import HoldingRules
 from master.history import trash_limits
 from master.history.snapshots import taking
 from master.state import (
+    queries,
     trash,
 )
+from master.state.commands import ChangeReplicas, ReplicaChange
 from tests.simulation.cluster import Knobs
 from tests.support.raw_session import RawSession
 from tests.support.sim_snapshots import take
@@ -85,6 +87,7 @@ async def test_a_session_that_never_confirms_its_open_files_is_ended(rig: Rig):
     await raw.open()
     await rig.cluster.stop("master-1")
     rig.cluster.world.restart("master-1")
+    await rig.clock.sleep(0.01)  # until it listens
     await raw.dial()
     for _ in range(15):
         last = await outcome(raw.report())
@@ -194,3 +197,20 @@ async def test_restores_do_not_fill_the_last_space_of_the_masters(rig: Rig):
     client = await rig.honest(rig.theirs)
     await discard(rig.client, rig.theirs, b"secret")
     assert await outcome(Restore(client, ROOT).path(b"/secret")) == "EDQUOT"
+
+
+@case((stalls.Stalls.look, "is_excused(session)", "False"), constants=SOON, logs=ENDED + "|chunk")
+async def test_an_unwritable_chunk_excuses_only_the_session_that_writes_it(rig: Rig):
+    idle, writer = await rig.raw(), await rig.raw(rig.theirs)
+    [chunk] = queries.chunk_map(rig.tables, rig.secret, 0, 1).chunks
+    change = ReplicaChange(chunk.handle, chunk.version, (1,), False)
+    await rig.cluster.stop("chunkserver-1")
+    await rig.leases.propose(ChangeReplicas((change,)))
+    writer.opens = (rig.secret,)
+    with rig.clock.move_on_after(25):
+        async with trio.open_nursery() as nursery:
+            for raw, inode in ((idle, rig.ours), (writer, rig.secret)):
+                assert await raw.own(inode)
+                del raw.answers[Recall]
+                nursery.start_soon(rig.client.attributes, inode)
+    assert [await outcome(raw.report()) for raw in (idle, writer)] == ["NO_SESSION", "ok"]

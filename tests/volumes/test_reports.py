@@ -1,19 +1,26 @@
 """What administrators learn about volumes: usage, the audit trail, and fsck."""
 
-from dfs.admin import usage
+from dfs.admin import top, usage
+from dfs.chunk.checksums import piece_checksums
 from dfs.client.restore import Restore
 from dfs.layout import BLOCK_BYTES, ROOT_INODE
 from dfs.messages import operations as ops
 from dfs.messages.audit import AuditSettings
+from dfs.messages.chunks import WriteChunk
 from dfs.messages.common import ROOT
 from dfs.messages.usage import SpaceSample
 from dfs.messages.volumes import SetVolume, VolumeStep
+from dfs.namespace.records import key
 from master.check.findings import Found
 from master.check.state import check_state
 from master.state import (
     audit,
+    credentials,
+    reservations,
     space_samples,
+    volumes,
 )
+from master.tables import SETTINGS
 from tests.master.state.machine_driver import Driver
 from tests.support.sim_snapshots import take
 from tests.support.sim_trash import ALICE
@@ -97,3 +104,48 @@ def test_fsck_reports_a_link_across_the_border():
     state.batch(SetVolume(volume, VolumeStep.BEGIN), SetVolume(volume, VolumeStep.FINISH))
     found = [(one.kind, one.name) for one in check_state(state.tables) if isinstance(one, Found)]
     assert found == [("volume-border", (ROOT_INODE, b"outside"))]
+
+
+@case()
+async def test_a_deep_fsck_reports_replicas_that_a_client_has_made_differ(rig: Rig):
+    client = await rig.honest(rig.theirs)
+    [chunk] = (await client.chunk_map(rig.secret, 0, 1)).chunks
+    sums = piece_checksums(b"junk", 0)
+    write = WriteChunk(
+        chunk.handle, chunk.version, chunk.generation, 0, sums, (), session=7, token=chunk.token
+    )
+    await client.shared.pool.call(chunk.replicas[1].address, write, [b"junk"], timeout_s=5)
+    found = (await rig.cluster.fsck(rig.client, deep=True)).findings
+    assert [(one.kind, one.path) for one in found] == [("differing-replica", b"/theirs/secret")]
+
+
+@case(logs="fsck|check")
+async def test_fsck_finds_and_drops_bad_records_of_credentials_and_volumes(rig: Rig):
+    client = await rig.honest()
+    await put(client, rig.ours, b"file", BLOCKS)
+    own_session = rig.tables.get(SETTINGS, credentials.BY_SESSION + key(client.session))
+    own_record = rig.tables.get(SETTINGS, credentials.BY_NAME + b"tenant-1")
+    bad = {
+        credentials.BY_NAME + b"broken": b"\x01junk",
+        credentials.BY_NAME + b"misnamed": own_record,
+        credentials.BY_SESSION + key(99): own_session,
+        reservations.PREFIX + key(99) + b"i": b"\x63",
+        volumes.VOLUMES + key(1): b"\x01junk",
+        volumes.KEPT + key(99): b"\x01",
+    }
+    for at, value in bad.items():
+        rig.tables.put(SETTINGS, at, value)
+    kinds = sorted(one.kind for one in (await rig.cluster.fsck(rig.client)).findings)
+    assert kinds == ["credential-record"] * 2 + ["unreadable-record"] * 4
+    for found in [one for one in check_state(rig.tables) if isinstance(one, Found)]:
+        await rig.leases.propose(found.remedy)
+    assert not (await rig.cluster.fsck(rig.client)).findings
+    await put(client, rig.ours, b"later", BLOCKS)
+
+
+@case()
+async def test_top_names_a_volume_that_appears_while_it_runs(rig: Rig):
+    paths = {rig.ours: "/ours"}
+    await rig.honest(rig.theirs)
+    await top.name_new_volumes(rig, await top.take_sample(rig.client), paths)
+    assert paths[rig.theirs] == "/theirs"

@@ -43,12 +43,8 @@ async def test_a_client_maps_its_callers_before_it_answers(rig: Rig):
             assert await get(rig.client, b"/ours/" + name) == data
 
 
-@case(
-    (ChangeRules._check_content, "scope.check_caller(caller)", "pass"),
-    (ChangeRules._checked_answered, "not earliest_ns <= numbered.at_ns <= latest_ns", "False"),
-    logs=ENDED,
-)
-async def test_a_false_caller_or_time_ends_the_session(rig: Rig):
+@case((ChangeRules._check_content, "scope.check_caller(caller)", "pass"), logs=ENDED)
+async def test_a_false_caller_ends_the_session(rig: Rig):
     raw = await rig.raw(root_squash=True)
     for caller in (
         ROOT,
@@ -59,12 +55,25 @@ async def test_a_false_caller_or_time_ends_the_session(rig: Rig):
     ):
         assert await outcome(raw.submit(ops.MakeDirectory(rig.ours, b"a", 0, caller))) == "EPERM"
     file = await put(rig.client, rig.ours, b"file", caller=BOB)
-    for caller, at_ns in ((ROOT, 0), (BOB, 1), (BOB, 2**62)):
-        await raw.open()
-        assert await raw.own(file)
-        change = ops.SetAttributes(file, caller, mode=0)
-        assert await outcome(raw.done(change, at_ns=at_ns)) == "NO_SESSION"
+    await raw.open()
+    assert await raw.own(file)
+    assert await outcome(raw.done(ops.SetAttributes(file, ROOT, mode=0))) == "NO_SESSION"
     assert inode_record(rig.tables, file).mode & 0o777 == 0o644
+
+
+@case((ChangeRules._checked_answered, "not earliest_ns <= sent.at_ns <= latest_ns", "False"))
+async def test_a_change_with_a_wrong_time_is_kept_and_gets_the_masters_time(rig: Rig):
+    """An honest client has such a time after the masters' clocks were set."""
+    raw = await rig.raw(root_squash=True)
+    file = await put(rig.client, rig.ours, b"file", caller=BOB)
+    made_ns = inode_record(rig.tables, file).ctime_ns
+    assert await raw.own(file)
+    for mode, at_ns in ((0o600, 1), (0o640, 2**62)):
+        change = ops.SetAttributes(file, BOB, mode=mode)
+        assert await outcome(raw.done(change, at_ns=at_ns)) == "ok"
+        row = inode_record(rig.tables, file)
+        assert row.mode & 0o777 == mode
+        assert made_ns <= row.ctime_ns < made_ns + 60 * 10**9
 
 
 @case((ChangeRules._check_content, "rights.check_operation(scope.credential, operation)", "pass"))
@@ -151,7 +160,7 @@ async def test_the_leader_checks_what_a_kernel_would(rig: Rig):
 
 @case(
     (Scope.require, "self.limits_users and", "False and"),
-    (HoldingRules._may_own, " and scope.reaches(inode)", ""),
+    (HoldingRules._may_own, "scope.reaches(inode)", "True"),
 )
 async def test_a_guessed_number_does_not_bypass_a_closed_directory(rig: Rig):
     async with rig.cluster.client("gone") as gone:
@@ -214,6 +223,7 @@ async def test_ownership_that_a_new_leader_does_not_accept_is_recalled(rig: Rig)
     await rig.client.perform(ops.SetAttributes(folder, ROOT, mode=0o700))
     await rig.client.commit()
     session = client.session
+    client.shared.leases.proofs = dict  # as in release 0.12.0
     await rig.fail_over()
     await rig.clock.sleep(4)
     assert await outcome(file.write(0, b"b")) == "EACCES"

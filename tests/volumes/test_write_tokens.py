@@ -15,10 +15,10 @@ BRIEF = ((tokens, "WRITE_S", 6),)
 
 
 @case((TokenChecker._check_change, "self.now_ns) <= 0", "0) <= 0"), constants=BRIEF)
-async def test_an_old_token_cannot_change_the_trash(rig: Rig):
-    client = await rig.honest(rig.theirs)
+async def test_a_token_expires_and_is_not_renewed_without_the_permission(rig: Rig):
+    client = await rig.honest(rig.theirs, root_squash=True)
     [chunk] = (await client.cluster_call(GetChunks(rig.secret, 0, 1))).chunks
-    await discard(rig.client, rig.theirs, b"secret")
+    await rig.client.perform(ops.SetAttributes(rig.secret, ROOT, mode=0o644))
     await rig.clock.sleep(8)
     first, *others = (replica.address for replica in chunk.replicas)
     cut = CutChunk(chunk.handle, chunk.version, 1, 0, tuple(others), session=7, token=chunk.token)

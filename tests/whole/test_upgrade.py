@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -165,6 +166,45 @@ def test_mounts_that_know_packs_go_on_at_the_highest_level(
     cluster.replace("mount", 1, earlier)
     writer.check_all()
     the_earlier_release_refuses_the_data(cluster, earlier)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_an_older_mount_with_a_credential_keeps_its_removed_file_and_the_trash_a_clone(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    tenant, mount = tmp_path / "tenant.toml", tmp_path / "tenant"
+
+    def run(*words: object, configuration: Path = cluster.root / "client.toml") -> str:
+        done = cluster.dfs("--config", configuration, *words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    cluster.source = source_of("e21d43be", tmp_path / "earlier")
+    cluster.ok("up", "--masters", 1, "--chunkservers", 1)
+    run("volume", "create", "/acme")
+    run("credential", "create", "build", "--volume", "/acme", "--client-config", tenant)
+    mount.mkdir()
+    run("mount", mount, "--log-file", tmp_path / "tenant.log", configuration=tenant)
+    try:
+        with (mount / "file").open("w+b", buffering=0) as file:
+            file.write(b"old" * 30_000)
+            os.fsync(file.fileno())
+            for listed in mount.iterdir():  # otherwise it is too young for the trash
+                listed.unlink()
+            assert "removed" in run("trash", "list", "/acme")
+            inodes = cluster.overview()["leader"]["inodes"]
+            for role in ("chunkserver", "master"):
+                cluster.replace(role, 1, None)
+            cluster.until(lambda: (cluster.overview()["leader"] or {}).get("inodes") == inodes + 1)
+            os.pwrite(file.fileno(), b"new", 0)
+            os.fsync(file.fileno())
+            assert os.pread(file.fileno(), 6, 0) == b"newold"
+    finally:
+        cluster.dfs("umount", mount)
+    run("trash", "restore", "/acme/file")
+    assert run("cat", "/acme/file") == "old" * 30_000
+    run("fsck")
 
 
 @pytest.mark.long

@@ -9,9 +9,9 @@ import pytest
 import trio
 
 from chunkserver.packs.bucket import ATTEMPTS, Bucket, BucketSettings, parse_settings
-from chunkserver.packs.http_client import CONNECTIONS_MAX
 from dfs.errors import Code, Failure
 from dfs.gateway.s3 import xml
+from dfs.http.client import CONNECTIONS_MAX
 from dfs.http.connection import Response
 from tests.simulation.world import World
 from tests.support import sim_bucket

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dfs.cli.operators.linger import GATHER_S, NO_LEADER_S, linger, settings_of
+from dfs.cli.operators.linger import GATHER_S, NO_LEADER_S, linger, settings_by_shard, settings_of
 from dfs.client import open_client
 from dfs.errors import Failure
 from tests.conftest import ExpectedLogs
@@ -98,3 +98,12 @@ def test_the_files_of_both_servers_name_the_cluster(tmp_path: Path) -> None:
         assert settings.limits.retry_for_s == NO_LEADER_S
     with pytest.raises(Failure, match="no such file; name that of a master"):
         settings_of([missing])
+
+
+def test_each_shard_of_the_machine_counts_once(tmp_path: Path) -> None:
+    subprocess.run([Path(__file__).parents[3] / "packaging/configure", tmp_path], check=True)
+    for name in ("master-2.toml", "chunkserver-2.toml"):
+        (tmp_path / name).write_text("shard = 4\n" + (tmp_path / name).read_text())
+    (tmp_path / "master-3.toml").write_text("half written")
+    files = sorted(map(str, tmp_path.glob("*-?.toml")))
+    assert [settings.shard for settings in settings_by_shard(files)] == [0, 4]

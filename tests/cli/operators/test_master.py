@@ -27,7 +27,7 @@ def add(refusals: list[Failure]) -> None:
     session = SimpleNamespace(
         env=SimpleNamespace(clock=SimpleNamespace(monotonic=lambda: -len(refusals))),
         settings=SimpleNamespace(limits=SimpleNamespace(retry_for_s=PATIENCE_S)),
-        client=SimpleNamespace(cluster_call=cluster_call),
+        client=SimpleNamespace(cluster_call=cluster_call, shard=0),
     )
     work = inspect.unwrap(command.add.callback)
     trio.run(work, session, 4, "new:7000")

@@ -205,3 +205,15 @@ def test_an_administrator_makes_a_team_folder_and_ends_its_link(dfs: Dfs) -> Non
         dfs("web", "run", "--url", "https://a.test/?dfs", "--config", "/dev/null/no") == Exit.USAGE
     )
     assert "scheme, host" in dfs.err
+
+
+def test_a_home_is_handed_over_unless_others_have_theirs_in_it(dfs: Dfs) -> None:
+    made = dfs.json("user", "create", "leaving", "--home", ":/leaving", "--full-name=Łucja 李")
+    assert made["full_name"] == "Łucja 李"
+    dfs.json("user", "create", "staying", "--home", ":/leaving/inner", "--groups=heirs")
+    handing = "user", "hand-over", "leaving", "--to=staying"
+    assert (dfs(*handing), "home of staying" in dfs.err) == (Exit.USAGE, True)
+    dfs.ok("user", "set", "staying", "--home", ":/staying")
+    assert (dfs(*handing, "--group=0"), "in no group" in dfs.err) == (Exit.USAGE, True)
+    assert dfs.json(*handing, "--group=heirs") == {"path": f"{dfs.here}/Files of leaving"}
+    assert (dfs(*handing), "nothing to hand over" in dfs.err) == (Exit.USAGE, True)

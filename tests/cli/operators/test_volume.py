@@ -31,6 +31,9 @@ def test_a_volume_is_created_listed_counted_and_removed(dfs: Dfs) -> None:
     assert (counted["files"], counted["bytes"]) == (2, 1024)
     for words in (("usage",), ("volume", "list")):
         assert any(line.startswith(path) for line in dfs.ok(*words))
+    assert dfs("user", "create", "ursula", "--uid", 47110, "--home", dfs.path(":/ursula")) == 0
+    assert {"root", "ursula"} <= {line.partition(" ")[0] for line in dfs.ok("usage")}
+    assert dfs("user", "delete", "ursula") == 0
     for words, text in (
         (("volume", "create", "/"), "cannot be a volume"),
         (("volume", "create", f"{path}/file"), "Not a directory"),

@@ -71,7 +71,7 @@ class Inside:
     ) -> str:
         """The code with which it is refused."""
         response = await self.ask(method, target, data, headers, user)
-        found = re.search(rb"<Code>(\w+)</Code>", response.body)
+        found = re.search(rb"<Code>([\w.]+)</Code>", response.body)
         assert response.status >= 400, (method, target, response.status)
         assert found is not None, response
         return found[1].decode()

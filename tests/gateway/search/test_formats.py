@@ -16,6 +16,7 @@ from dfs.gateway.workers import extraction
 from dfs.gateway.workers.plain_text import decoded
 from dfs.gateway.workers.pool import Workers
 from dfs.runtime.real import RealEnv
+from tests.support.compound_files import SECTOR_BYTES, compound_file
 
 TEXTS = [
     ("cp1252", "perché è così: 20°C, naïve"),
@@ -152,3 +153,21 @@ def test_mail_is_read_with_its_attachments(workers):
     found = shown(workers, "a.eml", "Subject: Grüße\n".encode("cp1252") + bytes(mail))
     texts = [text for text in found if text not in attachments]
     assert texts == ["Grüße", "Hello", "everybody", "Øre", "Top", "Да", "镕"]
+
+
+def test_outlook_mail_is_read_with_attachments_and_forwarded_mail(workers) -> None:
+    forwarded = {"__substg1.0_0037001E": b"Earlier", "__substg1.0_10130102": b"<p>Only HTML"}
+    message = {
+        "__substg1.0_0037001F": "Grüße".encode("utf-16-le"),
+        "__substg1.0_0C1A001F": "Müller, Jürgen".encode("utf-16-le"),
+        "__substg1.0_1000001F": "会議室".encode("utf-16-le"),
+        "__attach_version1.0_#00000000": {
+            "__substg1.0_3707001E": b"a.html",
+            "__substg1.0_37010102": b"<p>Attached".ljust(SECTOR_BYTES),
+        },
+        "__attach_version1.0_#00000001": {"__substg1.0_3701000D": forwarded},
+    }
+    found = shown(workers, "a.msg", compound_file(message))
+    assert found[:3] == ["Grüße", "From: Müller, Jürgen", "会議室"]
+    assert found[3:] == ["a.html", "Attached", "Earlier", "Only HTML"]
+    assert shown(workers, "commit.msg", b"Plain text") == ["Plain text"]

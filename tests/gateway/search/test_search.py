@@ -4,52 +4,29 @@ from __future__ import annotations
 
 import json
 import tarfile
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 from urllib.parse import quote
 
 import pytest
-import trio
 
 from dfs.admin.health import judge
 from dfs.client.masters.direct_queries import ask_all
 from dfs.client.tree import Tree
 from dfs.files.documents import Documents
-from dfs.gateway.search import process
 from dfs.gateway.search.documents import IGNORE
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Engine
 from dfs.messages.common import ROOT
 from dfs.messages.feed import TurnFeedOff
 from dfs.messages.operations import MakeLink, RemoveXattr, Rename, SetAttributes, SetXattr, Unlink
-from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
+from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User
 from tests.support import documents
-
-RESTED_S = 5
+from tests.support.searching import rest, searching
 
 
 @pytest.fixture(autouse=True)
 def _killed(expected_logs) -> None:
     expected_logs("search: session not closed|is silent")
-
-
-def searching(tmp_path: Path, engine: Engine, work: Callable[[Site], Awaitable[None]]) -> None:
-    async def both(site: Site) -> None:
-        settings, wanted = site.scene.cluster.client_config(), process.Wanted(engine, "search:7020")
-
-        async def main(env, task_status=trio.TASK_STATUS_IGNORED) -> None:
-            await process.run(env, settings, wanted, trio.Event(), task_status=task_status)
-
-        await site.scene.world.start("search", main)
-        await work(site)
-        site.scene.world.crash("search")
-
-    on_site(tmp_path, both)
-
-
-async def rest(site: Site) -> None:
-    await site.mount.commit()
-    await site.scene.clock.sleep(RESTED_S)
 
 
 async def found(user: User, words: str, more: str = "") -> list[str]:
@@ -90,7 +67,15 @@ def test_words_are_found_however_they_are_saved(tmp_path: Path, engine: Engine) 
         await rest(site)
         for words in ("GRÖSSE cafes", '"quarterly budget"', "budget-report", "quart", "qu*"):
             assert await found(ann, words) == encodings, words
-        for words in ('"budget quarterly"', '"quart"', "qua", "hidden", "budget nothing", "京北"):
+        for words in (
+            '"budget quarterly"',
+            '"quart"',
+            "qua",
+            "hidden",
+            "apple",
+            "budget nothing",
+            "京北",
+        ):
             assert await found(ann, words) == [], words
         for name, questions in {
             "east.md": ("北京", "大学 東京タワー"),
@@ -98,7 +83,7 @@ def test_words_are_found_however_they_are_saved(tmp_path: Path, engine: Engine) 
             "Jahresgebuehr": ("gebühr", "koehler"),
             "page.html": ("fish chips",),
             "letter.eml": ("zurich 会議",),
-            "split.docx": ("pineapple", "split pineapple"),
+            "split.docx": ("pineapple", "split pineapple", "*apple", "*neap*"),
             "Report 2026 (final).jpg": ("apollo", "leica holiday", "port 26", '"6 (f"', "g ("),
         }.items():
             for words in questions:
@@ -109,6 +94,8 @@ def test_words_are_found_however_they_are_saved(tmp_path: Path, engine: Engine) 
             == await found(ann, "report", "&since=2200-01-01")
             == []
         )
+        recent = (await ann.good("GET", "recent?limit=2"))["files"]
+        assert [one["file_name"] for one in recent] == ["Report 2026 (final).jpg", "program"]
         answer = await ann.good("GET", "search?q=report&limit=3")
         assert (answer["files"][0]["file_id"], answer["complete"]) == (str(file), False)
         assert list(answer["snippets"].values()) == [text] * 2

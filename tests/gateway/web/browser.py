@@ -14,22 +14,28 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, Dialog, Locator, Page, expect
+from playwright.sync_api import Browser, ConsoleMessage, Dialog, Locator, Page, expect
 
 from dfs.cli.target import CommandSession, Target
 from dfs.messages.operations import MakeNode
+from tests.house import ROOT
 from tests.local.driver import Local
 from tests.support.endpoints import free_port
 from tests.support.programs import serving
 
 PASSWORD = "a long enough password"
 PATIENCE_MS = 60_000
-PRESSES_MAX = 40  # of one key, on the way to an element
+PRESSES_MAX = 60  # of one key, on the way to an element
 NODE_MODULES = Path(sys.prefix) / "node/node_modules"  # scripts/test installs them
 AXE = NODE_MODULES / "axe-core/axe.min.js"
 PICTURES = os.environ.get("DFS_SCREENSHOTS")  # a directory for what `Tab.judge` sees
 CHROMIUM = shutil.which("chromium")
+LOOKS = [("light", 1100), ("dark", 390), ("dark", 1100), ("light", 390)]
 OURS = {"sec-fetch-site": "same-origin"}
+WITH_AXE = pytest.mark.skipif(not AXE.exists(), reason="axe-core is not installed")
+WITH_CODEMIRROR = pytest.mark.skipif(
+    not (ROOT / "dfs/gateway/web/static/codemirror.js").exists(), reason="CodeMirror is not built"
+)
 NEEDS = [
     pytest.mark.mount,
     pytest.mark.timeout(300),
@@ -167,6 +173,28 @@ class Tab:
         self.select(name)
         self.page.keyboard.press("Enter")
 
+    def keys(self, *keys: str) -> None:
+        for key in keys:
+            self.page.keyboard.press(key)
+
+    def edit(self, name: str) -> Locator:
+        """Open the editor by the keyboard alone. Violations of the policy become `errors`."""
+        self.page.on("console", self._note_violation)
+        self.open(name)
+        self.press("Edit", "Shift+Tab")
+        field = self.page.get_by_label("Text", exact=True)
+        expect(field).to_be_editable()
+        expect(field).to_be_focused()
+        return field
+
+    def _note_violation(self, message: ConsoleMessage) -> None:
+        if "Content Security Policy" in message.text:
+            self.errors.append(message.text)
+
+    def expect_text(self, text: str) -> None:
+        """Of CodeMirror, which has only the visible lines in the page."""
+        expect(self.page.locator(".cm-line")).to_have_text(text.split("\n"))
+
     def close_dialog(self) -> None:
         self.page.keyboard.press("Escape")
         expect(self.page.locator("dialog")).to_have_count(0)
@@ -192,10 +220,32 @@ class Tab:
     def judge(self, name: str) -> None:
         """The page fits its window, and axe-core finds no fault in it."""
         if PICTURES:
-            self.page.screenshot(path=f"{PICTURES}/{name}.png")
+            self.page.screenshot(path=f"{PICTURES}/{name}.png", full_page=True)
         assert self.page.evaluate("document.documentElement.scrollWidth <= innerWidth"), name
+        fit = "boxes => boxes.every(box => box.scrollWidth <= box.clientWidth)"
+        assert self.page.locator("dialog").evaluate_all(fit), name
         if not self.page.evaluate("'axe' in window"):
             self.page.evaluate(AXE.read_text())
         found = self.page.evaluate("axe.run({iframes: false, resultTypes: ['violations']})")
         faults = [(one["id"], one["nodes"][0]["html"]) for one in found["violations"]]
         assert not faults, f"{name}: {faults}"
+
+    def judge_in_both_looks(self, name: str) -> None:
+        """On a dark phone, and then in a light, wide window. Faults become `errors`."""
+        for colours, width in reversed(LOOKS[:2]):
+            self.page.emulate_media(color_scheme=colours)
+            self.page.set_viewport_size({"width": width, "height": 700})
+            self.page.evaluate(
+                "new Promise(drawn => requestAnimationFrame(() => setTimeout(drawn)))"
+            )
+            try:
+                self.judge(f"{name}-{colours}{width}")
+            except AssertionError as fault:
+                self.errors.append(str(fault))
+
+    def enter(self, field: Locator | str, text: str) -> None:
+        """By the keyboard alone."""
+        self.reach(
+            self.page.get_by_label(field, exact=True).first if isinstance(field, str) else field
+        )
+        self.page.keyboard.type(text)

@@ -6,6 +6,7 @@ import csv
 import io
 import re
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import urlencode
 
 import pytest
@@ -13,6 +14,7 @@ import pytest
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.web.admin.charts import Sample, Samples, charts_of
 from dfs.gateway.web.admin.frame import TABS
+from dfs.gateway.web.pages import _templates
 from dfs.gateway.web.routes import ROUTES
 from tests.gateway.web.site import ANN, BOB, Answer, Site, User, on_site
 from tests.support.sim_credentials import make_credential, make_volume
@@ -168,6 +170,14 @@ def test_a_new_leaders_counters_make_no_negative_rate() -> None:
     samples = [Sample(0, 5, 0, 9000, 0), Sample(10, 7, 0, 19_240, 0), Sample(20, 6, 0, 5120, 0)]
     traffic = charts_of(samples)[2]
     assert (traffic.now, traffic.about) == ("512 B/s", "at most 1.0 KiB/s in 10 s")
+
+
+def test_a_finding_may_begin_with_a_command() -> None:
+    parts = _templates().get_template("admin_parts.html").module
+    texts = "`dfs mirror run` is missing: see `dfs status`", "one disk"
+    page = parts.findings([SimpleNamespace(state=None, text=text) for text in texts])
+    assert "><code>dfs mirror run</code> is missing: see <code>dfs status</code><" in page
+    assert ">One disk<" in page
 
 
 def test_usual_mistakes_let_no_stranger_in(tmp_path: Path) -> None:

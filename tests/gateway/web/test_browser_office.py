@@ -8,47 +8,85 @@ import random
 import re
 import shutil
 import signal
+import threading
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Locator, expect
+from playwright.sync_api import expect
 
+import dfs
 from dfs.gateway.web.admin.frame import TABS
-from tests.gateway.web.browser import AXE, NEEDS, NODE_MODULES, PASSWORD, Office, Tab, give
+from tests.gateway.web.browser import (
+    LOOKS,
+    NEEDS,
+    NODE_MODULES,
+    OURS,
+    PASSWORD,
+    WITH_AXE,
+    WITH_CODEMIRROR,
+    Office,
+    Tab,
+    give,
+)
 from tests.local.driver import Local
 from tests.support import documents
 from tests.support.endpoints import free_port
 from tests.support.images import landscape
 from tests.support.programs import serving
+from tests.support.web_shares import LOCK
 
 pytestmark = NEEDS
 long = pytest.mark.long
-with_axe = pytest.mark.skipif(not AXE.exists(), reason="axe-core is not installed")
-LOOKS = [("light", 1100), ("dark", 390), ("dark", 1100), ("light", 390)]
 PROVIDER = NODE_MODULES / "oidc-provider/lib/index.js"
 
 
-def enter(tab: Tab, field: Locator | str, text: str) -> None:
-    """By the keyboard alone."""
-    tab.reach(tab.page.get_by_label(field, exact=True).first if isinstance(field, str) else field)
-    tab.page.keyboard.type(text)
+@WITH_CODEMIRROR
+def test_colleagues_have_their_own_undo_and_cursors_through_a_rename(office: Office) -> None:
+    home = office.person("ray")
+    office.person("sue", "--full-name=<b>Süe 李")
+    (file := home / "plan.txt").write_text("Monday\nTuesday")
+    give(home, file)
+    ray, sue = office.tab("ray"), office.tab("sue")
+    found = ray.page.request.get("/api/v1/files?path=/home/ray/plan.txt").json()
+    terms = {"users": ["sue"], "permission": "edit"}
+    ray.page.request.post(f"/api/v1/files/{found['file_id']}/share", data=terms, headers=OURS)
+    sue.page.goto("/#/shared")
+    for tab in (ray, sue):
+        tab.edit(file.name)
+    ray.keys("Control+End", "Shift+Home", "W")
+    office.local.until(lambda: file.read_text() == "Monday\nW")
+    sue.page.keyboard.type("😀")
+    sue.keys("Shift+End")
+    expect(ray.page.locator(".selected-by-other")).to_have_text("Monday")
+    expect(ray.page.locator(".caret")).to_have_text("<b>Süe 李")
+
+    file = file.rename(home / "<i>week.txt")
+    expect(sue.page.get_by_role("dialog").get_by_role("heading")).to_have_text(file.name)
+    ray.keys("Control+z", "Control+z")  # the second has nothing to undo
+    sue.expect_text("😀Monday\nTuesday")
+    sue.keys("Control+z")
+    ray.keys("Control+y")
+    ray.expect_text("Monday\nW")
+    ray.keys("End", "e")
+    office.local.until(lambda: file.read_text() == "Monday\nWe")
+    sue.press("Close", "Shift+Tab")
+    expect(ray.page.locator(".caret")).to_have_count(0)
+    assert ray.errors + sue.errors == []
 
 
-def editor(tab: Tab, name: str) -> Locator:
-    tab.do("Edit", name)
-    expect(area := tab.page.get_by_label("Text", exact=True)).to_be_editable()
-    return area
-
-
+@WITH_CODEMIRROR
 def test_two_browsers_on_two_gateways_type_while_a_mount_appends(office: Office) -> None:
     home = office.person("kim")
     (file := home / "minutes.md").write_text("start\n|\n|\n")
     give(home, file)
     with office.second_gateway() as other:
         tabs = office.tab("kim"), other.tab("kim")
-        areas = [editor(tab, file.name) for tab in tabs]
         for line, tab in enumerate(tabs, 1):
+            tab.edit(file.name)
             for key in ("Control+Home", *["ArrowDown"] * line):
                 tab.page.keyboard.press(key)
         for number in range(12):
@@ -58,9 +96,9 @@ def test_two_browsers_on_two_gateways_type_while_a_mount_appends(office: Office)
                 appending.write(f"line {number}\n")
         typed = ["".join(f"{word}{number} " for number in range(12)) + "|" for word in "é😀"]
         text = "\n".join(["start", *typed, *(f"line {number}" for number in range(12)), ""])
-        for tab, area in zip(tabs, areas, strict=True):
-            expect(area).to_have_value(text)
-            expect(tab.page.locator("dialog [role=status]")).to_have_text("Saved")
+        for tab in tabs:
+            tab.expect_text(text)
+            expect(tab.page.locator("dialog [role=status]")).to_contain_text("Saved")
             tab.close_dialog()
         assert (file.read_text(), tabs[0].errors + tabs[1].errors) == (text, [])
         assert os.listdir(home) == [file.name]
@@ -73,8 +111,8 @@ def test_an_administrator_needs_no_shell(office: Office) -> None:
     page = tab.page
     tab.press(page.get_by_role("link", name="Admin"))
     tab.press(page.get_by_role("link", name="People"))
-    enter(tab, "Name", "max\n")
-    enter(tab, "Your password", f"{PASSWORD}\n")
+    tab.enter("Name", "max\n")
+    tab.enter("Your password", f"{PASSWORD}\n")
     invited = office.tab()
     invited.page.goto(page.locator("code.secret").inner_text())
     for field in invited.page.locator("input[type=password]").all():
@@ -82,8 +120,8 @@ def test_an_administrator_needs_no_shell(office: Office) -> None:
     invited.press("Set password")
 
     tab.press(page.get_by_role("link", name="Team folders"))
-    enter(tab, "Name", "Design")
-    enter(tab, "Members", "lou, max\n")
+    tab.enter("Name", "Design")
+    tab.enter("Members", "lou, max\n")
     expect(page.get_by_role("heading", name="/teams/Design")).to_be_visible()
     (office.local.mount / "teams/Design/plan.txt").write_text("the plan")
     invited = office.tab("max")
@@ -123,7 +161,7 @@ def test_an_administrator_replaces_a_disk(office: Office, tmp_path: Path) -> Non
         local.until(lambda: shows("/admin/servers", "Accept the new disk"))
         tab.judge("admin-new-disk")
         tab.press(tab.page.get_by_role("button", name="Accept the new disk"))
-        enter(tab, "Your password", f"{PASSWORD}\n")
+        tab.enter("Your password", f"{PASSWORD}\n")
         expect(tab.page.get_by_role("status")).to_be_visible()
         local.until(lambda: shows("/admin", "Everything works"))
         assert any(path.stat().st_size >= len(data) for path in disk.rglob("*"))
@@ -198,7 +236,7 @@ def furnish(office: Office, name: str) -> Path:
     return home
 
 
-@with_axe
+@WITH_AXE
 @pytest.mark.parametrize(("colours", "width"), [pytest.param(*one, marks=long) for one in LOOKS])
 def test_everyday_pages_suit_keys_phones_and_screen_readers(
     office: Office, tmp_path: Path, colours: Any, width: int
@@ -248,12 +286,13 @@ def test_everyday_pages_suit_keys_phones_and_screen_readers(
     tab.judge(f"{name}-notices")
     tab.close_dialog()
     tab.do("Comments", "Minutes.md")
-    enter(tab, "Your comment", "Friday is <b>fine</b>.")
+    tab.enter("Your comment", "Friday is <b>fine</b>.")
     tab.press("Comment")
     expect(page.get_by_role("list", name="Comments")).to_contain_text("<b>fine</b>")
     tab.judge(f"{name}-comments")
     tab.close_dialog()
-    editor(tab, "Minutes.md")
+    tab.do("Edit", "Minutes.md")
+    expect(page.get_by_label("Text", exact=True)).to_be_editable()
     tab.judge(f"{name}-editor")
     tab.close_dialog()
     tab.select("Old.txt")
@@ -277,7 +316,7 @@ def look_around(tab: Tab, name: str) -> None:
     tab.close_dialog()
     tab.press(page.get_by_role("link", name="Files", exact=True), "Shift+Tab")
     expect(tab.row("Photos")).to_be_visible()
-    enter(tab, page.get_by_role("searchbox", name="Search"), "harbour\n")
+    tab.enter(page.get_by_role("searchbox", name="Search"), "harbour\n")
     expect(tab.row("Minutes.md").locator("mark")).to_have_text("harbour")
     tab.judge(f"{name}-search")
     tab.open("Harbour.docx")
@@ -294,7 +333,7 @@ def look_around(tab: Tab, name: str) -> None:
     expect(page.locator("#empty")).to_be_visible()
 
 
-@with_axe
+@WITH_AXE
 @pytest.mark.parametrize(("colours", "width"), [pytest.param(*one, marks=long) for one in LOOKS])
 def test_administrators_pages_suit_phones_and_screen_readers(
     office: Office, colours: Any, width: int
@@ -327,3 +366,194 @@ def test_rows_are_dragged_and_system_files_are_hidden(office: Office) -> None:
     tab.row("Old.txt").drag_to(tab.row("Offers"))
     tab.note("Moved “Old.txt”")
     assert ((home / "Offers/Old.txt").read_text(), tab.errors) == ("old", [])
+
+
+@contextmanager
+def writing(config: Path) -> Iterator[None]:
+    """A client writes meanwhile, as fast as its credential allows."""
+    done = threading.Event()
+
+    def write() -> None:
+        with dfs.connect(config) as fs:
+            for _ in range(1000):
+                with fs.replace("/data") as file:
+                    file.write(os.urandom(1 << 20))
+                if done.is_set():
+                    return
+
+    with ThreadPoolExecutor() as pool:
+        writer = pool.submit(write)
+        try:
+            yield
+        finally:
+            done.set()
+        writer.result()
+
+
+@long
+@WITH_AXE
+def test_a_busy_tenant_is_found_and_revoked(
+    office: Office, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)  # for the key files
+    office.dfs("volume", "create", volume := "/tenants/<b>acme")
+    rights = f"--volume={volume}", "--bytes-per-s=1M"
+    office.dfs("credential", "create", "build", *rights, "--client-config=client.toml")
+    office.dfs("credential", "create", "grafana", "--role=monitor")
+    furnish(office, "quinn")
+    tab = office.tab("quinn")
+    page = tab.page
+    page.goto("/admin/load")
+    tab.press(page.get_by_role("link", name="Keep updating"))
+    tab.reach(stop := page.get_by_role("link", name="Stop updating"))
+    with writing(tmp_path / "client.toml"):
+        expect(page.locator("section", has_text="Data of volumes")).to_contain_text(volume)
+        expect(stop).to_be_focused()
+        page.context.set_offline(True)
+    expect(page.get_by_role("alert")).to_contain_text("out of date")
+    tab.judge_in_both_looks("load")
+    page.context.set_offline(False)
+    expect(page.get_by_role("alert")).to_be_hidden()
+
+    office.dfs("usage")  # an earlier test may have left an old count
+    tab.press(page.get_by_role("link", name="Usage"), "Shift+Tab")
+    expect(page.locator("section", has_text="By volume")).to_contain_text(volume)
+    expect(page.locator("section", has_text="By owner")).to_contain_text("quinn")
+    tab.judge_in_both_looks("usage")
+
+    tab.press(page.get_by_role("link", name="Credentials"))
+    tab.press("Revoke: build")
+    tab.enter("Your password", f"{PASSWORD}\n")
+    expect(page.get_by_role("listitem").filter(has_text=volume)).to_contain_text("revoked")
+    tab.judge_in_both_looks("credentials")
+    with pytest.raises(OSError, match="revoked"):
+        dfs.connect(tmp_path / "client.toml")
+    assert tab.errors == []
+
+
+@long
+@WITH_AXE
+@pytest.mark.timeout(600)
+def test_a_day_from_the_start_page_to_a_handover(office: Office) -> None:
+    home = furnish(office, "tom")
+    office.person("uma", "--full-name=Uma Çelik")
+    kinds = {
+        "Budget.xlsx": "sheet",
+        "Contract.pdf": "pdf",
+        "Letter.docx": "writing",
+        "<i>Talk.pptx": "slides",
+    }
+    for name in kinds:
+        (home / name).write_bytes(bytes(20_000))
+        give(home, home / name)
+    office.dfs("quota", "set", "/home/tom", "--bytes=1500M")
+    tab = office.tab("tom")
+    page = tab.page
+    free = page.locator("#space").inner_text().removesuffix(" free")
+    page.goto("/account")
+    expect(page.get_by_role("main")).to_contain_text(f"{free} of 1.5 GiB are free")
+    tab.enter("Full name", "Tom Müller <b>\n")
+    expect(page.get_by_role("heading", level=1)).to_have_text("Tom Müller <b>")
+    tab.judge_in_both_looks("account")
+    tab.press(page.get_by_role("link", name="Connect a device"))
+    tab.enter("Name of the device", "Desk\n")
+    page.context.grant_permissions(["clipboard-read", "clipboard-write"])
+    tab.press("Copy the password")
+    expect(page.get_by_text("Copied")).to_be_visible()
+    login = {"authorization": "Bearer " + page.evaluate("navigator.clipboard.readText()")}
+    assert page.request.fetch("/dav/Budget.xlsx", method="LOCK", data=LOCK, headers=login).ok
+    tab.judge_in_both_looks("connect")
+    tab.press(page.get_by_role("link", name="Synced folder"), "Shift+Tab")
+    expect(page.get_by_text(f"dfs drive login {office.url}")).to_be_visible()
+    tab.judge_in_both_looks("laptop")
+
+    page.goto("/admin/people/uma")
+    tab.enter(page.get_by_label("Give the files"), "tom")
+    tab.judge_in_both_looks("person")
+    tab.press("Hand over")
+    tab.enter("Your password", f"{PASSWORD}\n")
+    expect(page.get_by_role("status")).to_contain_text("/home/Files of uma")
+    page.goto("/admin/people")
+    tab.judge_in_both_looks("people")
+
+    page.goto("/")
+    expect(page.get_by_role("region", name="Team folders")).to_contain_text("Files of uma")
+    expect(page.get_by_role("region", name="Recent")).to_contain_text("<i>Talk.pptx")
+    for name, kind in kinds.items():
+        expect(tab.row(name).locator(f".icon.{kind}")).to_be_visible()
+    expect(tab.row("Budget.xlsx").get_by_label("Locked by Tom Müller <b>")).to_be_visible()
+    tab.do("Comments", "Budget.xlsx")
+    tab.enter("Your comment", "Is this final?")
+    tab.press("Comment")
+    expect(page.get_by_role("list", name="Comments")).to_contain_text("Tom Müller <b>")
+    tab.judge_in_both_looks("comments")
+    tab.close_dialog()
+    expect(tab.row("Budget.xlsx").get_by_label("1 comment")).to_be_visible()
+    tab.do("Favourite", "Minutes.md")
+    favourite = page.get_by_role("region", name="Favourites").get_by_role("link", name="Minutes")
+    expect(favourite).to_be_visible()
+    tab.judge_in_both_looks("start")
+    tab.press(favourite, "Shift+Tab")
+    expect(page.locator("dialog article")).to_contain_text("goes out on Friday")
+    tab.close_dialog()
+    tab.press(page.get_by_role("link", name="All: Favourites"), "Shift+Tab")
+    expect(tab.row("Offers")).to_be_hidden()
+    tab.do("Unfavourite", "Minutes.md")
+    expect(page.locator("#empty")).to_be_visible()
+    tab.press(page.get_by_role("link", name="Recent"), "Shift+Tab")
+    expect(tab.row("Harbour.docx")).to_be_visible()
+    tab.judge_in_both_looks("recent")
+    assert tab.errors == []
+
+
+@long
+def test_names_stay_readable_beside_marks_and_in_shares(office: Office) -> None:
+    home = office.person("vic")
+    office.person("wanda", "--full-name=Wanda Maria Kowalska-Nowak")
+    (file := home / "تقرير السنة.txt").write_text("text")
+    give(home, file)
+    tab = office.tab("vic")
+    page, is_whole = tab.page, "cell => cell.scrollWidth <= cell.clientWidth"
+    id = file.stat().st_ino
+    for call, terms in (("share", {"users": ["wanda"]}), ("comments", {"text": "Fine"})):
+        assert page.request.post(f"/api/v1/files/{id}/{call}", data=terms, headers=OURS).ok
+    page.goto("/#/shared")
+    assert tab.row(file.name).locator(".detail").evaluate(is_whole)
+    page.goto("/")
+    tab.do("Favourite", file.name)
+    favourite = page.get_by_role("region", name="Favourites").get_by_text(file.name)
+    expect(favourite).to_have_css("direction", "ltr")
+    page.set_viewport_size({"width": 390, "height": 700})
+    expect(tab.row(file.name).locator(".mark")).to_have_text("Shared")
+    expect(tab.row(file.name).get_by_label("1 comment")).to_be_visible()
+    assert tab.row(file.name).locator(".name").evaluate(is_whole)
+
+    office.dfs("user", "hand-over", "vic", "--to", "wanda")
+    tab = office.tab("wanda")
+    tab.page.goto("/#/shared")
+    expect(tab.row(file.name).first).to_contain_text("Suspended")
+
+
+@WITH_AXE
+def test_an_encrypted_folder_says_so_and_takes_no_upload(
+    office: Office, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    home = office.person("una")
+    (top := home / "HR").mkdir()
+    give(home, top)
+    office.dfs("crypt", "create", "hr", "/home/una/HR", "--output", tmp_path / "pass")
+    office.dfs("put", "-", "crypt://hr/pay.txt", text="pay")
+    before, tab = sorted(top.iterdir()), office.tab("una")
+    expect(tab.row("HR")).to_contain_text("Encrypted")
+    (file,) = (one for one in before if one.name != "gocryptfs.conf")
+    tab.page.goto(f"/#/file/{file.stat().st_ino}")
+    expect(tab.page.get_by_text("This folder is end-to-end encrypted")).to_be_visible()
+    expect(tab.page.locator("dialog, .rows .row, #actions button")).to_have_count(0)
+    expect(tab.page.locator("#count")).to_be_empty()
+    tab.judge("encrypted")
+    tab.drop_anywhere(tmp_path / "pass")
+    tab.page.get_by_role("link", name="My files").first.click()
+    expect(tab.row("HR")).to_be_visible()
+    assert (sorted(top.iterdir()), tab.page.locator(".note").count()) == (before, 0)
+    assert not tab.errors

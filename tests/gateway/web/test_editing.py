@@ -17,10 +17,10 @@ import trio
 from dfs.admin import quota_trees
 from dfs.client.tree import Tree
 from dfs.gateway.web.admin.frame import Root
-from dfs.gateway.web.editing.operations import applied, difference, transformed
+from dfs.gateway.web.editing.operations import applied, difference, moved, transformed
 from dfs.gateway.web.editing.saver import Saver
 from dfs.messages.common import ROOT
-from dfs.messages.operations import Rename, Unlink
+from dfs.messages.operations import Rename, SetAttributes, Unlink
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
 from tests.house import ROOT as REPOSITORY
 from tests.support.audit_trail import records, turn_on
@@ -32,8 +32,11 @@ const { readFileSync } = await import("node:fs");
 console.log(JSON.stringify(JSON.parse(readFileSync(0, "utf8")).map(([text, a, b, after]) => {
   const [letters, now] = [text, after].map(m.lettersOf);
   const both = m.composed(a, m.transformed(a, b)[1]);
-  const texts = [both, m.typed(letters, now, 2)].map((one) => m.applied(letters, one).join(""));
-  return [m.transformed(a, b), ...texts];
+  const edits = m.editsOf(letters, both);
+  const ways = [[both], [m.typed(letters, now, 2)], [m.stepsOf(text, edits)], m.split(both, 2)];
+  const texts = ways.map((way) => way.reduce(m.applied, letters).join(""));
+  const edit = (old, { from, to, insert }) => old.slice(0, from) + insert + old.slice(to);
+  return [m.transformed(a, b), m.moved(2, a), ...texts, edits.reduceRight(edit, text)];
 })));
 """
 
@@ -73,7 +76,7 @@ def test_the_page_transforms_like_the_gateway(tmp_path: Path) -> None:
         command, input=json.dumps(cases()), stdout=subprocess.PIPE, text=True, check=True
     )
     for (_, a, b, after), theirs in zip(cases(), json.loads(done.stdout), strict=True):
-        assert theirs == [list(transformed(a, b)), after, after], (a, b)
+        assert theirs == [list(transformed(a, b)), moved(2, a), *[after] * 5], (a, b)
 
 
 @dataclass
@@ -104,6 +107,14 @@ class Page:
         for _ in range(times):
             await self.user.good("POST", self.at, change)
         await self.follow()
+
+    async def select(self, selection: tuple[int, int] | None) -> None:
+        body = {"version": self.version, "page": self.name, "selection": selection}
+        await self.user.good("PUT", f"{self.at}/cursor", body)
+
+    async def cursors(self) -> dict[str, tuple[int, int]]:
+        await self.follow()
+        return {one["name"]: (one["anchor"], one["head"]) for one in self.news["cursors"]}
 
     async def follow(self) -> str:
         self.news = await self.user.good("GET", f"{self.at}?after={self.version}")
@@ -342,3 +353,26 @@ def test_a_text_that_is_wiped_stays_a_version_while_typing_goes_on(tmp_path):
         assert ends - lost > timedelta(days=29)
 
     with_saver(tmp_path, work)
+
+
+def test_cursors_follow_the_text_and_end_with_the_page_or_the_right(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        await site.folder(ANN, "/all", 0o777)
+        file = await site.put(ANN, "/all/a.txt", b"one two", 0o666)
+        ann = await Page(await site.user(ANN), "a").join("/all/a.txt")
+        bob = await Page(await site.user(BOB, 1), "b").join("/all/a.txt")
+        await ann.type("😀 ")
+        await bob.select((7, 4))  # in the text before
+        await bob.select((0, 8))  # beyond it
+        assert await ann.cursors() == {"ann": (2, 2), "bob": (9, 6)}
+        await ann.type(5, -2)
+        assert await bob.cursors() == {"ann": (5, 5), "bob": (7, 5)}
+        await ann.select(None)
+        assert list(await bob.cursors()) == ["bob"]
+        await site.mount.perform(SetAttributes(int(file), ROOT, mode=0o644))
+        assert await ann.cursors() == {}
+        await ann.select((1, 1))
+        await site.scene.clock.sleep(61)
+        assert await ann.cursors() == {}
+
+    on_site(tmp_path, work, masters=1)

@@ -36,6 +36,9 @@ def test_an_owner_sees_and_ends_what_others_share_of_his(tmp_path: Path) -> None
         ids = [one["share_id"] for one in (direct, with_folder, by_its_owner)]
 
         assert await by_others(eve) == ids[:1]
+        assert await by_others(eve, "received=true") == []
+        of_guest = await (await site.user(GUEST)).good("GET", "shares?received=true")
+        assert [one["share_id"] for one in of_guest["received"]] == ids[2:]
         assert sorted(await by_others(eve, f"file_id={file}")) == sorted(ids)
         assert await by_others(eve, f"file_id={hidden}") == []  # its makers cannot read it
         assert await by_others(bob, f"file_id={file}") == []

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from dfs.gateway.accounts.tokens import Token
 from dfs.gateway.people.claims import name_stem, trusted_email
 from dfs.gateway.people.identities import DAY_NS
+from dfs.gateway.people.open_id import Vouched
 from dfs.gateway.people.providers import Provider
 from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.s3.auth.keys import User as S3User
@@ -159,6 +160,20 @@ def test_each_wrong_token_is_refused_and_keys_rotate(tmp_path: Path, idp: Idp) -
         assert len(await site.gateways[0].parts.accounts.all()) == 5
 
     on_site(tmp_path, work)
+
+
+def test_a_provider_gives_a_full_name_only_to_an_account_without_one(
+    tmp_path: Path, idp: Idp
+) -> None:
+    async def work(site: Site) -> None:
+        accounts = site.gateways[0].parts.accounts
+        await add(site, idp)
+        for name, shown in (("a\u202e", "li"), ("李明", "李明"), ("Other", "李明")):
+            idp.claims = {"preferred_username": "li", "name": name}
+            await log_in(site, idp)
+            assert await accounts.display_name((await accounts.by_name("li")).uid) == shown
+
+    on_site(tmp_path, work, masters=1)
 
 
 def test_names_select_no_account_and_groups_need_the_table(tmp_path: Path, idp: Idp) -> None:
@@ -308,6 +323,24 @@ def test_a_due_login_is_no_refusal_for_two_weeks(tmp_path: Path, idp: Idp) -> No
             assert await is_enabled_after(site, days=1)
             answer(description)
             assert not await is_enabled_after(site)
+
+    on_site(tmp_path, work)
+
+
+def test_a_token_in_doubt_needs_replacing_until_it_works_again(tmp_path: Path, idp: Idp) -> None:
+    async def work(site: Site) -> None:
+        await add(site, idp)
+        await browser(site, idp)
+        identities = site.gateways[0].parts.identities
+        provider = await identities.providers.documents.read("work")
+        login_without_token = Vouched(claims={"sub": "17"}, refresh_token="")
+        expired = {"error": "invalid_grant", "error_description": "The refresh token expired."}
+        idp.answers["/token"] = 400, expired
+        assert await is_enabled_after(site)
+        assert not await identities.can_be_checked(provider, login_without_token)
+        idp.answers.clear()
+        assert await is_enabled_after(site)
+        assert await identities.can_be_checked(provider, login_without_token)
 
     on_site(tmp_path, work)
 

@@ -34,7 +34,8 @@ NOTHING = {
     "session_id": "0" * 16,
 }
 CLOSED = [route for route in ROUTES if not route.is_open]
-OWN = ("/tokens?", "/trash?", "/notices/seen?")  # calls that change only what is the caller's
+# Calls that change only what is the caller's.
+OWN = ("/tokens?", "/trash?", "/notices/seen?", "/favourite?")
 
 
 async def fill(site: Site, ann: User, name: str) -> Ids:
@@ -80,7 +81,7 @@ def requests(route: Route, ids: Ids, own: Ids) -> Iterator[Asked]:
         yield "PATCH", f"files/{own['file']}", {"parent_folder_id": folder}
         yield "PATCH", f"files/{file}", {"parent_folder_id": own["folder"]}
     for id in (file, folder):
-        values = ids | {"file_id": id, "under": id, "parent_folder_id": id}
+        values = ids | {"file_id": id, "under": id, "ids": id, "parent_folder_id": id}
         values |= {"path*": ids["path"][1:], "index": "0", "file_name": "x"}
         names = re.findall(r"\{(.*?)\}", route.path)
         target = route.path.format_map({name: values.get(name, "0") for name in names})
@@ -137,7 +138,18 @@ def test_the_ids_of_others_are_answered_like_those_of_nothing(tmp_path: Path) ->
                 assert gist(answer) == gist(await send(user, unreal)), real
                 assert answer.status < 500, real
             above = f"files/{own['file']}/ancestors"
-            for target in ("me", "shares", "trash", "tokens", "sessions", "search?q=e", above):
+            for target in (
+                "recent",
+                "favourites",
+                "teams",
+                "me",
+                "shares",
+                "trash",
+                "tokens",
+                "sessions",
+                "search?q=e",
+                above,
+            ):
                 assert b"secret" not in (await user.ask("GET", target)).data, target
 
         reader = await site.user(ANN, 1, scope="read")

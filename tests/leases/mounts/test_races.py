@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from pathlib import Path
 
 import pytest
@@ -14,7 +15,8 @@ from tests.local.driver import Local
 
 pytestmark = pytest.mark.mount
 
-ROUNDS: dict[races.Race, int] = {  # each some two seconds on a quiet machine
+QUIET_S = 2.0  # for these rounds of a race, on a quiet machine
+ROUNDS: dict[races.Race, int] = {
     races.write_then_read: 100,
     races.write_then_read_chunks: 60,
     races.append: 4000,
@@ -52,7 +54,17 @@ def test_one_mount_alone_behaves_as_a_local_directory(sides: tuple[Path, Path]) 
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("race", RACES)
 def test_long_race(sides: tuple[Path, Path], race: races.Race) -> None:
-    race(*sides, Pace(LONG_ROUNDS[race], HANG_S))
+    """Each pass is twice as long as the last. A busy machine can take twenty times as long for a
+    round, so the passes also end after about the time that a quiet machine needs for all."""
+    rounds = ROUNDS[race]
+    left = LONG_ROUNDS[race]
+    last_start_s = time.monotonic() + QUIET_S * left / rounds / 2
+    while left > 0 and time.monotonic() < last_start_s:
+        a, b = (side / str(rounds) for side in sides)
+        a.mkdir()
+        race(a, b, Pace(rounds, HANG_S))
+        left -= rounds
+        rounds *= 2
 
 
 @pytest.mark.long

@@ -42,6 +42,7 @@ from dfs.messages.cluster import (
     RegisterServer,
     ReplicaReport,
     ReportAnswer,
+    ReportChunk,
     ReportReplicas,
     SettleChunk,
     Settled,
@@ -86,6 +87,7 @@ class FakeServer:
     cluster: FakeCluster
     disks: tuple[str, ...] = ("/a",)
     failed_disks: list[str] = field(default_factory=list)
+    damaged_blocks: dict[int, bytes] = field(default_factory=dict)  # bitmaps, by handle
     # What it says that it does with each of its drained disks.
     emptying: dict[str, Emptying] = field(default_factory=dict)
     disk_bytes: int = 1000 << 26
@@ -98,6 +100,7 @@ class FakeServer:
     orders: list[Any] = field(default_factory=list)
     deletes: tuple[int, ...] = ()  # what the last report was told to delete
     while_reporting: Callable[[], Awaitable[object]] | None = None  # once, after the first page
+    page: int = 0  # if set, the report has such pages, pauses as told, and runs beside heartbeats
     registered: bool = False
     client_bytes: int = 0
     repair_bytes: int = 0
@@ -113,7 +116,8 @@ class FakeServer:
             free = max(0, self.disk_bytes - count * CHUNK_BYTES)
             healthy = path not in self.failed_disks
             emptying = self.emptying.get(path, Emptying.UNTOLD)
-            found.append(DiskReport(path, self.disk_bytes, free, count, healthy, emptying=emptying))
+            more = {"emptying": emptying, "damaged": tuple(self.damaged_blocks.items())}
+            found.append(DiskReport(path, self.disk_bytes, free, count, healthy, **more))
         return tuple(found)
 
     @property
@@ -143,6 +147,7 @@ class FakeServer:
             FenceFresh: self._fence_fresh,
             FetchReplica: self._ordered,
             DeleteReplicas: self._ordered,
+            ReportChunk: self._ordered,
         }
         async with trio.open_nursery() as nursery:
             try:
@@ -159,7 +164,10 @@ class FakeServer:
                 answer = (await connection.call(message, timeout_s=1)).message
                 assert isinstance(answer, Registered)
                 self.connection = connection
-                await self.report()
+                if self.page:
+                    nursery.start_soon(self._report_in_pages, env, connection)
+                else:
+                    await self.report()
                 self.registered = True
                 while not connection.closed.is_set():
                     await connection.call(self._heartbeat(), timeout_s=1)
@@ -172,12 +180,14 @@ class FakeServer:
     def _heartbeat(self) -> Heartbeat:
         return Heartbeat(self.id, self.disk_reports(), 0.0, self.client_bytes, self.repair_bytes)
 
+    def report_of(self, handle: int) -> ReplicaReport:
+        replica = self.replicas.get(handle, FakeReplica(0, ""))
+        about = replica.version, len(replica.content), replica.state, replica.damaged
+        return ReplicaReport(handle, *about)
+
     async def report(self) -> None:
         assert self.connection is not None
-        reports = [
-            ReplicaReport(h, r.version, len(r.content), r.state, r.damaged)
-            for h, r in sorted(self.replicas.items())
-        ]
+        reports = [self.report_of(handle) for handle in sorted(self.replicas)]
         half = len(reports) // 2
         for page, last in ((reports[:half], False), (reports[half:], True)):
             message = ReportReplicas(self.id, tuple(page), last)
@@ -186,6 +196,18 @@ class FakeServer:
             meanwhile, self.while_reporting = self.while_reporting, None
             if meanwhile is not None:
                 await meanwhile()
+
+    async def _report_in_pages(self, env: Env, connection: Connection) -> None:
+        handles = sorted(self.replicas)
+        pages = [[], *(handles[at : at + self.page] for at in range(0, len(handles), self.page))]
+        try:
+            for sent, page in enumerate(pages, 1):
+                replicas = tuple(map(self.report_of, page))
+                message = ReportReplicas(self.id, replicas, sent == len(pages))
+                answer: ReportAnswer = (await connection.call(message, timeout_s=60)).message
+                await env.clock.sleep(answer.pause_s)
+        except Failure:
+            connection.close()
 
     # -- orders
 
@@ -202,6 +224,8 @@ class FakeServer:
             return await self._fetch(message)
         if isinstance(message, ListReplicas):
             return self._list(message)
+        if isinstance(message, ReportChunk):
+            return self.report_of(message.handle)
         kept = [h for h, newest in message.replicas if not self._delete(h, newest)]
         return Deleted(tuple(kept))
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from dfs.chunk import bitmaps
 from dfs.errors import Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
@@ -17,6 +18,7 @@ from dfs.messages.cluster import (
     DeleteReplicas,
     Emptying,
     FetchReplica,
+    GetClusterStatus,
     RemoveServer,
     RepairClass,
     SetServerMode,
@@ -642,3 +644,16 @@ def test_a_new_leader_waits_for_its_servers_before_it_says_no_space(
             await writer.client.shared.leader.call(message, Done)
 
     simulate(tmp_path, scenario, "aaaa")
+
+
+def test_a_chunk_is_unreadable_once_the_same_block_is_damaged_in_every_copy(tmp_path):
+    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
+        (chunk,) = await writer.make()
+        for blocks, unreadable in ((0b01, 0b01, 0b10), 0), ((0b01, 0b01, 0b11), 1):
+            for server, damaged in zip(cluster.servers.values(), blocks, strict=True):
+                server.damaged_blocks[chunk.handle] = bitmaps.encode(damaged)
+            await cluster.world.clock.sleep(3)
+            found = await writer.client.cluster_call(GetClusterStatus())
+            assert found.unreadable == unreadable
+
+    simulate(tmp_path, scenario, "aaa")

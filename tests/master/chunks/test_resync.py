@@ -328,6 +328,19 @@ def test_a_damaged_replica_is_mended_from_a_good_one(
     simulate(tmp_path, scenario)
 
 
+def test_a_replica_whose_header_cannot_be_read_leaves_the_set_at_once(tmp_path: Path) -> None:
+    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
+        (chunk,) = await writer.make()
+        bad = cluster.servers[servers_of(chunk)[0]]
+        del bad.replicas[chunk.handle]
+        told = ReportSuspicions(bad.id, (Suspicion(chunk.handle, 0, damaged=True),))
+        await bad.connection.call(told, timeout_s=1)
+        await cluster.world.clock.sleep(2)
+        assert set(servers_of(await writer.chunk())) == {1, 2, 3} - {bad.id}
+
+    simulate(tmp_path, scenario)
+
+
 def test_what_is_damaged_everywhere_is_said_once_and_not_tried_for_ever(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

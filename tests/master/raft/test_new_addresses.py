@@ -192,6 +192,23 @@ def test_members_keep_their_addresses_while_older_masters_may_be_there() -> None
     cluster.run(main)
 
 
+def test_a_moved_master_does_not_lead_while_older_masters_may_be_there() -> None:
+    """It could not register its address, so clients and chunkservers would never find it."""
+    cluster = Cluster(seed=1)
+
+    async def main() -> None:
+        await cluster.start()
+        moved = (await cluster.leader()).id
+        await cluster.settled()
+        stop_and_edit(cluster, moved, {i: address_of(i) for i in ALL} | {moved: new(moved)})
+        await cluster.restart(moved)
+        await cluster.world.clock.sleep(10)
+        assert cluster.nodes[moved].out_of_reach(moved)
+        assert (await cluster.leader()).id != moved
+
+    cluster.run(main)
+
+
 def test_an_emptied_disk_gets_no_vote_by_a_new_address(expected_logs: ExpectedLogs) -> None:
     """The third master is still down: with the emptied one there seems to be a majority."""
     expected_logs("is not the one the cluster knows")

@@ -201,7 +201,7 @@ def test_a_new_master_is_not_added_at_an_address_where_it_does_not_answer() -> N
 class OldNode(RaftNode):
     """Says what masters said that tested nobody."""
 
-    def _alive(self) -> Message:
+    def _alive_message(self) -> Message:
         return {"type": "alive"}
 
 

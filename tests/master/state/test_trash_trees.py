@@ -10,7 +10,7 @@ from dfs.messages.operations import MakeLink, QuotaState, SetQuota, Unlink
 from dfs.messages.trash import Eviction, Why
 from master.history import restore_steps
 from master.state import evictions, queries, trash
-from master.state.commands import EvictLost, KeepLost
+from master.state.commands import EvictLost, ForgetLost, KeepLost
 from master.state.trash import DAY_NS, records, trees
 from tests.master.state import invariants
 from tests.master.state.machine_driver import BOB
@@ -253,3 +253,14 @@ def test_a_file_that_a_wrong_move_has_replaced_stays_under_its_name(state: Trees
     assert state.restore(top, b"b") == {}
     assert (state.contents(top), trash.count(state.tables)) == (WHOLE, 0)
     invariants.check(state.tables)
+
+
+def test_a_directory_that_is_purged_takes_its_note_of_evicted_names_along(state: Trees) -> None:
+    sub = state.inode("top/sub")
+    state.remove_tree(ROOT_INODE, b"top")
+    inner = records.key_of(sub, b"c", trash.of_name(state.tables, sub, b"c")[0][0])
+    state.command(EvictLost((inner,), Eviction.MASTERS_FULL, True))
+    assert records.of_name(state.tables, sub, records.MANY, notes=True)
+    state.command(ForgetLost(tuple(records.records_of(state.tables, sub, 1)), True))
+    assert not records.of_name(state.tables, sub, records.MANY, notes=True)
+    assert_all_ends(state)

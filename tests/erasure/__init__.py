@@ -1,0 +1,1 @@
+"""Erasure, on simulated and on real clusters."""

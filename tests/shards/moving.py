@@ -1,0 +1,105 @@
+"""Helpers for the tests of moves: all that a tree has, and work in the middle of a move."""
+
+from __future__ import annotations
+
+import stat
+from contextlib import contextmanager
+
+import pytest
+
+from dfs.admin import quota_trees, volumes
+from dfs.client import Client, classes
+from dfs.client.paging import entries_of
+from dfs.client.shards.router import Router
+from dfs.messages.common import ROOT
+from dfs.messages.trash import GetKeep
+from dfs.moves.sides import Side
+from dfs.moves.steps import Mover
+from tests.shards.rig import Rig
+from tests.volumes.rig import get
+
+
+async def everything(rig: Rig, top: bytes) -> dict[bytes, object]:
+    """Return what a move has to keep of each name."""
+    client, found, first_names = rig.client, {}, {}
+    class_names, waiting = classes.Names(client), [(top, await rig.tree.find(top))]
+    while waiting:
+        path, one = waiting.pop()
+        xattrs = await client.list_xattrs(one.inode, ROOT)
+        known = [one.mode, one.uid, one.gid, one.nlink, one.rdev, one.mtime_ns, one.flags, one.acl]
+        known += [{name: await client.get_xattr(one.inode, name, ROOT) for name in xattrs}]
+        known += [first_names.setdefault(one.inode, path), await class_names.of(one)]
+        if stat.S_ISDIR(one.mode):
+            inside = [
+                (path + b"/" + e.name, e.attributes) async for e in entries_of(client, one.inode)
+            ]
+            waiting += sorted(inside, key=lambda entry: entry[0])
+            quota, volume = (
+                await quota_trees.quota_of(rig, one.inode),
+                await volumes.find(client, one.inode),
+            )
+            known += [quota and (quota.bytes_max, quota.files_max)]
+            known += [volume and (volume.is_ready, volume.retained_max, volume.region)]
+            known += [(await client.cluster_call(GetKeep(one.inode))).days]
+        elif stat.S_ISLNK(one.mode):
+            known += [await client.read_link(one.inode)]
+        elif stat.S_ISREG(one.mode):
+            known += [hash(await get(client, path))]
+        found[path] = known
+    return found
+
+
+@contextmanager
+def before_hold(work):
+    """Do some work after a move's checks, while the source is still writable."""
+    copy = Mover.copy
+
+    async def copying(mover: Mover) -> None:
+        await work()
+        await copy(mover)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Mover, "copy", copying)
+        yield
+
+
+@contextmanager
+def after_hold(number: int, work):
+    """Do some work after a move's hold of the source (1), or of the copy (2)."""
+    hold, count = Side.hold, 0
+
+    async def holding(*arguments, **options) -> None:
+        nonlocal count
+        await hold(*arguments, **options)
+        if (count := count + 1) == number:
+            await work()
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Side, "hold", holding)
+        yield
+
+
+@contextmanager
+def after_change(number: int, act):
+    """Call `act` when the node "command" has had so many changes committed."""
+    count = 0
+
+    def counting(method):
+        async def call(client: Client, what=None, *more, **options):
+            nonlocal count
+            answer = await method(client, what, *more, **options)
+            is_change = not type(what).__name__.startswith(("Get", "List"))
+            if client.shared.env.name == "command" and is_change and (count := count + 1) == number:
+                act()
+            return answer
+
+        return call
+
+    with pytest.MonkeyPatch.context() as patch:
+        for owner, name in (
+            (Client, "cluster_call"),
+            (Client, "commit_steps"),
+            (Router, "commit_steps"),
+        ):
+            patch.setattr(owner, name, counting(getattr(owner, name)))
+        yield

@@ -1,0 +1,84 @@
+"""The commands and the library on a cluster of real processes."""
+
+import json
+
+import pytest
+
+import dfs
+from tests.shards.real import Sharded
+from tests.support.scenarios import content
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+
+LARGE = content(1, 300_000)
+
+
+@pytest.fixture
+def shards(cluster: Sharded) -> Sharded:
+    cluster.ok("up", "--shards", 4, "--masters", 1, "--chunkservers", 1)
+    for shard in range(3):
+        cluster.run("volume", "create", f"/v/{shard}", "--shard", shard, "--bytes", "10M")
+    return cluster
+
+
+def test_files_and_their_history(shards: Sharded, tmp_path):
+    with dfs.connect(shards.root / "client.toml") as fs:
+        fs.mkdir("/v/1/tree")
+        with fs.replace("/v/1/tree/file") as file:
+            file.write(LARGE)
+    shards.run("cp", "-r", "/v/1/tree", "/v/0/copy")
+    assert "cross-device" in shards.refusal("mv", "/v/1/tree", "/v/2/tree")
+    shards.run("cp", "-r", "/v/1/tree", "/v/2/tree")
+    shards.run("rm", "-r", "/v/1/tree")
+    assert shards.run("find", "/v", "--type", "f").split() == ["/v/0/copy/file", "/v/2/tree/file"]
+    shards.run("snapshot", "create", "one")
+    (tmp_path / "new").write_text("new")
+    shards.run("put", tmp_path / "new", "/v/2/tree/file")
+    shards.run("rm", "-r", "/v/0/copy")
+    changed = [one["path"] for one in shards.json("snapshot", "diff", "one")]
+    assert changed == ["/v/0/copy", "/v/0/copy/file", "/v/2/tree/file"]
+    assert "one" in shards.run("versions", "/v/2/tree/file")
+    shards.run("trash", "restore", "/v/0/copy")
+    shards.run("versions", "/v/2/tree/file", "--restore", "@one")
+    for path in ("/v/0/copy/file", "/v/2/tree/file", "/.snapshots/one/v/2/tree/file"):
+        shards.run("get", path, tmp_path / "got")
+        assert (tmp_path / "got").read_bytes() == LARGE
+    assert shards.json("info", "/v/2/tree/file")[0]["chunks"][0]["problems"] == []
+    assert "dfs volume remove" in shards.refusal("rm", "-r", "/v/1")
+
+
+def test_reports_and_settings(shards: Sharded, tmp_path):
+    (tmp_path / "file").write_bytes(LARGE)
+    shards.run("class", "create", "archive", "--after", "1s")
+    shards.run("class", "set", "-r", "archive", "/v")
+    shards.run("put", tmp_path / "file", "/v/1/file")
+    assert shards.json("stat", "/v/1/file")[0]["class"] == "archive"
+    shards.run("class", "apply", "/v")
+    assert shards.json("stat", "/v/1/file")[0]["packed_chunks"] == 1
+    assert shards.json("usage")["volumes"][0]["path"] == "/v/1"
+    assert [one["path"] for one in shards.json("quota", "list")] == ["/v/0", "/v/1", "/v/2"]
+    assert json.loads(shards.run("top", "--json", "--interval", 0.2))["problems"] == {}
+    status = shards.json("status")
+    assert [one["shard"] for one in status["shards"]] == [0, 1, 2, 3]
+    assert shards.json("status", "--shard", 2)["leader"]["shard"]["number"] == 2
+    assert len(shards.json("node", "list", "--shard", 3)) == 1
+    assert "there is no shard 9" in shards.refusal("node", "list", "--shard", 9)
+
+    config = tmp_path / "tenant.toml"
+    shards.run("credential", "create", "tenant", "--volume", "/v/1", "--client-config", config)
+    shards.run(
+        "credential", "create", "watch", "--role", "monitor", "--client-config", tmp_path / "w"
+    )
+    assert shards.dfs("--config", tmp_path / "w", "status").stdout.count(" safe ") == 4
+    shards.run("meta", "dump", tmp_path / "dump", "--shard", 1)
+    assert "shard 1" in shards.dfs("meta", "check", tmp_path / "dump").stdout
+    assert shards.json("fsck")["state"] == "sound"
+    root = shards.json("stat", "/v/2")[0]["inode"]
+    shards.run("volume", "detach", "/v/2")
+    assert f"dfs volume attach {root}" in shards.attempt("fsck").stdout
+    shards.run("volume", "attach", root, "/elsewhere")
+    shards.run("shard", "remove", 3)
+    shards.run("shard", "sync")
+    shards.run("status", "--check")
+    shards.kill_shard(0)
+    assert shards.dfs("--config", config, "ls", "/").stdout == "file\n"

@@ -1,0 +1,115 @@
+"""Snapshots (S9), the trash, versions and storage classes in several shards."""
+
+from dfs.admin import shard_settings, usage, volumes
+from dfs.client import classes, snapshots, versions
+from dfs.client.restore import Restore
+from dfs.client.shards import crossings
+from dfs.client.trash import TrashCan
+from dfs.client.tree import Tree
+from dfs.messages.classes import StorageClass
+from dfs.messages.common import ROOT
+from dfs.messages.operations import Keep, Unlink
+from tests.shards.rig import AWAY, Rig, case, names, refusal
+from tests.support import sim_shards
+from tests.support.sim_snapshots import take
+from tests.volumes.rig import discard, get, put
+
+
+async def snapshot_names(rig: Rig) -> list[list[bytes]]:
+    listed = [await snapshots.listed(shard) for shard in await rig.client.clients()]
+    return [[one.name for one in found.snapshots] for found in listed]
+
+
+async def read_in(client, snapshot, path: bytes) -> bytes:
+    found = await Tree(client, ROOT, snapshot.root).find(path)
+    file = await client.open_file(found.inode, ROOT, write=False)
+    try:
+        return bytes(await file.read(0, 100))
+    finally:
+        await file.close()
+
+
+@case((crossings.namesake, "    name = await", "    return slot\n    name = await"))
+async def test_a_junction_in_a_snapshot_leads_into_its_namesake(rig: Rig):
+    await put(rig.client, rig.roots[1], b"file", b"earlier")
+    await take(await rig.client.client_in(1), b"only-there")  # so the slots differ
+    for root in rig.roots:
+        await put(rig.client, root, b"file", b"for the snapshot")
+    taken = await take(rig.client, b"all")
+    for root in rig.roots:
+        await put(rig.client, root, b"file", b"what is there now")
+    reader = await rig.mount()
+    for shard in range(3):
+        assert (
+            await read_in(reader, taken, b"v/%d/../%d/file" % (shard, shard)) == b"for the snapshot"
+        )
+        (version,) = await versions.in_snapshots(reader, ROOT, b"/v/%d/file" % shard)
+        assert version.snapshot.name == b"all"
+    await snapshots.remove(rig.client, taken)
+    assert await snapshot_names(rig) == [[], [b"only-there"], []]
+
+
+@case((snapshots.create, "for shard in made:", "for shard in ():"), logs=AWAY)
+async def test_a_snapshot_is_taken_in_all_shards_or_in_none(rig: Rig):
+    await take(await rig.client.client_in(2), b"taken")
+    assert "shard 2" in await refusal(take(rig.client, b"taken"))
+    assert await snapshot_names(rig) == [[], [], [b"taken"]]
+    partial = await take(await rig.client.client_in(0), b"partial")
+    assert "shard 1 has no snapshot" in await refusal(read_in(rig.client, partial, b"v/1/file"))
+    sim_shards.stop(rig.shards[1])
+    assert "no leader of shard 1" in await refusal(take(rig.client, b"never"))
+    await sim_shards.start_again(rig.shards[1])
+    assert await snapshot_names(rig) == [[b"partial"], [], [b"taken"]]
+
+
+@case()
+async def test_scheduled_snapshots_have_the_same_names(rig: Rig):
+    await snapshots.schedule(rig.client, 60, 1)
+    await rig.clock.sleep(70)
+    first, *others = await snapshot_names(rig)
+    assert first
+    assert others == [first, first]
+    assert await rig.problems() == []
+
+
+@case((Restore._across_junction, "not in self._roots", "is not None"))
+async def test_a_restore_goes_on_behind_junctions(rig: Rig):
+    for root in rig.roots:
+        await put(rig.client, root, b"file", b"%d" % root)
+    await rig.clock.sleep(1)
+    since_ns = rig.client.now_ns()
+    await rig.clock.sleep(1)
+    for root in rig.roots:
+        await discard(rig.client, root, b"file")
+    can = TrashCan(rig.client, ROOT)
+    lost = [one.path async for one in can.below(b"/v", recursive=True)]
+    assert sorted(lost) == [b"/v/%d/file" % shard for shard in range(3)]
+    assert (await Restore(rig.client, ROOT).since(b"/v", since_ns)).names == 3
+    for shard, root in enumerate(rig.roots):
+        assert await get(rig.client, b"/v/%d/file" % shard) == b"%d" % root
+        await rig.client.perform(Unlink(root, b"file", ROOT, keep=Keep.ALONE))
+    await Restore(rig.client, ROOT).path(b"/v/2/file")
+    assert await names(rig.client, b"/v/2") == [b"file"]
+    assert (await can.empty(None)).names == 2
+
+
+@case((classes.translated, "if client.first_client is client or", "if True or"))
+async def test_classes_go_by_their_names(rig: Rig):
+    home, other = await rig.client.client_in(0), await rig.client.client_in(1)
+    await classes.define(other, StorageClass(0, "local", 0), ROOT, creates=True)
+    made = await classes.define(home, StorageClass(0, "archive", 0), ROOT, creates=True)
+    await classes.set_class(home, rig.above, made.storage_class.number, ROOT)
+    assert set(await rig.problems()) == {"SHARD_DIFFERS"}
+    assert "lacks the class archive" in await refusal(volumes.create(rig, b"/v/new", shard=1))
+    for shard in (await rig.client.clients())[1:]:
+        await shard_settings.copy(home, shard)
+    assert await rig.problems() == []
+    file = await put(rig.client, await volumes.create(rig, b"/v/new", shard=1), b"file")
+    found = await rig.client.attributes(file)
+    assert found.storage_class != made.storage_class.number
+    assert await classes.Names(rig.client).of(found) == "archive"
+    clients = await rig.client.clients()
+    counts = {one: (await usage.fresh(one, lambda _: None)).count for one in clients}
+    count = await usage.summed(rig.client, counts)
+    assert count.volumes[0].name == b"/v/new"
+    assert sorted(one.name for one in count.classes) == [b"archive", b"standard"]

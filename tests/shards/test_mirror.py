@@ -1,0 +1,106 @@
+"""A second site with the same shards, and a link for each."""
+
+import pytest
+
+from dfs.admin import shards
+from dfs.client.tree import Tree
+from dfs.messages.common import ROOT
+from dfs.messages.mirror import Promote, Role
+from dfs.mirror import link
+from dfs.moves import steps
+from dfs.namespace.shard_inodes import shard_of
+from dfs.namespace.snapshot_inodes import SNAPSHOTS, in_slot, slot_of
+from tests.mirror.sites import SimSite
+from tests.shards.rig import Rig, case, names, refusal
+from tests.simulation.cluster import SimCluster
+from tests.support import sim_shards
+from tests.support.scenarios import content
+from tests.support.sim_shards import Root
+from tests.support.sim_snapshots import take
+from tests.volumes.rig import get, outcome, put
+
+pytestmark = pytest.mark.long
+LARGE = content(1, 70_000)
+
+
+async def mirror_of(rig: Rig, shard: int, source: int) -> SimSite:
+    """Start a shard at the second site, and the link between it and that shard of the first."""
+    (rig.directory / "b").mkdir(exist_ok=True)
+    cluster = SimCluster(rig.world, rig.directory / "b", masters=1, prefix="b-", shard=shard)
+    mirror = SimSite(cluster, f"b{shard}", f"a{source}")
+    await mirror.start()
+    await SimSite(rig.shards[source], f"a{source}", f"b{shard}").start_link()
+    return mirror
+
+
+async def until_current(rig: Rig, mirrors: list[SimSite]) -> None:
+    now_ns = rig.client.now_ns() + 10**9
+    with rig.clock.fail_after(120):
+        while any(one.site.current_ns < now_ns or one.site.due for one in mirrors):
+            await rig.clock.sleep(0.25)
+
+
+@case(logs=".")
+async def test_a_mirror_shows_all_shards_and_is_promoted(rig: Rig):
+    for root in rig.roots:
+        await put(rig.client, root, b"file", LARGE)
+    mirrors = [await mirror_of(rig, shard, shard) for shard in range(3)]
+    for mirror in mirrors:
+        await mirror.follow()
+    await until_current(rig, mirrors)
+    client = await rig.enter(sim_shards.router(mirrors[0].cluster, "b-reader"))
+    assert await outcome(names(client, b"/v/1")) not in ("ok", "ENOENT")
+    for shard in (1, 2):
+        await shards.add(client, shard, tuple(mirrors[shard].cluster.masters.values()))
+    await take(rig.client, b"one")
+    await put(rig.client, rig.roots[2], b"later", LARGE)
+    await until_current(rig, mirrors)
+    for shard in range(3):
+        assert await get(client, b"/v/%d/file" % shard) == LARGE
+    assert await outcome(put(client, rig.roots[1], b"new")) == "EROFS"
+    taken = await client.lookup(SNAPSHOTS, b"one")
+    found = await Tree(client, ROOT, in_slot(slot_of(taken.inode), 1)).find(b"v/2/file")
+    assert found.size_bytes == len(LARGE)
+    for shard in rig.shards:
+        sim_shards.stop(shard)
+    for mirror in mirrors:
+        await mirror.ask(Promote(force=True))
+    await rig.clock.sleep(10)
+    for shard, root in enumerate(rig.roots):
+        assert mirrors[shard].site.role != Role.MIRROR
+        assert shard_of(await put(client, root, b"new", LARGE)) == shard
+        mirrors[shard].cluster.check_invariants()
+    assert await names(client, b"/v/2") == [b"file", b"later", b"new"]
+    for shard in rig.shards:
+        await sim_shards.start_again(shard)
+
+
+@case((link.endpoint_of, ', "", shard)', ', "")'), logs=".")
+async def test_a_shard_does_not_follow_another(rig: Rig):
+    mirror = await mirror_of(rig, 2, source=1)
+    await mirror.follow()
+    await rig.clock.sleep(20)
+    assert "is of shard 1, not of shard 2" in mirror.problem
+    assert mirror.site.landed is None
+
+
+@case(logs=".")
+async def test_a_mirror_follows_a_move_and_shows_no_stale_copy_while_a_shard_lags(rig: Rig):
+    await put(rig.client, rig.roots[0], b"file", LARGE)
+    mirrors = [await mirror_of(rig, shard, shard) for shard in range(3)]
+    for mirror in mirrors:
+        await mirror.follow()
+    await until_current(rig, mirrors)
+    client = await rig.enter(sim_shards.router(mirrors[0].cluster, "b-reader"))
+    for shard in (1, 2):
+        await shards.add(client, shard, tuple(mirrors[shard].cluster.masters.values()))
+    assert "read-only mirror" in await refusal(steps.move(Root(client), b"/v/0", 1))
+    for shard, lagging in ((1, mirrors[1]), (2, mirrors[0])):
+        rig.world.crash(lagging.link)
+        moved = await steps.move(await rig.command(), b"/v/0", shard)
+        await put(rig.client, moved.target, b"file", b"in %d" % shard)
+        await until_current(rig, [one for one in mirrors if one is not lagging])
+        assert await outcome(get(client, b"/v/0/file")) == "UNAVAILABLE"
+        lagging.restart_link()
+        await until_current(rig, mirrors)
+        assert await get(client, b"/v/0/file") == b"in %d" % shard + LARGE[4:]

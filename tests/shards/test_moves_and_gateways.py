@@ -1,0 +1,368 @@
+"""Shares, links, S3 versions, credentials and synced folders follow a volume that moves (S11)."""
+
+import base64
+import hashlib
+import itertools
+from dataclasses import replace
+from functools import partial
+
+import pytest
+import trio
+
+from dfs.admin import volumes
+from dfs.client.shards import moves
+from dfs.client.shards.router import open_router
+from dfs.gateway.search import process as search
+from dfs.gateway.search.embedded import Embedded
+from dfs.messages.erasure import PlanErasure
+from dfs.moves import leftovers, steps, switching
+from dfs.moves.buckets import BucketMover
+from dfs.moves.copying import ShardCopier
+from dfs.moves.records import RecordMover
+from dfs.namespace.shard_inodes import shard_of
+from tests.drive.devices import decide, in_turn, two_devices
+from tests.gateway.s3.simulated import VERSIONED
+from tests.gateway.web.site import ANN, BOB, User
+from tests.shards.gateways import (
+    FILES,
+    all_of_v,
+    begin_upload,
+    changes,
+    drives_of,
+    listed,
+    s3_on,
+    site_on,
+)
+from tests.shards.moving import after_change, after_hold, before_hold
+from tests.shards.rig import AWAY, Rig, case, erase, interrupted, names, play, refusal, tenant
+from tests.support import web_reading
+from tests.support.scenarios import content
+from tests.support.web_files import id_at
+from tests.support.web_shares import share
+from tests.support.web_uploads import begin
+from tests.volumes.rig import get, outcome, put
+
+LARGE = content(1, 70_000)
+KEY = bytes(range(32))
+OWN_KEY = {
+    "x-amz-server-side-encryption-customer-algorithm": "AES256",
+    "x-amz-server-side-encryption-customer-key": base64.b64encode(KEY).decode(),
+    "x-amz-server-side-encryption-customer-key-md5": base64.b64encode(
+        hashlib.md5(KEY).digest()
+    ).decode(),
+}
+
+
+@case((RecordMover.follow, "await self._follow_shares()", "pass"))
+async def test_shares_links_comments_and_tokens_follow(rig: Rig):
+    site = await site_on(rig)
+    ann, bob = await site.user(ANN), await site.user(BOB, 1)
+    folder, file = await site.folder(ANN, "/ann/d"), await site.put(ANN, "/ann/d/a", b"old")
+    await share(ann, folder, users=["bob"], permission="edit")
+    link = (await share(ann, file, link=True))["url"].removeprefix("http://localhost")
+    await ann.good("POST", f"files/{file}/comments", {"text": "fine"})
+    await bob.good("PUT", f"files/{file}/favourite")
+    made = await ann.good("POST", "tokens", {"name": "one", "folder_id": str(folder)})
+    program = User(ann.gateway, {"authorization": f"Bearer {made['token']}"})
+    await site.gateways[0].parts.teams.add(str(await site.folder(ANN, "/ann/team")), 77)
+    await bob.good("PUT", "/dav/Shared with me/d/a", b"1")
+
+    async def while_read_only(saved: bytes) -> None:
+        assert await web_reading.read(site.stranger(), f"{link}?download") == saved
+        assert (await bob.ask("PUT", "/dav/Shared with me/d/a", b"refused")).status >= 400
+
+    for saved, shard in ((b"1", 0), (b"0", 2)):
+        with after_hold(1, partial(while_read_only, saved)):
+            await steps.move(await rig.command(), b"/ann", shard)
+        await bob.good("PUT", "/dav/Shared with me/d/a", b"%d" % shard)
+        file = await id_at(ann, "/ann/d/a")
+        assert shard_of(int(file)) == shard
+        assert await web_reading.read(site.stranger(), f"{link}?download") == b"%d" % shard
+        assert len((await program.good("GET", f"files/{file}/comments"))["comments"]) == 1
+        assert [one["file_id"] for one in (await bob.good("GET", "favourites"))["files"]] == [file]
+        assert await site.gateways[0].parts.teams.names() == [await id_at(ann, "/ann/team")]
+
+
+@pytest.mark.long
+@case()
+async def test_an_editor_that_opens_during_the_copy_aborts_the_move(rig: Rig):
+    site = await site_on(rig)
+    ann, file = await site.user(ANN), await site.put(ANN, "/ann/a.txt", b"old")
+    await share(ann, file, link=True)  # so it has an identity, which the editor needs
+    with after_hold(1, partial(ann.good, "POST", f"files/{file}/edit")):
+        line = await refusal(steps.move(rig, b"/ann", 2))
+    assert line == "a.txt is open in the editor: wait until it is closed; the move is aborted"
+    assert await refusal(steps.move(rig, b"/ann", 2)) == line.partition(";")[0]
+    await put(rig.client, (await rig.tree.find(b"/ann")).inode, b"writable")
+
+
+@case()
+async def test_an_upload_that_ends_just_before_the_hold_is_copied(rig: Rig):
+    site = await site_on(rig)
+    ann = await site.user(ANN)
+    upload = await begin(ann, await id_at(ann, "/ann"), 4)
+    await ann.good("PUT", f"{upload}/0", b"data")
+    with before_hold(partial(ann.good, "POST", f"{upload}/complete")):
+        await begin(ann, await id_at(ann, "/ann"), 5)  # this one stays unfinished
+        await steps.move(await rig.command(), b"/ann", 2)
+    found = await names(rig.client, b"/ann")
+    assert [await get(rig.client, b"/ann/" + name) for name in found] == [b"data"]
+
+
+@case()
+async def test_a_bucket_that_begins_to_keep_versions_aborts_the_move(rig: Rig):
+    s3 = await s3_on(rig)
+    await s3.parts.buckets.adopt("one", rig.roots[1], 0)
+
+    async def make_versions() -> None:
+        await s3.do("PUT", "/one?versioning", VERSIONED, user="root")
+        for data in (b"old", b"new"):
+            await s3.do("PUT", "/one/key", data, user="root")
+
+    with before_hold(make_versions):
+        ended = await outcome(steps.move(await rig.command(), b"/v/1", 2))
+    assert (len(await listed(s3, "/one?versions", "VersionId")), ended) == (2, "CONFIG")
+    await steps.move(await rig.command(), b"/v/1", 2)
+    assert len(await listed(s3, "/one?versions", "VersionId")) == 2
+
+
+@case()
+async def test_an_abort_that_stalls_does_not_undo_a_later_move(rig: Rig):
+    s3, store = await s3_on(rig), switching.store
+    await s3.parts.buckets.adopt("one", rig.roots[1], 0)
+    await s3.do("PUT", "/one?versioning", VERSIONED, user="root")
+
+    async def abort() -> None:
+        async def stalling(*arguments):
+            patch.undo()
+            stored = await store(*arguments)
+            await steps.move(await rig.command(), b"/v/1", 2)
+            await s3.do("PUT", "/one/later", b"new", user="root")
+            return stored
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(switching, "store", stalling)
+            assert "overtaken" in await refusal(leftovers.abort(rig, b"/v/1"))
+
+    with after_hold(1, abort):
+        await refusal(steps.move(await rig.command(), b"/v/1", 2))
+    assert await listed(s3, "/one") == ["later"]
+
+
+async def objects_follow(rig: Rig, s3, bucket: str, prefix: str, path: bytes, shards, user: str):
+    key, ask, s3.is_secure = f"{bucket}/{prefix}a/key", partial(s3.do, user=user), True
+    ids = [(await ask("PUT", key, data)).headers["x-amz-version-id"] for data in (LARGE, b"new")]
+    for data in (b"sealed", LARGE):
+        await ask("PUT", f"{key}-sealed", data, OWN_KEY)
+    await ask("PUT", f"{key}-gone", b"gone")
+    await ask("DELETE", f"{key}-gone")
+
+    async def while_read_only() -> None:
+        await s3.refusal("DELETE", f"{key}?versionId={ids[0]}", user=user)
+        await s3.refusal("PUT", key, b"refused", user=user)
+        assert await s3.read(key, user) == b"new"
+
+    for shard in shards:
+        completion = await begin_upload(s3, f"{key}-{shard}", LARGE, user)
+        before = await s3.read(f"{bucket}?versions", user)
+        with after_hold(2, while_read_only):
+            await steps.move(await rig.command(), path, shard)
+        assert await s3.read(f"{bucket}?versions", user) == before
+        assert await s3.read(f"{key}?versionId={ids[0]}", user) == LARGE
+        sealed = (await listed(s3, f"{bucket}?versions&prefix={prefix}a/key-s", "VersionId", user))[
+            1
+        ]
+        answer = await ask("GET", f"{key}-sealed?versionId={sealed}", headers=OWN_KEY)
+        assert b"".join([bytes(piece) async for piece in answer.pieces]) == b"sealed"
+        await answer.pieces.aclose()
+        assert len(await listed(s3, f"{bucket}?uploads", "UploadId", user)) == 1
+        await s3.do(*completion)
+        assert await s3.read(f"{key}-{shard}", user) == LARGE
+    await ask("DELETE", f"{key}?versionId={ids[1]}")
+    assert await s3.read(key, user) == LARGE
+
+
+@case(
+    (BucketMover.hold, "for part in move.buckets", "for part in ()"),
+    (ShardCopier._stamp_record, "if found.record.inode and", "if False and"),
+)
+async def test_a_bucket_moves_with_its_versions_and_uploads(rig: Rig):
+    s3 = await s3_on(rig)
+    await s3.do("PUT", "/one", headers={"x-amz-bucket-object-lock-enabled": "true"})
+    for data in (b"held", b"later"):
+        await s3.do("PUT", "/one/held", data, {"x-amz-object-lock-legal-hold": "ON"})
+    held = (await listed(s3, "/one?versions", "VersionId", "alice"))[1]
+    first = shard_of((await rig.tree.find(b"/s3/one")).inode)
+    shards = [(first + step) % 3 for step in (1, 2, 3)]
+    await objects_follow(rig, s3, "/one", "", b"/s3/one", shards, "alice")
+    assert await s3.refusal("DELETE", f"/one/held?versionId={held}") == "AccessDenied"
+    for move in await moves.listed(rig.client):
+        await leftovers.discard(rig, move.source)
+    assert await s3.read(f"/one/held?versionId={held}") == b"held"
+
+
+@pytest.mark.long
+@case()
+async def test_a_volume_in_a_bucket_moves_with_its_versions_and_these_can_be_erased(rig: Rig):
+    s3 = await s3_on(rig)
+    bucket = await all_of_v(rig, s3)
+    await objects_follow(rig, s3, bucket, "0/", b"/v/0", (1, 2, 0), "root")
+    await erase(rig, rig.client, PlanErasure((b"/v/0/a/key-sealed",), "one"))
+    for move in await moves.listed(rig.client):
+        shard = await rig.client.client_in(shard_of(move.source))
+        kept = await names(shard, moves.path_in(move.source, "versions", "all", "a"))
+        assert (b"key" in kept, b"key-sealed" in kept) == (True, False)
+
+
+@pytest.mark.long
+@case(logs=AWAY + "|revoked|refused")
+async def test_credentials_are_issued_anew(rig: Rig):
+    old, secrets = await tenant(rig, 1), {}
+    await put(old, old.root_inode, b"file", LARGE)
+    assert "add --keys" in await refusal(steps.move(rig, b"/v/1", 2))
+
+    async def while_read_only() -> None:
+        assert await outcome(put(old, old.root_inode, b"file", b"late")) == "EROFS"
+        assert await get(old, b"/file") == LARGE
+
+    with after_hold(1, while_read_only):
+        await steps.move(await rig.command(), b"/v/1", 2, keep_secret=secrets.__setitem__)
+    assert await outcome(get(old, b"/file")) != "ok"
+    (rig.directory / "new").write_bytes(secrets["tenant-1"])
+    config = replace(rig.home.client_config(), key_file=str(rig.directory / "new"))
+    new = await rig.enter(open_router(rig.world.env("new"), config, "new"))
+    await put(new, new.root_inode, b"more")
+    assert (await get(new, b"/file"), await get(rig.client, b"/v/1/more")) == (LARGE, b"x")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("spans", [True, False])
+def test_sync_clients_lose_nothing(spans: bool, tmp_path):
+    async def scenario(rig: Rig) -> None:
+        path, wanted = b"/ann/one" if spans else b"/ann", dict(FILES)
+        sessions = [(shard, await rig.command()) for shard in (0, 2)]
+        del wanted["one/a"]
+        async with drives_of(rig, spans=spans) as drives:
+            one, two = await two_devices(drives, FILES)
+            for shard, session in sessions:
+
+                async def while_read_only(shard=shard) -> None:
+                    one.write("one/a", b"edited %d" % shard)
+                    one.write(f"one/d/new-{shard}", b"new")
+                    wanted[f"one/d/new-{shard}"] = b"new"
+                    await one.run(once=True)
+
+                with after_hold(1, while_read_only):
+                    root = (await steps.move(session, path, shard)).target
+                for device in () if spans else (one, two):
+                    await decide(device, lambda engine, root=root: engine.confirm([0, 0], root))
+                await in_turn(one, two, one)
+                assert one.files() == two.files()
+                assert one.files().items() >= wanted.items()
+                assert b"edited %d" % shard in one.files().values()  # perhaps as a conflict copy
+
+    play(tmp_path, scenario)
+
+
+@pytest.mark.long
+@case(logs=AWAY)
+async def test_searches_and_changes_show_a_moved_volume_once(rig: Rig):
+    site = await site_on(rig)
+    ann = await site.user(ANN)
+    await site.folder(ANN, "/ann/d")
+    await site.put(ANN, "/ann/d/a.txt", b"a heron")
+    await site.mount.commit()
+    for shard in range(3):
+        (directory := rig.directory / f"index-{shard}").mkdir()
+        wanted = search.Wanted(Embedded(str(directory)), f"search-{shard}:7020", shard=shard)
+
+        async def main(env, task_status=trio.TASK_STATUS_IGNORED, wanted=wanted) -> None:
+            settings = rig.home.client_config()
+            await search.run(env, settings, wanted, trio.Event(), task_status=task_status)
+
+        await rig.world.start(f"search-{shard}", main)
+    _, cursor = await changes(rig, b"/")
+    for shard in (0, 2):
+        await steps.move(await rig.command(), b"/ann", shard)
+        await rig.clock.sleep(10)
+        hits = (await ann.good("GET", "search?q=heron"))["files"]
+        assert [(one["path"], shard_of(int(one["file_id"]))) for one in hits] == [
+            ("/ann/d/a.txt", shard)
+        ]
+        found, cursor = await changes(rig, b"/", cursor)
+        assert found >= {b"/ann", b"/ann/d", b"/ann/d/a.txt"}
+        assert not any(path.startswith(b"-/ann") for path in found)
+    for shard in range(3):
+        rig.world.crash(f"search-{shard}")
+
+
+def crashing(crash, first: int, stride: int):
+    """A bucket with an old version and a link moves on and on. Every other crash is aborted."""
+
+    async def scenario(rig: Rig) -> None:
+        site, s3 = await site_on(rig), await s3_on(rig)
+        file = await site.put(ANN, "/ann/linked", LARGE)
+        link = (await share(await site.user(ANN), file, link=True))["url"].removeprefix(
+            "http://localhost"
+        )
+        await s3.parts.buckets.adopt("all", (await rig.tree.find(b"/ann")).inode, 0)
+        await s3.do("PUT", "/all?versioning", VERSIONED, user="root")
+        old = (await s3.do("PUT", "/all/key", b"old", user="root")).headers["x-amz-version-id"]
+        await s3.do("PUT", "/all/key", b"new", user="root")
+        for turn, step in enumerate(itertools.count(first, stride)):
+            source = (await rig.tree.find(b"/ann")).inode
+            move = partial(steps.move, path=b"/ann", shard=(shard_of(source) + 1) % 3)
+            has_crashed = await crash(rig, step, move)
+            await rig.clock.sleep(6)  # for the command's leases
+            found = await rig.tree.find(b"/ann")
+            assert has_crashed or found.inode != source
+            is_told = await outcome(put(rig.client, found.inode, b"late", b"%d" % step)) == "ok"
+            if turn % 2:
+                await outcome(leftovers.abort(rig, b"/ann"))
+            if not turn % 2 or any(one.is_unfinished for one in await moves.listed(rig.client)):
+                await outcome(move(rig))
+                assert shard_of((await rig.tree.find(b"/ann")).inode) != shard_of(source), step
+            assert not is_told or await get(rig.client, b"/ann/late") == b"%d" % step
+            await put(rig.client, (await rig.tree.find(b"/ann")).inode, b"writable")
+            assert await web_reading.read(site.stranger(), f"{link}?download") == LARGE
+            assert await s3.read(f"/all/key?versionId={old}", "root") == b"old"
+            assert len(await listed(s3, "/all?versions&prefix=key", "VersionId")) == 2
+            await outcome(leftovers.discard(rig, source))
+            known = [one for one in await volumes.listed(rig.client) if one.path]
+            assert (len(known), (await rig.health()).notes) == (6, ()), step
+            if not has_crashed:
+                break
+        assert turn > 2
+
+    return scenario
+
+
+async def command_dies(rig: Rig, step: int, move) -> bool:
+    with after_change(step, partial(rig.world.crash_at_step, "command", 1)):
+        return await interrupted(rig, "command", 0, move)
+
+
+def master_dies(shard_for):
+    """`shard_for` chooses the master's shard by the target, which follows the source."""
+
+    def crash(rig: Rig, step: int, move):
+        victim = rig.shards[shard_for(move.keywords["shard"])].leader()
+        return interrupted(rig, victim, step, move)
+
+    return crash
+
+
+CRASHES = {
+    "the command after each of its changes": crashing(command_dies, 1, 1),
+    "the master of shard 0": crashing(master_dies(lambda _: 0), 5, 41),
+    "the source's master": crashing(master_dies(lambda target: target - 1), 5, 17),
+    "the target's master": crashing(master_dies(lambda target: target), 5, 17),
+}
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("victim", CRASHES)
+def test_a_move_that_crashes_can_be_repeated_or_aborted(victim: str, tmp_path, expected_logs):
+    expected_logs("")
+    play(tmp_path, CRASHES[victim])
