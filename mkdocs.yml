@@ -30,6 +30,7 @@ nav:
       - use/search.md
       - use/webdav.md
       - use/drive.md
+      - use/encrypted-folders.md
       - use/trash.md
       - use/snapshots.md
       - use/changes.md
@@ -47,9 +48,13 @@ nav:
       - operate/open-id.md
       - operate/admin.md
       - operate/audit.md
+      - operate/erasure.md
       - operate/security.md
+      - operate/key-management.md
       - operate/tenants.md
       - operate/volumes.md
+      - operate/shards.md
+      - operate/moving-volumes.md
       - operate/encrypted-disks.md
       - operate/storage-classes.md
       - operate/monitoring.md
@@ -82,11 +87,15 @@ nav:
       - internals/resuming.md
       - internals/clones.md
       - internals/packs.md
+      - internals/key-management.md
+      - internals/erasure.md
       - internals/disk-cache.md
       - internals/mirror.md
       - internals/credentials.md
       - internals/volumes.md
+      - internals/shards.md
       - internals/drive.md
+      - internals/encrypted-folders.md
       - internals/raft.md
       - internals/simulation.md
       - internals/mutants.md

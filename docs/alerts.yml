@@ -1,5 +1,6 @@
 # Alerts for a dfs cluster, a rules file of Prometheus. docs/operate/monitoring.md says for each what to do.
 # The scrape jobs are expected to be named dfs-masters, dfs-chunkservers and dfs-mounts.
+# With several shards, their servers need the label `shard`.
 groups:
   - name: dfs-data
     rules:
@@ -41,8 +42,8 @@ groups:
           summary: "{{ $value }} chunks lack replicas"
       - alert: DfsRepairStuck
         expr: >-
-          sum(dfs_master_repair_chunks{class=~"endangered|under-replicated"}) > 0
-          and sum(rate(dfs_master_repair_copied_bytes_total[10m])) == 0
+          sum by (shard) (dfs_master_repair_chunks{class=~"endangered|under-replicated"}) > 0
+          and sum by (shard) (rate(dfs_master_repair_copied_bytes_total[10m])) == 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -89,7 +90,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
       - alert: DfsNoLeader
-        expr: (sum(dfs_raft_leased unless dfs_raft_reached == 0) or vector(0)) < 1
+        expr: >-
+          (sum by (shard) (dfs_raft_leased unless dfs_raft_reached == 0)
+          or 0 * count by (shard) (up{job="dfs-masters"})
+          or 0 * absent(dfs_raft_leased)) < 1
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -101,13 +105,15 @@ groups:
         annotations:
           summary: "The other masters cannot connect to the one at {{ $labels.instance }}"
       - alert: DfsMajorityThin
-        expr: sum(up{job="dfs-masters"}) <= floor(max(dfs_raft_members) / 2) + 1 < max(dfs_raft_members)
+        expr: >-
+          sum by (shard) (up{job="dfs-masters"})
+          <= floor(max by (shard) (dfs_raft_members) / 2) + 1 < max by (shard) (dfs_raft_members)
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "One more master lost and the cluster stops"
       - alert: DfsManyElections
-        expr: sum(increase(dfs_raft_leaderships_total[30m])) > 3
+        expr: sum by (shard) (increase(dfs_raft_leaderships_total[30m])) > 3
         labels: {severity: warning}
         annotations:
           summary: "The leader changes again and again"
@@ -156,7 +162,7 @@ groups:
   - name: dfs-mirror
     rules:
       - alert: DfsMirrorBehind
-        expr: min(dfs_mirror_lag_seconds) > 1800
+        expr: min by (shard) (dfs_mirror_lag_seconds) > 1800
         labels: {severity: warning}
         annotations:
           summary: "The mirror is {{ $value }} s behind its source"
@@ -179,12 +185,30 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} records of the audit trail wait for a file"
+      - alert: DfsErasureLate
+        expr: max(dfs_master_erasures_late) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} erasures should be finished"
       - alert: DfsSearchMissing
         expr: max(dfs_search_missing) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "No search process runs"
+      - alert: DfsKmsFailing
+        expr: dfs_kms_keys{state="expiring"} > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot unwrap {{ $value }} keys, which will expire"
+      - alert: DfsKmsKeyMissing
+        expr: dfs_kms_keys{state="missing"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} lacks {{ $value }} keys, so data cannot be read"
 
   - name: dfs-disks
     rules:
@@ -210,7 +234,8 @@ groups:
           summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} is nearly full"
       - alert: DfsSpaceLow
         expr: >-
-          max(dfs_master_space_bytes{kind="free"}) < 0.1 * max(dfs_master_space_bytes{kind="total"})
+          max by (shard) (dfs_master_space_bytes{kind="free"})
+          < 0.1 * max by (shard) (dfs_master_space_bytes{kind="total"})
         for: 10m
         labels: {severity: warning}
         annotations:
