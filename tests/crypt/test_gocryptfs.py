@@ -143,6 +143,14 @@ def test_the_mount_with_trash_and_lock(ann, desk_of):
         assert not os.listdir(plain)
 
 
+def test_a_lock_leaves_the_mount_of_another_keyring_with_the_same_name(ann, desk_of):
+    other = desk_of(None).create()
+    with mounted(ann) as plain:
+        assert json.loads(other.run("crypt", "list", "--json"))[0]["mounted_at"] == []
+        other.run("crypt", "lock", "hr")
+        assert os.path.ismount(plain)
+
+
 @pytest.mark.parametrize("is_mutant", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_the_mount_ignores_edited_flags(ann, monkeypatch, is_mutant):
     """E2"""

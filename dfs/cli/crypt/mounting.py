@@ -7,6 +7,7 @@ edit that could turn off the encryption of names (E2).
 from __future__ import annotations
 
 import errno
+import hashlib
 import os
 import shutil
 import subprocess
@@ -47,7 +48,7 @@ def mount(name: str, mountpoint: str, over: str | None, read_only: bool) -> None
     stored = Target(None, PATIENCE_S).run_at(where, lambda one: _on_mount(one, folder, over))
     mountpoint = os.path.abspath(mountpoint)
     os.makedirs(mountpoint, 0o700, exist_ok=True)
-    options = [*OPTIONS, "-quiet", f"-fsname={folder.label}", *["-ro"] * read_only]
+    options = [*OPTIONS, "-quiet", f"-fsname={_source(folder)}", *["-ro"] * read_only]
     _run([program, *options, stored, mountpoint], f"{folder.key().as_text()}\n")
     output.line(printable(f"{folder.label} is mounted at {mountpoint}"))
 
@@ -77,9 +78,15 @@ def _mounts(kind: str) -> list[Mounted]:
     return [one for one in mount_table() if one.kind == kind] if sys.platform == "linux" else []
 
 
+def _source(folder: Unlocked) -> str:
+    """Return its name in the mount table. Another keyring may use its label for another folder."""
+    keyring_id = hashlib.sha256(os.fsencode(keyring.directory().resolve())).hexdigest()[:8]
+    return f"{folder.label}@{keyring_id}"
+
+
 def mountpoints(folder: Unlocked) -> list[str]:
     """Return where this user has mounted a folder."""
-    found = (one for one in _mounts("fuse.gocryptfs") if one.source == folder.label)
+    found = (one for one in _mounts("fuse.gocryptfs") if one.source == _source(folder))
     return [one.mountpoint for one in found if f"user_id={os.getuid()}" in one.options]
 
 
