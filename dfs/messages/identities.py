@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from dfs.rpc.codec import Message
 
+OTHER_SHARD = 0  # in place of an inode
+
 
 class FileIdentity(Message, tag=780):
     """An identity, which exists since `since_ns`. `number` is 0 if there is none.
@@ -57,7 +59,11 @@ class PassIdentity(Message, tag=785):
 
 
 class ExpectCopyMove(Message, tag=786):
-    """User `uid` is about to move `source` to that name by copying and removing. Answers Done."""
+    """User `uid` is about to move `source` to that name by copying and removing. Answers Done.
+
+    From level 12 on, the `directory` may be `OTHER_SHARD`, without a name. So may the `source`, if
+    it is another file than the one that it replaces.
+    """
 
     source: int
     directory: int

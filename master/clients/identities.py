@@ -11,6 +11,7 @@ from dfs.errors import Code, Failure
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Done, Refused
 from dfs.messages.identities import (
+    OTHER_SHARD,
     AssignIdentity,
     ExpectCopyMove,
     FileIdentities,
@@ -61,6 +62,8 @@ class IdentityService:
     async def _expect_copy_move(self, request: Request) -> object:
         asked: ExpectCopyMove = request.message
         is_possible = is_name(asked.name) and 0 < asked.directory < NUMBER_END
+        if asked.directory == OTHER_SHARD:
+            is_possible = not asked.name
         # A cluster without the index has no web gateway, so `mv` need not wait for a commit there.
         if is_possible and name_index.is_whole(self._tables):
             return await self._commit(request)

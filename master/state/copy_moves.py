@@ -4,6 +4,10 @@ A rename between two quotas or keys fails with EXDEV. Programs then copy the fil
 remove the source. The client reports such a refusal (`ExpectCopyMove`). When that user later
 removes a file of the source, and one of its type has appeared at its place in the destination,
 that is its copy. This needs the index of names, which a web gateway turns on.
+
+A copy in another shard cannot be seen from here, and nothing follows it. The report only keeps the
+removals from passing for steps of a save. If such a move does not take place, the mover's saves
+that begin by removing a file of the source end its shares, until the report has expired.
 """
 
 from __future__ import annotations
@@ -14,7 +18,7 @@ from typing import NamedTuple
 from dfs.errors import Code, ignoring
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Done
-from dfs.messages.identities import ExpectCopyMove
+from dfs.messages.identities import OTHER_SHARD, ExpectCopyMove
 from dfs.namespace import saves
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, decode_entry, key, key_number
@@ -52,9 +56,11 @@ def expect_copy_move(transaction: Transaction, command: ExpectCopyMove) -> Done:
     destination = key(command.directory) + command.name
     present = _at(transaction, destination)
     replaces = present.inode.number if present else 0
-    move = _Move(command.uid, destination, replaces, transaction.now_ns)
-    _MOVES.put(transaction, key(command.source), move)
-    if replaces and _is_other_file(transaction, command, replaces):
+    is_from_here = command.source != OTHER_SHARD
+    if is_from_here:
+        move = _Move(command.uid, destination, replaces, transaction.now_ns)
+        _MOVES.put(transaction, key(command.source), move)
+    if replaces and (not is_from_here or _is_other_file(transaction, command, replaces)):
         _DISPLACED.put(transaction, key(replaces), command.uid)
     return Done()
 
@@ -109,6 +115,14 @@ def copy_of(transaction: Transaction, at: bytes, source: Inode) -> Copy | None:
     return None
 
 
+def leaves_shard(transaction: Transaction, at: bytes, source: int) -> bool:
+    """Whether the removal of the name `at` belongs to a move into another shard."""
+    with ignoring(Code.DISK):
+        move, _ = _move_above(transaction, at, source)
+        return move is not None and key_number(move.destination) == OTHER_SHARD
+    return False
+
+
 def _is_alike(copy: Inode, source: Inode) -> bool:
     """A mount may commit the copy's size only after the removal of the source."""
     has_same_type = stat.S_IFMT(copy.mode) == stat.S_IFMT(source.mode)
@@ -116,23 +130,31 @@ def _is_alike(copy: Inode, source: Inode) -> bool:
 
 
 def _in_destination(transaction: Transaction, at: bytes, number: int) -> Copy | None:
-    """Climb to the top of a move, and descend the same names in its destination."""
+    """Descend the same names in a move's destination as in its source."""
+    move, climbed = _move_above(transaction, at, number)
+    found = _top_of(transaction, move) if move else None
+    while found is not None and climbed:
+        found = _at(transaction, key(found.inode.number) + climbed.pop())
+    return found
+
+
+def _move_above(
+    transaction: Transaction, at: bytes, number: int
+) -> tuple[_Move | None, list[bytes]]:
+    """Climb to the top of a move of this user. Returns it, with the names on the way."""
     directory, name = key_number(at), at[8:]
     climbed: list[bytes] = []
     while len(climbed) < PATH_MAX_BYTES:
         move = _MOVES.find(transaction, key(number))
         if move is not None and move.uid == transaction.uid:
-            found = _top_of(transaction, move)
-            while found is not None and climbed:
-                found = _at(transaction, key(found.inode.number) + climbed.pop())
-            return found
+            return move, climbed
         above = name_index.names_of(transaction.tables, directory, 1)
         if not above:
             break
         climbed.append(name)
         number = directory
         directory, name = above[0]
-    return None
+    return None, []
 
 
 def _top_of(transaction: Transaction, move: _Move) -> Copy | None:

@@ -9,6 +9,7 @@ import trio
 from dfs.admin import audit_settings, shard_settings, volumes
 from dfs.client import classes, snapshots
 from dfs.client.feed import Follower
+from dfs.client.shards import copy_moves
 from dfs.client.shards.volume_index import VolumeIndex
 from dfs.errors import Code, Failure
 from dfs.gateway.search import process
@@ -19,7 +20,7 @@ from dfs.gateway.web.editing.saver import Saver
 from dfs.gateway.web.uploads import Uploads
 from dfs.messages.audit import AuditSettings
 from dfs.messages.common import ROOT
-from dfs.messages.operations import Rename, SetXattr
+from dfs.messages.operations import Rename, SetXattr, Unlink
 from dfs.namespace.shard_inodes import shard_of
 from tests.gateway.web.site import ANN, BOB, EVE, User
 from tests.shards.gateways import (
@@ -40,7 +41,7 @@ from tests.support.web_jobs import Jobs
 from tests.support.web_login import PASSWORD, logged_in, with_passwords
 from tests.support.web_shares import share
 from tests.support.web_uploads import begin
-from tests.volumes.rig import discard, get, mkdir, put
+from tests.volumes.rig import discard, get, mkdir, outcome, put
 
 
 async def dav_names(user: User, folder: str) -> list[str]:
@@ -88,6 +89,66 @@ async def test_a_file_from_another_shard_does_not_get_the_link_of_the_one_it_rep
     await Jobs(site).do(ann, "move", private, to=str(target), on_conflict="replace")
     assert await get(rig.client, b"/to/a") == b"private"
     assert (await site.stranger().ask("GET", f"{link}?download")).status == 404
+
+
+async def mv(rig: Rig, source: bytes, target: bytes, files: list[bytes]) -> None:
+    """Do what mv(1) does. `files` are paths below the source, or "" if that is a file."""
+    old, new = await rig.tree.place(source), await rig.tree.place(target)
+    renaming = rig.client.perform(Rename(old.parent, old.name, new.parent, new.name, 0, ROOT))
+    assert await outcome(renaming) == "EXDEV"
+    if files == [b""]:
+        await outcome(rig.client.perform(Unlink(new.parent, new.name, ROOT)))
+        await put(rig.client, new.parent, new.name, await get(rig.client, source))
+    for file in files:
+        place = await rig.tree.place(source + file)
+        await rig.client.perform(Unlink(place.parent, place.name, ROOT))
+
+
+async def shown_by_link(site, link: str) -> bytes | int:
+    answer = await site.stranger().ask("GET", f"{link}?download")
+    return answer.data if answer.status == 200 else answer.status
+
+
+@case(
+    (copy_moves.report, "[source.inode] if crosses else []", "[]"),
+    (copy_moves.report, "if stat.S_ISDIR(source.mode):", "if False:"),
+)
+async def test_a_file_under_the_name_that_mv_has_left_for_another_shard_is_no_save(rig: Rig):
+    site = await site_on(rig)
+    ann = await site.user(ANN)
+    await site.folder(ANN, "/ann/d")
+    await site.folder(ANN, "/team")
+    await site.mount.commit()
+    await volume_of(rig, ANN, "/team/far", 1)
+    for source, file in (("/ann/a", ""), ("/ann/d", "/a"), ("/team", "/far/a")):
+        shared = await share(ann, await site.put(ANN, source + file), link=True)
+        await mv(rig, source.encode(), b"/v/2/moved", [file.encode()])
+        place = await rig.tree.place(f"{source}{file}".encode())
+        await put(rig.client, place.parent, place.name, b"private")
+        await rig.client.commit()
+        assert await shown_by_link(site, shared["url"].removeprefix("http://localhost")) == 404
+
+
+@case(
+    (copy_moves.report, "if crosses and await", "if False and await"),
+    (
+        copy_moves._replaces_other_file,
+        "return not is_new_version(",
+        "return True or is_new_version(",
+    ),
+)
+async def test_mv_from_another_shard_is_a_save_only_if_a_rename_would_be_one(rig: Rig):
+    site = await site_on(rig)
+    ann = await site.user(ANN)
+    await put(rig.client, rig.roots[2], b"older", b"private")
+    await rig.clock.sleep(2)
+    shared = await share(ann, await site.put(ANN, "/ann/a"), link=True)
+    link = shared["url"].removeprefix("http://localhost")
+    await put(rig.client, rig.roots[2], b"a.tmp", b"saved")
+    for name, shown in ((b"a.tmp", b"saved"), (b"older", 404)):
+        await mv(rig, b"/v/2/" + name, b"/ann/a", [b""])
+        await rig.client.commit()
+        assert await shown_by_link(site, link) == shown
 
 
 @case()

@@ -26,7 +26,7 @@ from dfs.client.file.open_file import OpenFile
 from dfs.client.locks import FileLocking
 from dfs.client.masters.session import ShardSteps, Steps, cut_off
 from dfs.client.rows.dependent_caches import Caches
-from dfs.client.shards import crossings, isolation
+from dfs.client.shards import copy_moves, crossings, isolation
 from dfs.client.shards.clients import ShardClients, with_each
 from dfs.client.shards.parts import ShardAccessTimes, ShardCaches, ShardLocking
 from dfs.client.shards.removals import RemovalOrder
@@ -317,6 +317,14 @@ class Router(Client):
         return client
 
     async def perform(self, operation: Operation, *, session: Steps | int | None = None) -> Answer:
+        try:
+            return await self._perform_in_shard(operation, session)
+        except Failure as failure:
+            if type(operation) is Rename and failure.errno == errno.EXDEV:
+                await copy_moves.report(self, operation)
+            raise
+
+    async def _perform_in_shard(self, operation: Operation, session: Steps | int | None) -> Answer:
         first, *others = named(operation)
         if any(shard_of(inode) != shard_of(first) for inode in others):
             raise _across_shards(
@@ -344,6 +352,7 @@ class Router(Client):
     async def expect_copy_move(self, rename: Rename) -> None:
         if shard_of(rename.parent) == shard_of(rename.new_parent):
             await (await self.client_of(rename.parent)).expect_copy_move(rename)
+        await copy_moves.report(self, rename)
 
     async def open_file(self, inode: int, caller: Credentials, *, write: bool) -> OpenFile:
         client = await (self._changing(inode) if write else self.client_of(inode))

@@ -111,7 +111,9 @@ class _Step:
             _VACANCIES.put(self._transaction, at, vacancy)
 
     def _pass_on_removal(self, holder: Inode, at: bytes, version: Version) -> bool:
-        """Cases 3 and 4. Returns whether the identity has passed."""
+        """Cases 3 and 4. Returns whether the identity has passed, or ends with a move."""
+        if copy_moves.leaves_shard(self._transaction, at, holder.number):
+            return True
         if copy := copy_moves.copy_of(self._transaction, at, holder):
             self._give(copy.inode.number, copy.at, version)
             return True
