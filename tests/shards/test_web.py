@@ -22,6 +22,7 @@ from dfs.messages.audit import AuditSettings
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetXattr, Unlink
 from dfs.namespace.shard_inodes import shard_of
+from master.state.trash import losses
 from tests.gateway.web.site import ANN, BOB, EVE, User
 from tests.shards.gateways import (
     SOON_S,
@@ -112,6 +113,7 @@ async def shown_by_link(site, link: str) -> bytes | int:
 @case(
     (copy_moves.report, "[source.inode] if crosses else []", "[]"),
     (copy_moves.report, "if stat.S_ISDIR(source.mode):", "if False:"),
+    (losses._lose_name, "or copy_moves.leaves_shard(transaction, at, number)", ""),
 )
 async def test_a_file_under_the_name_that_mv_has_left_for_another_shard_is_no_save(rig: Rig):
     site = await site_on(rig)
@@ -122,10 +124,12 @@ async def test_a_file_under_the_name_that_mv_has_left_for_another_shard_is_no_sa
     await volume_of(rig, ANN, "/team/far", 1)
     for source, file in (("/ann/a", ""), ("/ann/d", "/a"), ("/team", "/far/a")):
         shared = await share(ann, await site.put(ANN, source + file), link=True)
+        await rig.clock.sleep(60)  # the trash keeps no file that is new
         await mv(rig, source.encode(), b"/v/2/moved", [file.encode()])
         place = await rig.tree.place(f"{source}{file}".encode())
-        await put(rig.client, place.parent, place.name, b"private")
+        new = await put(rig.client, place.parent, place.name, b"private")
         await rig.client.commit()
+        assert (await ann.good("GET", f"files/{new}/versions"))["versions"] == []
         assert await shown_by_link(site, shared["url"].removeprefix("http://localhost")) == 404
 
 

@@ -178,7 +178,10 @@ def _lose_name(
             or identities.version_of(tables, number) is not None
             or copy_moves.is_expected(transaction, number)
         )
-        has_moved = may_have_moved and versions.follow_copy(transaction, at, inode, earlier)
+        has_moved = may_have_moved and (
+            versions.follow_copy(transaction, at, inode, earlier)
+            or copy_moves.leaves_shard(transaction, at, number)
+        )
         is_final = has_moved or _is_by_gateway(transaction)
     if not (replaced or is_listed or is_final) and (saved := _saved_over(transaction, at, number)):
         at, age, replaced, has_versions = at.removesuffix(BACKUP), saved, True, True
