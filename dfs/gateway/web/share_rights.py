@@ -21,6 +21,7 @@ from dfs.gateway.accounts.shares import Share, Shares
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
 from dfs.gateway.common.rights import Finder, Node, Right
 from dfs.gateway.web.shared_file_replacement import Replacements
+from dfs.namespace.shard_inodes import shard_of
 from dfs.runtime import Env
 
 
@@ -46,7 +47,7 @@ class ShareRights:
         limit = principal.top or self._client.root_inode
         rights: list[Right] = []
         received = await self._shares.received(principal.account) if limit in depths else []
-        holders = await self._holders_among(principal, ancestry) if received else {}
+        holders = await self._holders_among(principal, ancestry, received) if received else {}
         for share in received:
             if share.identity:
                 shared_inode = holders.get(share.identity, 0)
@@ -65,13 +66,17 @@ class ShareRights:
                 rights.append(right._replace(top=top, caller=caller, may_change=may_change))
         return rights
 
-    async def _holders_among(self, principal: Principal, ancestry: Ancestry) -> dict[int, int]:
-        """Return the ancestors' inodes by identity."""
+    async def _holders_among(
+        self, principal: Principal, ancestry: Ancestry, received: list[Share]
+    ) -> dict[int, int]:
+        """Return the ancestors' inodes by identity. Only the shards of the shares are asked."""
         account = principal.account
         above = [step.attributes for step in ancestry]
         if any(one.uid == account.uid and not one.mode & 0o077 for one in above[:-1]):
             return {}  # no share's maker gets into the person's private folder, such as the home
-        found = await self.identities.of_versions([one.inode for one in above])
+        shards = {shard_of(share.identity) for share in received}
+        inodes = [one.inode for one in above if shard_of(one.inode) in shards]
+        found = await self.identities.of_versions(inodes)
         return {one.number: one.holder for one in found}
 
     async def is_in_force(self, right: Right) -> bool:
