@@ -5,9 +5,9 @@
 
 Each person has an account, a home, a share from a neighbour and two devices. A device has its own
 token and connection, and makes the requests of `dfs drive`: it waits, and asks for the changes when
-it is woken. Like a desktop, it also asks for new shares every ten minutes. It keeps no files. The
-devices begin evenly over the longest wait, so their requests arrive evenly too. With several
-shards, the homes lie in one volume of each.
+it is woken. Like a desktop, it also asks for new shares at its start and every ten minutes. It
+keeps no files. The devices begin evenly over the longest wait, so their requests arrive evenly too.
+With several shards, shard 0 has only the accounts, and the homes lie in one volume of each other.
 
 Each number of devices is measured for two longest waits. In the first nothing changes. In the
 second another client creates files in random homes. The delay runs from before the creation until a
@@ -79,6 +79,7 @@ class Figures(NamedTuple):
     quiet_share: float
     busy_share: float
     leader_share: float
+    other_leaders_share: float
     median_delay_s: float | None
     longest_delay_s: float | None
 
@@ -87,12 +88,13 @@ async def make_people(client: Client, count: int) -> list[Person]:
     env, people = client.shared.env, dict[int, Person]()
     registry, shares = Registry(env, client, Machine(env, rules=False)), Shares(env, client)
     operator = SimpleNamespace(client=client, caller=ROOT, tree=Tree(client, ROOT))
-    for shard in client.shards:
+    sites = client.shards[1:] or client.shards
+    for shard in sites:
         await volumes.create(operator, b"/site-%d" % shard, shard=shard)
 
     async def make(number: int) -> None:
         uid, name = FIRST_UID + number, f"person-{number}"
-        path = f"/site-{number % len(client.shards)}/{name}"
+        path = f"/site-{sites[number % len(sites)]}/{name}"
         await registry.add(Account(uid, name, uid, home=path))
         home = (await operator.tree.find(path.encode())).inode
         folder = (await registry.files.make_directory(home, b"shared", 0o755)).inode
@@ -134,12 +136,15 @@ class Device:
             names += (entry.name for entry in answer.entries)
         return names
 
+    async def ask_for_shares(self) -> None:
+        await self._request("GET", "shares?received=true")
+
     async def wait(self) -> None:
         has_changes = False
         while not has_changes:
             if time.monotonic() >= self._offers_due_s:
                 self._offers_due_s += OFFERS_S
-                await self._request("GET", "shares?received=true")
+                await self.ask_for_shares()
             asked = messages.Wait(self._top, self._cursor)
             answer = await self._call("wait", asked, messages.Waited)
             self._cursor, has_changes = answer.cursor, answer.has_changes
@@ -198,6 +203,7 @@ class Fleet:
             stream = trio.SSLStream(stream, self._tls, server_hostname="localhost")
         device = Device(stream, home, token)
         await device.catch_up()
+        await device.ask_for_shares()
         task_status.started()
         while True:
             await device.wait()
@@ -254,7 +260,8 @@ def gateway(root: Path, port: int, *, has_tls: bool) -> Iterator[tuple[int, ssl.
 
 async def measure(root: Path, asked: argparse.Namespace) -> list[Figures]:
     settings = config.load(config.Client, str(root / "client.toml"))
-    port, leader, found = free_port(), leader_pid(root), list[Figures]()
+    leaders = [leader_pid(root, shard) for shard in range(asked.shards)]
+    port, found = free_port(), list[Figures]()
     with gateway(root, port, has_tls=asked.tls) as (process, tls):
         async with open_router(RealEnv("bench"), settings, "accounts", sync=False) as client:
             people = await make_people(client, max(asked.devices) // DEVICES_EACH)
@@ -267,25 +274,25 @@ async def measure(root: Path, asked: argparse.Namespace) -> list[Figures]:
             for count in sorted(asked.devices):
                 await fleet.grow_to(people[: count // DEVICES_EACH])
                 print(f"{count} devices wait at process {process}", file=sys.stderr)
-                with sharing(process, leader) as quiet:
+                with sharing(process, *leaders) as quiet:
                     await trio.sleep(PERIOD_S)
                 with sharing(process) as busy:
                     await fleet.change(client, asked.changes)
                 delays_s = fleet.delays_s
                 delays = (statistics.median(delays_s), max(delays_s)) if delays_s else (None, None)
-                found.append(
-                    Figures(count, peak_mib(process), quiet[0], busy[0], quiet[1], *delays)
-                )
+                shares = quiet[0], busy[0], quiet[1], sum(quiet[2:])
+                found.append(Figures(count, peak_mib(process), *shares, *delays))
             nursery.cancel_scope.cancel()
     return found
 
 
 def report(found: list[Figures], changes: float) -> None:
     head = ["devices", "memory at the peak, MiB", "% of a core"]
-    head += [f"with {changes:g} changes a second", "shard 0's leader, quiet"]
-    rows = [[*head, "median delay, s", "longest delay, s"], ["---:"] * 7]
+    head += [f"with {changes:g} changes a second", "shard 0's leader, quiet", "the other leaders"]
+    rows = [[*head, "median delay, s", "longest delay, s"], ["---:"] * 8]
     for one in found:
-        percents = (100 * share for share in (one.quiet_share, one.busy_share, one.leader_share))
+        shares = one.quiet_share, one.busy_share, one.leader_share, one.other_leaders_share
+        percents = (100 * share for share in shares)
         values = one.peak_mib, *percents, one.median_delay_s, one.longest_delay_s
         rows.append([f"{one.devices:,}", *map(shown, values)])
     print(markdown(rows))

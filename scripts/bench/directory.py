@@ -52,9 +52,11 @@ def local(root: Path, verb: str, *words: str) -> str:
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
-def leader_pid(root: Path) -> int:
+def leader_pid(root: Path, shard: int = 0) -> int:
     status = json.loads(local(root, "status", "--json"))
-    return int(next(p["pid"] for p in status["processes"] if p["leader"]))
+    return int(
+        next(p["pid"] for p in status["processes"] if p["leader"] and p.get("shard", 0) == shard)
+    )
 
 
 def resident_mib(pid: int) -> float:
