@@ -1,7 +1,8 @@
 """The client's calls to the gateway (`dfs.sync.messages`), and their stamps (D7).
 
 All raise `Failure`. Its `detail` is the API's error code, or "" if the gateway has not answered.
-Calls with a stamp must not overlap.
+`Code.ERRNO` concerns only what was asked for, so callers may go on without it. The loss of the top
+has another code. Calls with a stamp must not overlap.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from dfs.sync.messages import Stamp
 T = TypeVar("T")
 
 STAMP, REPAIRS = "stamp", "repairs"
+TOP_GONE = "top_gone"  # the API's code: the synced folder is removed, or its share has ended
 _NOT_SYNCED = {"link": "it is a symbolic link", "special": "it is no ordinary file"}
 ENCRYPTED = (
     "it is an encrypted folder: `dfs drive add FOLDER crypt://NAME` syncs it elsewhere, "
@@ -197,7 +199,13 @@ class Api:
         return found
 
     async def _call(self, route: str, request: object, answer: type[T]) -> T:
-        data = await self._transport.send("POST", f"/sync/{route}", msgspec.msgpack.encode(request))
+        body = msgspec.msgpack.encode(request)
+        try:
+            data = await self._transport.send("POST", f"/sync/{route}", body)
+        except Failure as failure:
+            if failure.detail == TOP_GONE:
+                raise Failure(Code.CONFIG, failure.message, detail=TOP_GONE) from None
+            raise
         return _decoded(msgspec.msgpack.decode, data, answer)
 
 

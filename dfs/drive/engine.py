@@ -22,7 +22,7 @@ from dfs.crypt import marks
 from dfs.crypt.keys import Key
 from dfs.drive import follower, planner
 from dfs.drive.activity import Event
-from dfs.drive.api import REPAIRS, STAMP, Api
+from dfs.drive.api import REPAIRS, STAMP, TOP_GONE, Api
 from dfs.drive.choices import Choices, Followed
 from dfs.drive.confirmations import Confirmations
 from dfs.drive.copy_moves import PINNED
@@ -248,7 +248,7 @@ class Engine:
 
     @property
     def _has_share_ended(self) -> bool:
-        is_gone = self.failure is not None and self.failure.detail == "top_gone"
+        is_gone = self.failure is not None and self.failure.detail == TOP_GONE
         return is_gone and self._setup.is_share
 
     async def _round(self, *, is_watched: bool) -> tuple[Phase, float]:
@@ -392,9 +392,9 @@ class Engine:
         try:
             await self._follower.catch_up()
         except Failure as failure:
-            if failure.detail not in ("other_history", "top_gone"):
+            if failure.detail not in ("other_history", TOP_GONE):
                 raise
-            if failure.detail == "top_gone":
+            if failure.detail == TOP_GONE:
                 await self._find_top_again(failure)
             else:
                 self._begin_anew(state.remote.top)

@@ -303,10 +303,10 @@ class Drives:
         await file.close()
         return data
 
-    async def tree(self) -> dict[bytes, bytes | None]:
+    async def tree(self, folder: int = 0) -> dict[bytes, bytes | None]:
         return {
             path: None if found.mode & 0o040000 else self.plain(await self.read(found.inode))
-            for path, _, found in await self.entries()
+            for path, _, found in await self.entries(folder)
         }
 
     async def files(self) -> dict[str, bytes]:

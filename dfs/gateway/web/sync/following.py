@@ -1,7 +1,8 @@
 """The calls with which a sync client follows the cluster's tree: listings, changes and waiting.
 
 The feed has no entry for what changed in a folder while that was unreadable or not below the top.
-But the folder itself is reported then, so the client knows that it has to list it later.
+But the folder itself is reported then, so the client knows that it has to list it later. Nothing
+can report the top, so a request fails if it loses that, and the client keeps its cursor.
 
 A top in shard 0 may have volumes of other shards below it. One whose shard is away is reported as
 unreadable, so the client leaves it alone, and the cursor loses its position in that shard. Once it
@@ -12,7 +13,6 @@ it. A client that cannot say which volumes it has as away gets 503 instead.
 from __future__ import annotations
 
 from collections import defaultdict
-from contextlib import aclosing
 from functools import partial
 
 from msgspec.structs import replace
@@ -31,7 +31,6 @@ from dfs.gateway.web.api.sync import as_too_old, grounds_of, must_be_known, too_
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.feed_reader import Page
-from dfs.gateway.web.share_rights import reached
 from dfs.gateway.web.sync.scope import LIST, Scope, answer, body_of, described, refusal_of
 from dfs.gateway.web.sync.stamps import other_history
 from dfs.gateway.web.sync.stamps_of_shards import OtherStamps
@@ -235,7 +234,7 @@ async def _holder_of(scope: Scope, identity: int) -> Entry | None:
     identities = scope.call.parts.share_rights.identities
     with ignoring(Code.ERRNO):
         holder = await identities.holder_of(identity) if identities.is_available else 0
-        node = await reached(scope.finder.by_id(holder)) if holder else None
+        node = await scope.by_id(holder) if holder else None
         if node is not None and len(node.ancestry) > 1:
             folder = await scope.folder(node.ancestry[-2].attributes.inode)
             if folder.right_to(LIST):
@@ -296,9 +295,8 @@ async def _entries(scope: Scope, page: Page) -> list[Entry]:
 
 async def _nearest(scope: Scope, directory: int) -> Node | None:
     """Return the folder, or the first one above it that cannot be listed. None: it is elsewhere."""
-    node: Node | None = await reached(scope.finder.by_id(scope.top.inode))
-    async with aclosing(scope.call.parts.ancestries.to(directory)) as ancestries:
-        ancestry = await anext(ancestries, None) or ()
+    ancestry = await scope.call.parts.ancestries.first(directory)
+    node: Node | None = await scope.present_top()
     inodes = [step.attributes.inode for step in ancestry]
     if scope.top.inode not in inodes:
         return None

@@ -129,6 +129,18 @@ class Scope:
             await Scope.of(self.call, self.top.inode)
             raise WebError(503, "unavailable", "Your rights have just changed.", "Try again.")
 
+    async def present_top(self) -> Node:
+        """Return the top as it is now. Raises 404 `top_gone`."""
+        return (await Scope.of(self.call, self.top.inode)).top
+
+    async def by_id(self, id: int) -> Node:
+        """Raises ENOENT, or 404 `top_gone` if all is out of reach and not only that file."""
+        if node := await reached(self.finder.by_id(id)):
+            return node
+        await self.confirm()  # the share may have been given again already
+        await self.present_top()
+        raise os_failure(errno.ENOENT)
+
     def stamped(self, stamp: messages.Stamp) -> AbstractAsyncContextManager[Stamped]:
         """See `dfs.gateway.web.sync.stamps`."""
         principal, shard = self.call.principal, shard_of(self.top.inode)
@@ -137,20 +149,20 @@ class Scope:
     async def folder(self, id: int) -> Node:
         """Return the top, or a folder below it. Raises ENOENT."""
         if self._last.inode != id:
-            node = must_be_folder(await self._by_id(id))
+            node = must_be_folder(await self._in_its_shard(id))
             if all(step.attributes.inode != self.top.inode for step in node.ancestry):
                 raise os_failure(errno.ENOENT)
             self._last = node
         return self._last
 
-    async def _by_id(self, id: int) -> Node:
+    async def _in_its_shard(self, id: int) -> Node:
         """A shard that is away must not hold up the client's work in the others for long."""
         client, shard = self.call.parts.client, shard_of(id)
         if shard == shard_of(self.top.inode):
-            return await self.finder.by_id(id)
+            return await self.by_id(id)
         if not may_have_junctions(client, self.top.attributes) or shard not in client.shards:
             raise os_failure(errno.ENOENT)
-        return await or_unavailable(client, id, partial(self.finder.by_id, id))
+        return await or_unavailable(client, id, partial(self.by_id, id))
 
     async def child(self, folder: int, name: bytes) -> Node:
         """Return what a name leads to. Raises ESTALE if there is none."""
