@@ -340,6 +340,8 @@ class Engine:
         self._possible_copies = planning.possible_copies
         self._state.set_clean(plan.clean_spots, plan.clean_pairs)
         steps = self._restless.with_running_uploads(self._saves.corrected(plan.steps))
+        if self._follower.lacks_own_changes:  # a round has failed, and the plan is for the status
+            steps = [s if changes_cluster(s) or isinstance(s, Wait) else Wait(s.at) for s in steps]
         outcomes = self._outcomes
         self._planned = steps
         if not self._follower.may_change:

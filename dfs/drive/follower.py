@@ -29,6 +29,7 @@ WAIT_S = messages.WAIT_MAX_S + 15  # after which a connection is taken for dead
 FOLDERS_AT_ONCE = 200
 ASKED_MAX = 200  # new files of one catch-up whose earlier versions are asked for
 CURSOR, LISTED, PATH = "cursor", "listed", "path"
+SENT = "sent"  # a setting: a batch has left since the last catch-up
 
 
 class Follower:
@@ -50,6 +51,16 @@ class Follower:
     def list_all_soon(self) -> None:
         self._state.set_setting(LISTED, 0)
         self.is_due = True
+
+    def expect_own_changes(self) -> None:
+        """Call this before a batch is sent."""
+        self._state.set_setting(SENT, True)
+        self.is_due = True
+
+    @property
+    def lacks_own_changes(self) -> bool:
+        """Whether the tree may make it seem that others have undone the last batch."""
+        return self._state.setting(SENT, bool, False)
 
     async def wait(self) -> None:
         """Return when there may be changes. Raises Failure."""
@@ -87,6 +98,7 @@ class Follower:
         except BaseException:
             self.is_due = True
             raise
+        self._state.set_setting(SENT, False)
         self.is_due |= bool(self._tree.unsure or self._tree.detached or self._tree.incomplete)
 
     async def _read(self) -> None:

@@ -121,7 +121,8 @@ class RemoteSteps:
         self._transfers.originals.forget()
         if not requests:
             return 0
-        self._state.needs_sync = self._follower.is_due = True
+        self._state.needs_sync = True
+        self._follower.expect_own_changes()
         size_bytes = sum(len(getattr(change, "data", b"")) + ENTRY_BYTES for _, change in requests)
         if len(requests) > 1 and size_bytes > self._batch_max_bytes:
             half = len(requests) // 2

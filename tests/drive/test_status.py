@@ -149,3 +149,21 @@ async def test_a_name_that_is_listed_but_not_found_is_not_removed(drives):
     named = reasons(await device.sync("incomplete"))
     assert named == dict.fromkeys(("long", "longer"), scanner.UNREACHABLE)
     assert await drives.files() == files
+
+
+@on_drives
+async def test_a_link_that_breaks_after_uploads_announces_no_removals(drives):
+    device, files = await drives.device(), {f"{n}": b"%d" % n for n in range(30)}
+    device.write("edited", b"old")
+    await device.sync()
+    for path, data in (files | {"edited": b"new"}).items():
+        device.write(path, data)
+    routes, usual = device.link.routes, device.link.fate
+    routes.clear()
+    device.link.fate = lambda route: (0.001, "request" * ("/sync/batch" in routes))
+    for _ in range(2):  # also after a restart
+        status = await device.sync("offline")
+        assert (status.held, set(reasons(status).values())) == ([0, 0], {"is being looked at"})
+    device.link.fate = usual
+    await device.sync()
+    assert device.files() == await drives.files() == files | {"edited": b"new"}
