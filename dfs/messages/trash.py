@@ -85,6 +85,7 @@ class LostNames(Message, tag=262):
     lost: tuple[LostName, ...]
     complete: bool
     after: bytes = b""  # for the next page; an older leader leaves it to the last name
+    arrived_ns: int = 0  # since when `place` has been `below`; only for a request with a `name`
 
 
 class FindLosses(Message, tag=337):

@@ -97,7 +97,8 @@ class Trash:
         shown = self._showing(message)
         if message.name is not None:
             found = trash.of_name(self._tables, message.directory, message.name, notes=True)
-            return LostNames(tuple(shown(message.name, found)), True)
+            arrived_ns = self._arrived_ns(message)
+            return LostNames(tuple(shown(message.name, found)), True, arrived_ns=arrived_ns)
         names, after, seen = list[LostName](), b"", 0
         lost = trash.in_directory(self._tables, message.directory, message.after, notes=True)
         for name, versions in groupby(lost, key=lambda one: one[0]):
@@ -122,9 +123,8 @@ class Trash:
 
     def _showing(self, asked: ListLost) -> Callable[[bytes, list[Found]], Iterable[LostName]]:
         """Return a filter for the records of a name that were requested, and may be seen."""
-        extension, since_ns = trees.extension(self._tables, asked.directory), asked.since_ns
-        if asked.below:
-            since_ns = max(since_ns, trees.arrived_ns(self._tables, asked.place, asked.below))
+        extension = trees.extension(self._tables, asked.directory)
+        since_ns = max(asked.since_ns, self._arrived_ns(asked))
 
         def shown(name: bytes, versions: list[Found]) -> Iterable[LostName]:
             for id, lost in versions:
@@ -132,6 +132,9 @@ class Trash:
                     yield from self._listed(name, (id, lost), extension.end_of(id, lost))
 
         return shown
+
+    def _arrived_ns(self, asked: ListLost) -> int:
+        return asked.below and trees.arrived_ns(self._tables, asked.place, asked.below)
 
     def _is_shown(self, asked: ListLost, name: bytes, lost: Lost) -> bool:
         if lost.note and not (asked.evicted and lost.note == Note.EVICTED and name != records.MANY):

@@ -24,13 +24,14 @@ from dfs.errors import NO_SNAPSHOT, Failure, ignoring, os_failure
 from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import HIDDEN, is_errno, stamp_of
 from dfs.gateway.common.rights import Node, Right, first_allowed
-from dfs.messages.common import Attributes, Credentials
+from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.names import GetNames, Names
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import BringBack, How, ListLost, LostName, LostNames, ShowLost
 from dfs.namespace import saves
 from dfs.namespace.permissions import EXECUTE, READ, may, owns
 from dfs.namespace.saves import GAP_NS
+from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import present_of
 from dfs.runtime import Env
 
@@ -113,6 +114,7 @@ class History:
             raise os_failure(errno.EACCES)
         self._env, self._client, self._right = env, client, right
         self.folder, self.caller = folder, right.caller
+        self._since_ns: int | None = None
         self._is_unlimited = (
             not right.share_id and right.top == client.root_inode
         )  # as a token may be
@@ -125,8 +127,27 @@ class History:
             for lost in page.lost:
                 yield InTrash(lost.name, folder, lost)
 
+    async def since_ns(self) -> int:
+        """Return from when on losses may be seen, as far as the folder's leader cannot tell."""
+        if self._since_ns is None:
+            self._since_ns = max(self._right.since_ns, await self._volume_arrived_ns())
+        return self._since_ns
+
+    async def _volume_arrived_ns(self) -> int:
+        """Only shard 0 knows when a volume of another shard has come below a shared folder."""
+        shared, steps = self._right.shared_inode, self.folder.ancestry
+        if not self._right.share_id or shard_of(shared) == shard_of(self.folder.inode):
+            return 0
+        depth = next(at for at, step in enumerate(steps) if shard_of(step.attributes.inode))
+        home, above, root = self._client.first_client, steps[depth - 1].attributes, steps[depth]
+        junction = await home.lookup(above.inode, root.name)
+        if junction.rdev != root.attributes.inode:  # it has been renamed meanwhile
+            raise os_failure(errno.ENOENT)
+        asked = ListLost(above.inode, ROOT, root.name, below=shared, place=junction.inode)
+        return max(junction.btime_ns, (await home.cluster_call(asked, LostNames)).arrived_ns)
+
     async def _listed(self, holder: int, name: bytes | None, after: bytes = b"") -> LostNames:
-        right, since_ns = self._right, self._right.since_ns
+        right, since_ns = self._right, await self.since_ns()
         asked = ListLost(holder, self.caller, name, after, moved=self._is_unlimited)
         if right.share_id:
             asked = replace(
@@ -142,7 +163,7 @@ class History:
         """Return the request so that a folder comes back without what the principal may not see."""
         right = self._right
         return (
-            replace(asked, below=right.shared_inode, since_ns=right.since_ns)
+            replace(asked, below=right.shared_inode, since_ns=max(asked.since_ns, right.since_ns))
             if right.share_id
             else asked
         )

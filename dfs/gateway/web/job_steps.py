@@ -372,6 +372,7 @@ class Work:
     ) -> None:
         lost, is_folder = version.lost, stat.S_ISDIR(version.lost.mode)
         first = await self._beside(place) if is_folder else place
+        since_ns = await history.since_ns()
         asked = [
             history.limited(
                 BringBack(
@@ -385,6 +386,7 @@ class Work:
                     inode=lost.inode,
                     lost_ns=lost.lost_ns,
                     keep=int(Keep.ALONE),
+                    since_ns=since_ns,
                 )
             )
             for caller in callers
