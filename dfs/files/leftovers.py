@@ -167,7 +167,7 @@ class Leftovers:
             if not await sweep(self._files, folder, is_abandoned):
                 return
         except Failure as failure:
-            if is_errno(failure, errno.EPERM):  # the folder cannot be changed for now
+            if is_errno(failure, errno.EPERM, errno.EROFS):  # it cannot be changed for now
                 return
             if not is_errno(failure, errno.ENOENT):
                 raise

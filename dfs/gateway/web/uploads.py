@@ -45,6 +45,8 @@ ANSWER_S = 86_400  # for which the answer of a completed upload is kept
 SWEEP_S = 3600.0
 OPEN, COMPLETED = "web-uploads", "web-uploaded"
 _PIECE, _CLAIM, _DOUBT = b"piece-", b"claim-", b"doubt-"
+# A folder that cannot be changed must not stop the rest. A volume's old copy is read-only.
+_STAYS = errno.ENOENT, errno.EPERM, errno.EROFS
 
 
 class Upload(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -235,7 +237,7 @@ class Uploads:
         async for id, upload in self.in_shard(shard).open.each():
             uid = int(id.partition("-")[0])
             if self._may_upload and not await self._may_upload(uid, upload.folder):
-                with ignoring(errno.ENOENT, errno.EPERM):
+                with ignoring(*_STAYS):
                     await self.purge(id)
 
     async def expire(self) -> None:
@@ -246,8 +248,7 @@ class Uploads:
     async def _expire(self, shard: int) -> None:
         await self._purge_forbidden(shard)
         for id in await self._older(shard, OPEN, IDLE_S):
-            # One folder that cannot be changed must not stop the rest.
-            with ignoring(errno.ENOENT, errno.EPERM):
+            with ignoring(*_STAYS):
                 await self.purge(id)
         for id in await self._older(shard, COMPLETED, ANSWER_S):
             await self.in_shard(shard).completed.remove(id)
