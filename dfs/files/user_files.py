@@ -16,6 +16,7 @@ from contextlib import contextmanager, suppress
 import trio
 
 from dfs.client import Client, OpenFile
+from dfs.client.shards.crossings import must_be_usable
 from dfs.client.tree import require
 from dfs.daemon import memory_budget
 from dfs.errors import Code, Failure, Refusal, ignoring, os_failure
@@ -91,9 +92,16 @@ async def listed(
 
 
 async def _real(client: Client, stand_in: Listed, xattr: bytes) -> Listed:
-    root = await client.attributes(stand_in.attributes.inode)
+    root = await real_root(client, stand_in.attributes)
     value = await attribute_of(client, root.inode, xattr, ROOT) if xattr else None
     return Listed(stand_in.name, root, value or b"")
+
+
+async def real_root(client: Client, stand_in: Attributes) -> Attributes:
+    """Wait for the root of a volume. Raises Failure, as a lookup of its name would."""
+    root = await client.attributes(stand_in.inode)
+    await must_be_usable(client, root.inode)
+    return root
 
 
 def weight_of(entry: Listed) -> int:

@@ -161,6 +161,20 @@ async def why_unusable(client: Client, root: int) -> bytes:
     return b""
 
 
+async def must_be_usable(client: Client, directory: int) -> None:
+    """Raise Failure if a directory is in an old or incomplete copy of a volume.
+
+    It is for those who have its number, and so pass no junction: from a record, or a stand-in.
+    """
+    if shard_of(directory) == client.shard:
+        return
+    shard, root = await client.client_of(directory), directory
+    while present_of(above := (await shard.lookup(root, b"..")).inode) != ROOT_INODE:
+        root = above
+    if why := await why_unusable(shard, root):
+        raise unusable(root, why)
+
+
 def unusable(root: int, why: bytes) -> Failure:
     """Return the error for a junction that an old dump or a lagging mirror has left (S11)."""
     what = "has moved to another shard" if why == MOVED else "is an incomplete copy"

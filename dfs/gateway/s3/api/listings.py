@@ -14,6 +14,7 @@ from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Response, number_in
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.record import Found
+from dfs.gateway.s3.store.sections import Section
 from dfs.gateway.s3.store.versions import NULL, Version
 from dfs.gateway.s3.store.walk import SLASH, Walk, text
 from dfs.gateway.s3.times import iso_time
@@ -102,19 +103,21 @@ async def page_of(wanted: Asked, keys: AsyncIterator[tuple[bytes, Any]]) -> Page
 
 async def _objects(call: Call, wanted: Asked) -> AsyncIterator[tuple[bytes, Found]]:
     walk = Walk(call.files, wanted.enters, max(1, wanted.limit))
-    begun: set[bytes] | None = None
+    begun: dict[Section, set[bytes]] = {}
     async for found in walk.keys(call.bucket.directory, wanted.start):
         key = raw(found.key)
         if found.record.implicit and not found.record.is_object:
-            begun = await _directories_of_uploads(call) if begun is None else begun
-            if key in begun and not await _has_objects(call, found.key):
+            section = await call.parts.buckets.sections.of_key(call.bucket.section, found.key)
+            if section not in begun:
+                begun[section] = await _directories_of_uploads(call, section)
+            if key in begun[section] and not await _has_objects(call, found.key):
                 continue
         yield key, found
 
 
-async def _directories_of_uploads(call: Call) -> set[bytes]:
+async def _directories_of_uploads(call: Call, section: Section) -> set[bytes]:
     """The directories above unfinished uploads. They may contain nothing else."""
-    keys = [raw(upload.key) for upload in await call.parts.uploads.all(call.bucket)]
+    keys = [raw(upload.key) for upload in await call.parts.uploads.in_section(section)]
     return {key[: at + 1] for key in keys for at in range(len(key)) if key[at] == SLASH[0]}
 
 
@@ -217,7 +220,7 @@ async def _described(call: Call, found: Found) -> dict[str, Any]:
 
 async def _versions(call: Call, wanted: Asked) -> AsyncIterator[tuple[bytes, list[Any]]]:
     """All keys with their versions, the current one first."""
-    old = call.parts.versions.keys(call.bucket, wanted.start)
+    old = call.parts.versions.keys(call.bucket, wanted.start, wanted.prefix)
     next_old = await anext(old, None)
     async for key, found in _objects(call, wanted):
         while next_old is not None and raw(next_old) < key:

@@ -269,7 +269,7 @@ async def list_uploads(call: Call) -> Response:
 
 async def _behind(call: Call, key: str, id_: str) -> AsyncIterator[tuple[bytes, Upload]]:
     """The uploads after that key, in order. With an `id_`, also later uploads of the same key."""
-    all_ = await call.parts.uploads.all(call.bucket)
+    all_ = await call.parts.uploads.all(call.bucket, raw(call.query("prefix")))
     # That upload has ended meanwhile.
     seen = bool(id_) and id_ not in {upload.id for upload in all_}
     for upload in all_:

@@ -27,6 +27,7 @@ import msgspec
 from dfs.admin import spreading
 from dfs.admin.volumes import Terms
 from dfs.client import Client
+from dfs.client.shards.crossings import must_be_usable
 from dfs.client.shards.isolation import unless_away
 from dfs.client.tree import Place
 from dfs.errors import Code, Failure, ignoring
@@ -112,13 +113,16 @@ class Buckets:
     async def _known(self, name: str) -> Bucket | None:
         """The bucket, if its directory exists."""
         bucket = await self.documents.read(name)
-        if bucket is None or await self._has_directory(bucket):
+        if bucket is None:
+            return None
+        if await self._has_directory(bucket):
+            await must_be_usable(self._client, bucket.directory)
             return bucket
         restored = None if bucket.as_mounted else await self._directory_of(name)
         if (
             restored is None
             or restored.uid != bucket.owner
-            or not _may_move(bucket, restored.inode)
+            or not await self._may_move(bucket, restored.inode)
         ):
             return None
         return await self._move(bucket, restored.inode)
@@ -139,6 +143,12 @@ class Buckets:
         top = await self._files.child(self._client.root_inode, TOP)
         found = None if top is None else await self._files.child(top.inode, name.encode())
         return found if found is not None and stat.S_ISDIR(found.mode) else None
+
+    async def _may_move(self, bucket: Bucket, directory: int) -> bool:
+        """A move that shard 0 has forgotten has taken the old versions along."""
+        if not bucket.keeps_versions or shard_of(directory) == bucket.section.shard:
+            return True
+        return await self.sections.is_prepared(Section(bucket.name, directory))
 
     async def _move(self, bucket: Bucket, directory: int) -> Bucket:
         """Have the bucket use another directory from now on."""
@@ -184,7 +194,7 @@ class Buckets:
                 raise S3Error("BucketAlreadyExists", f"somebody else has old versions in {name!r}")
             owner = msgspec.structs.replace(identity.credentials, uid=gone.owner)
             directory = await self._make_directory(name, owner, gone.section.shard)
-            if not _may_move(gone, directory):
+            if not await self._may_move(gone, directory):
                 raise _is_taken(name)
             return await self._move(gone, directory)
         directory = await self._make_directory(name, identity.credentials)
@@ -377,10 +387,6 @@ async def _make_closed(files: Files, top: int, name: bytes, owner: Credentials) 
 
 def _path_of(name: str) -> bytes:
     return b"/%b/%b" % (TOP, name.encode())
-
-
-def _may_move(bucket: Bucket, directory: int) -> bool:
-    return not bucket.keeps_versions or shard_of(directory) == bucket.section.shard
 
 
 def _is_taken(name: str) -> S3Error:

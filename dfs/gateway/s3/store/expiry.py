@@ -6,6 +6,7 @@ import logging
 import stat
 
 from dfs.client.shards.isolation import is_away, one_request
+from dfs.client.shards.moves import MOVES
 from dfs.errors import Failure
 from dfs.files import leftovers
 from dfs.gateway.common.election import Holder, Turn
@@ -89,8 +90,11 @@ class Expiry:
     async def _tidy_documents(self, shard: int) -> None:
         """Remove documents that gateways have begun to write before they died."""
         files = self._parts.objects.files(Identity(ROOT, NAME))
-        if (top := await files.gateway_folder(shard=shard)) is not None:
-            await self._remove_leftovers(top, set())
+        if (top := await files.gateway_folder(shard=shard)) is None:
+            return
+        async for entry in files.entries(top):
+            if entry.name != MOVES.encode():  # it has whole copies of volumes
+                await self._remove_if_left(files, top, entry, set())
 
     async def _apply(self, bucket: Bucket) -> None:
         rules = lifecycle.rules_of(bucket.settings)

@@ -77,8 +77,8 @@ class Sections:
                     return Section(bucket.bucket, at.rdev, prefix)
         return bucket
 
-    async def volumes_in(self, bucket: Section) -> list[Section]:
-        """Return the bucket's other sections, in the order of their keys."""
+    async def volumes_in(self, bucket: Section, prefix: bytes = b"") -> list[Section]:
+        """Return the bucket's other sections that may have keys with the prefix, in their order."""
         if len(self._client.shards) == 1 or bucket.shard:
             return []
         volumes = await self._volumes.below(await self._client.attributes(bucket.top))
@@ -86,6 +86,7 @@ class Sections:
         return [
             Section(bucket.bucket, root, path.decode(errors="surrogateescape"))
             for path, root in paths
+            if path.startswith(prefix) or prefix.startswith(path)
         ]
 
     async def directory(self, section: Section, *names: str) -> int:
@@ -95,8 +96,12 @@ class Sections:
 
     async def prepare(self, section: Section) -> None:
         """Call this before a section gets a record."""
-        if section.shard and await self._documents(section).read(section.name) is None:
+        if section.shard and not await self.is_prepared(section):
             await self._documents(section).add(section.name, Top(section.top))
+
+    async def is_prepared(self, section: Section) -> bool:
+        """Whether a section outside of shard 0 may have records."""
+        return bool(section.shard and await self._documents(section).read(section.name))
 
     async def pass_on(self, old: Section, new: Section) -> None:
         """Give a bucket's records to its new directory in the same shard. It can be repeated."""

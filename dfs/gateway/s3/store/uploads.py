@@ -176,15 +176,21 @@ class Uploads:
         record = msgspec.structs.replace(upload.record, storage_class=number)
         return msgspec.structs.replace(upload, id=id_, key=key, record=record)
 
-    async def all(self, bucket: Bucket) -> list[Upload]:
-        """All uploads of a bucket, by key and then by their beginning."""
-        uploads = []
-        for section in (bucket.section, *await self._buckets.sections.volumes_in(bucket.section)):
-            documents = self._documents_in(section)
-            async for name, upload in documents.each():
-                documents.claim(name)
-                uploads.append(await self._at_this_site(upload, name, section.prefix + upload.key))
+    async def all(self, bucket: Bucket, prefix: bytes = b"") -> list[Upload]:
+        """All uploads of a bucket, by key and then by their beginning.
+
+        Those without the prefix may be left out, so that their shards are not needed.
+        """
+        volumes = await self._buckets.sections.volumes_in(bucket.section, prefix)
+        uploads = [one for at in (bucket.section, *volumes) for one in await self.in_section(at)]
         return sorted(uploads, key=lambda u: (u.key.encode("utf-8", "replace"), u.begun_ns))
+
+    async def in_section(self, section: Section) -> list[Upload]:
+        uploads, documents = [], self._documents_in(section)
+        async for name, upload in documents.each():
+            documents.claim(name)
+            uploads.append(await self._at_this_site(upload, name, section.prefix + upload.key))
+        return uploads
 
     # -- parts
 

@@ -201,15 +201,20 @@ class Versions:
             found.append(Version(id_, letter in b"de", old))
         return found
 
-    async def keys(self, bucket: Bucket, start: bytes) -> AsyncIterator[str]:
-        """The keys from `start` on that may have old versions, in order."""
+    async def keys(self, bucket: Bucket, start: bytes, prefix: bytes = b"") -> AsyncIterator[str]:
+        """The keys from `start` on that may have old versions, in order.
+
+        Those without the prefix may be left out, so that their shards are not needed.
+        """
         if bucket.keeps_versions:
             own = self._keys(await self._top(bucket.section), b"", start)
-            async for key in _merged(own, self._keys_in_volumes(bucket, start)):
+            async for key in _merged(own, self._keys_in_volumes(bucket, start, prefix)):
                 yield key.decode("utf-8", "surrogateescape")
 
-    async def _keys_in_volumes(self, bucket: Bucket, start: bytes) -> AsyncIterator[bytes]:
-        for section in await self._buckets.sections.volumes_in(bucket.section):
+    async def _keys_in_volumes(
+        self, bucket: Bucket, start: bytes, wanted: bytes
+    ) -> AsyncIterator[bytes]:
+        for section in await self._buckets.sections.volumes_in(bucket.section, wanted):
             prefix = raw(section.prefix)
             if prefix >= start[: len(prefix)]:
                 async for key in self._keys(await self._top(section), prefix, start):

@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Callable
 from heapq import heappop, heappush
 
 from dfs.errors import ignoring
+from dfs.files.user_files import real_root
 from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.files import HIDDEN, Files
@@ -70,7 +71,9 @@ class Walk:
         key = path + name
         if key < start and not start.startswith(key):
             return
-        is_away = attributes.flags & STAND_IN and not self._enters(key)
+        if attributes.flags & STAND_IN and self._enters(key):
+            attributes = await real_root(self._files.client, attributes)
+        is_away = attributes.flags & STAND_IN
         record = records.decode(b"" if is_away else await self._files.record(attributes.inode))
         as_key = Found(text(key), above, name[:-1], attributes, record)
         if not self._enters(key):
