@@ -277,7 +277,7 @@ dfs.gateway.web.admin.charts Samples.run=.job.run
 dfs.gateway.web.api.content wish_of=save_options_of Options.wish=for_saving receive(wish)=options
 dfs.gateway.web.api.search FOLDERS_MAX,TIME_S=dfs.gateway.search.finding:
 dfs.gateway.web.authentication visitor_of=principal_of
-dfs.gateway.web.call Call.visitor=principal
+dfs.gateway.web.call Call.visitor=principal Call.promotions=.dfs.retired:
 dfs.gateway.web.comments Comments.run=dfs.retired:run_jobs
 dfs.gateway.web.conditions Wish=SaveOptions
 dfs.gateway.web.editing.saver Saver.run=.job.run

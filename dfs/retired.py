@@ -378,6 +378,10 @@ THUMBNAIL_COMMAND = (
 )
 
 
+def promotions(call: Any) -> Any:
+    return call.promotions_at(0)
+
+
 def parsing(parts: Any) -> Any:
     return parts.markdown.turns
 

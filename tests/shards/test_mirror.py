@@ -4,13 +4,16 @@ import pytest
 
 from dfs.admin import shards
 from dfs.client.tree import Tree
+from dfs.gateway.web.call import Call
 from dfs.messages.common import ROOT
-from dfs.messages.mirror import Promote, Role
+from dfs.messages.mirror import Demote, Promote, Role
 from dfs.mirror import link
 from dfs.moves import steps
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import SNAPSHOTS, in_slot, slot_of
+from tests.gateway.web.site import ANN
 from tests.mirror.sites import SimSite
+from tests.shards.gateways import site_on
 from tests.shards.rig import Rig, case, names, refusal
 from tests.simulation.cluster import SimCluster
 from tests.support import sim_shards
@@ -104,3 +107,24 @@ async def test_a_mirror_follows_a_move_and_shows_no_stale_copy_while_a_shard_lag
         lagging.restart_link()
         await until_current(rig, mirrors)
         assert await get(client, b"/v/0/file") == b"in %d" % shard + LARGE[4:]
+
+
+@case((Call.promotions_at, "client, inode)", "client)"), logs=".")
+async def test_etags_follow_the_forced_promotion_of_their_own_shard(rig: Rig):
+    """The lost site may have given the same data version to other bytes."""
+    site = await site_on(rig)
+    ann, own = await site.user(ANN), SimSite(rig.shards[1], "a1", "b1")
+    before = (await ann.good("PUT", "content/ann/a", b"old"))["etag"]
+    mirror = await mirror_of(rig, 1, 1)
+    await mirror.follow()
+    await until_current(rig, [mirror])
+    rig.world.crash(mirror.link)
+    await own.ask(Demote())
+    await own.ask(Promote(force=True))
+    await rig.clock.sleep(10)
+    now = (await ann.ask("GET", "content/ann/a")).headers["ETag"]
+    assert now != before
+    for target in ("content/ann/a", "/dav/a"):
+        assert (await ann.ask("PUT", target, b"new", if_match=before)).status == 412
+        assert (await ann.good("GET", "files?path=/ann/a"))["etag"] == now
+        now = (await ann.ask("PUT", target, b"new", if_match=now)).headers["ETag"]

@@ -22,11 +22,13 @@ from dfs.gateway.common.encrypted_folders import is_plain_in_encrypted
 from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.common.rights import Finder, Node, Right
 from dfs.gateway.web import authentication
+from dfs.gateway.web.conditions import Conditions
 from dfs.gateway.web.errors import WebError, invalid, not_found
 from dfs.gateway.web.parts import Parts
 from dfs.http.connection import FIRST_BYTES, Request, Response
 from dfs.messages.common import Credentials
 from dfs.messages.operations import Keep
+from dfs.namespace.shard_inodes import shard_of
 
 access_log = logging.getLogger("dfs.web.access")
 
@@ -83,10 +85,13 @@ class Call:
         assert self.known is not None, "the route needs a login"
         return self.known
 
-    @property
-    def promotions(self) -> int:
-        """What ETags depend on, beside the file."""
-        return promotions_of(self.parts.client)
+    def promotions_at(self, inode: int) -> int:
+        """Return what ETags depend on, beside the file. Each shard is promoted by itself."""
+        return promotions_of(self.parts.client, inode)
+
+    def conditions_at(self, inode: int) -> Conditions:
+        """Return the request's conditions for that file, or for one in that folder."""
+        return Conditions.of(self.request.headers, self.promotions_at(inode))
 
     @property
     def finder(self) -> Finder:
@@ -94,8 +99,13 @@ class Call:
 
     async def node(self, id: str | None = None) -> Node:
         """Return the file with that id; by default the one of the segment `file_id`."""
-        finding = self._addressed() if id is None else self.finder.by_id(number_of(id))
-        return self.noted(await finding)
+        inode = number_of(self.segments["file_id"] if id is None else id)
+        try:
+            return self.noted(await (self._addressed if id is None else self.finder.by_id)(inode))
+        except Failure:
+            if shard_of(inode) in self.parts.client.shards:
+                raise
+        raise not_found()  # its shard may have been removed
 
     def noted(self, node: Node) -> Node:
         """Add a file, and the shares that reach it, to the access log's line. Returns the file."""
@@ -144,9 +154,8 @@ class Call:
         about = self.parts.env.name, self.request.who, self.request.operation, outcome
         access_log.info("%s: %s %s %s", *about)
 
-    async def _addressed(self) -> Node:
+    async def _addressed(self, inode: int) -> Node:
         """Raises 410 with the new id if another file has taken the name."""
-        inode = number_of(self.segments["file_id"])
         try:
             return await self.finder.by_id(inode)
         except Failure as failure:

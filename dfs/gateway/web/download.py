@@ -70,7 +70,7 @@ async def _text_type(call: Call, version: Version) -> str:
 
 
 def _head(call: Call, file: Attributes, name: bytes) -> tuple[Response, int, int]:
-    request, promotions = call.request, call.promotions
+    request, promotions = call.request, call.promotions_at(file.inode)
     headers = headers_for(name, inline="inline" in request.query)
     headers["ETag"], headers["Accept-Ranges"] = etag_of(file, promotions=promotions), "bytes"
     headers["Last-Modified"] = formatdate(max(0, file.mtime_ns // 10**9), usegmt=True)

@@ -29,7 +29,7 @@ class Thumbnails:
 
     async def of(self, files: Files, picture: Attributes, size: int) -> bytes:
         """Return a WebP with sides of at most `size`; b"" if the file is no picture for us."""
-        key = (picture.inode, version_of(picture, promotions_of(files.client))), size
+        key = (picture.inode, version_of(picture, promotions_of(files.client, picture.inode))), size
         origin.note_read(picture.inode)
         if (thumbnail := self._kept.get(key)) is not None:
             return thumbnail

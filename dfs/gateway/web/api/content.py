@@ -11,7 +11,7 @@ from dfs.gateway.common.rights import Node
 from dfs.gateway.web.api.files import FILE, described
 from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.call import API, Call, Route, bytes_of, json_response
-from dfs.gateway.web.conditions import Conditions, OnConflict, SaveOptions
+from dfs.gateway.web.conditions import OnConflict, SaveOptions
 from dfs.gateway.web.download import send_file
 from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.saving import Destination, nanoseconds
@@ -37,9 +37,11 @@ class Options(msgspec.Struct):
         except (msgspec.ValidationError, UnicodeError) as error:
             raise invalid(f"The query is not as expected: {error}.") from None
 
-    def for_saving(self, call: Call, name: bytes, default: OnConflict = "fail") -> SaveOptions:
-        """Return how to save a file. Whoever sends If-Match means to replace one."""
-        conditions = Conditions.of(call.request.headers, call.promotions)
+    def for_saving(
+        self, call: Call, name: bytes, default: OnConflict = "fail", folder: int = 0
+    ) -> SaveOptions:
+        """Return how to save a file in a folder. Whoever sends If-Match means to replace one."""
+        conditions = call.conditions_at(folder)
         on_conflict = self.on_conflict or ("replace" if conditions.match else default)
         return SaveOptions(name, on_conflict, nanoseconds(self.modified_at), conditions)
 
@@ -69,20 +71,22 @@ async def get_path(call: Call) -> Response:
 
 
 async def put_child(call: Call) -> Response:
-    options = save_options_of(call, bytes_of(call.segments["file_name"]), "fail")
-    return await receive(call, await call.node(), options, call.request.body)
+    folder = await call.node()
+    options = save_options_of(call, bytes_of(call.segments["file_name"]), "fail", folder.inode)
+    return await receive(call, folder, options, call.request.body)
 
 
 async def put_path(call: Call) -> Response:
     above, _, name = bytes_of(call.segments["path"]).rpartition(b"/")
-    options = save_options_of(call, name, "replace")
-    return await receive(call, await call.finder.by_path(above), options, call.request.body)
+    folder = await call.finder.by_path(above)
+    options = save_options_of(call, name, "replace", folder.inode)
+    return await receive(call, folder, options, call.request.body)
 
 
-def save_options_of(call: Call, name: bytes, default: OnConflict) -> SaveOptions:
+def save_options_of(call: Call, name: bytes, default: OnConflict, folder: int = 0) -> SaveOptions:
     if "content-range" in call.request.headers:  # the part would replace the whole file
         raise invalid("A PUT takes a whole file.", "Send pieces through /files/upload/initiate.")
-    return Options.of(call.request.query).for_saving(call, name, default)
+    return Options.of(call.request.query).for_saving(call, name, default, folder)
 
 
 INLINE = {"inline": str}

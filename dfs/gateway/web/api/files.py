@@ -17,7 +17,6 @@ from dfs.gateway.common.rights import Node, check_name
 from dfs.gateway.web import folders, team_moves
 from dfs.gateway.web.api.schemas import File, shown
 from dfs.gateway.web.call import API, Call, Route, bytes_of
-from dfs.gateway.web.conditions import Conditions
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.saving import nanoseconds
 from dfs.messages.common import Credentials
@@ -58,8 +57,8 @@ class FileChange(Struct, forbid_unknown_fields=True):
 async def described(call: Call, node: Node) -> File:
     """Return a file as JSON has it."""
     accounts, uid = call.parts.accounts, node.attributes.uid
-    full_name = await accounts.full_names.of(uid)
-    file = shown(node, await accounts.shown(uid), call.began_ns, owner_full_name=full_name)
+    full_name, promotions = await accounts.full_names.of(uid), call.promotions_at(node.inode)
+    file = shown(node, await accounts.shown(uid), call.began_ns, promotions, full_name)
     file.is_encrypted = await EncryptedFolders(call.parts.client).cover(node)
     return file
 
@@ -69,13 +68,10 @@ async def all_described(call: Call, nodes: Sequence[Node]) -> list[File]:
     uids = dict.fromkeys(node.attributes.uid for node in nodes)
     owners = {uid: await call.parts.accounts.shown(uid) for uid in uids}
     full_names = {uid: await call.parts.accounts.full_names.of(uid) for uid in uids}
-    now_ns, promotions = call.began_ns, call.promotions
-    files = [
-        shown(
-            node, owners[node.attributes.uid], now_ns, promotions, full_names[node.attributes.uid]
-        )
-        for node in nodes
-    ]
+    files = []
+    for node in nodes:
+        uid, promotions = node.attributes.uid, call.promotions_at(node.inode)
+        files.append(shown(node, owners[uid], call.began_ns, promotions, full_names[uid]))
     encrypted = EncryptedFolders(call.parts.client)
     for node, file in zip(nodes, files, strict=True):
         file.is_encrypted = await encrypted.cover(node)
@@ -126,7 +122,7 @@ async def make_folder(call: Call) -> File:
 
 async def change(call: Call) -> File:
     wanted, node = await call.json(FileChange), await call.node()
-    Conditions.of(call.request.headers, call.promotions).check(node.attributes)
+    call.conditions_at(node.inode).check(node.attributes)
     time_ns = nanoseconds(wanted.modified_at)
     owner = None if time_ns is None else _owner(node)
     if wanted.file_name is not None or wanted.parent_folder_id is not None:

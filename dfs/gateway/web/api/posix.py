@@ -126,7 +126,7 @@ async def _described(call: Call, nodes: list[Node]) -> list[Inode]:
             *(quote(name), str(one.inode), one.mode, one.nlink, one.uid, one.gid),
             *(one.size_bytes, one.allocated_bytes),
             *(one.atime_ns, one.mtime_ns, one.ctime_ns, one.btime_ns),
-            *(version_of(one, call.promotions), owners[one.uid]),
+            *(version_of(one, call.promotions_at(one.inode)), owners[one.uid]),
         )
         for name, one in ((node.name, node.attributes) for node in nodes)
     ]

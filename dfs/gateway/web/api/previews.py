@@ -40,7 +40,7 @@ class Draft(Struct, forbid_unknown_fields=True):
 
 def version_in_url(call: Call, node: Node) -> str:
     """Return the parameter `v`, with which a browser may keep a file's thumbnail."""
-    return etag_of(node.attributes, promotions=call.promotions).strip('"')
+    return etag_of(node.attributes, promotions=call.promotions_at(node.inode)).strip('"')
 
 
 async def thumbnail(call: Call) -> Response:

@@ -526,7 +526,9 @@ async def _gives_access(call: Call, share: stored.Share) -> bool:
 
 async def replace_content(call: Call) -> File:
     node = await call.node()
-    options = replace(save_options_of(call, node.name, "replace"), on_conflict="replace")
+    options = replace(
+        save_options_of(call, node.name, "replace", node.directory), on_conflict="replace"
+    )
     return await described(call, await replace_file(call, node, options, call.request.body))
 
 

@@ -50,8 +50,9 @@ async def upload(call: Call) -> Response:
         params = await form.begin() | params
     if "file_name" not in params:
         raise invalid("The file has no name.", "Add ?file_name=, or send a form with a file.")
-    options = content.Options.of(params).for_saving(call, bytes_of(params["file_name"]))
-    return await content.receive(call, await _folder(call, params), options, body)
+    name, folder = bytes_of(params["file_name"]), await _folder(call, params)
+    options = content.Options.of(params).for_saving(call, name, folder=folder.inode)
+    return await content.receive(call, folder, options, body)
 
 
 _FILE = {"file_id": str, "path": str}

@@ -26,7 +26,6 @@ from dfs.gateway.web.api.content import CONTENT, INLINE
 from dfs.gateway.web.api.files import FILE, IN, described
 from dfs.gateway.web.api.schemas import File, claimed_for
 from dfs.gateway.web.call import API, Call, Route, bytes_of
-from dfs.gateway.web.conditions import Conditions
 from dfs.gateway.web.download import send_open
 from dfs.gateway.web.earlier_files import Kept
 from dfs.gateway.web.errors import WebError, not_found
@@ -107,7 +106,7 @@ async def delete_at_path(call: Call) -> Deleted:
 
 
 async def _delete(call: Call, node: Node) -> Deleted:
-    conditions = Conditions.of(call.request.headers, call.promotions)
+    conditions = call.conditions_at(node.inode)
     conditions.check(node.attributes)
     is_exact = conditions.is_of_version
     since_ns = conditions.seen_ns(node.attributes) if is_exact and node.is_folder else 0

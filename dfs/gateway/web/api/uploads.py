@@ -72,8 +72,9 @@ class UploadState(Struct):
 
 async def initiate(call: Call) -> UploadState:
     new = await call.json(NewUpload)
-    options = Options(new.on_conflict, new.modified_at).for_saving(call, bytes_of(new.file_name))
-    to = Destination.of(call, await call.node(new.parent_folder_id), options)
+    name, folder = bytes_of(new.file_name), await call.node(new.parent_folder_id)
+    options = Options(new.on_conflict, new.modified_at).for_saving(call, name, folder=folder.inode)
+    to = Destination.of(call, folder, options)
     id = call.parts.uploads.new_id(call.principal.account.uid, to.folder.inode)
     upload = Upload(id, to.folder.inode, b"", 0, new.file_size, options)
     upload = replace(upload, hashes=_hashes(upload, new.chunks))
@@ -229,7 +230,7 @@ async def complete(call: Call) -> File:
 def _as_asked(call: Call, to: Destination) -> Destination:
     """The request may resolve a conflict that has come up since the beginning."""
     on_conflict = Options.of(call.request.query).on_conflict or to.options.on_conflict
-    conditions = Conditions.of(call.request.headers, call.promotions)
+    conditions = call.conditions_at(to.folder.inode)
     conditions = to.options.conditions if conditions == Conditions() else conditions
     options = replace(to.options, on_conflict=on_conflict, conditions=conditions)
     return Destination(to.folder, to.files, options, to.leftovers, call)

@@ -79,10 +79,11 @@ async def put(call: Call, resource: Resource) -> Response:
         body = _Expected(body, expected)
     seconds = number_in(headers.get("x-oc-mtime", "").partition(".")[0])
     time_ns = None if seconds is None or seconds >= 2**33 else seconds * 10**9
-    conditions = Conditions.of(headers, call.promotions)
+    promotions = call.promotions_at((old or resource.parent()).inode)
+    conditions = Conditions.of(headers, promotions)
     if old is not None and conditions == Conditions() and "[" in headers.get("if", ""):
-        etag = etag_of(old.attributes, promotions=call.promotions)  # must hold to the end
-        conditions = Conditions(etag, promotions=call.promotions)
+        etag = etag_of(old.attributes, promotions=promotions)  # must hold to the end
+        conditions = Conditions(etag, promotions=promotions)
     may_be_save = old is None and await safe_saves.was_vacated(
         call, resource.parent(), resource.names[-1]
     )
@@ -100,7 +101,7 @@ async def put(call: Call, resource: Resource) -> Response:
             new, _ = await to.save(body)
     if old is not None:
         await safe_saves.drop_placeholder(call, old)
-    answer = {"ETag": etag_of(call.noted(new).attributes, promotions=call.promotions)}
+    answer = {"ETag": etag_of(call.noted(new).attributes, promotions=promotions)}
     accepted = {} if time_ns is None else {"X-OC-MTime": "accepted"}
     return Response(204 if old else 201, answer | accepted)
 
@@ -126,7 +127,8 @@ async def make_folder(call: Call, resource: Resource) -> Response:
 
 
 async def delete(call: Call, resource: Resource) -> Response:
-    node, conditions = resource.file(), Conditions.of(call.request.headers, call.promotions)
+    node = resource.file()
+    conditions = call.conditions_at(node.inode)
     conditions.check(node.attributes)
     if single_shares.is_single_share(resource):
         await single_shares.pretend_deletion(call, node)
@@ -146,7 +148,7 @@ async def delete(call: Call, resource: Resource) -> Response:
 
 async def _destination(call: Call, source: Node) -> Resource:
     headers = call.request.headers
-    Conditions.of(headers, call.promotions).check(source.attributes)
+    call.conditions_at(source.inode).check(source.attributes)
     if "destination" not in headers:
         raise invalid("The header Destination is missing.", "Say where it is to go.")
     to = await resources.at_url(call, headers["destination"])

@@ -97,7 +97,7 @@ class _Describer:
             locks = [(up, lock) for up, lock in found if await call.parts.locks.is_in_force(lock)]
             live |= {
                 "creationdate": f"{time_of(node.attributes.btime_ns):%Y-%m-%dT%H:%M:%SZ}",
-                "getetag": etag_of(node.attributes, promotions=call.promotions),
+                "getetag": etag_of(node.attributes, promotions=call.promotions_at(node.inode)),
                 "supportedlock": locking.SUPPORTED,
                 "lockdiscovery": "".join(
                     locking.described(call, resource, lock, up) for up, lock in locks

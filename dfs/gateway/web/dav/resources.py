@@ -196,5 +196,5 @@ async def _state(call: Call, resource: Resource | None) -> list[str]:
     tokens = [lock.token for lock in await call.parts.locks.covering(*resource.place)]
     if resource.node is None:
         return tokens
-    etag = etag_of(resource.node.attributes, promotions=call.promotions)
+    etag = etag_of(resource.node.attributes, promotions=call.promotions_at(resource.node.inode))
     return [*tokens, etag, f"W/{etag}"]
