@@ -10,9 +10,11 @@ from tests.packaging.page import PAGE, blocks
 SAFE = "until dfs status --check >/dev/null; do sleep 0.5; done"
 
 
-def install(on: dict[int, Machine], page: Path = PAGE) -> None:
-    """All of the page, on the machines 1, 2 and 3."""
+def install(on: dict[int, Machine], page: Path = PAGE, *, before: str | None = None) -> None:
+    """The page, on the machines 1, 2 and 3. It ends at the block with the text `before`."""
     for block in blocks(page):
+        if before is not None and before in block.text:
+            return
         print(f"on {block.machines}: {block.text.splitlines()[0]}")
         for number in block.machines:
             on[number].type(block.text)
