@@ -27,6 +27,7 @@ from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
 from dfs.cli.operators.lease_tables import all_sessions
 from dfs.client import Client, open_client
+from dfs.client.shards.clients import with_each
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.sessions import SessionState, SessionStatus
@@ -110,19 +111,11 @@ async def linger_in_all(
 ) -> list[str]:
     """Like `linger`, in these shards at once. A failure in one does not end the others' wait."""
     left: list[str] = []
-    failures: list[Failure] = []
 
     async def in_shard(settings: config.Client) -> None:
-        try:
-            left.extend(await linger(env, settings, host, timeout_s))
-        except Failure as failure:
-            failures.append(failure)
+        left.extend(await linger(env, settings, host, timeout_s))
 
-    async with trio.open_nursery() as nursery:
-        for settings in shards:
-            nursery.start_soon(in_shard, settings)
-    if failures:
-        raise failures[0]
+    await with_each(shards, in_shard)
     return sorted(set(left))
 
 

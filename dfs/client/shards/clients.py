@@ -138,19 +138,19 @@ class ShardClients:
         await with_each(self, end)
 
 
-async def with_each(clients: Iterable[Client], work: Callable[[Client], Awaitable[object]]) -> None:
-    """Do the work for all clients at once. Raises the first Failure when all have ended."""
+async def with_each(shards: Iterable[T], work: Callable[[T], Awaitable[object]]) -> None:
+    """Do the work for all shards at once. Raises the first Failure when all have ended."""
     failures: list[Failure] = []
 
-    async def attempt(client: Client) -> None:
+    async def attempt(shard: T) -> None:
         try:
-            await work(client)
+            await work(shard)
         except Failure as failure:
             failures.append(failure)
 
     async with trio.open_nursery() as nursery:
-        for client in clients:
-            nursery.start_soon(attempt, client)
+        for shard in shards:
+            nursery.start_soon(attempt, shard)
     if failures:
         raise failures[0]
 
