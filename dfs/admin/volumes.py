@@ -137,7 +137,9 @@ async def attach(session: Operator, root: int, path: bytes) -> None:
         raise Failure(Code.CONFIG, f"{root} is no detached volume: `dfs volume list` shows them")
     await _make_directories(session, _above(path), PRIVATE)
     await junctions.attach(session, await session.tree.place(path), root)
-    if not shard.shared.sessions.serves_until_ns:  # its creation may have ended early
+    known = await find(shard, root)
+    is_read_only = shard.shared.sessions.serves_until_ns or (known is not None and known.hold)
+    if not is_read_only:  # its creation may have ended early
         await create(junctions.InShard(shard, session.caller), b"/" + names[root])
 
 

@@ -99,8 +99,9 @@ class Hold(enum.IntEnum):
 class HoldVolume(Message, tag=1581):
     """A request, and a command of the log: hold a directory with a quota, or release it.
 
-    `attempt` rises with each run of a move. ESTALE if a later one holds the directory, and with
-    `confirms` unless this one does. A hold is never weakened, only released. Answers Done.
+    `attempt` rises with each run of a move. ESTALE if a later one has held or released the
+    directory, and with `confirms` unless this one holds it. A hold is never weakened, only
+    released. Answers Done.
     """
 
     inode: int

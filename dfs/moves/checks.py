@@ -79,7 +79,8 @@ async def record_about(router: Client, root: int) -> Move | None:
 
 
 async def next_attempt(router: Client, root: int, shard: int, before: Move | None) -> Move:
-    attempt = max(router.now_ns(), before.attempt + 1 if before else 0)
+    """Its number is also above that of the move which has brought the volume, and released it."""
+    attempt = max([router.now_ns(), *(one.attempt + 1 for one in await moves.listed(router))])
     path, old_path = (await places_of(router, root))[-1].path, path_in(root, VOLUME)
     if shard_of(root):
         roots = await places.volume_roots(await router.client_of(root))
@@ -89,7 +90,10 @@ async def next_attempt(router: Client, root: int, shard: int, before: Move | Non
     token = b"-%x" % attempt
     name = base_name(path).lstrip(b".")[: NAME_MAX_BYTES - len(token)] + token
     new_path = b"/" + name if shard else path_in(root, VOLUME)
-    return Move(root, shard, attempt, Stage.COPYING, path, old_path, new_path)
+    former = before.all_buckets if before else ()
+    return Move(
+        root, shard, attempt, Stage.COPYING, path, old_path, new_path, former_buckets=former
+    )
 
 
 async def volumes_in(shard: Client, root: int) -> dict[bytes, VolumeStatus]:

@@ -2,10 +2,10 @@
 
 Invariant: no copy is removed that clients may have written to since it was made, other than by
 `discard`. After an old dump was loaded, a record may be wrong about that. So the copy's own mark
-and hold decide.
+decides. Its hold does not: that may be one of a later move, of which it is the source.
 
 An abort may stall while a later move runs. So it looks up what it will remove, then confirms its
-record, and then works on those inodes.
+record, and then works on those inodes. The masters refuse its holds, and keep a later move's mark.
 """
 
 from __future__ import annotations
@@ -110,14 +110,10 @@ async def release_source(router: Client, move: Move) -> Move:
     attempt = max(router.now_ns(), move.attempt + 1)
     move = await switching.store(router, move, replace(move, stage=Stage.ABORTED, attempt=attempt))
     source = await Side.of(router, shard_of(move.source))
-    status = await volumes.find(source.client, move.source)
-    if status is not None and status.hold:  # this fails if a later move has the hold
-        await source.hold(move.source, attempt, Hold.CLOSING)
-    is_marked = bool(await why_unusable(source.client, move.source))
     await buckets.give_back(router, source, move)
-    if is_marked:
-        await source.mark(move.source, b"")
     await source.hold(move.source, attempt, Hold.NONE)
+    if await why_unusable(source.client, move.source) == MOVED:
+        await source.mark(move.source, b"")
     return move
 
 
@@ -129,9 +125,7 @@ async def remove_copy(router: Client, move: Move) -> None:
     copy = await target.tree.find_or_none(move.new_path)
     versions = await target.tree.find_or_none(path_in(move.source, VERSIONS))
     await moves.confirm(router, move)
-    if copy is not None:
-        if not await _was_never_used(router, target, move, copy.inode):
-            return
+    if copy is not None and await _was_never_used(router, target, move, copy.inode):
         await target.mark(copy.inode, INCOMPLETE)
         await target.hold(copy.inode, move.attempt, Hold.NONE)
         with ignoring(errno.ENOENT):
@@ -145,24 +139,24 @@ async def _was_never_used(router: Client, target: Side, move: Move, root: int) -
         return True
     if await places.junction_of(router, root):
         return False
-    status = await volumes.find(target.client, root)
-    is_held = status is not None and status.hold is Hold.READ_ONLY
+    if await why_unusable(target.client, root) in (INCOMPLETE, COMPARED):
+        return True
     is_empty = not (await target.client.entries_after(root, b"", 1, b""))[0]
-    return is_held or is_empty or await why_unusable(target.client, root) in (INCOMPLETE, COMPARED)
+    return is_empty and await volumes.find(target.client, root) is None  # it has no mark yet
 
 
 async def discard(session: Operator, root: int) -> None:
     """Remove the old copy that a finished move has left. Raises Failure.
 
-    In shard 0 its empty root stays, by which erasures find what snapshots still have of it. That
-    stays held, since a program or a mount may still be in it.
+    In shard 0 its empty root stays, by which erasures find what snapshots still have of it. In any
+    shard the root stays held, since a program or a mount may still be in it.
     """
-    router = session.client
+    router, began_ns = session.client, session.client.now_ns()  # below that of a later abort
     if session.caller.uid != 0:
         raise Failure(Code.ERRNO, "only root discards a volume", errno=errno.EPERM)
     known = next((one for one in await moves.listed(router) if one.source == root), None)
     move = await _must_be_old_copy(router, root, known)
-    source, attempt = await Side.of(router, shard_of(root)), max(router.now_ns(), move.attempt)
+    source, attempt = await Side.of(router, shard_of(root)), max(began_ns, move.attempt)
     if (old := await source.tree.find_or_none(move.old_path)) is not None:
         await source.hold(root, attempt, Hold.DISCARDED)
         await source.empty(old)
@@ -171,8 +165,6 @@ async def discard(session: Operator, root: int) -> None:
         section, _ = buckets.section_of(part, root, part.directory)
         await Sections(router.shared.env, router).remove(section)
     if shard_of(root):
-        if old is not None:  # a hold would outlast its directory
-            await source.hold(root, attempt, Hold.NONE)
         await junctions.remove_root(source.client, root, ROOT)
     else:
         await source.client.cluster_call(SetVolume(root, VolumeStep.REMOVE))
@@ -197,5 +189,5 @@ async def _must_be_old_copy(router: Client, root: int, move: Move | None) -> Mov
     for name, one in (await places.volume_roots(shard)).items() if shard.shard else ():
         if one == root and await why_unusable(shard, root) == MOVED:  # shard 0 has forgotten it
             path = move.path if move else b""
-            return Move(root, shard.shard, router.now_ns(), Stage.DONE, path, b"/" + name, b"")
+            return Move(root, shard.shard, 0, Stage.DONE, path, b"/" + name, b"")
     raise no_copy

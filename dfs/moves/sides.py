@@ -67,11 +67,12 @@ class Side(InShard):
         await self.remove_found(path, await self.tree.find_or_none(path))
 
     async def remove_found(self, path: bytes, found: Attributes | None) -> None:
-        """Remove what a path has led to. If it leads elsewhere by now, no file there is lost."""
+        """Remove what a path has led to. If it leads elsewhere by now, that stays: ESTALE."""
         if found is not None:
             await self.empty(found)
             files, parent = self.files(), await self.tree.find(parent_of(path))
-            await files.perform(RemoveDirectory(parent.inode, base_name(path), ROOT))
+            expects = found.inode, (await files.attributes(found.inode)).ctime_ns
+            await files.perform(RemoveDirectory(parent.inode, base_name(path), ROOT, expects))
             await files.commit()
 
     async def empty(self, top: Attributes) -> None:

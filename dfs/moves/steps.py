@@ -12,7 +12,9 @@ next. A repeated command begins the copy anew, or finishes a move that is decide
 
 from __future__ import annotations
 
-from contextlib import suppress
+import errno
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 from msgspec.structs import replace
 
@@ -22,7 +24,7 @@ from dfs.client import Client
 from dfs.client.shards import crossings, moves
 from dfs.client.shards.moves import Move, Stage
 from dfs.client.tree import Tree
-from dfs.errors import Failure, quoted
+from dfs.errors import Code, Failure, quoted
 from dfs.files.documents import Documents
 from dfs.files.user_files import Files
 from dfs.gateway.web import uploads
@@ -59,7 +61,8 @@ async def move(
     if known is not None and known.is_unfinished and known.is_decided:
         if known.shard != shard:
             raise refusal(f"its move to shard {known.shard} is half done: repeat that first")
-        return await (await Mover.of(router, known, progress)).finish(keep_secret)
+        with _half_done():
+            return await (await Mover.of(router, known, progress)).finish(keep_secret)
     if shard_of(root) == shard:
         raise refusal(f"{quoted(path)} is in shard {shard} already")
     before = known if known is not None and known.source == root else None
@@ -76,8 +79,33 @@ async def move(
     except Failure as failure:
         text = f"{failure.message}; {await _abort(router, mover.record)}"
         raise Failure(failure.code, text, errno=failure.errno) from None
-    await mover.advance(Stage.SWITCHING)
-    return await mover.finish(keep_secret)
+    with _half_done():
+        await mover.advance(Stage.SWITCHING)
+        return await mover.finish(keep_secret)
+
+
+@contextmanager
+def _half_done() -> Iterator[None]:
+    """Have errors say how to go on. A refusal has its own remedy."""
+    try:
+        yield
+    except Failure as failure:
+        if failure.code is Code.CONFIG:
+            raise
+        text = f"{failure.message}; the volume may be read-only until you repeat the command"
+        raise Failure(failure.code, text, errno=failure.errno) from None
+
+
+@contextmanager
+def _filling(shard: int) -> Iterator[None]:
+    """Have a lack of space name the shard."""
+    try:
+        yield
+    except Failure as failure:
+        if failure.errno != errno.ENOSPC:
+            raise
+        text = f"shard {shard} has no space for the copy: {failure.message}"
+        raise Failure(failure.code, text, errno=errno.ENOSPC) from None
 
 
 async def _abort(router: Client, record: Move) -> str:
@@ -158,12 +186,13 @@ class Mover:
         await source.hold(self.record.source, self.record.attempt, Hold.READ_ONLY)
         await self._buckets.hold(self.record)
         self._progress.begin("copying")
-        await self._make_root()
-        record = self.record
-        await self._copier.copy(await self._files.attributes(record.source), record.target)
-        await self._set_limits()
-        successors = await comparing.successors(self._files, await self._tops())
-        await self._buckets.copy(record, successors)
+        with _filling(self.record.shard):
+            await self._make_root()
+            record = self.record
+            await self._copier.copy(await self._files.attributes(record.source), record.target)
+            await self._set_limits()
+            successors = await comparing.successors(self._files, await self._tops())
+            await self._buckets.copy(record, successors)
         await target.hold(record.target, record.attempt, Hold.READ_ONLY)
         self._progress.begin("comparing")
         await comparing.compare(self._copier, await self._tops())

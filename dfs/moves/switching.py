@@ -6,10 +6,13 @@ clients get a new inode for the name, and snapshots keep the old one.
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from dfs.client import Client
 from dfs.client.shards import moves
 from dfs.client.shards.moves import VOLUME, Move
 from dfs.client.tree import naming
+from dfs.errors import Failure
 from dfs.files.user_files import stamp_of
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeJunction, RemoveJunction, Rename, RenameFlags
@@ -43,19 +46,38 @@ async def is_in_use(router: Client, move: Move, root: int) -> bool:
 async def exchange(router: Client, move: Move, old: int, new: int) -> None:
     """Have the name of the one root lead to the other. It can be repeated."""
     home = await Side.of(router, 0)
-    files, folder = home.files(), await home.folder(move.source)
+    folder = await home.folder(move.source)
     if not await is_in_use(router, move, new):
-        place = (await checks.places_of(router, old))[-1]
-        if not shard_of(old):  # the trash keeps nothing below /.dfs-s3, unless it is told to
-            await home.client.cluster_call(SetKeep(old, await days_of(files, old), ROOT))
-        await match_class(files, folder, place.parent)
-        if not await _directory_of(router, new):
-            await files.perform(MakeJunction(folder, NAME, new, ROOT))
-        expects = stamp_of(await files.attributes(await checks.entry_of(router, old)))
-        how = int(RenameFlags.EXCHANGE)
-        with naming(place.path):
-            await files.perform(Rename(folder, NAME, place.parent, place.name, how, ROOT, expects))
-        await files.commit()
-    if shard_of(old) and await _directory_of(router, old) == folder:
-        await files.perform(RemoveJunction(folder, NAME, old, ROOT))
+        try:
+            await _exchange(router, move, old, new)
+        except Failure:
+            with suppress(Failure):  # after a stall, the junction may lead to an old copy
+                await _remove_junction(router, folder, new)
+            raise
+    await _remove_junction(router, folder, old)
+
+
+async def _exchange(router: Client, move: Move, old: int, new: int) -> None:
+    home = await Side.of(router, 0)
+    files, folder = home.files(), await home.folder(move.source)
+    place = (await checks.places_of(router, old))[-1]
+    expects = stamp_of(await files.attributes(await checks.entry_of(router, old)))
+    await moves.confirm(router, move)  # so that name is not one which the root has got since
+    if not shard_of(old):  # the trash keeps nothing below /.dfs-s3, unless it is told to
+        await home.client.cluster_call(SetKeep(old, await days_of(files, old), ROOT))
+    await match_class(files, folder, place.parent)
+    if not await _directory_of(router, new):
+        await files.perform(MakeJunction(folder, NAME, new, ROOT))
+    how = int(RenameFlags.EXCHANGE)
+    with naming(place.path):
+        await files.perform(Rename(folder, NAME, place.parent, place.name, how, ROOT, expects))
     await files.commit()
+
+
+async def _remove_junction(router: Client, folder: int, root: int) -> None:
+    """Remove the junction to that root, if it is in the move's folder."""
+    files = (await Side.of(router, 0)).files()
+    await files.commit()  # the leader is asked where it is
+    if shard_of(root) and await _directory_of(router, root) == folder:
+        await files.perform(RemoveJunction(folder, NAME, root, ROOT))
+        await files.commit()

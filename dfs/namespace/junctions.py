@@ -24,6 +24,7 @@ MODE = 0o555  # so that a client that cannot follow it gets EREMOTE, and not EAC
 UNUSABLE = b"trusted.dfs.unusable"
 INCOMPLETE, MOVED = b"incomplete", b"moved"  # its values
 COMPARED = b"compared"  # a third: the copy has all files, but not yet S3's versions and uploads
+MOVE_RECORD = b"trusted.dfs.move"  # an attribute of a move's folder (`dfs.client.shards.moves`)
 
 
 def make_junction(rows: Rows, operation: MakeJunction) -> Attributes:

@@ -40,8 +40,10 @@ from dfs.messages.operations import (
     Operation,
     ReplaceChunk,
     SetClass,
+    SetXattr,
 )
 from dfs.namespace import read_only
+from dfs.namespace.junctions import MOVE_RECORD, UNUSABLE
 from dfs.namespace.refusals import as_answer
 from dfs.rpc import Handlers, Request
 from master.chunks.repair import Repair
@@ -209,7 +211,7 @@ class Operations:
                 checked = self._permitted(sender, numbered)
                 if isinstance(numbered.operation, SetClass):  # older masters cannot decode it
                     storage_classes.must_exist(self._tables, numbered.operation.storage_class)
-                self._check_space(sender.session, numbered)
+                self._check_space(sender, numbered)
                 operations.append(self._filled_in(checked))
             except Failure as error:
                 refused[numbered.sequence] = as_answer(error)
@@ -224,14 +226,19 @@ class Operations:
         is_repeated = self._gate.is_repeated(sender.session, numbered.sequence)
         return self.limited(credential, sender.session, numbered, is_repeated)
 
-    def _check_space(self, session: int, numbered: Numbered) -> None:
+    def _check_space(self, sender: Sender, numbered: Numbered) -> None:
         """Raise ENOSPC if the operation could fill the masters' disks.
 
         While the trash frees space, that is OVERLOADED. A repeated operation passes, since it has
-        been carried out already.
+        been carried out already. So do the record and marks of a move, whose abort frees space.
         """
-        lacks = isinstance(numbered.operation, GROWING) and not self._disk_space.has_for_names()
-        if lacks and not self._gate.is_repeated(session, numbered.sequence):
+        operation = numbered.operation
+        if not isinstance(operation, GROWING) or self._disk_space.has_for_names():
+            return
+        is_of_move = isinstance(operation, SetXattr) and operation.name in (MOVE_RECORD, UNUSABLE)
+        if is_of_move and sender.connection.credential is None:
+            return
+        if not self._gate.is_repeated(sender.session, numbered.sequence):
             if self.frees_space():
                 raise Failure(Code.OVERLOADED, "the masters' disks are full; the trash frees space")
             raise os_failure(errno.ENOSPC, "the masters' disks are full")

@@ -3,7 +3,9 @@
 A *hold* covers all inodes whose tag is the held directory, or lies below it. The record is in
 `settings`, and begins with the byte of its format, 1. `#` is a number of 64 bits:
 
-    "volume h", # directory    the encoded `HoldVolume` that is in force
+    "volume h", # directory    the encoded `HoldVolume` that is in force, or that has ended the last
+
+A release stays stored, so that an earlier run that has stalled cannot hold the directory again.
 
 Changes that a client has answered are never refused. There are none under `Hold.READ_ONLY`: the
 leader commits that only when nobody owns a covered inode (`master.shards.holds`).
@@ -21,7 +23,8 @@ from dfs.messages import operations as ops
 from dfs.messages.common import Done
 from dfs.messages.credentials import Credential
 from dfs.messages.shards import Hold, HoldVolume
-from dfs.namespace.junctions import UNUSABLE
+from dfs.namespace import xattrs
+from dfs.namespace.junctions import MOVED, UNUSABLE
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import NUMBER_END, decode_blob, decode_entry, encode_blob, key
 from dfs.namespace.tables import DENTRIES, Readable
@@ -37,8 +40,10 @@ def find(tables: Readable, directory: int) -> HoldVolume | None:
 
 
 def listed(tables: Readable) -> Iterator[HoldVolume]:
+    """Yield the holds that are in force."""
     for _, stored in tables.scan(SETTINGS, volumes.HOLDS, volumes.HOLDS + b"\xff"):
-        yield decode_as(HoldVolume, decode_blob(stored))
+        if (one := decode_as(HoldVolume, decode_blob(stored))).hold:
+            yield one
 
 
 def of_tag(tables: Readable, tag: int) -> Hold:
@@ -52,16 +57,13 @@ def hold_volume(transaction: Transaction, command: HoldVolume) -> Done:
     tables, directory = transaction.tables, transaction.rows().inode(command.inode)
     before = find(tables, directory.number)
     is_overtaken = before is not None and before.attempt > command.attempt
-    is_kept = before is not None and before.attempt == command.attempt
+    is_kept = before is not None and before.hold and before.attempt == command.attempt
     if is_overtaken or (command.confirms and not is_kept):
         text = "another `dfs volume move`, or a recovery, has overtaken this one"
         raise Failure(Code.CONFIG, text, errno=errno.ESTALE)
-    if command.hold is Hold.NONE:
-        tables.delete(SETTINGS, volumes.HOLDS + key(directory.number))
-        return Done()
-    if directory.quota != directory.number:
+    if command.hold and directory.quota != directory.number:
         raise Failure(Code.CONFIG, "the directory is no volume any more: see `dfs volume list`")
-    hold = max(command.hold, before.hold if before else Hold.NONE)
+    hold = max(command.hold, before.hold) if command.hold and before else command.hold
     stored = encode_blob(encode(HoldVolume(directory.number, command.attempt, hold)))
     tables.put(SETTINGS, volumes.HOLDS + key(directory.number), stored)
     return Done()
@@ -91,7 +93,7 @@ def refuse_writer(tables: Readable, inode: int, credential: Credential | None) -
 
 def check(tables: Readable, operation: ops.Operation) -> None:
     """Raise EROFS if the operation would change a held volume. Its root may be renamed."""
-    if isinstance(operation, (ops.SetXattr, ops.RemoveXattr)) and operation.name == UNUSABLE:
+    if _may_change_mark(tables, operation):
         return
     changed = [operation.target] if type(operation) is ops.CloneChunks else ops.named(operation)
     removes = _is_step_of_removal(operation)
@@ -99,6 +101,14 @@ def check(tables: Readable, operation: ops.Operation) -> None:
         must_be_writable(tables, inode, removes=removes)
     if removed := _removed_by(tables, operation):
         must_be_writable(tables, removed, removes=removes)
+
+
+def _may_change_mark(tables: Readable, operation: ops.Operation) -> bool:
+    """A held root keeps the mark `MOVED`, so a stalled abort cannot take that of a later move."""
+    if not isinstance(operation, (ops.SetXattr, ops.RemoveXattr)) or operation.name != UNUSABLE:
+        return False
+    root = find_inode(tables, operation.inode) if isinstance(operation, ops.RemoveXattr) else None
+    return root is None or xattrs.find(tables, root, UNUSABLE) != MOVED
 
 
 def _is_step_of_removal(operation: ops.Operation) -> bool:

@@ -11,11 +11,15 @@ from dfs.admin import quota_trees, volumes
 from dfs.client import Client, classes
 from dfs.client.paging import entries_of
 from dfs.client.shards.router import Router
+from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT
 from dfs.messages.trash import GetKeep
+from dfs.moves import leftovers, steps
 from dfs.moves.sides import Side
 from dfs.moves.steps import Mover
-from tests.shards.rig import Rig
+from tests.gateway.s3.simulated import VERSIONED
+from tests.shards.gateways import listed, s3_on
+from tests.shards.rig import Rig, refusal
 from tests.volumes.rig import get
 
 
@@ -103,3 +107,47 @@ def after_change(number: int, act):
         ):
             patch.setattr(owner, name, counting(getattr(owner, name)))
         yield
+
+
+@contextmanager
+def before(owner, name: str, work):
+    """Do some work before the first call of a function."""
+    function = getattr(owner, name)
+
+    async def call(*arguments, **options):
+        patch.undo()
+        await work()
+        return await function(*arguments, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(owner, name, call)
+        yield
+
+
+async def fail() -> None:
+    raise Failure(Code.UNAVAILABLE, "interrupted")
+
+
+async def with_versions(rig: Rig):
+    """Make /v/1 a bucket with two versions of one key."""
+    s3 = await s3_on(rig)
+    await s3.parts.buckets.adopt("one", rig.roots[1], 0)
+    await s3.do("PUT", "/one?versioning", VERSIONED, user="root")
+    for data in (b"old", b"new"):
+        await s3.do("PUT", "/one/key", data, user="root")
+    return s3
+
+
+async def count_versions(s3) -> int:
+    return len(await listed(s3, "/one?versions&prefix=key", "VersionId"))
+
+
+async def move_until(rig: Rig, owner, name: str) -> None:
+    with before(owner, name, fail):
+        await refusal(steps.move(await rig.command(), b"/v/1", 2))
+
+
+async def interrupt(rig: Rig, shard: int) -> None:
+    """Leave a move of /v/1 with a whole copy, as if its command had been killed."""
+    with before(Mover, "_must_have_same_buckets", fail), before(leftovers, "release_source", fail):
+        await refusal(steps.move(rig, b"/v/1", shard))

@@ -283,7 +283,7 @@ async def test_a_copy_that_differs_aborts_the_move(rig: Rig):
 
 
 @pytest.mark.long
-@case((OldCopies.twins, "if move.is_decided else ()", "if False else ()"), logs=AWAY)
+@case((OldCopies.twins, "if move.is_decided:", "if False:"), logs=AWAY)
 async def test_an_erasure_reaches_the_old_copies(rig: Rig):
     for name in (b"present", b"removed", b"later", b"stays"):
         await put(rig.client, rig.roots[0], name, b"TEXT-" + name)
@@ -315,7 +315,7 @@ async def test_an_erasure_reaches_the_old_copies(rig: Rig):
 @pytest.mark.long
 @case(
     (crossings.Crossings.cross, "if why := await why_unusable(client, root)", "if why := b''"),
-    (leftovers._was_never_used, "return is_held or", "return True or"),
+    (leftovers._was_never_used, "return is_empty and", "return True or"),
     logs=AWAY,
 )
 async def test_an_old_dump_of_shard_0_shows_no_stale_files_and_loses_no_new_ones(rig: Rig):

@@ -1,63 +1,23 @@
 """A move, its abort or a discard is interrupted, stalls, or meets an older dump (S11)."""
 
-from contextlib import contextmanager
-
 import pytest
 
-from dfs.admin import volumes
+from dfs.admin import junctions, volumes
 from dfs.client.shards import moves
-from dfs.errors import Code, Failure
 from dfs.files.user_files import Files
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.moves import buckets, leftovers, steps, switching
 from dfs.moves.buckets import BucketMover
+from dfs.moves.copying import ShardCopier
 from dfs.moves.records import RecordMover
 from dfs.moves.sides import Side
 from dfs.moves.steps import Mover
-from tests.gateway.s3.simulated import VERSIONED
-from tests.shards.gateways import listed, restore, s3_on
+from tests.shards.gateways import listed, restore
+from tests.shards.moving import before, count_versions, fail, move_until, with_versions
 from tests.shards.rig import AWAY, Rig, case, names, refusal
 from tests.support import sim_recovery
-from tests.volumes.rig import get, mkdir, outcome, put
-
-
-@contextmanager
-def before(owner, name: str, work):
-    """Do some work before the first call of a function."""
-    function = getattr(owner, name)
-
-    async def call(*arguments, **options):
-        patch.undo()
-        await work()
-        return await function(*arguments, **options)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(owner, name, call)
-        yield
-
-
-async def fail() -> None:
-    raise Failure(Code.UNAVAILABLE, "interrupted")
-
-
-async def with_versions(rig: Rig):
-    """Make /v/1 a bucket with two versions of one key."""
-    s3 = await s3_on(rig)
-    await s3.parts.buckets.adopt("one", rig.roots[1], 0)
-    await s3.do("PUT", "/one?versioning", VERSIONED, user="root")
-    for data in (b"old", b"new"):
-        await s3.do("PUT", "/one/key", data, user="root")
-    return s3
-
-
-async def count_versions(s3) -> int:
-    return len(await listed(s3, "/one?versions&prefix=key", "VersionId"))
-
-
-async def move_until(rig: Rig, owner, name: str) -> None:
-    with before(owner, name, fail):
-        await refusal(steps.move(await rig.command(), b"/v/1", 2))
+from tests.volumes.rig import discard, get, mkdir, outcome, put
 
 
 @pytest.mark.long
@@ -180,3 +140,58 @@ async def test_records_do_not_follow_into_a_copy_that_has_been_in_use(rig: Rig):
 @case(logs=AWAY)
 async def test_nor_do_they_if_the_name_leads_to_that_copy_already(rig: Rig):
     await restored_while_switching(rig, RecordMover, "follow")
+
+
+@pytest.mark.long
+@case(logs=AWAY)
+async def test_an_old_dump_does_not_make_an_abort_remove_a_copy_that_moves_on(rig: Rig):
+    dumps = []
+
+    async def dump() -> None:
+        dumps.append(await sim_recovery.make_dump(rig.home))
+
+    with before(Mover, "_must_have_same_buckets", dump):
+        new = (await steps.move(await rig.command(), b"/v/1", 2)).target
+    await put(rig.client, new, b"new", b"only here")
+    with before(ShardCopier, "copy", fail), before(leftovers, "release_source", fail):
+        await refusal(steps.move(await rig.command(), b"/v/1", 0))
+    await restore(rig, 0, dumps[0])
+    session = await rig.command()
+    await leftovers.abort(session, b"/v/1")
+    await volumes.attach(session, new, b"/newer")
+    assert await get(session.client, b"/newer/new") == b"only here"
+    await leftovers.abort(session, b"/newer")
+    await put(session.client, new, b"writable")
+
+
+@pytest.mark.long
+@case(logs=AWAY)
+async def test_nor_one_that_has_all_its_files_in_the_trash(rig: Rig):
+    await put(rig.client, rig.roots[1], b"file")
+    dumps = []
+
+    async def dump() -> None:
+        dumps.append(await sim_recovery.make_dump(rig.home))
+
+    with before(Mover, "_must_have_same_buckets", dump):
+        new = (await steps.move(await rig.command(), b"/v/1", 2)).target
+    await discard(rig.client, new, b"file")
+    await restore(rig, 0, dumps[0])
+    session = await rig.command()
+    await leftovers.abort(session, b"/v/1")
+    assert await outcome(volumes.attach(session, new, b"/newer")) == "ok"
+
+
+@case()
+async def test_a_discarded_root_is_read_only_until_it_is_gone(rig: Rig):
+    mount, root = await rig.mount(), rig.roots[1]
+    await steps.move(await rig.command(), b"/v/1", 2)
+
+    async def write() -> None:
+        assert await outcome(put(mount, root, b"late")) == "EROFS"
+
+    with before(junctions, "remove_root", write):
+        await leftovers.discard(rig, root)
+    assert await names(await rig.client.client_in(1), b"/") == []
+    await leftovers.discard(rig, root)
+    assert (await rig.health()).findings == ()

@@ -23,10 +23,11 @@ from dfs.client.tree import Place, Tree, join
 from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetXattr
+from dfs.namespace.junctions import MOVE_RECORD
 from dfs.namespace.paths import HIDDEN
 
 MOVES, VOLUME, VERSIONS, UPLOADS = "moves", "volume", "versions", "uploads"
-RECORD, FORMAT = b"trusted.dfs.move", "dfs-move 1"
+FORMAT = "dfs-move 1"
 TOP = b"/%b/%b" % (HIDDEN, MOVES.encode())
 
 
@@ -57,7 +58,8 @@ class Move(msgspec.Struct, frozen=True):
 
     `target` is the root of the copy in `shard`; 0 until that exists. From their shards' own
     inode 1, the copy is made at `new_path`, and the original ends at `old_path`. `buckets` are
-    those that keep old versions.
+    those that keep old versions. `former_buckets` are those of earlier attempts, whose copies
+    may still be in snapshots.
     """
 
     source: int
@@ -70,6 +72,11 @@ class Move(msgspec.Struct, frozen=True):
     target: int = 0
     buckets: tuple[BucketPart, ...] = ()
     format: str = FORMAT
+    former_buckets: tuple[BucketPart, ...] = ()
+
+    @property
+    def all_buckets(self) -> tuple[BucketPart, ...]:
+        return tuple(dict.fromkeys((*self.buckets, *self.former_buckets)))
 
     @property
     def is_unfinished(self) -> bool:
@@ -100,7 +107,7 @@ async def listed(client: Client) -> list[Move]:
 async def _read(home: Client, folder: int) -> Move | None:
     stored = b""
     with ignoring(errno.ENODATA):
-        stored = await home.get_xattr(folder, RECORD, ROOT)
+        stored = await home.get_xattr(folder, MOVE_RECORD, ROOT)
     if not stored:
         return None
     try:
@@ -119,7 +126,7 @@ async def store(home: Client, folder: int, before: Move | None, after: Move) -> 
     with ignoring(errno.ESTALE):
         if known == before:
             expected = b"" if known is None else msgspec.json.encode(known)
-            change = SetXattr(folder, RECORD, msgspec.json.encode(after), 0, ROOT, expected)
+            change = SetXattr(folder, MOVE_RECORD, msgspec.json.encode(after), 0, ROOT, expected)
             await home.perform(change, session=steps)
             await home.commit_steps(steps)
             return after
