@@ -10,16 +10,24 @@ import pytest
 import trio
 
 from dfs.admin import volumes
-from dfs.client.shards import moves
+from dfs.client.paging import entries_of
+from dfs.client.shards import erasures, moves
+from dfs.client.shards.erasures import Erasing
 from dfs.client.shards.router import open_router
+from dfs.client.tree import Tree
 from dfs.gateway.search import process as search
 from dfs.gateway.search.embedded import Embedded
+from dfs.layout import ROOT_INODE
+from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure
+from dfs.messages.operations import Rename
 from dfs.moves import leftovers, steps, switching
 from dfs.moves.buckets import BucketMover
 from dfs.moves.copying import ShardCopier
 from dfs.moves.records import RecordMover
+from dfs.moves.steps import Mover
 from dfs.namespace.shard_inodes import shard_of
+from dfs.namespace.snapshot_inodes import SNAPSHOTS
 from tests.drive.devices import decide, in_turn, two_devices
 from tests.gateway.s3.simulated import VERSIONED
 from tests.gateway.web.site import ANN, BOB, User
@@ -30,13 +38,15 @@ from tests.shards.gateways import (
     changes,
     drives_of,
     listed,
+    restore,
     s3_on,
     site_on,
 )
-from tests.shards.moving import after_change, after_hold, before_hold
+from tests.shards.moving import after_change, after_hold, before, before_hold, fail, with_versions
 from tests.shards.rig import AWAY, Rig, case, erase, interrupted, names, play, refusal, tenant
-from tests.support import web_reading
+from tests.support import sim_recovery, web_reading
 from tests.support.scenarios import content
+from tests.support.sim_snapshots import take
 from tests.support.web_files import id_at
 from tests.support.web_shares import share
 from tests.support.web_uploads import begin
@@ -164,10 +174,10 @@ async def objects_follow(rig: Rig, s3, bucket: str, prefix: str, path: bytes, sh
 
     for shard in shards:
         completion = await begin_upload(s3, f"{key}-{shard}", LARGE, user)
-        before = await s3.read(f"{bucket}?versions", user)
+        versions = await s3.read(f"{bucket}?versions", user)
         with after_hold(2, while_read_only):
             await steps.move(await rig.command(), path, shard)
-        assert await s3.read(f"{bucket}?versions", user) == before
+        assert await s3.read(f"{bucket}?versions", user) == versions
         assert await s3.read(f"{key}?versionId={ids[0]}", user) == LARGE
         sealed = (await listed(s3, f"{bucket}?versions&prefix={prefix}a/key-s", "VersionId", user))[
             1
@@ -212,6 +222,72 @@ async def test_a_volume_in_a_bucket_moves_with_its_versions_and_these_can_be_era
         shard = await rig.client.client_in(shard_of(move.source))
         kept = await names(shard, moves.path_in(move.source, "versions", "all", "a"))
         assert (b"key" in kept, b"key-sealed" in kept) == (True, False)
+
+
+async def staged_in(rig: Rig, shard: int, snapshot: bytes, bucket: str) -> list[bytes]:
+    """Return the keys whose old versions a move of /v/1 had copied when a snapshot was taken."""
+    client, path = await rig.client.client_in(shard), moves.path_in(rig.roots[1], "versions")
+    then = Tree(client, ROOT, (await client.lookup(SNAPSHOTS, snapshot)).inode)
+    top = await then.find(path + b"/" + bucket.encode())
+    return sorted([one.name async for one in entries_of(client, top.inode)])
+
+
+async def abort_with_snapshot(rig: Rig, shard: int, snapshot: bytes) -> None:
+    async def abort() -> None:
+        await take(rig.client, snapshot)
+        await fail()
+
+    with before(Mover, "_must_have_same_buckets", abort):
+        await refusal(steps.move(await rig.command(), b"/v/1", shard))
+
+
+@pytest.mark.long
+@case(logs=AWAY)
+async def test_an_erasure_reaches_the_versions_that_an_aborted_move_has_copied(rig: Rig):
+    s3 = await with_versions(rig)
+    for data in (b"old", b"new"):
+        await s3.do("PUT", "/one/stays", data, user="root")
+    await abort_with_snapshot(rig, 2, b"one")
+    await erase(rig, rig.client, PlanErasure((b"/v/1/key",), "one"))
+    assert await staged_in(rig, 2, b"one", "one") == [b"stays"]
+
+
+@pytest.mark.long
+@case(logs=AWAY)
+async def test_and_those_of_earlier_attempts_with_other_shards_and_buckets(rig: Rig):
+    s3 = await s3_on(rig)
+    bucket = await all_of_v(rig, s3)
+    for key, data in itertools.product(("key", "stays"), (b"old", b"new")):
+        await s3.do("PUT", f"{bucket}/1/{key}", data, user="root")
+    await abort_with_snapshot(rig, 0, b"one")
+    await rig.client.perform(Rename(rig.above, b"1", ROOT_INODE, b"out", 0, ROOT))
+    await s3.parts.buckets.adopt("one", rig.roots[1], 0)
+    await s3.do("PUT", "/one?versioning", VERSIONED, user="root")
+    for key in ("key", "stays"):
+        await s3.do("PUT", f"/one/{key}", b"newer", user="root")
+    with before(Mover, "_must_have_same_buckets", partial(take, rig.client, b"two")):
+        await steps.move(await rig.command(), b"/out", 2)
+    plan = await Erasing(rig.client, asked := PlanErasure((b"/out/key",), "one")).plan()
+    assert (plan.kept, (await erase(rig, rig.client, asked)).kept) == ((), ())
+    assert await staged_in(rig, 0, b"one", "all") == [b"stays"]
+    assert await staged_in(rig, 2, b"two", "one") == [b"stays"]
+
+
+@pytest.mark.long
+@case(logs=AWAY)
+async def test_an_erasure_names_the_folder_of_a_move_that_shard_0_has_forgotten(rig: Rig):
+    await with_versions(rig)
+    dump = await sim_recovery.make_dump(rig.home)
+    await abort_with_snapshot(rig, 2, b"one")
+    await restore(rig, 0, dump)
+    client, folder = (await rig.command()).client, moves.path_in(rig.roots[1], "versions")
+    report = await erase(rig, client, PlanErasure((b"/v/1/key",), "one"))
+    assert any(folder.decode() in one.text and "--shard 2" in one.text for one in report.places)
+    narrow = (await rig.command()).client
+    narrow.narrow(2)
+    await erase(rig, narrow, PlanErasure((folder,), "one"))
+    assert await outcome(staged_in(rig, 2, b"one", "one")) == "ENOENT"
+    assert folder.decode() not in str(await erasures.report(client, "one", with_files=True))
 
 
 @pytest.mark.long

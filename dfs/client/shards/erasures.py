@@ -191,8 +191,11 @@ async def report(
         own = await erasure.report(shard, id, with_files=with_files, hurries=hurries)
         found[shard.shard] = replace(own, kept=await _kept(own.kept, shard, known))
     merged = _merged_report(found)
-    more = [await _unplaced(shard, known) for shard in clients[1:]] if with_files else []
-    if with_files and (kept := (await OldCopies.of(client, known)).kept_in_shard_0()):
+    if not with_files:
+        return merged
+    old_copies = await OldCopies.of(client, known)
+    more = [await _unplaced(shard, known, old_copies) for shard in clients[1:]]
+    if kept := old_copies.kept_in_shard_0():
         text = "old copies of moved volumes were searched only by today's names: `dfs erase` takes"
         text += f" {', '.join(map(quoted, kept[:NAMED_MAX]))}" + ", …" * (len(kept) > NAMED_MAX)
         more.append(PlaceReport(Place.UNTRACEABLE, Outcome.OUT_OF_REACH, text))
@@ -234,18 +237,23 @@ def _merged_report(by_shard: Mapping[int, ErasureReport]) -> ErasureReport:
     )
 
 
-async def _unplaced(shard: Client, known: Places) -> PlaceReport | None:
-    """Name the volumes without a junction, also those in the shard's trash and snapshots."""
+async def _unplaced(shard: Client, known: Places, old_copies: OldCopies) -> PlaceReport | None:
+    """Name the volumes without a junction, also those in the shard's trash and snapshots.
+
+    After an old dump of shard 0, the same holds for what a forgotten move has copied.
+    """
     roots = await places.volume_roots(shard)
     names = list(roots)
     names += [one.lost.name async for one in TrashCan(shard, ROOT).below(b"/", recursive=False)]
-    for snapshot in (await snapshots.listed(shard)).snapshots:
-        names += [entry.name async for entry in entries_of(shard, snapshot.root)]
+    past = [snapshot.root for snapshot in (await snapshots.listed(shard)).snapshots]
+    for root in past:
+        names += [entry.name async for entry in entries_of(shard, root)]
     unplaced = [
         quoted(b"/" + name)
         for name in dict.fromkeys(names)
         if name and not name.startswith(places.OF_SERVICES) and roots.get(name) not in known.paths
     ]
+    unplaced += map(quoted, await old_copies.forgotten_in(shard, (shard.root_inode, *past)))
     if not unplaced:
         return None
     text = f"removed or detached volumes were not searched: `dfs erase --shard {shard.shard}` takes"

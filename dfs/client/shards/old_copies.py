@@ -8,14 +8,18 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Iterator, Sequence
+from itertools import product
 from typing import NamedTuple
 
 from dfs.client.client import Client
+from dfs.client.paging import entries_of
 from dfs.client.shards import moves
 from dfs.client.shards.moves import VERSIONS, VOLUME, Move, Stage, path_in
 from dfs.client.shards.places import Places
+from dfs.client.tree import Tree
 from dfs.errors import ignoring, quoted
 from dfs.layout import ROOT_INODE
+from dfs.messages.common import ROOT
 from dfs.namespace.shard_inodes import shard_of
 
 
@@ -30,8 +34,8 @@ class Twin(NamedTuple):
 class OldCopies:
     """The moves of a cluster. Each comes with its volume's path now, and then with the old one."""
 
-    def __init__(self, found: Sequence[tuple[Move, bytes]]) -> None:
-        self._found = found
+    def __init__(self, found: Sequence[tuple[Move, bytes]], shards: Sequence[int]) -> None:
+        self._found, self._shards = found, shards
 
     @classmethod
     async def of(cls, client: Client, known: Places) -> OldCopies:
@@ -46,7 +50,7 @@ class OldCopies:
                 root = next_roots.get(root, root)
             path = await _path_of(client, known, root)
             found += [(move, one) for one in dict.fromkeys((path, move.path)) if one]
-        return cls(found)
+        return cls(found, client.shards)
 
     def refusal(self, paths: Sequence[bytes]) -> str:
         """A file that is erased in the middle of a move could come back with the copy."""
@@ -57,14 +61,28 @@ class OldCopies:
         return ""
 
     def twins(self, paths: Sequence[bytes]) -> Iterator[Twin]:
-        for move, top in self._found:
-            for path in paths if move.is_decided else ():
-                for own_path in _own_paths(move, top, path):
-                    yield Twin(path, shard_of(move.source), own_path)
+        for (move, top), path in product(self._found, paths):
+            if (rest := _rest(top, path)) is None:
+                continue
+            if move.is_decided:
+                yield Twin(path, shard_of(move.source), move.old_path + rest)
             # What an aborted move to shard 0 has copied may be in the trash or in snapshots.
-            for path in paths if shard_of(move.source) else ():
-                if (rest := _rest(top, path)) is not None:
-                    yield Twin(path, 0, path_in(move.source, VOLUME) + rest)
+            if shard_of(move.source):
+                yield Twin(path, 0, path_in(move.source, VOLUME) + rest)
+            # So may old versions, in the target of any attempt.
+            for part, shard in product(move.all_buckets, self._shards):
+                if (key := _rest(top + part.inside, path)) is not None:
+                    yield Twin(path, shard, path_in(move.source, VERSIONS, part.name) + key)
+
+    async def forgotten_in(self, shard: Client, roots: Sequence[int]) -> list[bytes]:
+        """Return where one of these trees has S3's versions of a move without a record."""
+        top = await Tree(shard, ROOT).find_or_none(moves.TOP)
+        names = [] if top is None else [one.name async for one in entries_of(shard, top.inode)]
+        known = {b"%d" % move.source for move, _ in self._found}
+        paths = [path_in(int(one), VERSIONS) for one in names if one.isdigit() and one not in known]
+        trees = [Tree(shard, ROOT, root) for root in roots]
+        found = [path for path, tree in product(paths, trees) if await tree.find_or_none(path)]
+        return list(dict.fromkeys(found))
 
     def paths_in(self, shard: int) -> dict[bytes, bytes]:
         """Return the present paths of the volumes that have left a shard, by their old ones."""
@@ -83,14 +101,6 @@ async def _path_of(client: Client, known: Places, root: int) -> bytes:
     with ignoring(errno.ENOENT):
         return (await moves.places_to(client.first_client, root, ROOT_INODE))[-1].path
     return b""
-
-
-def _own_paths(move: Move, top: bytes, path: bytes) -> Iterator[bytes]:
-    if (rest := _rest(top, path)) is not None:
-        yield move.old_path + rest
-        for part in move.buckets:
-            if (key := _rest(top + part.inside, path)) is not None:
-                yield path_in(move.source, VERSIONS, part.name) + key
 
 
 def _rest(top: bytes, path: bytes) -> bytes | None:
