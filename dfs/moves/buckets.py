@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from dfs.admin import quota_trees
 from dfs.client import Client
 from dfs.client.shards import moves
-from dfs.client.shards.moves import MOVES, UPLOADS, VERSIONS, BucketPart, Move, path_in
+from dfs.client.shards.moves import UPLOADS, VERSIONS, BucketPart, Move, path_in
 from dfs.client.tree import Place
 from dfs.files.documents import Documents
 from dfs.files.user_files import Files
@@ -35,6 +35,8 @@ from dfs.moves.sides import Side, match_class, path_below
 from dfs.namespace import flags
 from dfs.namespace.paths import HIDDEN, base_name, join, parent_of
 from dfs.namespace.shard_inodes import shard_of
+
+META = "meta"  # an upload's document
 
 
 async def parts_of(
@@ -145,7 +147,7 @@ class BucketMover:
 
     async def move_uploads(self, move: Move, part: BucketPart, successors: Successors) -> None:
         old_section, old_prefix = section_of(part, move.source, part.directory)
-        old = self._uploads(f"{BUCKETS}/{old_section.name}", old_section.shard)
+        old = self._uploads(old_section)
         for id, upload in (await old.all()).items():
             if upload.directory not in successors.directories:
                 continue
@@ -158,18 +160,22 @@ class BucketMover:
             )
             path = join(_path(section, UPLOADS), id.encode())
             if await self._target.tree.find_or_none(path) is None:
-                original = await self._router.attributes(await old.directory(id))
-                await self._copy_upload(move, id, original, changed)
+                await self._copy_parts(move, id, await old.directory(id))
                 await _rename(self._target, path_in(move.source, UPLOADS, id), path)
+            await self._uploads(section).add(id, changed)
             await old.remove_all(id)
 
-    async def _copy_upload(self, move: Move, id: str, old: Attributes, changed: Upload) -> None:
+    async def _copy_parts(self, move: Move, id: str, folder: int) -> None:
+        """Leave out the document. It has the key, and no erasure would look for it here."""
         await self._target.remove(path_in(move.source, UPLOADS, id))
-        await self._copier.copy(old, await self._target.folder(move.source, UPLOADS, id))
-        await self._uploads(f"{MOVES}/{move.source}", move.shard).change(id, lambda _: changed)
+        original = await self._router.attributes(folder)
+        document = await self._router.lookup(folder, META.encode())
+        copy = await self._target.folder(move.source, UPLOADS, id)
+        await self._copier.copy(original, copy, without=document.inode)
 
-    def _uploads(self, above: str, shard: int) -> Documents[Upload]:
-        return Documents(self._env, self._router, Upload, f"{above}/{UPLOADS}", "meta", shard=shard)
+    def _uploads(self, section: Section) -> Documents[Upload]:
+        folder = f"{BUCKETS}/{section.name}/{UPLOADS}"
+        return Documents(self._env, self._router, Upload, folder, META, shard=section.shard)
 
     async def follow(self, move: Move, successors: Successors) -> None:
         """Give the buckets in the volume their new directories, and put the old versions aside."""

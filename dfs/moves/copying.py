@@ -73,8 +73,11 @@ class ShardCopier(TreeCopier):
         super().__init__(files, ALL_XATTRS)
         self._numbers, self._skipped, self.progress = numbers, skipped, progress
         self._flags_of_linked: dict[int, int] = {}
+        self._without = 0
 
-    async def copy(self, source: Attributes, target: int) -> None:
+    async def copy(self, source: Attributes, target: int, *, without: int = 0) -> None:
+        """`without` is an inode that is left out."""
+        self._without = without
         await set_class(self.files.client, target, self._class_for(source), ROOT)
         with one_failure():
             await super().copy(source, target)
@@ -85,6 +88,8 @@ class ShardCopier(TreeCopier):
 
     def skips(self, item: Item) -> bool:
         """A temporary name could never become a file's name: the volume is read-only."""
+        if item.attributes.inode == self._without:
+            return True
         is_upload = item.is_hidden and item.attributes.inode in self._skipped
         is_unwanted = is_upload or session_of(item.name) is not None
         return is_unwanted and not item.is_folder and item.attributes.nlink == 1

@@ -21,7 +21,7 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure
 from dfs.messages.operations import Rename
-from dfs.moves import leftovers, steps, switching
+from dfs.moves import buckets, leftovers, steps, switching
 from dfs.moves.buckets import BucketMover
 from dfs.moves.copying import ShardCopier
 from dfs.moves.records import RecordMover
@@ -222,6 +222,25 @@ async def test_a_volume_in_a_bucket_moves_with_its_versions_and_these_can_be_era
         shard = await rig.client.client_in(shard_of(move.source))
         kept = await names(shard, moves.path_in(move.source, "versions", "all", "a"))
         assert (b"key" in kept, b"key-sealed" in kept) == (True, False)
+
+
+@pytest.mark.long
+@case((BucketMover._copy_parts, ", without=document.inode", ""), logs=AWAY)
+async def test_no_snapshot_gets_the_key_of_an_upload_while_that_is_copied(rig: Rig):
+    await begin_upload(await with_versions(rig), "/one/key", LARGE, "root")
+    staged = moves.path_in(rig.roots[1], moves.UPLOADS)
+    found = []
+
+    async def look() -> None:
+        target = await rig.client.client_in(2)
+        if await Tree(target, ROOT).find_or_none(staged):
+            for id in await names(target, staged):
+                found.extend(await names(target, staged + b"/" + id))
+
+    with before(buckets, "_rename", look):
+        await steps.move(await rig.command(), b"/v/1", 2)
+    assert any(name.startswith(b"part-") for name in found)
+    assert b"meta" not in found
 
 
 async def staged_in(rig: Rig, shard: int, snapshot: bytes, bucket: str) -> list[bytes]:

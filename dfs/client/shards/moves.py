@@ -7,7 +7,7 @@ since erasures need it to find the old copy's history.
 
     volume             in shard 0: the copy that is not in use, or for a moment a junction to it
     versions/BUCKET    in either shard: S3's old versions that are not in use
-    uploads/ID         in the target's shard: a multipart upload, while it is copied
+    uploads/ID         in the target's shard: the parts of a multipart upload, while they are copied
 """
 
 from __future__ import annotations
