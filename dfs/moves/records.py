@@ -1,7 +1,7 @@
 """Changes the records in shard 0 that name a moved volume's directories and files.
 
 These are shares and links, comments, favourites, notices, tokens, team folders, the names under
-which people see shares, and the audited folders. All of it can be repeated.
+which people see shares, WebDAV's backups, and the audited folders. All of it can be repeated.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from dfs.admin import audit_settings
 from dfs.client import Client
+from dfs.client.paging import entries_of
 from dfs.errors import ignoring
 from dfs.files.documents import Documents
 from dfs.gateway.accounts.accounts import Accounts
@@ -20,8 +21,10 @@ from dfs.gateway.accounts.favourites import Favourites
 from dfs.gateway.accounts.notices import Inbox, Notice, Notices
 from dfs.gateway.accounts.registry import TEAMS
 from dfs.gateway.accounts.shares import Share, Shares
+from dfs.gateway.web import staged_backups
 from dfs.gateway.web.comments import Comments
 from dfs.gateway.web.shared_names import Reservations
+from dfs.gateway.web.staged_backups import Backup
 from dfs.messages.audit import AuditStatus, GetAudit
 from dfs.messages.identities import FileIdentity
 from dfs.moves.comparing import Successors
@@ -36,6 +39,7 @@ class RecordMover:
     async def follow(self) -> None:
         await self._follow_names()  # first, or a gateway would give a moved share a new name
         await self._follow_shares()
+        await self._follow_backups()
         await self._follow_teams()
         await self._follow_notices()
         numbers = {old: new.number for old, new in self._identities.items()}
@@ -74,6 +78,19 @@ class RecordMover:
                 copy = await self._router.lookup(folder, name)
                 return FileIdentity(holder=copy.inode, directory=folder)
         return None
+
+    async def _follow_backups(self) -> None:
+        """The record of a backup in the old copy ends at the gateways' next purge."""
+        backups = Documents(self._env, self._router, Backup, staged_backups.FOLDER)
+        async for inode, backup in backups.each():
+            if new := self._identities.get(backup.identity):
+                await backups.change(inode, partial(replace, identity=new.number))
+        async for inode, backup in backups.each():
+            if staging := self._directories.get(backup.staging):
+                async for entry in entries_of(self._router, backup.staging):
+                    if entry.attributes.inode == int(inode):
+                        copy = await self._router.lookup(staging, entry.name)
+                        await backups.add(str(copy.inode), replace(backup, staging=staging))
 
     async def _follow_teams(self) -> None:
         teams = Documents(self._env, self._router, int, TEAMS)

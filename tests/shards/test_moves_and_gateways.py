@@ -94,6 +94,21 @@ async def test_shares_links_comments_and_tokens_follow(rig: Rig):
 
 
 @pytest.mark.long
+@case((RecordMover.follow, "await self._follow_backups()", "pass"))
+async def test_a_backup_of_a_shared_file_still_ends_with_the_share(rig: Rig):
+    site = await site_on(rig)
+    ann, bob = await site.user(ANN), await site.user(BOB, 1)
+    given = await share(ann, await site.put(ANN, "/ann/a"), users=["bob"], permission="edit")
+    await bob.good("COPY", "/dav/Shared with me/a", destination="/dav/Shared%20with%20me/a.bak")
+    for home, shard in ((b"/bob", 1), (b"/ann", 2)):
+        await steps.move(await rig.command(), home, shard)
+        await site.gateways[0].parts.backups.purge()
+        assert await names(rig.client, b"/bob/.webdav-saves") == [b"a.bak"]
+    await ann.good("DELETE", f"shares/{given['share_id']}")
+    assert await names(rig.client, b"/bob/.webdav-saves") == []
+
+
+@pytest.mark.long
 @case()
 async def test_an_editor_that_opens_during_the_copy_aborts_the_move(rig: Rig):
     site = await site_on(rig)
