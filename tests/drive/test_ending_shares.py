@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from itertools import count
 
 import pytest
+import trio
 
 from dfs.gateway.common.rights import Finder
 from dfs.messages.common import ROOT
@@ -36,12 +37,12 @@ class Share:
         (made,) = (await self._ann.good("POST", f"files/{self.top}/share", terms))["shares"]
         self._route = f"shares/{made['share_id']}"
 
-    async def _allow(self, is_allowed: bool) -> None:
+    async def allow(self, isallowed: bool) -> None:
         if self._how == "chmod":
             mount = self._drives.site.mount
-            await mount.perform(SetAttributes(self._drives.home, ROOT, mode=0o700 * is_allowed))
+            await mount.perform(SetAttributes(self._drives.home, ROOT, mode=0o700 * isallowed))
             await mount.commit()
-        elif is_allowed:
+        elif isallowed:
             await self._give()
         else:
             await self._ann.good("DELETE", self._route)
@@ -52,14 +53,14 @@ class Share:
 
         async def by_id(original, finder: Finder, inode: int):
             if next(lookups) == moment:
-                await self._allow(False)
+                await self.allow(False)
             return await original(finder, inode)
 
         with Taps() as taps:
             taps.around(Finder, "by_id", by_id)
             await self.bob.run(once=True)
         if was_lost := next(lookups) > moment:
-            await self._allow(True)
+            await self.allow(True)
         return was_lost
 
     async def tree(self) -> dict[bytes, bytes | None]:
@@ -146,5 +147,28 @@ def test_an_excluded_file_that_was_renamed_and_saved_stays_excluded(tmp_path, ho
         async for share in at_each_moment(drives, how, prepare):
             await share.bob.sync()
             assert share.bob.files() == {}
+
+    with_drives(tmp_path, work)
+
+
+def test_a_delta_that_waits_while_the_share_is_away_skips_nothing(tmp_path) -> None:
+    async def work(drives: Drives) -> None:
+        await (share := Share(drives, "share", "end")).begin()
+        bob, route = await drives.site.user(BOB), f"sync/delta?under={share.top}"
+        cursor = (await bob.good("GET", route))["next_cursor"]
+
+        async def change_meanwhile() -> None:
+            await drives.clock.sleep(1)
+            await share.allow(False)
+            await drives.site.put(ANN, f"{share.path}/f", b"Ann's")
+            await drives.site.mount.commit()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(change_meanwhile)
+            waited = await bob.good("GET", f"{route}&cursor={cursor}&wait=5")
+        assert waited["changes"] == []
+        await share.allow(True)
+        later = await bob.good("GET", f"{route}&cursor={waited['next_cursor']}&wait=1")
+        assert [change["file_name"] for change in later["changes"]] == ["f"]
 
     with_drives(tmp_path, work)

@@ -80,6 +80,9 @@ async def delta(call: Call) -> Delta:
                 await _wait(call, answer, under, top.inode)
             await _confirm(call)
             answer = await _claimed(call, answer.next_cursor, top, limit)
+    if under and not await reached(call.finder.by_id(under.inode)):
+        # Changes may have been left out. They are due if the folder or its share comes back.
+        return Delta(answer.changes, query["cursor"], False)
     if not answer.has_more and answer.next_cursor != query["cursor"]:  # the page may be an old one
         for shard, cursor in positions_in(answer.next_cursor).items():
             answer.has_more |= await _end(call, shard) not in (cursor, AWAY)
