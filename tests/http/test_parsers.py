@@ -1,10 +1,11 @@
-"""The parsers that both gateways share: forms and ranges."""
+"""The parsers that both gateways share: forms and ranges. Also the head of an answer."""
 
 import pytest
 import trio
 
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.multipart import FIELDS_MAX, Form
+from dfs.http.connection import Response, head_of
 from dfs.http.ranges import byte_range
 
 KIND = 'Multipart/Form-Data; boundary="B"'
@@ -71,3 +72,12 @@ def test_a_bad_form_is_refused(data, kind):
 )
 def test_ranges_of_ten_bytes(header, expected):
     assert byte_range(header, 10) == expected
+
+
+@pytest.mark.parametrize(
+    ("status", "length", "has_length"),
+    [(200, 0, True), (404, 7, True), (200, None, False), (204, 0, False), (304, 7, False)],
+)
+def test_an_answer_has_its_length_if_it_can_have_a_body(status, length, has_length):
+    head = head_of(Response(status), length, keeps=True)
+    assert (f"\r\nContent-Length: {length}\r\n".encode() in head) == has_length

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import gc
 import gzip
 import subprocess
 import sys
@@ -12,6 +13,7 @@ import pytest
 from fsspec.callbacks import Callback
 
 from dfs.fsspec import DfsFileSystem, _shared
+from tests.waiting import until
 
 pytestmark = pytest.mark.mount
 fsspec.register_implementation("dfs", DfsFileSystem, clobber=True)
@@ -222,3 +224,14 @@ def test_a_link_never_replaces_its_own_target(site, fs, here, tmp_path):
     command(site, "put", "-r", tmp_path / "link", f"{here}/link")
     with pytest.raises(OSError, match="link cannot replace"):
         fs.mv(f"{here}/link", f"{here}/a")
+
+
+def test_a_file_that_is_collected_in_the_connections_thread_is_written(fs, here):
+    async def collect(_):
+        held.clear()
+        gc.collect(0)
+
+    held = [fs.open(f"{here}/f", "wb")]
+    held[0].write(b"late")
+    fs.fs._aio._connection.loop().submit(collect).result()
+    until(lambda: fs.exists(f"{here}/f") and fs.cat_file(f"{here}/f") == b"late", 60)

@@ -71,6 +71,14 @@ def test_both_forms_work_in_an_event_loop(site, backend, fs, here, run):
     assert run(main) == b"abcg"
 
 
+def test_a_wrong_token_fails_when_it_connects_and_not_at_the_first_call(site):
+    async def main():
+        await dfs.aio.connect(site.url, "wrong")
+
+    with pytest.raises(PermissionError):
+        trio.run(main)
+
+
 def test_a_cancelled_call_leaves_the_connection_usable(site, backend, here):
     async def main():
         async with dfs.aio.connect(*site.options(backend).values()) as fs:
