@@ -19,12 +19,10 @@ from dfs.cli.target import CommandSession, Target, cluster_options, in_session, 
 from dfs.client import Client, diff, snapshots
 from dfs.client.changed_ranges import Delta, changed_ranges
 from dfs.client.feed import Cursor, Positions, positions_text
-from dfs.client.shards.clients import naming_shard
-from dfs.client.shards.places import Places
+from dfs.client.shards import diffs
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages.snapshots import Schedule, Snapshot
-from dfs.namespace import snapshot_inodes
 from dfs.namespace.shard_inodes import shard_of
 
 EVERY_MIN_S, EVERY_MAX_S, KEEP_MAX = 60, 3660 * 86_400, 10_000
@@ -230,58 +228,32 @@ async def diff_command(
     + is added, - removed, M changed. What was renamed is removed at one path and added at another.
     """
     _must_be_root(session, "compares snapshots")
-    names = [os.fsencode(name) for name in (start, end) if name is not None]
+    client = session.client
+    before = diffs.Side(client, os.fsencode(start))
+    after = diffs.Side(client, None if end is None else os.fsencode(end))
     given = b"" if path is None else await in_cluster(session, path)
     top = posixpath.join(posixpath.normpath(b"/" + given.lstrip(b"/")), b"")
-    places, found = await Places.of(session.client), dict[bytes, tuple[diff.Detail, Delta | None]]()
-    for shard in await _shards_of(session.client, places, top):
-        with naming_shard(shard):
-            known = await snapshots.listed(shard)
-            sides = [snapshots.named(known, name) for name in names]
-        for own in await diff.details(shard.cluster_call, *(side.number for side in sides)):
-            one = await _with_paths(own if renames else own._replace(origin=b""), shard, places)
-            if one and (top == b"/" or (one.difference.path + b"/").startswith(top)):
-                changed = await _ranges(shard, sides, one) if ranges else None
-                found.setdefault(one.difference.path, (one, changed))
-    listed = [found[at] for at in sorted(found)]
+    listed = []
+    for found in await diffs.details(client, before, after, top):
+        one = found if renames else found._replace(origin=b"")
+        listed.append((one, await _ranges(client, before, after, one) if ranges else None))
     fields = [_detail_as_dict(*one, renames=renames) for one in listed]
     output.result(fields, [_detail_as_line(*one) for one in listed], as_json)
 
 
-async def _shards_of(client: Client, places: Places, top: bytes) -> list[Client]:
-    """Return the shards that have anything at or below that path, which ends with a slash."""
-    meeting = [
-        shard_of(root)
-        for root, path in places.paths.items()
-        if (path + b"/").startswith(top) or top.startswith(path + b"/")
-    ]
-    numbers = [one for one in client.shards if one in (client.shards[0], *meeting)]
-    return [await client.client_in(number) for number in numbers]
-
-
-async def _with_paths(one: diff.Detail, shard: Client, places: Places) -> diff.Detail | None:
-    """A volume of another shard has the path of the present. Its shard's inode 1 has none."""
-    if shard.shard and shard.rights is None and one.difference.path == b"/":
-        return None
-    path, origin = (
-        await places.path(shard, one.difference.path),
-        await places.path(shard, one.origin),
-    )
-    return one._replace(difference=one.difference._replace(path=path), origin=origin)
-
-
-async def _ranges(client: Client, sides: list[Snapshot], one: diff.Detail) -> Delta | None:
+async def _ranges(
+    client: Client, start: diffs.Side, end: diffs.Side, one: diff.Detail
+) -> Delta | None:
     """Compare a file with what it was at its origin, or else with what had its name."""
     before = one.after if one.origin else one.before
     if not (before and one.after and stat.S_ISREG(one.difference.mode)):
         return None
-    old, *new = (
-        snapshot_inodes.in_slot(snapshot_inodes.slot_of(side.root), inode)
-        for side, inode in zip(sides, (before, one.after), strict=False)
-    )
+    if shard_of(before) != shard_of(one.after):  # chunks' handles repeat between shards
+        return None
+    shard, old = await client.client_of(before), await start.inode(before)
     with ignoring(errno.ENOENT, errno.ESTALE):  # it is removed meanwhile
-        if stat.S_ISREG((await client.attributes(old)).mode):
-            return await changed_ranges(client, old, new[0] if new else one.after)
+        if stat.S_ISREG((await shard.attributes(old)).mode):
+            return await changed_ranges(shard, old, await end.inode(one.after))
     return None
 
 
