@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dfs.client import Client, classes
-from dfs.client.shards import places
+from dfs.client.shards import moves, places
 from dfs.client.shards.crossings import why_unusable
 from dfs.client.tree import Place, Tree, naming
 from dfs.errors import Code, Failure, ignoring, quoted
@@ -135,4 +135,16 @@ async def detached(client: Client, shard: Client) -> dict[int, bytes]:
     roots = await places.volume_roots(shard)  # first: the junction of a new one comes later
     attached = {junction.root for junction in await places.junctions(client)}
     found = {root: name for name, root in roots.items() if root not in attached}
-    return {root: name for root, name in found.items() if not await why_unusable(shard, root)}
+    return {
+        root: name for root, name in found.items() if not await _is_copy(client, shard, root, name)
+    }
+
+
+async def _is_copy(client: Client, shard: Client, root: int, name: bytes) -> bool:
+    """A move makes its copy's root, then marks it, and then gives it a quota."""
+    if await why_unusable(shard, root):
+        return True
+    if (await shard.attributes(root)).quota:
+        return False
+    begun = [(move.shard, move.new_path) for move in await moves.listed(client)]
+    return (shard.shard, b"/" + name) in begun

@@ -69,7 +69,7 @@ async def choose(
     if len(client.shards) == 1 and shard is None and not region:
         return Placed(client.shard, "")
     if above.quota or shard_of(above.inode):
-        shard = must_stay(path, shard_of(above.inode), shard, "it lies below a quota or volume")
+        shard = _must_stay(path, shard_of(above.inode), shard)
     if shard is not None:
         await must_be_in(await client.client_in(shard), region)
         return Placed(shard, region)
@@ -82,12 +82,11 @@ async def choose(
     return Placed(best(fitting, spreads=spread is not None).number, region)
 
 
-def must_stay(path: bytes, shard: int, asked: int | None, why: str) -> int:
-    """Return the only shard in which a volume can be, unless another one was asked for."""
+def _must_stay(path: bytes, shard: int, asked: int | None) -> int:
+    """Return the shard of the quota above a new volume, unless another one was asked for."""
     if asked not in (None, shard):
-        raise Failure(
-            Code.CONFIG, f"{quoted(path)} cannot be in shard {asked}: {why} in shard {shard}"
-        )
+        text = f"it lies below a quota or volume in shard {shard}"
+        raise Failure(Code.CONFIG, f"{quoted(path)} cannot be in shard {asked}: {text}")
     return shard
 
 

@@ -81,7 +81,9 @@ async def create(
         check_volume_place(existing.inode)
         if not stat.S_ISDIR(existing.mode):
             raise os_failure(errno.ENOTDIR, quoted(path))
-        placement.must_stay(path, shard_of(existing.inode), shard, "it exists already")
+        if shard not in (None, shard_of(existing.inode)):
+            text = f"{quoted(path)} exists already in shard {shard_of(existing.inode)}"
+            raise Failure(Code.CONFIG, f"{text}: leave out --shard, then run `dfs volume move`")
         if region is None and await find(session.client, existing.inode) is None:
             above = await session.client.lookup(existing.inode, b"..")
             region = await placement.spread_of(session.client, above.inode) or None

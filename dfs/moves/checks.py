@@ -127,7 +127,8 @@ async def _must_be_at_rest(source: Side, root: int) -> None:
     shard = source.client
     async for report in erasure.reports(shard):
         if report.is_pending:
-            raise refusal(f"erasure {report.id} is not finished: see `dfs erasure {report.id}`")
+            remedy = f"`dfs erasure {report.id} --now --wait` finishes it"
+            raise refusal(f"erasure {report.id} is not finished: {remedy}")
     async for _, head in Documents(shard.shared.env, shard, Head, "edits").each():
         if await path_below(shard, root, head.folder) is not None:
             raise refusal(f"{quoted(head.name)} is open in the editor: wait until it is closed")

@@ -36,7 +36,9 @@ async def test_a_new_volume_goes_where_there_is_room(rig: Rig):
     assert [shard_of(await volumes.create(rig, b"/new/%d" % n)) for n in range(2)] == [2, 2]
     assert shard_of(await volumes.create(rig, b"/v/1/inner")) == 1
     assert "cannot be in shard 2" in await refusal(volumes.create(rig, b"/v/1/other", shard=2))
-    assert "exists already" in await refusal(volumes.create(rig, b"/v/1", shard=2))
+    line = await refusal(volumes.create(rig, b"/v/1", shard=2))
+    assert "exists already in shard 1" in line
+    assert "dfs volume move" in line
     assert "there is no shard 7" in await refusal(volumes.create(rig, b"/no/such", shard=7))
     assert await names(rig.client, b"/") == [b"new", b"v"]
     await placement.set_spread(rig, b"/new", "")

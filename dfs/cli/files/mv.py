@@ -11,7 +11,7 @@ from dfs.cli.files.transfer import must_not_replace
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
 from dfs.cli.target import FileSession, Target, cluster_options
-from dfs.errors import os_failure, quoted
+from dfs.errors import Failure, os_failure, quoted
 from dfs.library.trees import find_or_none
 from dfs.namespace.paths import base_name, join
 
@@ -51,4 +51,10 @@ async def move_all(
 
 async def move(session: FileSession, source: bytes, destination: bytes, no_replace: bool) -> None:
     """Do one rename(2)."""
-    await session.fs.rename(source, destination, replace=not no_replace)
+    try:
+        await session.fs.rename(source, destination, replace=not no_replace)
+    except Failure as failure:
+        if failure.errno != errno.EXDEV:
+            raise
+        text = f"{failure.message}; between volumes, quotas or keys, use `dfs cp -rp` and `dfs rm`"
+        raise Failure(failure.code, text, errno=errno.EXDEV) from None

@@ -18,6 +18,7 @@ from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import INODE_END
 
 if TYPE_CHECKING:
+    from dfs.client.shards.moves import Move
     from dfs.moves.copying import Progress
 
 LOOK_S, REPORT_S = 0.5, 10.0
@@ -42,8 +43,7 @@ async def move_command(
     If this command is interrupted, repeat it, or add --abort. The old copy stays, with its trash,
     until `dfs volume discard`.
     """
-    from dfs.moves import leftovers, steps
-    from dfs.moves.copying import Progress, one_failure
+    from dfs.moves import leftovers
 
     if abort and (shard is not None or keys):
         raise click.UsageError("--abort takes neither --shard nor --keys.")
@@ -54,15 +54,30 @@ async def move_command(
         source = shard_of((await leftovers.abort(session, volume)).source)
         output.line(f"the move is aborted: {output.shown(volume)} is writable in shard {source}")
         return
-    progress, keep = Progress(), partial(_write_key, keys) if keys else None
-    with one_failure():
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(_report, session, progress)
-            done = await steps.move(session, volume, shard, progress, keep)
-            nursery.cancel_scope.cancel()
+    done = await move(session, volume, shard, keys)
     output.line(f"volume {output.shown(volume)} is in shard {shard}")
     old = f"shard {shard_of(done.source)} keeps the old copy"
     output.line(f"{old} until you run `dfs volume discard {done.source}`")
+
+
+async def move(session: CommandSession, volume: bytes, shard: int, keys: str | None) -> Move:
+    """Move a volume and report the progress. If that is interrupted, say how to go on."""
+    from dfs.moves import steps
+    from dfs.moves.copying import Progress, one_failure
+
+    progress, keep = Progress(), partial(_write_key, keys) if keys else None
+    try:
+        with one_failure():
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(_report, session, progress)
+                done = await steps.move(session, volume, shard, progress, keep)
+                nursery.cancel_scope.cancel()
+    except BaseException as error:
+        if progress.step and not isinstance(error, Failure):  # a failure has its own remedy
+            remedy = "repeat the command, or run it with --abort instead of --shard"
+            output.remark(f"{output.shown(volume)} may be read-only now: {remedy}")
+        raise
+    return done
 
 
 async def _report(session: CommandSession, progress: Progress) -> None:
