@@ -83,7 +83,8 @@ def _tiers(
 @click.option(
     "--base-port",
     type=click.IntRange(1024, 65_000),
-    help="The first of the 151 ports that the cluster may use; else free ones.",
+    help="The first of the 151 ports that the cluster may use; else free ones. "
+    "Further shards always take free ones.",
 )
 @click.option("--timeout", "timeout_s", type=Seconds(min=1), default=60.0, hidden=True)
 def up_command(root_path: str | None, mount: str | None, **given: Any) -> int:
