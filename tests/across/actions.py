@@ -111,6 +111,7 @@ class Actions:
         if not stays and not way.carries_shares_to_other_shards:
             self._model.ended_links += [one.url for one in document.grants if one.url]
             document.grants, document.comments = [], []
+            document.has_ended_shares = True
         return stays
 
     def _share(self, document, maker, **terms):
@@ -123,6 +124,7 @@ class Actions:
     def _end(self, document, grant):
         grant.maker.rest("DELETE", f"/shares/{grant.id}")
         document.grants.remove(grant)
+        document.has_ended_shares |= not grant.url
         if grant.url:
             self._model.ended_links.append(grant.url)
 

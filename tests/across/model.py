@@ -35,6 +35,7 @@ class Document:
     private_to: Person | None = None
     grants: list[Grant] = field(default_factory=list)
     comments: list[str] = field(default_factory=list)
+    has_ended_shares: bool = False
 
 
 class Model:
@@ -72,9 +73,14 @@ class Model:
         return next(at for at, one in self._shared_with_cy().items() if one is document)
 
     def erase(self, document):
-        """Its name in Cy's "Shared with me" is erased too, so another document may get it."""
+        """Its names in Cy's "Shared with me" are erased too, so another document may get them.
+
+        So are those of ended shares. Nothing shows that they were another file's.
+        """
         self.ended_links += [one.url for one in document.grants if one.url]
-        self._addresses = {at: one for at, one in self._addresses.items() if one is not document}
+        document.has_ended_shares = True
+        known = self._addresses.items()
+        self._addresses = {at: one for at, one in known if not one.has_ended_shares}
         document.path, document.grants = "", []
 
     # -- checks
