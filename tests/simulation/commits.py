@@ -21,6 +21,7 @@ from dfs.client import Client
 from dfs.client.masters.sessions import Sessions
 from dfs.messages.common import Refused
 from dfs.messages.metadata import Answer, Numbered
+from master.leases.dry_run import Scratch
 from master.leases.speculative_state import SpeculativeState
 from master.state import machine
 from master.state.commands import ApplyOperations
@@ -33,6 +34,11 @@ class Mark(NamedTuple):
 
     session: int
     answered: int
+
+
+def _is_tried(transaction: Transaction) -> bool:
+    """Whether a leader only tries the command, before it logs it."""
+    return isinstance(transaction.tables, (SpeculativeState, Scratch))
 
 
 class Commits:
@@ -72,10 +78,7 @@ class Commits:
         numbered: Numbered,
     ) -> Answer:
         answer = original(transaction, command, is_mirror, numbered)
-        is_tried = isinstance(
-            transaction.tables, SpeculativeState
-        )  # a leader tries it before it logs it
-        if numbered.at_ns and not is_tried and type(answer) is not Refused:
+        if numbered.at_ns and not _is_tried(transaction) and type(answer) is not Refused:
             number = command.session, numbered.sequence
             self._committed[command.session] += number not in self._seen
             self._seen[number] = None
@@ -85,7 +88,7 @@ class Commits:
         self, original: Callable[..., None], transaction: Transaction, session: int
     ) -> None:
         original(transaction, session)
-        if not isinstance(transaction.tables, SpeculativeState):
+        if not _is_tried(transaction):
             self._ended[session] = None
 
     async def _close(
