@@ -75,13 +75,13 @@ class Model:
     def erase(self, document):
         """Its names in Cy's "Shared with me" are erased too, so another document may get them.
 
-        So are those of ended shares. Nothing shows that they were another file's.
+        So are those of deleted documents that had its path. Those of ended shares may go, since
+        nothing shows that they were another file's.
         """
         self.ended_links += [one.url for one in document.grants if one.url]
-        document.has_ended_shares = True
-        known = self._addresses.items()
-        self._addresses = {at: one for at, one in known if not one.has_ended_shares}
         document.path, document.grants = "", []
+        known = self._addresses.items()
+        self._addresses = {at: one for at, one in known if one.path and not one.has_ended_shares}
 
     # -- checks
 
