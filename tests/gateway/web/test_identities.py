@@ -338,6 +338,8 @@ def test_what_is_moved_into_a_team_folder_becomes_the_teams(tmp_path):
         private = await site.put(ANN, "/team/private", b"", 0o600)
         await ann.good("PATCH", f"files/{private}", {"parent_folder_id": project})
         assert (await bob.ask("GET", "content/team/project/private")).status == 403
+        await move_by_job(site, ann, await site.put(ANN, "/ann/late", b"", 0o600), str(team.inode))
+        await bob.good("PUT", "content/team/late", b"of bob")
 
     on_site(tmp_path, work, masters=1)
 
