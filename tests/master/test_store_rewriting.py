@@ -13,7 +13,8 @@ from master import store_rewriting
 from master.backup.opening import STATE
 from master.store import META, Store
 from master.store_rewriting import Rewriting
-from master.tables import DENTRIES
+from master.tables import DENTRIES, SETTINGS
+from tests.support.fake_repair import simulate
 
 
 def test_the_new_file_has_all_rows_and_nothing_of_deleted_ones(tmp_path, monkeypatch):
@@ -80,3 +81,16 @@ def test_the_new_file_has_all_rows_and_nothing_of_deleted_ones(tmp_path, monkeyp
         store.close()
 
     trio.run(main)
+
+
+def test_the_flush_before_a_rewriting_leaves_nothing_in_memory(tmp_path):
+    """What is deleted only after it was copied would stay in the new file's free pages."""
+
+    async def scenario(cluster, writer):
+        leader = cluster.leader()
+        leader.tables.put(SETTINGS, b"late", b"\1")
+        await leader.raft.flush_all()
+        assert leader.tables.get_durable(SETTINGS, b"late") == b"\1"
+        leader.tables.delete(SETTINGS, b"late")
+
+    simulate(tmp_path, scenario, "aaa")
