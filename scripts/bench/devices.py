@@ -1,13 +1,14 @@
 #!/usr/bin/env python3
-"""Measures what waiting sync devices cost one web gateway, and how soon a change reaches them.
+"""Measures what waiting sync devices cost gateways and leaders, and how soon they get a change.
 
-    devices.py [--devices 1000,10000] [--shards 1] [--tls] [--changes 5] [--work DIR]
+    devices.py [--devices 1000,10000] [--gateways 1] [--shards 1] [--tls] [--changes 5] [--work DIR]
 
 Each person has an account, a home, a share from a neighbour and two devices. A device has its own
 token and connection, and makes the requests of `dfs drive`: it waits, and asks for the changes when
 it is woken. Like a desktop, it also asks for new shares at its start and every ten minutes. It
 keeps no files. The devices begin evenly over the longest wait, so their requests arrive evenly too.
 With several shards, shard 0 has only the accounts, and the homes lie in one volume of each other.
+Several gateways share the devices evenly.
 
 Each number of devices is measured for two longest waits. In the first nothing changes. In the
 second another client creates files in random homes. The delay runs from before the creation until a
@@ -27,8 +28,10 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Awaitable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from itertools import cycle
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -71,15 +74,19 @@ class Person(NamedTuple):
     tokens: list[str]
 
 
-class Figures(NamedTuple):
-    """Shares are parts of a core."""
+class Load(NamedTuple):
+    """Parts of a core: of the average gateway, of shard 0's leader, and of all other leaders."""
 
+    gateway: float
+    first_leader: float
+    other_leaders: float
+
+
+class Figures(NamedTuple):
     devices: int
     peak_mib: float
-    quiet_share: float
-    busy_share: float
-    leader_share: float
-    other_leaders_share: float
+    quiet: Load
+    busy: Load
     median_delay_s: float | None
     longest_delay_s: float | None
 
@@ -175,10 +182,10 @@ class Device:
 
 
 class Fleet:
-    """The devices of one gateway. `delays_s` has an entry for each arrival of a new file."""
+    """All devices. `delays_s` has an entry for each arrival of a new file."""
 
-    def __init__(self, nursery: trio.Nursery, port: int, tls: ssl.SSLContext | None) -> None:
-        self._nursery, self._port, self._tls = nursery, port, tls
+    def __init__(self, nursery: trio.Nursery, ports: list[int], tls: ssl.SSLContext | None) -> None:
+        self._nursery, self._ports, self._tls = nursery, cycle(ports), tls
         self._homes = list[int]()
         self._created_s: dict[bytes, float] = {}
         self.delays_s, self._arrival = list[float](), trio.Event()
@@ -198,7 +205,7 @@ class Fleet:
                 nursery.start_soon(start_each, range(first, len(devices), AT_ONCE))
 
     async def _run(self, home: int, token: str, task_status: trio.TaskStatus[None]) -> NoReturn:
-        stream: trio.abc.Stream = await trio.open_tcp_stream("127.0.0.1", self._port)
+        stream: trio.abc.Stream = await trio.open_tcp_stream("127.0.0.1", next(self._ports))
         if self._tls is not None:
             stream = trio.SSLStream(stream, self._tls, server_hostname="localhost")
         device = Device(stream, home, token)
@@ -229,13 +236,17 @@ class Fleet:
                 await self._arrival.wait()
 
 
-@contextmanager
-def sharing(*processes: int) -> Iterator[list[float]]:
-    """A context after which the list has the part of a core that each process has used in it."""
-    began_s, before_s, shares = time.monotonic(), list(map(processor_s, processes)), list[float]()
-    yield shares
-    for process, used_s in zip(processes, before_s, strict=True):
-        shares.append((processor_s(process) - used_s) / (time.monotonic() - began_s))
+async def load_during(work: Awaitable[None], gateways: list[int], leaders: list[int]) -> Load:
+    began_s = time.monotonic()
+    before_s = {process: processor_s(process) for process in (*gateways, *leaders)}
+    await work
+    took_s = time.monotonic() - began_s
+
+    def share(process: int) -> float:
+        return (processor_s(process) - before_s[process]) / took_s
+
+    of_gateway = statistics.mean(map(share, gateways))
+    return Load(of_gateway, share(leaders[0]), sum(map(share, leaders[1:])))
 
 
 def peak_mib(process: int) -> float:
@@ -243,26 +254,33 @@ def peak_mib(process: int) -> float:
 
 
 @contextmanager
-def gateway(root: Path, port: int, *, has_tls: bool) -> Iterator[tuple[int, ssl.SSLContext | None]]:
-    """Run a web gateway. Yields its process, and how to connect to it."""
+def running_gateways(
+    root: Path, count: int, *, has_tls: bool
+) -> Iterator[tuple[dict[int, int], ssl.SSLContext | None]]:
+    """Run web gateways. Yields their processes by port, and how to connect to them."""
     settings, chain, key = root / "gateway.toml", root / "chain.pem", root / "key.pem"
     settings.write_text((root / "client.toml").read_text() + TLS_BUDGET * has_tls)
-    words: list[object] = ["--config", settings, "--listen", f"127.0.0.1:{port}"]
+    words: list[object] = [sys.executable, "-m", "dfs.cli.main", "web", "run", "--config", settings]
     if has_tls:
         new = "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=localhost"
         files = "-keyout", str(key), "-out", str(chain)
         subprocess.run(["openssl", *new, *files], check=True, capture_output=True)
         words += "--tls-cert", chain, "--tls-key", key
-    with running(sys.executable, "-m", "dfs.cli.main", "web", "run", *words) as process:
-        until(lambda: is_listening(port), pause_s=0.1)
-        yield process, ssl.create_default_context(cafile=chain) if has_tls else None
+    processes = dict[int, int]()
+    with ExitStack() as stack:
+        for _ in range(count):
+            port = free_port()
+            processes[port] = stack.enter_context(running(*words, f"--listen=127.0.0.1:{port}"))
+            until(partial(is_listening, port), pause_s=0.1)
+        yield processes, ssl.create_default_context(cafile=chain) if has_tls else None
 
 
 async def measure(root: Path, asked: argparse.Namespace) -> list[Figures]:
     settings = config.load(config.Client, str(root / "client.toml"))
     leaders = [leader_pid(root, shard) for shard in range(asked.shards)]
-    port, found = free_port(), list[Figures]()
-    with gateway(root, port, has_tls=asked.tls) as (process, tls):
+    found = list[Figures]()
+    with running_gateways(root, asked.gateways, has_tls=asked.tls) as (by_port, tls):
+        gateways = list(by_port.values())
         async with open_router(RealEnv("bench"), settings, "accounts", sync=False) as client:
             people = await make_people(client, max(asked.devices) // DEVICES_EACH)
         async with (
@@ -270,36 +288,34 @@ async def measure(root: Path, asked: argparse.Namespace) -> list[Figures]:
             trio.open_nursery() as nursery,
         ):
             gc.disable()  # its pauses here would count as delays
-            fleet = Fleet(nursery, port, tls)
+            fleet = Fleet(nursery, list(by_port), tls)
             for count in sorted(asked.devices):
                 await fleet.grow_to(people[: count // DEVICES_EACH])
-                print(f"{count} devices wait at process {process}", file=sys.stderr)
-                with sharing(process, *leaders) as quiet:
-                    await trio.sleep(PERIOD_S)
-                with sharing(process) as busy:
-                    await fleet.change(client, asked.changes)
+                print(f"{count} devices wait at the processes", *gateways, file=sys.stderr)
+                quiet = await load_during(fleet.change(client, each_s=0), gateways, leaders)
+                busy = await load_during(fleet.change(client, asked.changes), gateways, leaders)
                 delays_s = fleet.delays_s
                 delays = (statistics.median(delays_s), max(delays_s)) if delays_s else (None, None)
-                shares = quiet[0], busy[0], quiet[1], sum(quiet[2:])
-                found.append(Figures(count, peak_mib(process), *shares, *delays))
+                found.append(Figures(count, max(map(peak_mib, gateways)), quiet, busy, *delays))
             nursery.cancel_scope.cancel()
     return found
 
 
 def report(found: list[Figures], changes: float) -> None:
-    head = ["devices", "memory at the peak, MiB", "% of a core"]
-    head += [f"with {changes:g} changes a second", "shard 0's leader, quiet", "the other leaders"]
-    rows = [[*head, "median delay, s", "longest delay, s"], ["---:"] * 8]
+    head = ["devices", "a gateway's peak, MiB", "a gateway, %", "shard 0's leader, %"]
+    head += ["all other leaders, %", "median delay, s", "longest delay, s"]
+    rows = [head, ["---:"] * len(head)]
     for one in found:
-        shares = one.quiet_share, one.busy_share, one.leader_share, one.other_leaders_share
-        percents = (100 * share for share in shares)
-        values = one.peak_mib, *percents, one.median_delay_s, one.longest_delay_s
-        rows.append([f"{one.devices:,}", *map(shown, values)])
+        loads = zip(one.quiet, one.busy, strict=True)
+        percents = [f"{shown(100 * quiet)} / {shown(100 * busy)}" for quiet, busy in loads]
+        delays = shown(one.median_delay_s), shown(one.longest_delay_s)
+        rows.append([f"{one.devices:,}", shown(one.peak_mib), *percents, *delays])
     print(markdown(rows))
+    print(f"\nPercentages are of one core: without changes / with {changes:g} changes a second.")
 
 
 def meets_targets(one: Figures) -> bool:
-    is_small = one.peak_mib < MIB_MAX and one.quiet_share < SHARE_MAX
+    is_small = one.peak_mib < MIB_MAX and one.quiet.gateway < SHARE_MAX
     return is_small and (one.longest_delay_s or 0) < DELAY_MAX_S
 
 
@@ -308,6 +324,7 @@ def main() -> int:
     parser.add_argument(
         "--devices", type=lambda text: list(map(int, text.split(","))), default=[1000, 10_000]
     )
+    parser.add_argument("--gateways", type=int, default=1)
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--tls", action="store_true", help="the gateway does HTTPS itself")
     parser.add_argument("--changes", type=float, default=5, help="new files in a second")
