@@ -2,6 +2,10 @@
 
 Entries of deleted names and inodes stay for a week. The oldest go earlier if there are more than
 `GONE_MAX`. While the masters lack space, only those of the last minute stay.
+
+Every gateway follows the feed. So that a hundred of them do not take the leader's core, readers
+that wait are answered in rounds: the more there are, the longer the pause. After one round they
+all have the same cursor, and share one answer.
 """
 
 from __future__ import annotations
@@ -30,6 +34,7 @@ from master.tables import SETTINGS
 LEVEL = levels.HISTORY
 PAGE = 1000  # changes in an answer, and about as many names
 NAMES_MAX = 3000
+PAUSE_PER_READER_S, PAUSE_MAX_S = 0.005, 0.5  # between two rounds
 PRUNED_AT_ONCE = 1000
 PRUNE_EVERY_S, PRUNE_OFF_EVERY_S = 5.0, 60.0  # while the feed is on, and while it is off
 KEPT_NS = 7 * 86_400 * 10**9
@@ -50,6 +55,8 @@ class FeedReader:
             DiskSpace(shared),
             shared.retention_ns,
         )
+        self._next_round_s = 0.0  # monotonic
+        self._last_page: tuple[tuple[int, GetChanges], Changed] | None = None  # by applied index
         self.job = LeaderJob(shared.env, "feed-pruning", self._prune, self._interval_s)
 
     def handlers(self) -> Handlers:
@@ -61,8 +68,7 @@ class FeedReader:
             text = "there is no feed until all nodes run dfs 0.3.0 (docs/operate/upgrading.md)"
             raise Failure(Code.UNAVAILABLE, text)
         if message.waits:
-            await self._raft.until(lambda: not self._is_last(message.number), WAIT_S)
-            self._leases.check_leading()
+            await self._wait(message.number)
         must_be_whole(self._tables)
         now = feed.find(self._tables)
         if now is None and not message.feed:
@@ -77,6 +83,29 @@ class FeedReader:
         if message.number < now.floor or message.number > now.last:
             text = "the cursor is too old: begin without one"
             raise Failure(Code.STALE_VERSION, text)
+        return self._page_of_round(message, now) if message.waits else self._page(message, now)
+
+    async def _wait(self, number: int) -> None:
+        """Wait for the next round and for a change after that number, at most `WAIT_S` in all."""
+        clock = self._env.clock
+        pause_s = max(0.0, self._next_round_s - clock.monotonic())
+        if pause_s:
+            await clock.sleep(pause_s)
+        await self._raft.until(lambda: not self._is_last(number), WAIT_S - pause_s)
+        self._leases.check_leading()
+
+    def _page_of_round(self, message: GetChanges, now: feed.Feed) -> Changed:
+        asked = self._raft.applied_index, message
+        if self._last_page is None or self._last_page[0] != asked:
+            self._last_page = asked, self._page(message, now)
+        page = self._last_page[1]
+        if page.changes and not page.has_more:  # readers that are behind catch up at full speed
+            now_s = self._env.clock.monotonic()
+            next_s = max(self._next_round_s, now_s) + PAUSE_PER_READER_S
+            self._next_round_s = min(next_s, now_s + PAUSE_MAX_S)
+        return page
+
+    def _page(self, message: GetChanges, now: feed.Feed) -> Changed:
         found = feed.since(self._tables, message.number, PAGE)
         last = found[-1].number if len(found) == PAGE else now.last
         changes, names = tuple(map(self._described, found)), None

@@ -298,3 +298,39 @@ def test_what_is_gone_is_forgotten_and_a_cursor_before_it_is_refused(
         await must_be_true(new, one)
 
     with_client(tmp_path, work)
+
+
+@pytest.mark.parametrize(("readers", "delay_max_s"), [(1, 0.1), (100, 0.7)])
+def test_waiting_readers_cost_a_bounded_number_of_answers_and_share_them(
+    tmp_path, monkeypatch, readers, delay_max_s
+):
+    files, seconds = 100, 5
+    made_s, delays_s, answers, scans = {}, [], [], []
+    since = feed.since
+    monkeypatch.setattr(feed, "since", lambda *asked: scans.append(asked) or since(*asked))
+
+    async def read(clock, client, page):
+        seen = set()
+        while len(seen) < files:
+            page = await client.cluster_call(GetChanges(page.feed, page.number, waits=True))
+            answers.append(page)
+            for name in {one.name for one in page.changes if one.name}:
+                seen.add(name)
+                delays_s.append(clock.monotonic() - made_s[name])
+
+    async def work(cluster, one):
+        clock, start = cluster.world.clock, await one.cluster_call(GetChanges())
+        async with cluster.client("readers") as client, trio.open_nursery() as nursery:
+            for _ in range(readers):
+                nursery.start_soon(read, clock, client, start)
+            for number in range(files):
+                made_s[b"%d" % number] = clock.monotonic()
+                await make_directory(one, ROOT_INODE, b"%d" % number)
+                await one.commit()
+                await clock.sleep(seconds / files)
+
+    with_client(tmp_path, work)
+    assert len(delays_s) == files * readers
+    assert max(delays_s) < delay_max_s
+    assert len(answers) < 1.5 * seconds / service.PAUSE_PER_READER_S
+    assert len(scans) <= files
