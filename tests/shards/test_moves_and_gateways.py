@@ -17,6 +17,7 @@ from dfs.client.shards.router import open_router
 from dfs.client.tree import Tree
 from dfs.gateway.search import process as search
 from dfs.gateway.search.embedded import Embedded
+from dfs.gateway.web.staged_backups import StagedBackups
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure
@@ -94,15 +95,20 @@ async def test_shares_links_comments_and_tokens_follow(rig: Rig):
 
 
 @pytest.mark.long
-@case((RecordMover.follow, "await self._follow_backups()", "pass"))
+@case(
+    (RecordMover.follow, "await self._follow_backups()", "pass"),
+    (StagedBackups._purge, "await self._is_moving(inode, backup)", "False"),
+)
 async def test_a_backup_of_a_shared_file_still_ends_with_the_share(rig: Rig):
     site = await site_on(rig)
     ann, bob = await site.user(ANN), await site.user(BOB, 1)
     given = await share(ann, await site.put(ANN, "/ann/a"), users=["bob"], permission="edit")
     await bob.good("COPY", "/dav/Shared with me/a", destination="/dav/Shared%20with%20me/a.bak")
+    purge = site.gateways[0].parts.backups.purge
     for home, shard in ((b"/bob", 1), (b"/ann", 2)):
-        await steps.move(await rig.command(), home, shard)
-        await site.gateways[0].parts.backups.purge()
+        with before(RecordMover, "follow", purge):
+            await steps.move(await rig.command(), home, shard)
+        await purge()
         assert await names(rig.client, b"/bob/.webdav-saves") == [b"a.bak"]
     await ann.good("DELETE", f"shares/{given['share_id']}")
     assert await names(rig.client, b"/bob/.webdav-saves") == []

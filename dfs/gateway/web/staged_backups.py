@@ -13,6 +13,7 @@ from functools import partial
 import msgspec
 
 from dfs.client import Client
+from dfs.client.shards import moves
 from dfs.client.shards.isolation import unless_away
 from dfs.errors import ignoring
 from dfs.files.documents import Documents
@@ -23,6 +24,7 @@ from dfs.gateway.common.rights import Node
 from dfs.gateway.web.holdings import Holdings
 from dfs.messages.common import ROOT
 from dfs.namespace.permissions import READ
+from dfs.namespace.shard_inodes import shard_of
 from dfs.periodic import Periodic
 from dfs.runtime import Env
 
@@ -70,10 +72,20 @@ class StagedBackups:
             asking = partial(self._may_read, backup)
             if await unless_away(self._files.client, backup.original, asking, instead=True):
                 return
+        if await self._is_moving(inode, backup):
+            return
         with ignoring(errno.EPERM, errno.ESTALE):  # the next purge tries again
             for step in staged:
                 await self._files.unlink(backup.staging, step.name, stamp_of(step.attributes))
             await self._documents.remove(inode)
+
+    async def _is_moving(self, inode: str, backup: Backup) -> bool:
+        """Whether the record may be about a moved volume's old copy, where all seems to be gone."""
+        shards = {shard_of(backup.staging), shard_of(backup.identity or backup.original)}
+        for move in await moves.listed(self._files.client):
+            if move.stage is moves.Stage.SWITCHING and shard_of(move.source) in shards:
+                return True
+        return await self._documents.read(inode) != backup  # a move has just ended
 
     async def _may_read(self, backup: Backup) -> bool:
         inode = backup.original
