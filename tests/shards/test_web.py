@@ -33,6 +33,7 @@ from tests.shards.gateways import (
     volume_of,
     with_unequal_classes,
 )
+from tests.shards.moving import before
 from tests.shards.rig import AWAY, Rig, case, names, refusal
 from tests.support import audit_trail, sim_recovery, sim_shards, web_files, web_reading
 from tests.support.scenarios import content
@@ -153,6 +154,19 @@ async def test_mv_from_another_shard_is_a_save_only_if_a_rename_would_be_one(rig
         await mv(rig, b"/v/2/" + name, b"/ann/a", [b""])
         await rig.client.commit()
         assert await shown_by_link(site, link) == shown
+
+
+@case((copy_moves.report, "ignoring(Code.ERRNO)", "ignoring(*Code)"), logs=AWAY)
+async def test_mv_does_not_begin_to_copy_unless_the_sources_shard_knows_of_it(rig: Rig):
+    await put(rig.client, rig.roots[1], b"a")
+    await rig.client.commit()
+
+    async def stop():
+        sim_shards.stop(rig.shards[1])
+
+    with before(copy_moves, "report", stop):
+        rename = Rename(rig.roots[1], b"a", rig.roots[2], b"a", 0, ROOT)
+        assert await outcome(rig.client.perform(rename)) not in ("ok", "EXDEV")
 
 
 @case()
