@@ -13,6 +13,7 @@ import sys
 from functools import partial
 
 from fuse import _calls
+from fuse.calls import SPLICE_READ
 
 NAMES = "flock", "getlk", "setlk", "fallocate", "lseek", "copy_file_range", "ioctl", "statx"
 DROPPED, WILD_ERRNO = 1, 2
@@ -41,6 +42,7 @@ def main(device: socket.socket) -> None:
 
     for name in NAMES:
         _calls.set_handler(name, partial(echo, name))
+    _calls.set_flags(0, SPLICE_READ)  # as a mount does; splice(2) may cut a socket's packet short
     pyfuse3._wait_fuse_readable = wait
     pyfuse3.init(pyfuse3.Operations(), f"/dev/fd/{device.fileno()}", set())
     trio.run(pyfuse3.main, 1, 1)
