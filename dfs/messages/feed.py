@@ -19,8 +19,9 @@ class GetChanges(Message, tag=270):
     or if the record of a removal has been purged since. Then the reader has to look at everything
     anew.
 
-    `waits`: while `number` is the last one, the answer is delayed for up to `WAIT_S`. `locates`
-    asks for `Changed.names`, and has the index of names made. Leaders before 0.6.0 ignore both.
+    `waits`: the answer is delayed for up to `WAIT_S`, until there is a change after `number`, and
+    until the leader's next round for waiting readers. `locates` asks for `Changed.names`, and has
+    the index of names made. Leaders before 0.6.0 ignore both.
     """
 
     feed: int = 0

@@ -2,7 +2,8 @@
 
 They lie in the receiver's home (`dfs.gateway.web.dav.single_shares`), and go when he may no longer
 read the file. What he has uploaded there himself stays. The document `web-backups/INODE` is the
-`Backup` with that inode, as JSON.
+`Backup` with that inode, as JSON. While a volume's move switches away from the shard of a backup or
+of its original, that backup stays, until a purge after the move.
 """
 
 from __future__ import annotations
