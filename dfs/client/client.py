@@ -156,6 +156,7 @@ class Client(Files):
         shared.sessions.follows_sizes = other.sessions.follows_sizes
         shared.sessions.patience_s = other.sessions.patience_s
         shared.leases.held.most_bytes = other.leases.held.most_bytes
+        shared.leases.held.most_shown = other.leases.held.most_shown
         self.locking.up_to_date = first.locking.up_to_date
         self.loss_level, self.use.counts = first.loss_level, first.use.counts
         shared.meter.operations = other.meter.operations

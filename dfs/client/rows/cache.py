@@ -246,6 +246,7 @@ class HeldRows:
     def __init__(self) -> None:
         self._inodes: OrderedDict[int, Known] = OrderedDict()
         self._shown: deque[int] = deque()  # inodes whose attributes were decoded, in that order
+        self.most_shown = SHOWN_MAX
         # What names and extended attributes may take; 0: no limit, and they are not counted.
         self.most_bytes = self._bytes = 0
         # The chunks of one file, in order, while an operation on it runs.
@@ -312,7 +313,8 @@ class HeldRows:
         self._inodes.move_to_end(inode)
         if known.shown is None:
             self._shown.append(inode)
-            if len(self._shown) > SHOWN_MAX and (old := self._inodes.get(self._shown.popleft())):
+            is_full = len(self._shown) > self.most_shown
+            if is_full and (old := self._inodes.get(self._shown.popleft())):
                 old.shown = None
             if isinstance(known.row, Inode):
                 known.shown = known.row.attributes()

@@ -26,6 +26,9 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
+# A cached document is current while its decoded row is kept. Each waiting device needs about three.
+DECODED_ROWS = 65_536
+
 
 @dataclass(frozen=True)
 class Listening:
@@ -69,6 +72,7 @@ async def serve(
         service = make(client, certificate)
         service.server.budget.limit_bytes = settings.gateway.memory_bytes
         client.shared.leases.held.most_bytes = settings.gateway.names_bytes
+        client.shared.leases.held.most_shown = DECODED_ROWS
         job_metrics = JobMetrics((*service.jobs, *service.reading_jobs))
         meters: list[Collector] = [service.meter, job_metrics, *service.collectors]
         chores = [*service.chores, *(job.run for job in service.jobs)]

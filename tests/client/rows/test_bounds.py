@@ -88,12 +88,14 @@ def test_more_leases_than_one_request_takes_are_returned_with_one_sign_of_life(
     simulate(tmp_path, scenario)
 
 
-def test_attributes_that_were_decoded_long_ago_are_decoded_again() -> None:
+@pytest.mark.parametrize("most", [SHOWN_MAX, SHOWN_MAX + 10])
+def test_attributes_that_were_decoded_long_ago_are_decoded_again(most: int) -> None:
     held, row = HeldRows(), new_root(0).encode()
-    for inode in range(1, SHOWN_MAX + 2):
+    held.most_shown = most
+    for inode in range(1, most + 2):
         held.take(InodeRows(inode, True, row))
-    first, *_, last = [held.attributes(inode) for inode in list(held)]
-    assert held.attributes(SHOWN_MAX + 1) is last
+    first, second, *_ = [held.attributes(inode) for inode in list(held)]
+    assert held.attributes(2) is second
     again = held.attributes(1)
     assert again == first
     assert again is not first
