@@ -7,14 +7,15 @@ has another code. Calls with a stamp must not overlap.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import AsyncGenerator, Iterable
+from contextlib import aclosing
 from typing import Any, TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
 from dfs.drive.nodes import Remote
-from dfs.drive.seams import Random, Transport
+from dfs.drive.seams import Random, StreamingTransport, Transport
 from dfs.drive.state import MADE, State
 from dfs.errors import Code, Failure, ignoring
 from dfs.sync import messages
@@ -92,6 +93,21 @@ class Api:
 
     async def wait(self, cursor: str) -> messages.Waited:
         return await self._call("wait", messages.Wait(self.top, cursor), messages.Waited)
+
+    @property
+    def can_watch(self) -> bool:
+        return isinstance(self._transport, StreamingTransport)
+
+    async def watch(self, cursor: str) -> AsyncGenerator[messages.Waited, None]:
+        """Yield at least one answer. Raises ERRNO if the gateway is too old, or the top is gone."""
+        assert isinstance(self._transport, StreamingTransport)
+        body, has_answered = msgspec.msgpack.encode(messages.Wait(self.top, cursor)), False
+        async with aclosing(self._transport.lines("/sync/watch", body)) as lines:
+            async for line in lines:
+                has_answered = True
+                yield _decoded(msgspec.json.decode, line, messages.Waited)
+        if not has_answered:
+            raise Failure(Code.UNAVAILABLE, "the gateway has ended a wait without an answer")
 
     async def list_folders(self, folders: list[tuple[int, bytes]]) -> list[messages.Listing]:
         found = await self._call("list", messages.List(self.top, folders), list[messages.Listing])

@@ -10,6 +10,7 @@ A catch-up always ends with a stamped request, so the stamp covers all that the 
 
 from __future__ import annotations
 
+from contextlib import aclosing
 from itertools import islice
 
 from dfs.crypt.marks import CONFIG_NAME
@@ -17,6 +18,8 @@ from dfs.drive.api import Api, nonsense, remote_of
 from dfs.drive.choices import EXCLUDED_IDS as EXCLUDED_IDS
 from dfs.drive.choices import Choices
 from dfs.drive.copy_moves import CopyMoves
+from dfs.drive.long_poll import WAIT_S as WAIT_S
+from dfs.drive.long_poll import LongPoll
 from dfs.drive.names import FOREIGN, Rules
 from dfs.drive.nodes import EXCLUDED, IGNORED, REMOTE, Place, Spot
 from dfs.drive.seams import Env
@@ -25,7 +28,6 @@ from dfs.errors import Failure
 from dfs.sync import messages
 
 EVERYTHING_NS = 86_400 * 10**9
-WAIT_S = messages.WAIT_MAX_S + 15  # after which a connection is taken for dead
 FOLDERS_AT_ONCE = 200
 ASKED_MAX = 200  # new files of one catch-up whose earlier versions are asked for
 CURSOR, LISTED, PATH = "cursor", "listed", "path"
@@ -40,6 +42,7 @@ class Follower:
     ) -> None:
         self._clock, self._state, self._tree = env.clock, state, state.remote
         self._api, self._rules = api, rules
+        self._long_poll = LongPoll(env.clock, api)
         self.is_due, self.may_change = True, True
         self._reads = 0
         self._left: dict[int, Place] = {}  # in this catch-up: the ids of files that lost a name
@@ -65,17 +68,18 @@ class Follower:
     async def wait(self) -> None:
         """Return when there may be changes. Raises Failure."""
         start = cursor = self._state.setting(CURSOR, str, "")
-        while True:
-            with self._clock.move_on_after(WAIT_S) as timeout:
-                answer = await self._api.wait(cursor)
-            if timeout.cancelled_caught:
-                return
-            if (now := self._state.setting(CURSOR, str, "")) == start:
-                self._skipped = start, (cursor := answer.cursor)
-            else:
-                start = cursor = now
-            if answer.has_changes or not self.may_change:
-                return
+        has_news = False
+        while not has_news:
+            answers = self._long_poll.answers(cursor, only_one=not self.may_change)
+            async with aclosing(answers):
+                async for answer in answers:  # to their end, so that the connection is kept
+                    has_news = answer.has_changes or not self.may_change
+                    if (now := self._state.setting(CURSOR, str, "")) == start:
+                        self._skipped = start, (cursor := answer.cursor)
+                    else:
+                        start = cursor = now
+                    if not answer.has_changes and (has_news or cursor != answer.cursor):
+                        break  # the request is outdated
 
     async def catch_up(self) -> None:
         """Learn all that has changed before this call. Raises Failure."""

@@ -6,9 +6,9 @@ any two calls.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import AbstractContextManager
-from typing import Literal, NamedTuple, Protocol, TypeVar
+from typing import Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 import trio
 
@@ -52,6 +52,15 @@ class Transport(Protocol):
 
     def in_flight_bytes(self) -> int:
         """Return how many bytes the unfinished requests have sent and received."""
+        ...
+
+
+@runtime_checkable
+class StreamingTransport(Protocol):
+    """What a `Transport` may be able to do besides."""
+
+    def lines(self, route: str, body: bytes) -> AsyncGenerator[bytes, None]:
+        """Send a POST, and yield each line of the answer as it arrives. Raises like `send`."""
         ...
 
 

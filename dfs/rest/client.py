@@ -12,7 +12,8 @@ import json
 import os
 import ssl
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from http.client import HTTPException
 from typing import IO, Any, TypeVar
 from urllib.parse import quote, urlencode, urlsplit
@@ -39,6 +40,7 @@ PAUSE_S, PAUSE_MAX_S = 0.1, 2.0
 KEPT_CONNECTIONS = 16
 PACED_BYTES = 64 << 10
 ERROR_MAX_BYTES = 1 << 16
+LINE_MAX_BYTES = 1 << 16
 _OF_NETWORK = OSError, HTTPException, HTTPError
 
 
@@ -137,6 +139,15 @@ class RestClient:
             return Download(self, connection, answer)
 
         return await self._repeat(attempt, is_safe=True)
+
+    async def stream(self, route: str, body: bytes) -> Download:
+        """Begin a POST whose answer is read as it arrives."""
+
+        def attempt(connection: HTTPConnection) -> Download:
+            answer = self._exchange(connection, "POST", route, body, {}, "")
+            return Download(self, connection, answer)
+
+        return await self._repeat(attempt, is_safe=False)
 
     def release(self, connection: HTTPConnection) -> None:
         """Keep a connection whose answer has been read."""
@@ -238,17 +249,30 @@ class Download:
 
     async def read(self, length_bytes: int) -> bytes:
         """Return exactly so many bytes. Raises CONNECTION_LOST if the answer ends before."""
-        try:
+        with self._reading():
             data = await _in_thread(self._answer.read, length_bytes)
             if len(data) < length_bytes:
                 raise ConnectionResetError("the download has ended early")
+        return data
+
+    async def read_line(self) -> bytes:
+        """Return the next line; b"" at the end. Raises CONNECTION_LOST if the answer is cut."""
+        with self._reading():
+            line = await _in_thread(self._answer.readline, LINE_MAX_BYTES)
+        if not line:
+            self._end(is_whole=True)
+        return line
+
+    @contextmanager
+    def _reading(self) -> Iterator[None]:
+        try:
+            yield
         except trio.Cancelled:
             self._connection = None  # the thread still uses it
             raise
         except _OF_NETWORK as error:
             self._end(is_whole=False)
             raise errors.of_network(error, self._rest.url) from None
-        return data
 
     def close(self) -> None:
         """End the download, also before its end."""

@@ -20,6 +20,7 @@ BODY_MAX_BYTES = DATA_MAX_BYTES + (1 << 20)
 SMALL_BYTES = 1 << 20  # shorter files travel whole, and many in one request
 FETCHED_MAX_BYTES = SMALL_BYTES + (16 << 10)  # more than a small file has once it is encrypted
 WAIT_MAX_S = 50
+PERIODS_MAX = 24  # of `WAIT_MAX_S`, in one `watch`
 GAPS_MAX = 100
 REMOVALS_MAX = 20_000  # ids in one request
 
@@ -106,10 +107,15 @@ class Changes(Struct):
 
 
 class Wait(Struct):
-    """`wait`: answer when something may have changed after the cursor, or after `WAIT_MAX_S`."""
+    """`wait`: answer when something may have changed after the cursor, or after `WAIT_MAX_S`.
+
+    `watch` does so up to `periods` times. Its body is a stream with a line of JSON for each answer.
+    It ends after an answer that has changes, and may end earlier.
+    """
 
     top: Number
     cursor: CursorText
+    periods: Annotated[int, Meta(ge=1)] = PERIODS_MAX
 
 
 class Waited(Struct):

@@ -1,16 +1,17 @@
 #!/usr/bin/env python3
 """Measures what waiting sync devices cost gateways and leaders, and how soon they get a change.
 
-    devices.py [--devices 1000,10000] [--gateways 1] [--shards 1] [--tls] [--changes 5] [--work DIR]
+    devices.py [--devices 1000,10000] [--gateways 1] [--shards 1] [--tls] [--old] [--changes 5]
+               [--work DIR]
 
 Each person has an account, a home, a share from a neighbour and two devices. A device has its own
 token and connection, and makes the requests of `dfs drive`: it waits, and asks for the changes when
 it is woken. Like a desktop, it also asks for new shares at its start and every ten minutes. It
-keeps no files. The devices begin evenly over the longest wait, so their requests arrive evenly too.
+keeps no files. The devices begin evenly over a period of 50 s, so their answers are due evenly too.
 With several shards, shard 0 has only the accounts, and the homes lie in one volume of each other.
 Several gateways share the devices evenly.
 
-Each number of devices is measured for two longest waits. In the first nothing changes. In the
+Each number of devices is measured for two periods. In the first nothing changes. In the
 second another client creates files in random homes. The delay runs from before the creation until a
 device has the new name. Exit code 1 if a figure misses its target.
 """
@@ -28,7 +29,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Awaitable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import cycle
@@ -124,13 +125,63 @@ async def make_people(client: Client, count: int) -> list[Person]:
     return [people[number] for number in range(count)]
 
 
-class Device:
-    """Speaks HTTP itself, so that thousands of them leave the processors to the gateway."""
+class Connection:
+    """Speaks HTTP itself, so that thousands of devices leave the processors to the gateway."""
 
-    def __init__(self, stream: trio.abc.Stream, top: int, token: str) -> None:
-        self._stream, self._top, self._token = stream, top, token
+    def __init__(self, stream: trio.abc.Stream, token: str) -> None:
+        self.stream, self._token = stream, token
+        self._received = b""
+
+    async def call(self, method: str, route: str, body: bytes = b"") -> bytes:
+        head = await self.begin(method, route, body)
+        (length,) = re.findall(rb"(?i)content-length: (\d+)", head)
+        return await self._take(int(length))
+
+    async def begin(self, method: str, route: str, body: bytes) -> bytes:
+        """Send a request. Returns the head of its answer."""
+        head = f"{method} /api/v1/{route} HTTP/1.1\r\nHost: localhost\r\n"
+        head += f"Authorization: Bearer {self._token}\r\nContent-Length: {len(body)}\r\n\r\n"
+        await self.stream.send_all(head.encode() + body)
+        answered = await self._take_through(b"\r\n\r\n")
+        if not answered.startswith(b"HTTP/1.1 200"):
+            raise ConnectionError(f"the gateway has refused `{route}`: {answered!r}")
+        return answered
+
+    async def chunk(self) -> bytes:
+        """Return the next chunk of an answer; b"" at its end."""
+        length = int(await self._take_through(b"\r\n"), 16)
+        return (await self._take(length + len(b"\r\n")))[:length]
+
+    async def _take_through(self, end: bytes) -> bytes:
+        while end not in self._received:
+            await self._receive()
+        return await self._take(self._received.index(end) + len(end))
+
+    async def _take(self, length: int) -> bytes:
+        while len(self._received) < length:
+            await self._receive()
+        taken, self._received = self._received[:length], self._received[length:]
+        return taken
+
+    async def _receive(self) -> None:
+        if not (data := await self.stream.receive_some(4096)):
+            raise ConnectionError("the gateway has closed a device's connection")
+        self._received += data
+
+
+Connect = Callable[[], Awaitable[Connection]]
+
+
+class Device:
+    """Its first stream is shorter, so that the fleet's requests are spread as after many hours."""
+
+    def __init__(self, connection: Connection, connect: Connect, top: int, *, is_old: bool) -> None:
+        self._connection, self._connect = connection, connect
+        self._top, self._is_old = top, is_old
         self._drive, self._number, self._cursor = secrets.token_hex(16), 0, ""
-        self._offers_due_s = time.monotonic() + Random(token).uniform(0, OFFERS_S)
+        chance = Random(self._drive)
+        self._offers_due_s = time.monotonic() + chance.uniform(0, OFFERS_S)
+        self._periods = chance.randint(1, messages.PERIODS_MAX)
 
     async def catch_up(self) -> list[bytes]:
         """Return the names that have changed."""
@@ -144,48 +195,43 @@ class Device:
         return names
 
     async def ask_for_shares(self) -> None:
-        await self._request("GET", "shares?received=true")
+        """A desktop asks beside its waiting request, and so on another connection."""
+        other = await self._connect()
+        async with other.stream:
+            await other.call("GET", "shares?received=true")
 
     async def wait(self) -> None:
         has_changes = False
         while not has_changes:
-            if time.monotonic() >= self._offers_due_s:
-                self._offers_due_s += OFFERS_S
-                await self.ask_for_shares()
-            asked = messages.Wait(self._top, self._cursor)
-            answer = await self._call("wait", asked, messages.Waited)
-            self._cursor, has_changes = answer.cursor, answer.has_changes
+            async for answer in self._answers():
+                self._cursor, has_changes = answer.cursor, answer.has_changes
+                if time.monotonic() >= self._offers_due_s:
+                    self._offers_due_s += OFFERS_S
+                    await self.ask_for_shares()
+
+    async def _answers(self) -> AsyncIterator[messages.Waited]:
+        asked = messages.Wait(self._top, self._cursor, self._periods)
+        self._periods = messages.PERIODS_MAX
+        if self._is_old:
+            yield await self._call("wait", asked, messages.Waited)
+            return
+        await self._connection.begin("POST", "sync/watch", msgspec.msgpack.encode(asked))
+        while line := await self._connection.chunk():
+            yield msgspec.json.decode(line, type=messages.Waited)
 
     async def _call(self, route: str, asked: object, kind: type[T]) -> T:
-        body = await self._request("POST", f"sync/{route}", msgspec.msgpack.encode(asked))
+        body = await self._connection.call("POST", f"sync/{route}", msgspec.msgpack.encode(asked))
         return msgspec.msgpack.decode(body, type=kind)
-
-    async def _request(self, method: str, route: str, body: bytes = b"") -> bytes:
-        head = f"{method} /api/v1/{route} HTTP/1.1\r\nHost: localhost\r\n"
-        head += f"Authorization: Bearer {self._token}\r\nContent-Length: {len(body)}\r\n\r\n"
-        await self._stream.send_all(head.encode() + body)
-        received = b""
-        while b"\r\n\r\n" not in received:
-            received += await self._receive()
-        answered, _, body = received.partition(b"\r\n\r\n")
-        (length,) = re.findall(rb"(?i)content-length: (\d+)", answered)
-        while len(body) < int(length):
-            body += await self._receive()
-        if not answered.startswith(b"HTTP/1.1 200"):
-            raise ConnectionError(f"the gateway has refused `{route}`: {body!r}")
-        return body
-
-    async def _receive(self) -> bytes:
-        if not (data := await self._stream.receive_some(4096)):
-            raise ConnectionError("the gateway has closed a device's connection")
-        return bytes(data)
 
 
 class Fleet:
     """All devices. `delays_s` has an entry for each arrival of a new file."""
 
-    def __init__(self, nursery: trio.Nursery, ports: list[int], tls: ssl.SSLContext | None) -> None:
+    def __init__(
+        self, nursery: trio.Nursery, ports: list[int], tls: ssl.SSLContext | None, *, is_old: bool
+    ) -> None:
         self._nursery, self._ports, self._tls = nursery, cycle(ports), tls
+        self._is_old = is_old
         self._homes = list[int]()
         self._created_s: dict[bytes, float] = {}
         self.delays_s, self._arrival = list[float](), trio.Event()
@@ -204,11 +250,15 @@ class Fleet:
             for first in range(AT_ONCE):
                 nursery.start_soon(start_each, range(first, len(devices), AT_ONCE))
 
-    async def _run(self, home: int, token: str, task_status: trio.TaskStatus[None]) -> NoReturn:
-        stream: trio.abc.Stream = await trio.open_tcp_stream("127.0.0.1", next(self._ports))
+    async def _connect(self, port: int, token: str) -> Connection:
+        stream: trio.abc.Stream = await trio.open_tcp_stream("127.0.0.1", port)
         if self._tls is not None:
             stream = trio.SSLStream(stream, self._tls, server_hostname="localhost")
-        device = Device(stream, home, token)
+        return Connection(stream, token)
+
+    async def _run(self, home: int, token: str, task_status: trio.TaskStatus[None]) -> NoReturn:
+        connect = partial(self._connect, next(self._ports), token)
+        device = Device(await connect(), connect, home, is_old=self._is_old)
         await device.catch_up()
         await device.ask_for_shares()
         task_status.started()
@@ -288,7 +338,7 @@ async def measure(root: Path, asked: argparse.Namespace) -> list[Figures]:
             trio.open_nursery() as nursery,
         ):
             gc.disable()  # its pauses here would count as delays
-            fleet = Fleet(nursery, list(by_port), tls)
+            fleet = Fleet(nursery, list(by_port), tls, is_old=asked.old)
             for count in sorted(asked.devices):
                 await fleet.grow_to(people[: count // DEVICES_EACH])
                 print(f"{count} devices wait at the processes", *gateways, file=sys.stderr)
@@ -327,6 +377,7 @@ def main() -> int:
     parser.add_argument("--gateways", type=int, default=1)
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--tls", action="store_true", help="the gateway does HTTPS itself")
+    parser.add_argument("--old", action="store_true", help="devices ask anew after each period")
     parser.add_argument("--changes", type=float, default=5, help="new files in a second")
     parser.add_argument("--work", help="the directory for the cluster's data")
     asked = parser.parse_args()

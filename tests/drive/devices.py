@@ -6,6 +6,7 @@ import math
 import re
 import sqlite3
 from collections.abc import Awaitable, Callable
+from contextlib import aclosing, suppress
 from pathlib import Path
 from random import Random
 from urllib.parse import quote
@@ -32,6 +33,20 @@ class Killed(BaseException):
     """The client's process has ended in a system call."""
 
 
+async def pass_on(pieces, channel: trio.MemorySendChannel) -> None:
+    """Send a streamed answer, as long as it is read. None says that it was broken off."""
+    with channel, suppress(trio.BrokenResourceError):
+        try:
+            async with aclosing(pieces):
+                async for piece in pieces:
+                    channel.send_nowait(piece)
+        except BaseException as error:
+            with suppress(trio.BrokenResourceError):
+                channel.send_nowait(None)
+            if not isinstance(error, OSError | Failure):
+                raise
+
+
 class MortalGateway:
     """A gateway on a node of its own, which can be killed."""
 
@@ -43,8 +58,12 @@ class MortalGateway:
 
     async def _run(self, env) -> None:
         async def serve(gateway: Gateway, request, answers, done) -> None:
-            answers.append(await gateway.answer(request))
+            response = await gateway.answer(request)
+            answers.append(response)
             done.set()
+            if (pieces := response.pieces) is not None:  # they are made on this node
+                sent, response.pieces = trio.open_memory_channel(math.inf)
+                await pass_on(pieces, sent)
 
         async with self._site.scene.mount(self._name) as client, trio.open_nursery() as nursery:
             gateway = Gateway(env, client)
@@ -79,6 +98,8 @@ class Link:
         self.on_request: Callable[[str, bytes], None] = lambda route, body: None
         self.routes: list[str] = []
         self.body_max_bytes = math.inf  # of a proxy
+        self.buffers = False  # whether a proxy holds an answer back until its end
+        self.has_watch = True  # False: the gateway is of an older release
         self.shared: list[int] = []  # the ids of received shares
         self.sent_bytes = self.received_bytes = 0
 
@@ -108,6 +129,40 @@ class Link:
         if answer.status >= 300:
             raise errors.of_answer(answer.status, answer.data, "the gateway", "")
         return answer.data
+
+    async def lines(self, route: str, body: bytes):
+        await trio.lowlevel.checkpoint_if_cancelled()
+        (delay_s, lost), (sent, received) = self.fate(route), trio.open_memory_channel(math.inf)
+
+        async def deliver() -> None:
+            await self._clock.sleep(delay_s)
+            path = route.lstrip("/") if self.has_watch else "sync/unknown"
+            response = await self.user.begin("POST", path, body)
+            assert response.status != 500, response
+            with suppress(trio.BrokenResourceError):
+                sent.send_nowait(response)
+            if response.pieces is not None:
+                await pass_on(response.pieces, sent)
+
+        self.routes.append(route)
+        self.on_request(route, body)
+        if lost != "request":
+            self._nursery.start_soon(deliver)
+        with received:
+            if lost:
+                await self._clock.sleep(0.02)
+                raise Failure(Code.CONNECTION_LOST, "the link is cut")
+            if (head := await received.receive()).status >= 300:
+                raise errors.of_answer(head.status, head.body, "the gateway", "")
+            held = []
+            async for line in received:
+                if line is None:
+                    raise Failure(Code.CONNECTION_LOST, "the answer is broken off")
+                held.append(line)
+                if not self.buffers:
+                    yield held.pop()
+            for line in held:
+                yield line
 
     def in_flight_bytes(self) -> int:
         return 0

@@ -193,6 +193,7 @@ class Run:
             user := DeviceUser(self.edits, self.drives, device, self.lone is not None)
         )
         device.link.fate, device.link.on_request = self.fate, self.on_request
+        device.link.has_watch = len(self.devices) != 3
         device.link.user.gateway = gateway or device.link.user.gateway
         device.meanwhile = partial(self.meanwhile, user)
         device.folder.at_risk = partial(self.at_risk, user)

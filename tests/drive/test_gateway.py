@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import itertools
 import struct
 
 import msgspec
@@ -24,21 +23,12 @@ from dfs.sync import messages
 from dfs.sync.messages import Batch, File, MakeFolder, Move, Ranges, Remove, Save, Stamp
 from dfs.upgrade.levels import SYNC
 from master import upgrade
+from tests.drive.calls import post, stamp
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
 from tests.simulation.taps import Taps
 from tests.support import web_shares
 from tests.support.web_files import id_at
 from tests.support.web_login import Browser, logged_in, with_passwords
-
-NUMBERS = itertools.count(1)
-
-
-def stamp() -> Stamp:
-    return Stamp("0" * 32, 0, next(NUMBERS))
-
-
-async def post(user: User, route: str, request):
-    return await user.ask("POST", f"sync/{route}", msgspec.msgpack.encode(request))
 
 
 async def errors(user: User, top: int, *changes) -> list[str]:

@@ -94,7 +94,7 @@ async def test_a_write_on_a_mount_arrives_soon_and_an_idle_client_only_waits(dri
     await drives.clock.sleep(5)
     one.link.routes.clear()
     await drives.clock.sleep(55)
-    assert one.link.routes == ["/sync/wait"]
+    assert one.link.routes == []
 
 
 @on_drives

@@ -25,6 +25,13 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
+    def do_POST(self) -> None:
+        """Send two lines in chunks that end elsewhere. The last chunk is missing."""
+        self.send_response_only(200)
+        self.send_header("Transfer-Encoding", "chunked")
+        self.end_headers()
+        self.wfile.write(b"2\r\non\r\n4\r\ne\ntw\r\n2\r\no\n\r\n")
+
 
 @pytest.fixture(autouse=True)
 def plain_machine(tmp_path, monkeypatch) -> None:
@@ -88,3 +95,15 @@ def test_an_answer_that_ends_early_is_an_error(tmp_path) -> None:
         with pytest.raises(Failure) as raised:
             trio.run(rest.send, "GET", "/short", b"", int, int)
         assert raised.value.code is Code.CONNECTION_LOST
+
+
+def test_lines_arrive_whole_and_a_stream_that_is_broken_off_is_an_error(tmp_path) -> None:
+    async def read() -> None:
+        with closing(await rest.stream("/lines", b"")) as answer:
+            assert [await answer.read_line() for _ in range(2)] == [b"one\n", b"two\n"]
+            with pytest.raises(Failure) as raised:
+                await answer.read_line()
+        assert raised.value.code is Code.CONNECTION_LOST
+
+    with serving("http", tmp_path) as url, closing(RestClient(url, "dfs_token", 1.0)) as rest:
+        trio.run(read)

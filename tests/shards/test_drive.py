@@ -149,6 +149,19 @@ async def test_files_stay_when_a_volume_that_a_restore_has_lost_is_removed(rig: 
 
 @pytest.mark.long
 @case(logs=AWAY)
+async def test_an_idle_device_notices_that_the_shard_of_its_home_is_away(rig: Rig):
+    async with drives_of(rig, spans=False) as drives:
+        one = await drives.device()
+        async with running(one):
+            await rig.clock.sleep(5)
+            sim_shards.stop(rig.shards[1])
+            await until(rig, lambda: one.engine.phase == "offline", timeout_s=180)
+            await sim_shards.start_again(rig.shards[1])
+            await drives.site.put(ANN, "/ann/f", b"new")
+            await until(rig, lambda: one.files() == {"f": b"new"}, timeout_s=30)
+
+
+@case(logs=AWAY)
 async def test_a_share_from_another_shard_is_synced(rig: Rig):
     async with drives_of(rig, spans=False) as drives:
         folder = await drives.site.folder(ANN, "/ann/plans")

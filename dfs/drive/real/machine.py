@@ -5,7 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import time
-from collections.abc import Callable
+from collections.abc import AsyncGenerator, Callable
 from contextlib import AbstractContextManager, closing
 from functools import partial
 from threading import Lock
@@ -77,8 +77,7 @@ class Connection:
         self._in_flight: dict[object, list[int]] = {}  # for each request, the lengths of its blocks
 
     async def send(self, method: str, route: str, body: bytes) -> bytes:
-        while not self.is_current():  # noqa: ASYNC110 -- a new rule may ignore what is to be sent
-            await trio.sleep(STALE_S)
+        await self._until_current()
         blocks = self._in_flight[request := object()] = []
 
         def pace(limit: Limit, length_bytes: int) -> None:
@@ -90,6 +89,16 @@ class Connection:
             return await self.rest.send(method, route, body, *paces)
         finally:
             del self._in_flight[request]
+
+    async def lines(self, route: str, body: bytes) -> AsyncGenerator[bytes, None]:
+        await self._until_current()
+        with closing(await self.rest.stream(route, body)) as answer:
+            while line := await answer.read_line():
+                yield line
+
+    async def _until_current(self) -> None:
+        while not self.is_current():  # noqa: ASYNC110 -- a new rule may ignore what is to be sent
+            await trio.sleep(STALE_S)
 
     def in_flight_bytes(self) -> int:
         return sum(map(sum, self._in_flight.values()))

@@ -12,9 +12,8 @@ from __future__ import annotations
 
 import contextvars
 import logging
-import math
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from typing import TypeVar
 
@@ -91,7 +90,7 @@ class Feeds:
                     self._advance(waiter, positions, current)
 
     async def _sleep(self, waiter: _Waiter, *, is_polling: bool) -> None:
-        with self._env.clock.move_on_after(AGAIN_S if is_polling else math.inf):
+        with self._env.clock.move_on_after(AGAIN_S) if is_polling else nullcontext():
             await waiter.woken.wait()
 
     def _is_current(self, shard: int, cursor: Cursor) -> bool:

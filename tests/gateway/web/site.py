@@ -15,7 +15,7 @@ from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.tokens import Token
 from dfs.gateway.web.call import API
 from dfs.gateway.web.gateway import Gateway
-from dfs.http.connection import PIECE_BYTES, Request
+from dfs.http.connection import PIECE_BYTES, Request, Response
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, MakeDirectory, SetAttributes
 from dfs.runtime import Buffer
@@ -58,14 +58,18 @@ class User:
     headers: dict[str, str]
     address: str = "127.0.0.1"
 
-    async def ask(self, method: str, target: str, body: Any = b"", **headers: str) -> Answer:
+    async def begin(self, method: str, target: str, body: Any = b"", **headers: str) -> Response:
         """`body` is bytes, or goes as JSON. Names of headers have _ for -."""
         data = body if isinstance(body, bytes) else json.dumps(body).encode()
         told = {"host": "localhost", **self.headers}
         told |= {name.replace("_", "-"): value for name, value in headers.items()}
         target = target if target.startswith("/") else f"{API}/{target}"
         request = Request(method, target, told, Body(data), f"{self.address}:50000")
-        response = await self.gateway.answer(request)
+        return await self.gateway.answer(request)
+
+    async def ask(self, method: str, target: str, body: Any = b"", **headers: str) -> Answer:
+        """Like `begin`, and read the whole answer."""
+        response = await self.begin(method, target, body, **headers)
         if response.pieces is None:
             return Answer(response.status, response.headers, response.body)
         async with aclosing(response.pieces):

@@ -1,4 +1,4 @@
-"""The calls with which a sync client follows the cluster's tree: listings, changes and waiting.
+"""The calls with which a sync client follows the cluster's tree: listings and changes.
 
 The feed has no entry for what changed in a folder while that was unreadable or not below the top.
 But the folder itself is reported then, so the client knows that it has to list it later. Nothing
@@ -17,23 +17,22 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from dfs.client.feed import AWAY, Cursor, Positions, positions_in, positions_text
+from dfs.client.feed import AWAY, Cursor, Positions, positions_text
 from dfs.client.shards.isolation import unavailable, unless_away
 from dfs.client.shards.volume_index import VolumeBelow, may_have_junctions
 from dfs.daemon import memory_budget
 from dfs.errors import Code, Failure, ignoring
-from dfs.files.documents import noting_reads
 from dfs.gateway.common.encrypted_folders import EncryptedFolders, is_marked
 from dfs.gateway.common.mirror import must_be_source
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import folders
-from dfs.gateway.web.api.sync import as_too_old, grounds_of, must_be_known, too_old
+from dfs.gateway.web.api.sync import as_too_old, too_old
 from dfs.gateway.web.call import API, Call, Route
-from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.feed_reader import Page
 from dfs.gateway.web.sync.scope import LIST, Scope, answer, body_of, described, refusal_of
 from dfs.gateway.web.sync.stamps import other_history
 from dfs.gateway.web.sync.stamps_of_shards import OtherStamps
+from dfs.gateway.web.sync.waits import parsed_cursor, wait, watch
 from dfs.http.connection import Response
 from dfs.messages.trash import How, ListLost, LostNames
 from dfs.namespace.permissions import READ
@@ -44,7 +43,6 @@ from dfs.sync.messages import Entry, Listing
 ENTRIES_MAX = 5000  # in one answer
 VERSIONS_MAX = 100  # of one file
 PAGES_MAX = 20  # of the feed, for one answer
-TOGETHER_S = 0.5  # waits end in groups, which costs less than waking the process for each
 
 
 async def list_folders(call: Call) -> Response:
@@ -76,7 +74,7 @@ async def _described(scope: Scope, node: Node) -> messages.Node:
 async def changes(call: Call) -> Response:
     wanted = await body_of(call, messages.GetChanges)
     scope = await Scope.of(call, wanted.top)
-    asked, shard = _parsed(wanted.cursor) if wanted.cursor else {}, shard_of(scope.top.inode)
+    asked, shard = parsed_cursor(wanted.cursor) if wanted.cursor else {}, shard_of(scope.top.inode)
     if asked and asked.get(shard, AWAY) == AWAY:
         raise too_old()
     async with scope.stamped(wanted.stamp) as stamp:
@@ -242,34 +240,6 @@ async def _holder_of(scope: Scope, identity: int) -> Entry | None:
     return None
 
 
-async def wait(call: Call) -> Response:
-    wanted, has_changes = await body_of(call, messages.Wait), False
-    scope, positions = await Scope.for_waiting(call, wanted.top), _parsed(wanted.cursor)
-    must_be_known(call, positions)
-    clock = call.parts.env.clock
-    with clock.move_on_after(messages.WAIT_MAX_S - clock.monotonic() % TOGETHER_S), as_too_old():
-        while not has_changes:
-            with noting_reads() as documents:
-                await scope.confirm()  # the end of a token or share is a change, too
-            grounds = grounds_of(scope.top, documents)
-            has_changes = await call.parts.feeds.wait(positions, wanted.top, grounds)
-            scope = scope if has_changes else await _confirmed(scope)
-    if has_changes:
-        await scope.confirm()
-    return answer(messages.Waited(positions_text(positions), has_changes))
-
-
-async def _confirmed(scope: Scope) -> Scope:
-    await scope.confirm()
-    return await Scope.for_waiting(scope.call, scope.top.inode)  # after a chmod further up
-
-
-def _parsed(cursor: str) -> Positions:
-    with ignoring(Code.CONFIG):
-        return positions_in(cursor)
-    raise invalid("That is no cursor.", "Begin without one.")
-
-
 async def _folders_below(call: Call, page: Page, top: int) -> list[int]:
     changed = dict.fromkeys(directory for directory, _ in page.changed)
     return [one for one in changed if await call.parts.feed.is_below(page, one, top)]
@@ -313,4 +283,5 @@ ROUTES = (
     Route("POST", f"{API}/sync/list", list_folders, "Sync: list many folders", bytes, bytes),
     Route("POST", f"{API}/sync/changes", changes, "Sync: what has changed", bytes, bytes),
     Route("POST", f"{API}/sync/wait", wait, "Sync: wait for a change", bytes, bytes),
+    Route("POST", f"{API}/sync/watch", watch, "Sync: wait for many periods", bytes, bytes),
 )
