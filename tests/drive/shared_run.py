@@ -214,6 +214,9 @@ class SharedRun(Run):
         await self.settle_deciding(confirms=self.random.random() < 0.5)
         if self.random.random() < 0.3:
             await self.tidy_up_after_the_end()
+        with self.clock.move_on_after(60):  # a file that a program had locked is retried later
+            while self.outer.engine.phase != "synced":
+                await self.clock.sleep(0.1)
         found = await self.drives.entries(self.outer.top)
         home = {p: await self.drives.read(one.inode) for p, _, one in found if one.mode & 0o100000}
         assert home == self.own, f"Bob's home: {home} {self.own}"
