@@ -104,10 +104,12 @@ class Api:
         body, has_answered = msgspec.msgpack.encode(messages.Wait(self.top, cursor)), False
         async with aclosing(self._transport.lines("/sync/watch", body)) as lines:
             async for line in lines:
-                has_answered = True
-                yield _decoded(msgspec.json.decode, line, messages.Waited)
+                waited, has_answered = _decoded(msgspec.json.decode, line, messages.Waited), True
+                if waited.error:
+                    raise Failure(Code.UNAVAILABLE, "the wait has ended", detail=waited.error)
+                yield waited
         if not has_answered:
-            raise Failure(Code.UNAVAILABLE, "the gateway has ended a wait without an answer")
+            raise nonsense("an empty stream")
 
     async def list_folders(self, folders: list[tuple[int, bytes]]) -> list[messages.Listing]:
         found = await self._call("list", messages.List(self.top, folders), list[messages.Listing])

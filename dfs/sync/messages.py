@@ -110,7 +110,7 @@ class Wait(Struct):
     """`wait`: answer when something may have changed after the cursor, or after `WAIT_MAX_S`.
 
     `watch` does so up to `periods` times. Its body is a stream with a line of JSON for each answer.
-    It ends after an answer that has changes, and may end earlier.
+    It ends after an answer that has changes or an `error`.
     """
 
     top: Number
@@ -123,6 +123,7 @@ class Waited(Struct):
 
     cursor: CursorText
     has_changes: bool
+    error: Text = ""  # only in a stream
 
 
 class List(Struct):

@@ -14,6 +14,7 @@ import trio
 from dfs.drive.long_poll import WAIT_S
 from dfs.drive.real.machine import Connection, Limit
 from dfs.gateway.accounts.tokens import digest_of
+from dfs.gateway.web.sync import waits
 from dfs.sync import messages
 from dfs.sync.messages import WAIT_MAX_S, Waited
 from tests.drive.calls import post, stamp
@@ -108,8 +109,10 @@ def test_a_stream_ends_with_its_right_and_reports_no_later_change(tmp_path, ende
         asked = messages.Wait(top, await cursor_of(bob, top))
         with drives.clock.fail_after(62):
             lines = await watched(drives, bob, asked, end)
-        assert [line.has_changes for _, line in lines] == [False]
-        assert (await post(bob, "watch", asked)).status == status
+        refusal = await post(bob, "watch", asked)
+        assert refusal.status == status
+        assert [line.has_changes for _, line in lines] == [False, False]
+        assert [line.error for _, line in lines] == ["", refusal.json["code"]]
 
     with_drives(tmp_path, work)
 
@@ -200,6 +203,34 @@ async def test_an_idle_device_finds_out_that_it_may_now_change_a_share(drives):
     await web_shares.share(ann, top, users=["bob"], permission="edit")
     await drives.clock.sleep(WAIT_MAX_S + 5)
     assert await drives.files() == {"a/mine": b"text"}
+
+
+@on_drives
+async def test_an_idle_device_finds_out_that_it_may_only_view_a_share_now(drives):
+    top, ann = await drives.site.folder(ANN, "/ann/a"), await drives.site.user(ANN)
+    share = await web_shares.share(ann, top, users=["bob"], permission="edit")
+    device = await drives.device(account=BOB, top=int(top))
+    await started(drives, device)
+    await drives.clock.sleep(WAIT_MAX_S + 10)
+    await ann.good("PATCH", f"shares/{share['share_id']}", {"permission": "view"})
+    await drives.clock.sleep(2)
+    device.write("mine", b"text")
+    await drives.clock.sleep(5)
+    assert device.engine.phase == "incomplete"
+    assert "/sync/batch" not in device.link.routes
+
+
+def test_a_stream_ends_after_a_few_periods_if_a_hint_is_missed(tmp_path, monkeypatch) -> None:
+    async def work(drives: Drives) -> None:
+        top, bob = int(await drives.site.folder(ANN, "/ann/a")), await drives.site.user(BOB)
+        await chmod(drives, "", 0o755)
+        asked = messages.Wait(top, await cursor_of(bob, top))
+        lines = await watched(drives, bob, asked, partial(chmod, drives, "", 0o700))
+        assert [line.error for _, line in lines] == ["", "", "top_gone"]
+
+    monkeypatch.setattr(waits, "grounds_of", lambda *_: {})
+    monkeypatch.setattr(waits, "PERIODS_PER_LOOKUP", 2)
+    with_drives(tmp_path, work)
 
 
 def test_a_real_stream_ends_with_a_change_and_its_connection_is_used_again(office, home) -> None:

@@ -9,8 +9,10 @@ from dfs.admin import volumes
 from dfs.drive import api
 from dfs.gateway.web.sync import following, stamps
 from dfs.gateway.web.sync.stamps_of_shards import OtherStamps
+from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename
+from dfs.moves import steps
 from dfs.namespace.shard_inodes import shard_of
 from tests.drive.devices import Device, in_turn, reasons, two_devices
 from tests.gateway.web.site import ANN, BOB
@@ -159,6 +161,29 @@ async def test_an_idle_device_notices_that_the_shard_of_its_home_is_away(rig: Ri
             await sim_shards.start_again(rig.shards[1])
             await drives.site.put(ANN, "/ann/f", b"new")
             await until(rig, lambda: one.files() == {"f": b"new"}, timeout_s=30)
+
+
+@case()
+async def test_an_idle_device_notices_at_once_that_its_volume_has_moved(rig: Rig):
+    command = await rig.command()
+    async with drives_of(rig, spans=False) as drives:
+        one = await drives.device()
+        async with running(one):
+            await rig.clock.sleep(5)
+            await steps.move(command, b"/ann", 2)
+            await until(rig, lambda: one.engine.phase == "stopped", timeout_s=5)
+
+
+@case()
+async def test_an_idle_device_notices_at_once_that_its_volume_is_out_of_reach(rig: Rig):
+    async with drives_of(rig, spans=False) as drives:
+        closed = int(await drives.site.folder(BOB, "/closed", 0o700))
+        one = await drives.device(top=int(await drives.site.folder(ANN, "/ann/top")))
+        async with running(one):
+            await rig.clock.sleep(5)
+            await rig.client.perform(Rename(ROOT_INODE, b"ann", closed, b"ann", 0, ROOT))
+            await rig.client.commit()
+            await until(rig, lambda: one.engine.phase == "stopped", timeout_s=5)
 
 
 @case(logs=AWAY)

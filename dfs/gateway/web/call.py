@@ -63,6 +63,7 @@ class Route:
     status: int = 200
     is_open: bool = False
     needs_body: bool = True  # False: the JSON may be left out
+    is_guarded: bool = True  # False: the handler checks the rights itself while its answer streams
 
 
 @dataclass(slots=True)

@@ -128,7 +128,7 @@ class Gateway:
         guard.guard_request(request)
         answer = await unless_behind(self._client, route.handler(call))
         if isinstance(answer, Response):
-            return guard.guard_response(answer)
+            return guard.guard_response(answer) if route.is_guarded else answer
         return Response(204) if answer is None else json_response(answer, route.status)
 
 

@@ -283,5 +283,5 @@ ROUTES = (
     Route("POST", f"{API}/sync/list", list_folders, "Sync: list many folders", bytes, bytes),
     Route("POST", f"{API}/sync/changes", changes, "Sync: what has changed", bytes, bytes),
     Route("POST", f"{API}/sync/wait", wait, "Sync: wait for a change", bytes, bytes),
-    Route("POST", f"{API}/sync/watch", watch, "Sync: wait for many periods", bytes, bytes),
+    Route("POST", f"{API}/sync/watch", watch, "Sync: wait longer", bytes, bytes, is_guarded=False),
 )
