@@ -1,5 +1,6 @@
 """A second site with the same shards, and a link for each."""
 
+import msgspec
 import pytest
 
 from dfs.admin import shards
@@ -11,6 +12,8 @@ from dfs.mirror import link
 from dfs.moves import steps
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import SNAPSHOTS, in_slot, slot_of
+from dfs.sync import messages
+from tests.drive.calls import post, stamp
 from tests.gateway.web.site import ANN
 from tests.mirror.sites import SimSite
 from tests.shards.gateways import site_on
@@ -128,3 +131,20 @@ async def test_etags_follow_the_forced_promotion_of_their_own_shard(rig: Rig):
         assert (await ann.ask("PUT", target, b"new", if_match=before)).status == 412
         assert (await ann.good("GET", "files?path=/ann/a"))["etag"] == now
         now = (await ann.ask("PUT", target, b"new", if_match=now)).headers["ETag"]
+
+
+@case(logs=".")
+async def test_a_sync_stream_ends_within_a_period_when_its_shard_is_demoted(rig: Rig):
+    site = await site_on(rig)
+    ann, top = await site.user(ANN), (await Tree(site.mount, ROOT).find(b"/ann")).inode
+    mirror = await mirror_of(rig, 1, source=1)
+    await mirror.follow()
+    await until_current(rig, [mirror])
+    answer = await post(ann, "changes", messages.GetChanges(top, stamp()))
+    asked = messages.Wait(top, msgspec.msgpack.decode(answer.data, type=messages.Changes).cursor)
+    response = await ann.begin("POST", "sync/watch", msgspec.msgpack.encode(asked))
+    await SimSite(rig.shards[1], "a1", "b1").ask(Demote())
+    with rig.clock.fail_after(messages.WAIT_MAX_S + 5):
+        lines = [msgspec.json.decode(line, type=messages.Waited) async for line in response.pieces]
+    assert lines[-1].error == "unavailable"
+    assert (await post(ann, "watch", asked)).status == 503
