@@ -2,7 +2,8 @@
 
 Each request is a POST to `/api/v1/sync/ROUTE`. Bodies are msgpack maps with the fields below, and
 unknown fields are ignored. Names are bytes. A refused request gets the REST API's JSON error. In
-requests for many things each has its own `error`: one of the API's codes, or "".
+requests for many things each has its own `error`: one of the API's codes, or "". Only the answer
+to `watch` is not msgpack: see `Wait`.
 
 Every request names its `top`, the folder that is synced. A folder that is not below it does not
 exist for the request. So nothing is changed in a folder that somebody has just moved away.

@@ -10,6 +10,7 @@ from unittest.mock import patch
 import msgspec
 import pytest
 import trio
+from msgspec.structs import replace
 
 from dfs.drive.long_poll import WAIT_S
 from dfs.drive.real.machine import Connection, Limit
@@ -69,6 +70,25 @@ async def test_each_period_brings_a_line_whose_cursor_has_passed_the_changes_of_
     assert all(WAIT_MAX_S - 1 < b - a <= WAIT_MAX_S + 0.1 for a, b in pairwise((0, *times_s)))
     assert len({asked.cursor, *(line.cursor for line in lines)}) == 4
     assert lines[-1].cursor == await cursor_of(ann, drives.home)
+
+
+def test_bad_requests_are_refused_before_a_stream_begins(tmp_path, monkeypatch) -> None:
+    async def work(drives: Drives) -> None:
+        ann, bob = await drives.site.user(ANN), await drives.site.user(BOB)
+        good = messages.Wait(drives.home, await cursor_of(ann, drives.home), periods=2**62)
+        for user, asked, status in (
+            (ann, replace(good, periods=0), 400),
+            (ann, replace(good, cursor="no cursor"), 400),
+            (ann, "no map", 400),
+            (ann, replace(good, cursor=f"7_{good.cursor}"), 410),  # of a shard that it lacks
+            (bob, good, 404),
+            (drives.site.stranger(), good, 401),
+        ):
+            assert (await post(user, "watch", asked)).status == status, asked
+        assert len(await watched(drives, ann, good)) == 1
+
+    monkeypatch.setattr(messages, "PERIODS_MAX", 1)
+    with_drives(tmp_path, work)
 
 
 @on_drives
