@@ -91,6 +91,7 @@ def test_programs_wait_until_a_master_is_there(place: Path) -> None:
     assert os.listdir(place) == []
 
 
+@pytest.mark.alone  # `df -a` also waits at the silent mounts of other tests, and keeps them busy
 def test_before_that_it_can_be_looked_at_from_outside_and_unmounted(place: Path) -> None:
     for umount in (["umount"], [*DFS, "umount"]):
         assert mount(place).returncode == 0
