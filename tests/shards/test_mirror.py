@@ -1,11 +1,17 @@
 """A second site with the same shards, and a link for each."""
 
+from urllib.parse import urlsplit
+
 import msgspec
 import pytest
 
 from dfs.admin import shards
+from dfs.client.shards.router import Router
 from dfs.client.tree import Tree
+from dfs.gateway.common.mirror import unless_behind
+from dfs.gateway.s3.gateway import Gateway as S3Gateway
 from dfs.gateway.web.call import Call
+from dfs.gateway.web.gateway import Gateway
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import Demote, Promote, Role
 from dfs.mirror import link
@@ -14,15 +20,17 @@ from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import SNAPSHOTS, in_slot, slot_of
 from dfs.sync import messages
 from tests.drive.calls import post, stamp
-from tests.gateway.web.site import ANN
+from tests.gateway.s3.inside import Inside
+from tests.gateway.web.site import ANN, BOB, User
 from tests.mirror.sites import SimSite
-from tests.shards.gateways import site_on
+from tests.shards.gateways import s3_on, site_on
 from tests.shards.rig import Rig, case, names, refusal
 from tests.simulation.cluster import SimCluster
 from tests.support import sim_shards
 from tests.support.scenarios import content
 from tests.support.sim_shards import Root
 from tests.support.sim_snapshots import take
+from tests.support.web_shares import share
 from tests.volumes.rig import get, outcome, put
 
 pytestmark = pytest.mark.long
@@ -148,3 +156,48 @@ async def test_a_sync_stream_ends_within_a_period_when_its_shard_is_demoted(rig:
         lines = [msgspec.json.decode(line, type=messages.Waited) async for line in response.pieces]
     assert lines[-1].error == "unavailable"
     assert (await post(ann, "watch", asked)).status == 503
+
+
+@case(
+    (Router.lookup, "isolation.note_used(shard_of(entered.inode))", "pass"),
+    (unless_behind, "except (Failure, Refusal):", "except ():"),
+    logs=".",
+)
+async def test_gateways_refuse_only_the_shard_whose_mirror_is_too_far_behind(rig: Rig):
+    site, s3 = await site_on(rig), await s3_on(rig)
+    ann, bob = await site.user(ANN), await site.user(BOB)
+    file = await ann.good("PUT", "content/ann/a", b"text")
+    home, root = file["parent_folder_id"], rig.client.root_inode
+    public = urlsplit((await share(ann, file["file_id"], link=True))["url"]).path
+    await s3.parts.buckets.adopt("one", rig.roots[1], 0)
+    await s3.do("PUT", "/one/key", b"text", user="root")
+
+    mirrors = [await mirror_of(rig, shard, shard) for shard in range(3)]
+    for mirror in mirrors:
+        await mirror.follow(serve_for_s=60)
+    await until_current(rig, mirrors)
+    client = await rig.enter(sim_shards.router(mirrors[0].cluster, "b-gateway"))
+    for shard in (1, 2):
+        await shards.add(client, shard, tuple(mirrors[shard].cluster.masters.values()))
+    web = Gateway(client.shared.env, client)
+    ann, bob = User(web, ann.headers), User(web, bob.headers)
+    s3 = Inside(S3Gateway(client.shared.env, client), client)
+
+    found = [f"files/{home}", f"files/{home}/children", "/dav/", "content/ann/a", public]
+
+    async def statuses() -> list[int]:
+        answers = [await ann.ask("GET", target) for target in (*found, "content/ann/none")]
+        answers += [await s3.ask("GET", key, user="root") for key in ("/one/key", "/one/none")]
+        return [answer.status for answer in answers]
+
+    current = [*[200] * len(found), 404, 200, 404]
+    assert await statuses() == current
+    rig.world.crash(mirrors[1].link)
+    await rig.clock.sleep(90)
+    assert await statuses() == [503] * len(current)
+    await bob.good("GET", "files?path=/bob")
+    await ann.good("GET", f"files/{root}/children")
+    mirrors[1].restart_link()
+    await until_current(rig, mirrors)
+    await rig.clock.sleep(5)  # until a heartbeat has told the gateway
+    assert await statuses() == current

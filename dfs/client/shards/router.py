@@ -218,7 +218,9 @@ class Router(Client):
             return await self._home.lookup(await self._crossings.junction_of(parent), name)
         while found.flags & JUNCTION:
             if not self.shared.kernel_caches:
-                return await self._crossings.cross(parent, found)
+                entered = await self._crossings.cross(parent, found)
+                isolation.note_used(shard_of(entered.inode))
+                return entered
             junction, root = found, await self._crossings.cross_or_none(parent, found)
             found = await client.lookup(parent, name)  # the kernel will cache the name
             if found.inode == junction.inode:

@@ -12,7 +12,7 @@ import trio
 
 from dfs.client import Client
 from dfs.client.shards.isolation import used_clients
-from dfs.errors import Code, Failure
+from dfs.errors import Code, Failure, Refusal
 from dfs.http.connection import Response
 from dfs.messages.common import Attributes
 
@@ -53,8 +53,15 @@ def must_be_current(client: Client) -> None:
 
 
 async def unless_behind(client: Client, answering: Awaitable[T]) -> T:
-    """Return a request's answer, unless a shard that it has used is too far behind."""
-    answer = await answering
+    """Return a request's answer, unless a shard that it has used is too far behind.
+
+    A refusal, such as "no such key", would be just as outdated.
+    """
+    try:
+        answer = await answering
+    except (Failure, Refusal):
+        must_be_current(client)
+        raise
     try:
         if len(client.shards) > 1:
             must_be_current(client)

@@ -12,7 +12,7 @@ from typing import TypeVar
 import msgspec
 
 from dfs.client import OpenFile, origin
-from dfs.client.shards.isolation import note_used, or_unavailable
+from dfs.client.shards.isolation import or_unavailable
 from dfs.client.shards.volume_index import may_have_junctions
 from dfs.errors import Code, Failure, os_failure
 from dfs.files import encrypted
@@ -103,7 +103,7 @@ class Scope:
             text = "The synced folder is removed, or you may no longer read it."
             help = "Restore it, ask its owner, or `dfs drive remove` it and add another."
             raise WebError(404, "top_gone", text, help)
-        _must_be_at_source(call, node)
+        must_be_source(call.parts.client)  # with the top's shard
         return cls(call, call.noted(node))
 
     @classmethod
@@ -113,7 +113,7 @@ class Scope:
         node = await reached(call.parts.finder_without_shares(call.principal).by_id(top))
         if node is None or not node.is_folder or not node.right_to(LIST):
             return await cls.of(call, top)
-        _must_be_at_source(call, node)
+        must_be_source(call.parts.client)
         return cls(call, call.noted(node))
 
     @property
@@ -192,12 +192,6 @@ class Scope:
                 raise os_failure(errno.ESTALE)
         finally:
             await files.discard(0, b"", file)
-
-
-def _must_be_at_source(call: Call, top: Node) -> None:
-    """A top that was found in the cache has not made its shard one of the request's."""
-    note_used(shard_of(top.inode))
-    must_be_source(call.parts.client)
 
 
 def _state(file: Attributes) -> tuple[int, int]:
