@@ -201,3 +201,6 @@ async def test_gateways_refuse_only_the_shard_whose_mirror_is_too_far_behind(rig
     await until_current(rig, mirrors)
     await rig.clock.sleep(5)  # until a heartbeat has told the gateway
     assert await statuses() == current
+    rig.world.crash(mirrors[0].link)
+    await rig.clock.sleep(90)
+    assert (await bob.ask("GET", "files?path=/bob")).status == 503  # his account is in shard 0

@@ -1,7 +1,8 @@
 """Keeps a shard that is away from stalling a gateway's work in other shards.
 
 A gateway has one router for all its requests. So a request commits only the shards that it has
-used, and work on files from many places leaves out those that cannot be reached.
+used, and work on files from many places leaves out those that cannot be reached. The checks for a
+mirror also look only at the used shards, so a lookup that crosses a junction notes its shard.
 """
 
 from __future__ import annotations
