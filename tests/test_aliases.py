@@ -53,7 +53,7 @@ def released_modules(release):
                 tar.extractfile(file).read()
             )
             for file in tar
-            if file.name.endswith(".py")
+            if file.name.endswith(".py") and not re.search(r"/_[a-z]", file.name)
         }
 
 
@@ -110,7 +110,7 @@ def test_no_old_module_hides_a_present_one():
 
 def compared_modules():
     """Those of the releases whose signatures are compared."""
-    return [*released_modules(RELEASE).items(), *released_modules(RELEASES[0]).items()]
+    return [item for one in (RELEASE, *RELEASES[:2]) for item in released_modules(one).items()]
 
 
 def definitions(*kinds):

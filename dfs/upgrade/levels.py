@@ -61,6 +61,7 @@ LEVELS = (
     Level("0.11.0", 4),
     Level("0.12.0", 4),
     Level("0.13.0", 4),
+    Level("0.14.0", 4),
 )
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
 RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
@@ -79,6 +80,7 @@ EVERY_DAY = 12  # the level of shares in synced folders, full names, and all els
 KMS = 12  # the level of S3's key ids, whose data keys a key management service has wrapped
 SHARDS = 12  # the level of shards, junctions and regions
 EARLY_REPORTS = 12  # the level of `ReportChunk`, and of pauses in full reports
+HARDWARE = 13  # the level of verdicts on slow hardware, and all else of 0.14.0
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 
