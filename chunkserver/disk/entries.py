@@ -40,6 +40,10 @@ class ReplicaEntry:
     distrusted: bool = False
     unsynced_bytes: int = 0  # written by clients since its last sync began (`background_sync`)
 
+    @property
+    def is_lost(self) -> bool:
+        return self.state is ReplicaState.LOST
+
     def open(self) -> Replica:
         return self.directory.open(self.handle, known=self.state if self.recovered else None)
 

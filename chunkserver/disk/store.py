@@ -27,6 +27,7 @@ from typing import TypeVar
 import trio
 
 from chunkserver.disk import changes
+from chunkserver.disk._replica_index import ReplicaIndex
 from chunkserver.disk.changes import Part as Part
 from chunkserver.disk.chunk_queues import ChunkQueues
 from chunkserver.disk.damage import Damage, with_damage
@@ -41,12 +42,11 @@ from chunkserver.disk.replica import Replica
 from chunkserver.masters import RememberedMasters
 from chunkserver.meter import StoreMeter
 from dfs.chunk.checksums import piece_checksums
-from dfs.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION, number_of
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, runs_in
 from dfs.messages.chunks import Clearing, ReplicaState
-from dfs.messages.cluster import DiskReport, DiskState, ReplicaReport
+from dfs.messages.cluster import DiskReport, DiskState
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -58,24 +58,22 @@ ZEROS = memoryview(bytes(BLOCK_BYTES))
 ZEROS_CHECKSUM = piece_checksums(ZEROS, 0)
 
 
-class Store:
+class Store(ReplicaIndex):
     """The replicas of one server. `address` is used in errors."""
 
     def __init__(self, env: Env, config: Chunkserver, address: str) -> None:
-        self._env, self._limits, self._address = env, config.limits, address
+        super().__init__(address, Damage(env, config.limits.max_suspicions))
+        self._env, self._limits = env, config.limits
         self._cluster, self._server = config.cluster, config.id
         self._shard = config.shard
         self._accepts_empty = config.accept_empty_disks
         self.turns, self.meter = ChunkQueues(), StoreMeter()
         self.directories = [DataDir(env, p, config.limits, address) for p in config.data_dirs]
-        self._index: dict[int, ReplicaEntry] = {}
         self._open = OpenReplicas(self.turns)
         # Handle -> the time since when it is in use.
         self._in_use: OrderedDict[int, float] = OrderedDict()
         self._resting: dict[int, None] = {}  # no longer in use, and being synced
         self._used = trio.Event()  # set when a replica is in use
-        # Handle -> disks with an older replica of the chunk.
-        self._spares: dict[int, list[DataDir]] = {}
         self._unreported: dict[int, None] = {}  # replicas that the leader does not know of yet
         self.has_unreported = trio.Event()  # set when there are some; replaced when they are taken
         self.is_reporting = False  # whether a full report pauses between its pages
@@ -83,7 +81,6 @@ class Store:
         self._reported_states = {d.path: DiskState.WORKS for d in self.directories}
         self.client_bytes = 0  # read and written for clients since the start
         self.repair_bytes = 0  # read and written for repair since the start
-        self.damage = Damage(env, config.limits.max_suspicions)
 
     # -- starting and ending
 
@@ -162,35 +159,6 @@ class Store:
 
     # -- queries
 
-    def find(self, handle: int) -> ReplicaEntry:
-        """Return a replica's entry. Raises Failure NO_REPLICA."""
-        entry = self._index.get(handle)
-        if entry is None:
-            text = f"{self._address} has no replica of chunk {handle:x}"
-            raise Failure(Code.NO_REPLICA, text, detail=self._address)
-        return entry
-
-    def has(self, handle: int) -> bool:
-        return handle in self._index
-
-    def handles(self) -> list[int]:
-        """Return the handles of all replicas in order."""
-        return sorted(self._index)
-
-    def top_handle(self) -> int:
-        """Return the highest handle of a replica, without the marks of packs; 0 for none."""
-        return max(map(number_of, self._index), default=0)
-
-    def version_of(self, handle: int) -> int | None:
-        """Return the version of the replica, or None if there is none."""
-        entry = self._index.get(handle)
-        return None if entry is None else entry.version
-
-    def on(self, directory: DataDir, after: int) -> list[ReplicaEntry]:
-        """Return the replicas on one disk with handles above `after`, in order."""
-        found = (e for h, e in self._index.items() if h > after and e.directory is directory)
-        return sorted(found, key=lambda entry: entry.handle)
-
     async def distrust(self, directory: DataDir) -> None:
         """The disk is an old copy: its replicas become LOST, whatever their headers say."""
         for entry in self.on(directory, 0):
@@ -199,50 +167,7 @@ class Store:
                     _distrust(entry)
                 elif entry.state is not ReplicaState.JOINING:
                     await self.run(entry, lambda r: r.distrust(), waits=True)
-        directory.old = frozenset(e.handle for e in self.on(directory, 0) if _is_lost(e))
-
-    def still_old(self, directory: DataDir) -> frozenset[int]:
-        """Return the replicas of an old copy that were not resynced since.
-
-        If a chunk has replicas on two disks, only the older one counts.
-        """
-        here = (self._index[handle] for handle in directory.old if self.has(handle))
-        old = frozenset(e.handle for e in here if e.directory is directory and _is_lost(e))
-        return old | {handle for handle, disks in self._spares.items() if directory in disks}
-
-    def reports(self, handles: list[int] | None = None) -> list[ReplicaReport]:
-        """Return the reports for the master about these replicas, or all, in order of handles."""
-        wanted = sorted(self._index) if handles is None else [h for h in handles if self.has(h)]
-        found = (self._index[handle] for handle in wanted)
-        return [
-            ReplicaReport(
-                e.handle,
-                e.version,
-                e.length_bytes,
-                e.state,
-                damaged=bool(self.damage.blocks(e.handle)),
-                old=_is_lost(e) and e.handle in e.directory.old,
-                disk=e.directory.state,
-                is_unpacked=e.generation in (UNPACKED_GENERATION, CUT_GENERATION),
-                is_cut=e.generation == CUT_GENERATION,
-            )
-            for e in found
-        ]
-
-    def troubled(self) -> list[int]:
-        """Return the replicas that are not in order, as far as this server can tell."""
-        damaged = self.damage.known()
-        return [
-            handle
-            for handle, entry in self._index.items()
-            if entry.state is not ReplicaState.SETTLED
-            or handle in damaged
-            or entry.directory.state != DiskState.WORKS
-        ]
-
-    def joining(self) -> list[int]:
-        """Return the replicas that are still being copied and do not belong to their chunk yet."""
-        return [h for h, e in self._index.items() if e.state is ReplicaState.JOINING]
+        directory.old = frozenset(e.handle for e in self.on(directory, 0) if e.is_lost)
 
     @property
     def open_count(self) -> int:
@@ -279,11 +204,6 @@ class Store:
 
     def disk_reports(self) -> tuple[DiskReport, ...]:
         return tuple(with_damage(d.report(), self.damaged_on(d)) for d in self.directories)
-
-    def damaged_on(self, directory: DataDir) -> dict[int, int]:
-        """Return handle -> bitmap of the known damaged blocks on one disk."""
-        known = self.damage.known().items()
-        return {h: b for h, b in known if self.has(h) and self._index[h].directory is directory}
 
     def busy_since(self) -> float | None:
         """Return since when the slowest disk has made no progress, or None.
@@ -486,10 +406,6 @@ class Store:
         best = max(self.directories, key=lambda disk: (disk.worth(), disk.free_for(handle)))
         best.must_be_writable()
         return best
-
-    def has_spares(self, handle: int) -> bool:
-        """Whether there are older replicas of the chunk on other disks."""
-        return handle in self._spares
 
     def moved(self, entry: ReplicaEntry, directory: DataDir, replica: Replica) -> None:
         """Note that the replica is on another disk now. The caller holds its turn."""
@@ -786,10 +702,6 @@ class Store:
         self.meter.damaged_reads += error.code is Code.CORRUPT
         detail = error.detail or self._address
         return Failure(error.code, error.message, errno=error.errno, detail=detail)
-
-
-def _is_lost(entry: ReplicaEntry) -> bool:
-    return entry.state is ReplicaState.LOST
 
 
 def _distrust(entry: ReplicaEntry) -> None:

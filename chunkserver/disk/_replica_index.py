@@ -1,0 +1,107 @@
+"""The index of a server's replicas in memory, and the queries that it answers without a disk.
+
+`Store` extends it, and makes all changes. A chunk has at most one entry. If it has files on several
+disks, the entry is that of the newest, and the others are spares.
+"""
+
+from __future__ import annotations
+
+from chunkserver.disk.damage import Damage
+from chunkserver.disk.datadir import DataDir
+from chunkserver.disk.entries import ReplicaEntry
+from dfs.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION, number_of
+from dfs.errors import Code, Failure
+from dfs.messages.chunks import ReplicaState
+from dfs.messages.cluster import DiskState, ReplicaReport
+
+
+class ReplicaIndex:
+    """The entries of one server, by handle. `address` is used in errors."""
+
+    def __init__(self, address: str, damage: Damage) -> None:
+        self._address = address
+        self.damage = damage
+        self._index: dict[int, ReplicaEntry] = {}
+        # Handle -> disks with an older replica of the chunk.
+        self._spares: dict[int, list[DataDir]] = {}
+
+    def find(self, handle: int) -> ReplicaEntry:
+        """Return a replica's entry. Raises Failure NO_REPLICA."""
+        entry = self._index.get(handle)
+        if entry is None:
+            text = f"{self._address} has no replica of chunk {handle:x}"
+            raise Failure(Code.NO_REPLICA, text, detail=self._address)
+        return entry
+
+    def has(self, handle: int) -> bool:
+        return handle in self._index
+
+    def handles(self) -> list[int]:
+        """Return the handles of all replicas in order."""
+        return sorted(self._index)
+
+    def top_handle(self) -> int:
+        """Return the highest handle of a replica, without the marks of packs; 0 for none."""
+        return max(map(number_of, self._index), default=0)
+
+    def version_of(self, handle: int) -> int | None:
+        """Return the version of the replica, or None if there is none."""
+        entry = self._index.get(handle)
+        return None if entry is None else entry.version
+
+    def on(self, directory: DataDir, after: int) -> list[ReplicaEntry]:
+        """Return the replicas on one disk with handles above `after`, in order."""
+        found = (e for h, e in self._index.items() if h > after and e.directory is directory)
+        return sorted(found, key=lambda entry: entry.handle)
+
+    def still_old(self, directory: DataDir) -> frozenset[int]:
+        """Return the replicas of an old copy that were not resynced since.
+
+        If a chunk has replicas on two disks, only the older one counts.
+        """
+        here = (self._index[handle] for handle in directory.old if self.has(handle))
+        old = frozenset(e.handle for e in here if e.directory is directory and e.is_lost)
+        return old | {handle for handle, disks in self._spares.items() if directory in disks}
+
+    def reports(self, handles: list[int] | None = None) -> list[ReplicaReport]:
+        """Return the reports for the master about these replicas, or all, in order of handles."""
+        wanted = sorted(self._index) if handles is None else [h for h in handles if self.has(h)]
+        found = (self._index[handle] for handle in wanted)
+        return [
+            ReplicaReport(
+                e.handle,
+                e.version,
+                e.length_bytes,
+                e.state,
+                damaged=bool(self.damage.blocks(e.handle)),
+                old=e.is_lost and e.handle in e.directory.old,
+                disk=e.directory.state,
+                is_unpacked=e.generation in (UNPACKED_GENERATION, CUT_GENERATION),
+                is_cut=e.generation == CUT_GENERATION,
+            )
+            for e in found
+        ]
+
+    def troubled(self) -> list[int]:
+        """Return the replicas that are not in order, as far as this server can tell."""
+        damaged = self.damage.known()
+        return [
+            handle
+            for handle, entry in self._index.items()
+            if entry.state is not ReplicaState.SETTLED
+            or handle in damaged
+            or entry.directory.state != DiskState.WORKS
+        ]
+
+    def joining(self) -> list[int]:
+        """Return the replicas that are still being copied and do not belong to their chunk yet."""
+        return [h for h, e in self._index.items() if e.state is ReplicaState.JOINING]
+
+    def damaged_on(self, directory: DataDir) -> dict[int, int]:
+        """Return handle -> bitmap of the known damaged blocks on one disk."""
+        known = self.damage.known().items()
+        return {h: b for h, b in known if self.has(h) and self._index[h].directory is directory}
+
+    def has_spares(self, handle: int) -> bool:
+        """Whether there are older replicas of the chunk on other disks."""
+        return handle in self._spares
