@@ -28,6 +28,7 @@ INSTALLED_ONLY_FOR_ALL = (
     "(sshd|testparm|promtool|actionlint|vault) is not installed",
     "needs helm",
     "iproute2",
+    "modelled hardware needs the packages",
 )
 WITHOUT_ROOT = (
     "root",

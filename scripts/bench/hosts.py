@@ -1,4 +1,4 @@
-"""Five hosts on this machine: network namespaces that reach each other and nothing else.
+"""Hosts on this machine: network namespaces that reach each other and nothing else.
 
 They are on a bridge, or with a delay on `wire.py`. Only descriptors and processes hold the
 namespaces. Every process in them was started from here, and is killed at the end, so they
@@ -58,24 +58,25 @@ def network(logs: Path, rtt_ms: float, mbit: float = math.inf, loss: float = 0) 
 class Hosts:
     """The namespaces and their processes, until `cleanup` is closed."""
 
-    def __init__(self, logs: Path, cleanup: ExitStack) -> None:
+    def __init__(self, logs: Path, cleanup: ExitStack, count: int = len(HOSTS)) -> None:
+        self._hosts = range(1, count + 1)
         self._logs, self._cleanup = logs, cleanup
         self._started: dict[str, subprocess.Popen[bytes]] = {}
-        self._namespaces = [self._held(in_thread(new_namespace)) for _ in (SWITCH, *HOSTS)]
+        self._namespaces = [self._held(in_thread(new_namespace)) for _ in (SWITCH, *self._hosts)]
         cleanup.callback(self._kill_all)
 
     def connect(self, rtt_ms: float, mbit: float, loss: float) -> None:
         if rtt_ms:
             device = wire.open_device, "eth0", mbit == math.inf and not loss
-            ends = [self._held(self._call(host, *device)) for host in HOSTS]
+            ends = [self._held(self._call(host, *device)) for host in self._hosts]
             command = (sys.executable, wire.__file__, rtt_ms / 2e3, mbit * 1e6 / 8, loss, *ends)
             self.start("wire", SWITCH, *command, pass_fds=ends)
         else:
             self._ip(SWITCH, "link add bridge0 up type bridge")
-            for host in HOSTS:
+            for host in self._hosts:
                 pair = f"type veth peer name eth0 netns {self._path(host)}"
                 self._ip(SWITCH, f"link add to{host} up master bridge0 {pair}")
-        for host in HOSTS:
+        for host in self._hosts:
             self._ip(host, f"address add {address(host)}/24 dev eth0")
             self._ip(host, "link set eth0 txqueuelen 10000 up")
             self._ip(host, "link set lo up")
@@ -171,7 +172,7 @@ class Hosts:
         """Their data is about to be removed, so none needs an orderly end."""
 
         def none_left() -> bool:
-            left = self.processes(SWITCH, *HOSTS)
+            left = self.processes(SWITCH, *self._hosts)
             for process in left:
                 with suppress(ProcessLookupError):
                     os.kill(process, signal.SIGKILL)

@@ -41,7 +41,7 @@ class Disk:
         self.mount()
         (self.directory / "lost+found").rmdir()
 
-    def mount(self) -> None:
+    def mount(self, options: str = _OPTIONS) -> None:
         """Mount the image, each time on another loop device.
 
         Another mount namespace may still hold the file system that was cut. On its device it would
@@ -49,7 +49,7 @@ class Disk:
         """
         device = _run("losetup", "--find", "--show", self._image)
         try:
-            _run("mount", "-o", _OPTIONS, device, self.directory)
+            _run("mount", "-o", options, device, self.directory)
         finally:
             _run("losetup", "--detach", device)  # takes effect once nobody has it mounted
 

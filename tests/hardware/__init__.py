@@ -1,0 +1,1 @@
+"""Real processes on slow and failing hardware: modelled disks, and links between namespaces."""

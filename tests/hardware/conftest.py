@@ -1,0 +1,25 @@
+"""The fixture that starts a cluster on modelled hardware."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+
+import pytest
+
+from tests.hardware.cluster import Cluster
+from tests.hardware.machines import lacking
+
+
+@pytest.fixture
+def start_cluster(tmp_path):
+    """Call it once, with the `settings` of `Cluster.up` and the keywords of `Machines`."""
+    if reason := lacking():
+        pytest.skip(reason)
+    with ExitStack() as cleanup:
+
+        def start(settings=None, **shape) -> Cluster:
+            cluster = Cluster(tmp_path, cleanup, **shape)
+            cluster.up(settings)
+            return cluster
+
+        yield start
