@@ -1,6 +1,6 @@
 """Handles `CreateChunks`: creates, fills and syncs the replicas of several small files together.
 
-One by one, each would need its own messages, a sync of the directory, and two trips to a thread.
+One by one, each would need its own messages, and about eight seeks (`disk._group_commit`).
 
 Invariants:
 - No existing replica is changed. So a message that arrives late cannot undo a later write, and its
@@ -8,6 +8,8 @@ Invariants:
 - The request never waits for a chunk's turn, so two chains in opposite order cannot deadlock.
 - A replica is at rest only after all later links have theirs. If this server stops before, or a
   link fails, the chunk is resynced as after an interrupted write.
+- Progress is reported only while this disk works, or the next link reports some. So the client
+  notices a dead server anywhere in the chain as soon as it would notice a dead first one.
 
 After any failure the client repeats each write as a `WriteChunk`, which finds the server at fault.
 """
@@ -15,15 +17,13 @@ After any failure the client repeats each write as a `WriteChunk`, which finds t
 from __future__ import annotations
 
 from collections.abc import Coroutine
-from functools import partial
 from typing import Any
 
 import trio
 
 from chunkserver import chain
-from chunkserver.disk import changes
+from chunkserver.disk._group_commit import GroupCommit, NewReplica
 from chunkserver.disk.datadir import DataDir
-from chunkserver.disk.deferred_size import NO_END
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Part, Store
 from chunkserver.fence import Fence
@@ -34,6 +34,37 @@ from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import Done
 from dfs.messages.new_chunks import CHUNKS_MAX, CreateChunks
 from dfs.rpc import Pool, Request
+from dfs.rpc.calls import Call
+from dfs.runtime import Clock
+
+_REPORT_S = 0.1  # well below the client's `write_batches.SILENCE_S`
+
+
+class _Progress:
+    """Sends progress reports for one request, while the disk or link that it waits for advances."""
+
+    def __init__(self, clock: Clock, request: Request, hangs_after_s: float) -> None:
+        self._clock = clock
+        self._request = request
+        self._hangs_after_s = hangs_after_s
+        self._awaited: DataDir | Call | None = None
+
+    def waits_for(self, awaited: DataDir | Call | None) -> None:
+        self._awaited = awaited
+
+    async def report(self) -> None:
+        while True:
+            since = self._clock.monotonic()
+            await self._clock.sleep(_REPORT_S)
+            if self._has_advanced(since):
+                self._request.is_at_work()
+
+    def _has_advanced(self, since: float) -> bool:
+        awaited = self._awaited
+        if isinstance(awaited, DataDir):
+            busy_since = awaited.lane.busy_since
+            return busy_since is None or since - busy_since < self._hangs_after_s
+        return awaited is not None and awaited.moved_at > max(since, awaited.begun)
 
 
 class NewReplicas:
@@ -44,6 +75,8 @@ class NewReplicas:
         self._store = store
         self._pool = pool
         self._fence = fence
+        self._env = store.env
+        self._commits = {disk: GroupCommit(store.env, disk) for disk in store.directories}
 
     def handle(self, request: Request) -> Coroutine[Any, Any, Done]:
         message: CreateChunks = request.message
@@ -65,44 +98,73 @@ class NewReplicas:
         return parts
 
     async def _admitted(self, request: Request, parts: list[Part]) -> Done:
-        message: CreateChunks = request.message
+        progress = _Progress(self._env.clock, request, self._limits.hangs_after_s)
         try:
-            with trio.CancelScope(shield=True):
-                syncs = await self._create_here(message, parts)
-                if message.chain:
-                    request.is_at_work()
-                    await self._forward(message, request.payload)
-                for replica, number in syncs.items():
-                    await self._store.rest_after_sync(replica, number)
+            async with trio.open_nursery() as nursery:
+                nursery.cancel_scope.shield = True
+                nursery.start_soon(progress.report)
+                try:
+                    await self._create_on_chain(request, parts, progress)
+                    return Done()
+                except Failure as error:
+                    failure = error  # raised outside of the nursery, so that it is in no group
+                finally:
+                    nursery.cancel_scope.cancel()
         finally:
-            self._fence.leave(message.session)
-        return Done()
+            self._fence.leave(request.message.session)
+        raise failure
 
-    async def _create_here(self, message: CreateChunks, parts: list[Part]) -> dict[Replica, int]:
+    async def _create_on_chain(
+        self, request: Request, parts: list[Part], progress: _Progress
+    ) -> None:
+        message: CreateChunks = request.message
+        directory = self._store.place(message.chunks[0].handle)
+        progress.waits_for(directory)
+        syncs = await self._create_here(directory, message, parts)
+        if message.chain:
+            progress.waits_for(None)  # connecting may never succeed
+            await self._forward(message, request.payload, progress)
+            progress.waits_for(directory)
+        for replica, number in syncs.items():
+            await self._store.rest_after_sync(replica, number)
+
+    async def _create_here(
+        self, directory: DataDir, message: CreateChunks, parts: list[Part]
+    ) -> dict[Replica, int]:
         """Create all replicas or none. Returns each with the number of its sync."""
         store = self._store
-        versions = {chunk.handle: chunk.version for chunk in message.chunks}
-        directory = store.place(message.chunks[0].handle)
         if not directory.vouched:
             raise Failure(Code.UNAVAILABLE, f"no leading master has confirmed {directory.path} yet")
-        with store.turns.enter_idle(versions) as idle:
-            if len(idle) < len(versions) or any(map(store.has, versions)):
+        wanted = [
+            NewReplica(chunk.handle, chunk.version, part)
+            for chunk, part in zip(message.chunks, parts, strict=True)
+        ]
+        with store.turns.enter_idle(new.handle for new in wanted) as idle:
+            if len(idle) < len(wanted) or any(map(store.has, idle)):
                 raise Failure(Code.STALE_VERSION, "one of the new chunks has a replica already")
-            replicas = await directory.run(partial(directory.create_all, versions), waits=True)
-            syncs = await directory.run(partial(_fill, directory, replicas, parts), waits=True)
-            for replica in replicas:
+            syncs = await self._commits[directory].create(wanted)
+            for replica in syncs:
                 store.add_created(directory, replica)
         store.client_bytes += sum(len(part.data) for part in parts)
         return syncs
 
-    async def _forward(self, message: CreateChunks, payload: memoryview) -> None:
+    async def _forward(
+        self, message: CreateChunks, payload: memoryview, progress: _Progress
+    ) -> None:
         link = message.chain[0]
         forwarded = CreateChunks(message.chunks, message.chain[1:])
-        timeout_s = chain.link_silence_s(
+        silence_s = chain.link_silence_s(
             len(message.chain), self._limits.downstream_timeout_s, self._limits.hop_margin_s
         )
         try:
-            await self._pool.call(link, forwarded, (payload,), timeout_s=timeout_s)
+            await self._pool.call(
+                link,
+                forwarded,
+                (payload,),
+                timeout_s=silence_s,
+                silence_s=silence_s,
+                on_begun=progress.waits_for,
+            )
         except Failure as error:
             failure = chain.blame(error, link)
             for chunk in message.chunks:
@@ -123,18 +185,3 @@ def _check(message: CreateChunks, payload_bytes: int, max_chain: int) -> None:
         raise Failure(Code.BAD_MESSAGE, f"{payload_bytes} bytes do not make up chunks of {lengths}")
     if len(message.chain) >= max_chain:
         raise Failure(Code.BAD_MESSAGE, f"a chain of {len(message.chain) + 1}, {max_chain} at most")
-
-
-def _fill(directory: DataDir, replicas: list[Replica], parts: list[Part]) -> dict[Replica, int]:
-    """Write and sync the data. Blocks. After an OSError the replicas are gone."""
-    syncs = {}
-    try:
-        for replica, part in zip(replicas, parts, strict=True):
-            changes.write(directory, (part,), NO_END, replica)
-            syncs[replica] = replica.begin_sync(clean=True)
-        for replica in replicas:
-            replica.datasync()
-    except OSError:
-        directory.discard_new(replicas)
-        raise
-    return syncs

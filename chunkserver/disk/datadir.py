@@ -5,7 +5,8 @@
     DIR/replicas/H/HANDLE      one file per replica, see `format`; HANDLE is 16 hex digits, H the
                                handle shifted right by 12 bits in hex: 4096 consecutive chunks share
                                a directory
-    DIR/arriving/HANDLE        replicas that are being moved here from another disk, see `incoming`
+    DIR/arriving/HANDLE        replicas that are being moved here (`incoming`), or created with
+                               their data (`_group_commit`)
     DIR/quarantine/            files that cannot be used, kept for operators; see `quarantine`
     DIR/scrub.json             the progress of the scrub; see `scrub.state`
     DIR/damaged                blocks that are known to be damaged; see `scrub.damage_file`
@@ -38,7 +39,7 @@ import json
 import logging
 import os
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from typing import TypeVar
 
@@ -330,13 +331,10 @@ class DataDir:
                 replicas.append(self._open_new(handle, version, generation, state))
             for replica in replicas:
                 replica.write_header(durable=True)
-            for handle in {self._directory_of(handle): handle for handle in versions}.values():
-                self.sync_entry(handle)
+            self.sync_entries(versions)
         except OSError:
             self.discard_new(replicas)
             raise
-        for handle in versions:
-            self._new_names.pop(handle, None)
         return replicas
 
     def discard_new(self, replicas: Sequence[Replica]) -> None:
@@ -363,7 +361,9 @@ class DataDir:
 
     def free_space_for_name(self, handle: int) -> None:
         """Make the directory for the replica's file, if it is missing."""
-        directory = self._directory_of(handle)
+        self._make_subdirectory(self._directory_of(handle))
+
+    def _make_subdirectory(self, directory: str) -> None:
         if directory not in self._made:
             self._env.disk.space(f"{self.path}/replicas")  # ENOENT below an unmounted disk
             self._env.disk.make_directory(directory)
@@ -371,9 +371,36 @@ class DataDir:
 
     def receive(self, path: str, handle: int) -> None:
         """Give a file on this disk the replica's name. Durable. Raises OSError."""
-        self._new_names[handle] = None
-        self._env.disk.rename(path, self.replica_path(handle))
+        self.rename_to_replica(path, handle)
         self.sync_entry(handle)
+
+    def rename_to_replica(self, path: str, handle: int) -> None:
+        """The same, but durable only after `sync_entry`."""
+        with self._must_be_permitted():
+            self._new_names[handle] = None
+            self._env.disk.rename(path, self.replica_path(handle))
+
+    def create_at(self, path: str, handle: int, version: int) -> Replica:
+        """Create a replica in a file that is renamed later. Nothing is durable. Raises OSError."""
+        disk = self._env.disk
+        self.take(DATA_OFFSET, handle)
+        with self._must_be_permitted():
+            self.free_space_for_name(handle)
+            self._make_subdirectory(os.path.dirname(path))
+            if disk.exists(path):
+                disk.unlink(path)
+            file = disk.open(path, write=True, create=True)
+        about = self._about(self.replica_path(handle))
+        return Replica.create(file, handle, version, 0, about, boot=self._boot)
+
+    def set_aside_conflict(self, handle: int) -> None:
+        """Set aside a file with data that has the name of a new replica."""
+        if not self.exists(handle):
+            return
+        with closing(self.open_apart(handle)) as file:
+            has_data = file.size() > layout.HEADER_BYTES
+        if has_data:
+            self.set_aside(handle, "conflicts with a new replica")
 
     def open(self, handle: int, *, known: ReplicaState | None) -> Replica:
         """Open a replica, and recover it unless its state is known. Raises OSError, or Failure.
@@ -437,6 +464,13 @@ class DataDir:
             self._synced[directory] = None
             self._new_names.pop(handle, None)
 
+    def sync_entries(self, handles: Collection[int]) -> None:
+        """The same for several new replicas, with one sync of each directory."""
+        for handle in {self._directory_of(handle): handle for handle in handles}.values():
+            self.sync_entry(handle)
+        for handle in handles:
+            self._new_names.pop(handle, None)
+
     def has_durable_name(self, handle: int) -> bool:
         """Whether `sync_entry` has nothing to do."""
         return handle not in self._new_names and self._directory_of(handle) in self._synced
@@ -487,14 +521,14 @@ class DataDir:
         return self.writable and not self.is_missing and not is_full
 
     def worth(self) -> tuple[object, ...]:
-        """Higher is better for a new replica. Of disks with ample space the emptiest is best."""
+        """Higher is better for a new replica. Sound disks with ample space are equal."""
         is_ample = self.free_bytes >= _AMPLE_BYTES
         return (
             self.writable and not self.is_missing,
             self.takes_replicas and not self.emptying,
             is_ample,
             is_ample and not self.slow_sync_s,
-            -self.used_fraction() if is_ample else self.free_bytes,
+            min(self.free_bytes, _AMPLE_BYTES),
         )
 
     def has_space_for(self, length_bytes: int) -> bool:

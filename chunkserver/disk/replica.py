@@ -415,6 +415,10 @@ class Replica:
         """How many blocks had changed when the last sync began."""
         return self._headers.syncing_blocks
 
+    def write_out(self, *, wait: bool) -> None:
+        """See `File.write_out`."""
+        sectors.write_out(self._file, wait=wait)
+
     def datasync(self) -> None:
         """Make everything written before `begin_sync` durable. Reads and writes may go on."""
         sectors.datasync(self._file)

@@ -24,8 +24,19 @@ def datasync(file: File) -> None:
     try:
         file.datasync()
     except OSError as error:
-        text = f"a sync failed: {error.strerror or error}"
-        raise OSError(errno.EIO, text) from error
+        raise _failed_sync(error) from error
+
+
+def write_out(file: File, *, wait: bool) -> None:
+    """`File.write_out`, with errors as in `datasync`, which would not see them again."""
+    try:
+        file.write_out(wait=wait)
+    except OSError as error:
+        raise _failed_sync(error) from error
+
+
+def _failed_sync(error: OSError) -> OSError:
+    return OSError(errno.EIO, f"a sync failed: {error.strerror or error}")
 
 
 def read_around(

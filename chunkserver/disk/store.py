@@ -27,6 +27,7 @@ from typing import TypeVar
 import trio
 
 from chunkserver.disk import changes
+from chunkserver.disk._disk_choice import DiskChoice
 from chunkserver.disk._replica_index import ReplicaIndex
 from chunkserver.disk.changes import Part as Part
 from chunkserver.disk.chunk_queues import ChunkQueues
@@ -69,6 +70,7 @@ class Store(ReplicaIndex):
         self._accepts_empty = config.accept_empty_disks
         self.turns, self.meter = ChunkQueues(), StoreMeter()
         self.directories = [DataDir(env, p, config.limits, address) for p in config.data_dirs]
+        self._choice = DiskChoice(self.directories)
         self._open = OpenReplicas(self.turns)
         # Handle -> the time since when it is in use.
         self._in_use: OrderedDict[int, float] = OrderedDict()
@@ -168,6 +170,10 @@ class Store(ReplicaIndex):
                 elif entry.state is not ReplicaState.JOINING:
                     await self.run(entry, lambda r: r.distrust(), waits=True)
         directory.old = frozenset(e.handle for e in self.on(directory, 0) if e.is_lost)
+
+    @property
+    def env(self) -> Env:
+        return self._env
 
     @property
     def open_count(self) -> int:
@@ -402,8 +408,8 @@ class Store(ReplicaIndex):
         return taken
 
     def place(self, handle: int) -> DataDir:
-        """Choose the emptiest working disk, if possible none that is drained or slow."""
-        best = max(self.directories, key=lambda disk: (disk.worth(), disk.free_for(handle)))
+        """Choose a working disk, if possible none that is drained or slow."""
+        best = self._choice.choose(handle)
         best.must_be_writable()
         return best
 

@@ -66,6 +66,14 @@ class File(Protocol):
         """Make contents and length durable."""
         ...
 
+    def write_out(self, *, wait: bool) -> None:
+        """Begin to send the file's changed pages to the disk, and perhaps wait for that.
+
+        This makes nothing durable. But files that are all written out before the first `datasync`
+        share one commit of the file system's journal. An error counts as that of a sync.
+        """
+        ...
+
     def truncate(self, length_bytes: int) -> None: ...
 
     def punch(self, offset: int, length_bytes: int) -> None:
@@ -204,6 +212,10 @@ class Disk(Protocol):
     def exists(self, path: str) -> bool: ...
 
     def sync_directory(self, path: str) -> None: ...
+
+    def sync_file_system(self, path: str) -> None:
+        """Make all files of that directory's file system durable. This may take long."""
+        ...
 
     def space(self, path: str) -> DiskSpace: ...
 

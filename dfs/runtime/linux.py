@@ -17,6 +17,8 @@ import signal
 
 RWF_NOWAIT = 0x08
 _MFD_CLOEXEC = 0x01
+_SYNC_FILE_RANGE_WRITE = 0x02
+_SYNC_FILE_RANGE_WRITE_AND_WAIT = 0x07
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # on all architectures but Alpha and MIPS
 
 
@@ -49,6 +51,17 @@ def pread_nowait(descriptor: int, buffer: memoryview, offset: int) -> int:
     first = ctypes.c_char.from_buffer(buffer)
     vector = (ctypes.c_size_t * 2)(ctypes.addressof(first), buffer.nbytes)  # a struct iovec
     return _call("preadv64v2", descriptor, vector, 1, ctypes.c_int64(offset), RWF_NOWAIT)
+
+
+def sync_file_range(descriptor: int, *, wait: bool) -> None:
+    """Call sync_file_range(2) for a whole file. Raises OSError."""
+    flags = _SYNC_FILE_RANGE_WRITE_AND_WAIT if wait else _SYNC_FILE_RANGE_WRITE
+    _call("sync_file_range", descriptor, ctypes.c_int64(0), ctypes.c_int64(0), flags)
+
+
+def syncfs(descriptor: int) -> None:
+    """Call syncfs(2). Raises OSError."""
+    _call("syncfs", descriptor)
 
 
 _libc = ctypes.CDLL(None, use_errno=True)

@@ -3,9 +3,9 @@
 A file that follows another one closely waits a moment for more files whose chunks have the same
 servers. A program that waits for the data ends that wait (`send_now`).
 
-A batch is a short cut. It is tried once, and only briefly while a program waits. After that each
-file is left to its `ChunkWriter`, which knows how to recover. Batching then pauses, for longer with
-each failure in a row.
+A batch is a short cut, and is tried once. It lasts as long as its servers report progress, but a
+waiting program tolerates only a short silence. After a failure each file is left to its
+`ChunkWriter`, which knows how to recover. Batching then pauses, longer with each failure in a row.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from dfs.errors import Failure
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.new_chunks import CHUNKS_MAX, CreateChunks, FirstData
 from dfs.rpc import Pool
+from dfs.rpc.calls import Call
 from dfs.runtime import Env
 from dfs.upgrade.levels import SPEED
 
@@ -55,6 +56,15 @@ class _Batch:
     progress_at: float = 0.0  # when it was sent, or its servers last answered another batch
     over: trio.Event = field(default_factory=trio.Event)
     is_durable: bool = False
+    call: Call | None = None
+
+    def begun(self, call: Call) -> None:
+        self.call = call
+
+    @property
+    def heard_at(self) -> float:
+        """When its servers last showed any progress."""
+        return max(self.progress_at, self.call.moved_at) if self.call else self.progress_at
 
 
 class WriteBatches:
@@ -127,7 +137,7 @@ class WriteBatches:
             batch.progress_at = self._env.clock.monotonic()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._give_up_if_silent, batch, nursery.cancel_scope)
-                batch.is_durable = await self._send(batch.writes)
+                batch.is_durable = await self._send(batch.writes, batch.begun)
                 nursery.cancel_scope.cancel()
         self._unfinished.remove(batch)
         for other in self._unfinished:
@@ -138,13 +148,13 @@ class WriteBatches:
     async def _give_up_if_silent(self, batch: _Batch, sending: trio.CancelScope) -> None:
         await batch.awaited.wait()
         seen = None
-        while seen != batch.progress_at:
-            seen = batch.progress_at
+        while seen != batch.heard_at:
+            seen = batch.heard_at
             await self._env.clock.sleep(seen + SILENCE_S - self._env.clock.monotonic())
         self._pause("a program waits for a batch that is not answered")
         sending.cancel()
 
-    async def _send(self, writes: list[_Write]) -> bool:
+    async def _send(self, writes: list[_Write], on_begun: Callable[[Call], None]) -> bool:
         chain = tuple(replica.address for replica in writes[0].location.replicas)
         if not all(chain):
             return False
@@ -152,7 +162,14 @@ class WriteBatches:
         payload = [buffer for write in writes for buffer in write.packet.buffers]
         timeout_s = self._limits.data_timeout_s
         try:
-            await self._pool.call(chain[0], message, payload, timeout_s=timeout_s)
+            await self._pool.call(
+                chain[0],
+                message,
+                payload,
+                timeout_s=timeout_s,
+                silence_s=timeout_s,
+                on_begun=on_begun,
+            )
         except Failure as failure:
             self._pause(failure.message)
             return False

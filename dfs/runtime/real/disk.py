@@ -23,7 +23,7 @@ from functools import cached_property
 import xxhash
 
 from dfs.runtime.disk import DiskSpace, Encryption
-from dfs.runtime.linux import pread_nowait
+from dfs.runtime.linux import pread_nowait, sync_file_range, syncfs
 from dfs.runtime.network import Buffer, remaining
 from dfs.runtime.real.encryption import encryption
 from dfs.runtime.real.key_value import RealKeyValue, sync_directory, verify_file
@@ -130,6 +130,13 @@ class RealFile:
         if self._fd < 0:  # Python would raise ValueError, not an error of the system
             raise OSError(errno.EBADF, os.strerror(errno.EBADF), self._path)
         os.fdatasync(self._fd)
+
+    def write_out(self, *, wait: bool) -> None:
+        try:
+            sync_file_range(self._fd, wait=wait)
+        except OSError as error:
+            if error.errno not in (errno.ENOSYS, errno.EOPNOTSUPP, errno.EPERM):  # of sandboxes
+                raise
 
     def truncate(self, length_bytes: int) -> None:
         os.ftruncate(self._fd, length_bytes)
@@ -263,6 +270,14 @@ class RealDisk:
     def sync_directory(self, path: str) -> None:
         self._slow_sync()
         sync_directory(path)
+
+    def sync_file_system(self, path: str) -> None:
+        self._slow_sync()
+        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+        try:
+            syncfs(descriptor)
+        finally:
+            os.close(descriptor)
 
     def space(self, path: str) -> DiskSpace:
         status = os.statvfs(path)

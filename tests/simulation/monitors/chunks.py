@@ -135,7 +135,7 @@ class ChunkMonitor:
         return failed
 
     async def _batch(
-        self, original: Callable[..., Any], batches: WriteBatches, writes: list[Any]
+        self, original: Callable[..., Any], batches: WriteBatches, writes: list[Any], *rest: Any
     ) -> Any:
         """A batch that succeeds is durable on every replica of each of its chunks."""
         changes = {}
@@ -145,7 +145,7 @@ class ChunkMonitor:
             change = _Change(location.version, 0, data, links, tuple(map(self._life, links)))
             self._changes.setdefault(location.handle, deque(maxlen=KEPT)).append(change)
             changes[location.handle] = change
-        is_durable = await original(batches, writes)
+        is_durable = await original(batches, writes, *rest)
         self._stage.reach["saw.batch" if is_durable else "saw.failed_batch"] += 1
         if is_durable:
             for handle, change in changes.items():

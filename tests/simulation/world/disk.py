@@ -325,6 +325,9 @@ class SimFile:
             raise
         self._media.sync(self._env, self._path, self._inode.datasync)
 
+    def write_out(self, *, wait: bool) -> None:
+        self._check("write-out")  # a power loss may keep any page anyway
+
     def truncate(self, length_bytes: int) -> None:
         self._check("write")
         self._inode.truncate(length_bytes)
@@ -452,6 +455,16 @@ class SimDisk:
         self._media.check_directory(path)
         self._media.count(self._env, f"sync of {path}")
         self._media.sync(self._env, path, lambda: self._media.sync_names(path))
+
+    def sync_file_system(self, path: str) -> None:
+        path = self._at(path, "sync")
+
+        def effect() -> None:
+            for name in self._media.files(f"{path}/"):
+                self._media.inode(name).datasync()
+                self._media.sync_names(posixpath.dirname(name))
+
+        self._media.sync(self._env, path, effect)
 
     def space(self, path: str) -> DiskSpace:
         path = self._at(path, "read")
