@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, NoReturn
@@ -28,6 +28,7 @@ from dfs.config.key_file import CREDENTIAL_NAME
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages import roles
+from dfs.messages._health import STUCK_S
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import CheckBlocks, ClearBlocks, Clearing, InspectReplica, ReadChunk
 from dfs.messages.credentials import (
@@ -74,7 +75,8 @@ class ChunkserverAdmission:
         self._has_leases = trio.Event()
         self._founding = 0
         self._frontier = 0
-        self._changes: dict[trio.Event, None] = {}  # in progress; each is set at its end
+        self.is_stuck: Callable[[Request], bool] = lambda _: False  # at a hung disk
+        self._changes: dict[trio.Event, Request] = {}  # in progress; each is set at its end
         self._started_at = self._clock.boottime()
         self.ended_writes = EndedWrites()
 
@@ -202,7 +204,7 @@ class ChunkserverAdmission:
         result = handler(request)
         if isinstance(request.message, CHANGES) and hasattr(result, "__await__"):
             ended = trio.Event()
-            self._changes[ended] = None
+            self._changes[ended] = request
             return self._tracked(result, ended)
         return result
 
@@ -216,8 +218,9 @@ class ChunkserverAdmission:
     async def freezing(self, sync_frozen: Handler, request: Request) -> Any:
         """Handle `SyncFrozen` once no limited client can change a frozen chunk any more."""
         self._frontier = max(self._frontier, request.message.frontier)
-        for ended in list(self._changes):
-            await ended.wait()
+        for ended, change in list(self._changes.items()):
+            while not (ended.is_set() or self.is_stuck(change)):
+                await self._clock.wait(ended, STUCK_S)
             request.is_at_work()
         return await sync_frozen(request)
 

@@ -3,13 +3,15 @@
 The sender (the previous link, or the client) abandons a request when it hears nothing about it for
 some time. But the time needed downstream depends on links that the sender does not see, and on
 other writers. So this server reports progress while a request waits for the next link, or behind
-another request for the same chunk that does. It reports none while its own disks are the cause.
+another request for the same chunk that does. `_disk_requests` reports the progress of its disks.
 
 Each server judges only the next link. When that times out, all requests that wait for it fail. So
 progress reports never keep a sender waiting for ever.
 """
 
 from __future__ import annotations
+
+from collections.abc import Callable
 
 from chunkserver.disk.chunk_queues import Turn
 from dfs.rpc import Request
@@ -23,10 +25,16 @@ class _Waiting:
         self.request, self.since = request, since
         self.for_link = False
         self.call: Call | None = None  # to the next link
+        self.is_forwarded = False  # or about to be
+        self.leave_window: Callable[[], None] | None = None
+
+    @property
+    def is_answered(self) -> bool:
+        return self.call is not None and self.call.result is not None
 
     @property
     def is_for_link(self) -> bool:
-        return self.for_link and (self.call is None or self.call.result is None)
+        return self.for_link and not self.is_answered
 
 
 class WaitingRequests:
@@ -48,7 +56,23 @@ class WaitingRequests:
 
     def for_link(self, turn: Turn, *, waits: bool) -> None:
         """The request starts or stops waiting for the next link."""
-        self._waiting[turn].for_link = waits
+        waiting = self._waiting[turn]
+        waiting.for_link, waiting.is_forwarded = waits, True
+
+    def holds_window(self, turn: Turn, leave: Callable[[], None]) -> None:
+        """The request has a place in its link's window, until `leave_window`."""
+        self._waiting[turn].leave_window = leave
+
+    def leave_window(self, turn: Turn) -> None:
+        waiting = self._waiting[turn]
+        leave, waiting.leave_window = waiting.leave_window, None
+        if leave is not None:
+            leave()
+
+    def is_forwarding(self, handle: int) -> bool:
+        """Whether a request for that chunk is on its way to the next link."""
+        of_chunk = (w for w in self._waiting.values() if w.request.message.handle == handle)
+        return any(waiting.is_forwarded and not waiting.is_answered for waiting in of_chunk)
 
     def for_answer(self, turn: Turn, call: Call) -> None:
         """The request has gone to the next link. It waits for that until the answer is there."""
@@ -61,6 +85,9 @@ class WaitingRequests:
                 await self._begun.wait()
             await self._env.clock.sleep(self._interval_s)
             self._report_progress()
+            for turn, waiting in self._waiting.items():
+                if waiting.is_answered:  # it waits for a disk, and must not hold up the link
+                    self.leave_window(turn)
 
     def _report_progress(self) -> None:
         before = self._env.clock.monotonic() - self._interval_s

@@ -29,9 +29,11 @@ from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Part, ReplicaEntry, Store
 from chunkserver.fence import Fence
 from chunkserver.new_replicas import NewReplicas
+from dfs._recent import Recent
 from dfs.chunk.checksums import verify
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
+from dfs.messages._health import NAMED_MAX
 from dfs.messages.chunks import (
     ChunkChanged,
     ChunkData,
@@ -56,6 +58,8 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
+_SLOW_WRITE_S = 0.2  # a reason for the leader to test the link
+_SLOW_PEERS_S, _REWRITTEN_S = 2.0, 30.0  # for how long these are reported
 REPORTS_PER_TIMEOUT = 4  # progress reports for a waiting request within its sender's timeout
 
 
@@ -68,6 +72,9 @@ class DataPath:
         self.fence = Fence(env, config.limits.unconfirmed_s)
         self._env, self._limits, self._rpc = env, config.limits, config.rpc
         self._store, self._pool, self._address = store, pool, address
+        # Evidence for the leader.
+        self.slow_peers = Recent[str](env.clock, seconds=_SLOW_PEERS_S, most=NAMED_MAX)
+        self.rewritten = Recent[int](env.clock, seconds=_REWRITTEN_S, most=NAMED_MAX)
         self._windows: dict[str, Window] = {}
         # Link -> when it failed last, until it answers again.
         self._broken_at: dict[str, float] = {}
@@ -101,6 +108,8 @@ class DataPath:
         except Failure as error:
             self._store.meter.damaged_packets += 1
             raise self._named(error) from None
+        if not message.create:
+            self.rewritten.note(message.handle)
         self.fence.enter(message.session, request.connection)
         try:
             entry = None if message.chain else self._write_at_once(request, parts)
@@ -253,6 +262,8 @@ class DataPath:
         async with turn:
             with trio.CancelScope(shield=True) as scope:
                 entry = await admit()
+                # The fence and snapshots have not waited for a request at a stuck disk.
+                entry.directory.must_not_be_stuck(since=arrived)
                 here = _Here(self._store, entry, turn, scope, apply, changes=changes, sync=sync)
                 if message.chain:
                     await self._here_and_there(message, payload, here, arrived)
@@ -274,6 +285,7 @@ class DataPath:
         self.waiting.for_link(here.turn, waits=True)
         here.scope.shield = False  # nothing has changed yet, so the request may be cancelled
         await window.enter(size)
+        self.waiting.holds_window(here.turn, partial(window.leave, size))
         try:
             if self._broken_at.get(link, arrived) > arrived:
                 raise Failure(Code.CONNECTION_LOST, "it failed while this request waited")
@@ -299,7 +311,9 @@ class DataPath:
             here.link_failure = error
         finally:
             self.waiting.for_link(here.turn, waits=False)
-            window.leave(size)
+            self.waiting.leave_window(here.turn)
+        if here.link_failure or self._env.clock.monotonic() - arrived > _SLOW_WRITE_S:
+            self.slow_peers.note(link)
         if here.failure is not None and here.changes:
             self._store.may_differ(here.entry, self._address)
         self._judge_link(here, link)
@@ -356,6 +370,7 @@ class DataPath:
 
     async def _read_from_disk(self, message: ReadChunk, entry: ReplicaEntry) -> Reply:
         """Wait for the disk without the turn, then read from the page cache under it."""
+        entry.directory.must_not_be_stuck()
         warmed = await self._store.warm(entry, message.offset, message.length_bytes)
         if warmed:
             reply = self._read_from_cache(

@@ -88,7 +88,8 @@ class DiskEpochs:
         await self._judged[directory.path].wait()
         while identity := directory.identity:
             epoch = max(directory.epoch, self._old.get(identity, 0)) + 1
-            if directory.writable:
+            if directory.writable and not directory.health.is_hung:
+                epoch = max(epoch, self._durable.get(identity, 0) + 1)
                 work = partial(directory.begin_epoch, epoch, self._store.still_old(directory))
                 try:
                     await self._env.run_blocking(work, directory.path)
@@ -98,13 +99,25 @@ class DiskEpochs:
                     directory.failure(error)  # this notices a failed disk even if it is idle
                 else:
                     self._old.pop(identity, None)
-                    self._durable[identity] = epoch
+                    self._durable[identity] = max(epoch, self._durable.get(identity, 0))
                     self.written.set()
             # Its file cannot be written; if it works again later, it is an old copy.
             elif directory.is_behind:
-                self._durable[identity] = epoch
+                self._durable[identity] = max(epoch, self._durable.get(identity, 0))
                 self.written.set()
             await self._env.clock.sleep(self._every_s)
+
+    def outdate_hung(self) -> None:
+        """Make a hung disk an old copy until its next epoch, if other disks replace its replicas.
+
+        One number is skipped, since the write of that epoch may be what hangs.
+        """
+        for directory in self._store.directories:
+            if directory.health.is_hung and directory.is_behind:
+                directory.is_behind, name = False, directory.identity
+                last = max(directory.epoch, self._old.get(name, 0), self._durable.get(name, 0))
+                self._durable[name] = last + 2
+                self.written.set()
 
     def take_written(self) -> Epochs:
         """All epochs that may be reported to the leader."""

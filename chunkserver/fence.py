@@ -7,6 +7,9 @@ are refused only where they enter a chain, never between its links, or replicas 
 a snapshot shuts out a link that counts as dead: its late packets would change frozen chunks. A
 write that fans out enters at every replica, and its client has them resynced if one refuses it.
 
+The answer does not wait for a packet that is stuck at a hung disk. It has either reached the other
+links, and keeps its chunk's turn here until it is applied, or it will be refused (`data_path`).
+
 If the leader cannot reach a server, it waits until that server refuses all writes by itself. The
 server does not learn which sessions have ended meanwhile. So after it is confirmed again, it takes
 nothing that clients had sent before, and closes their connections. A client whose session is still
@@ -31,6 +34,7 @@ from dfs.rpc import Connection, Handlers, Identity, Request
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 
+_STUCK_LOOK_S = 0.5
 SESSIONS_REMEMBERED = 65_536
 LIMITED_REMEMBERED = 4096  # sessions of one credential
 
@@ -46,6 +50,7 @@ class Fence:
         self.confirmed_at: Callable[[], float] = env.clock.boottime
         # End of the last time without confirmation.
         self.returned_at: Callable[[], float] = lambda: -math.inf
+        self.count_stuck: Callable[[int], int] = lambda _session: 0  # changes
         self._ended: dict[int, None] = {}
         self._newest: dict[int | Identity, float] = {}  # sender -> when its newest connection began
         # The same for each credential, whose clients could name any session.
@@ -121,6 +126,6 @@ class Fence:
         self._ended[message.session] = None
         if len(self._ended) > SESSIONS_REMEMBERED:
             del self._ended[next(iter(self._ended))]
-        while message.session in self._admitted:
-            await self._drained.wait()
+        while self._admitted.get(message.session, 0) > self.count_stuck(message.session):
+            await self._env.clock.wait(self._drained.next(), _STUCK_LOOK_S)
         return Done()

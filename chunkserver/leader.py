@@ -26,6 +26,7 @@ from typing import Any, TypeVar
 
 import trio
 
+from chunkserver.disk._health import REQUESTS_PER_SYNC
 from chunkserver.disk.entries import TOGETHER
 from chunkserver.disk.monitor import DiskMonitor
 from chunkserver.disk.store import Store
@@ -34,6 +35,7 @@ from chunkserver.masters import RememberedMasters
 from dfs.config import Chunkserver
 from dfs.daemon.setup_report import loopback_address, setup_of
 from dfs.errors import Code, Failure, ignoring
+from dfs.messages._health import DiskEvidence, Evidence, ServerVerdict
 from dfs.messages.classes import Storage
 from dfs.messages.cluster import (
     AcceptDisk,
@@ -41,6 +43,7 @@ from dfs.messages.cluster import (
     Deleted,
     DeleteReplicas,
     DiskReport,
+    DiskState,
     GetMasters,
     Heartbeat,
     Masters,
@@ -71,6 +74,8 @@ UNKNOWN_LISTED = 4096  # replicas in `Remains`
 
 LOG_AFTER_S = 10.0
 ANSWERED_S = 0.1  # until the answer to a command has left
+_LOOK_S = 0.5  # between two looks at the progress of the disks
+_SOUND = ServerVerdict()
 MASTERS_BEATS = 5  # heartbeats between two requests for the addresses of the masters
 
 
@@ -79,11 +84,12 @@ class Board:
     """The values that the two event loops share. Each field is written by one of them.
 
     Written by the server's loop: `leader` (the address where it is registered; "" for none),
-    `heartbeat_s`, `disks`, `setup`, `alive_at` (when this loop last ran).
+    `heartbeat_s`, `disks`, `setup`, `alive_at` (when this loop last ran), and the parts of the
+    `Evidence`.
 
     Written by the loop of the heartbeats: `refused_by` (a master that does not lead, or does not
-    know this server), and `confirmed_at` (when the last heartbeat was sent that a leader took;
-    boottime).
+    know this server), `confirmed_at` (when the last heartbeat was sent that a leader took;
+    boottime), and its answer, the `verdict`.
 
     Written by both: `returned_at`, when a long time without confirmation ended. Leaders may have
     taken this server for dead in that time.
@@ -98,6 +104,9 @@ class Board:
     registered_at: float = -math.inf  # like `confirmed_at`, for registrations
     returned_at: float = -math.inf
     setup: Setup | None = None
+    slow_peers: tuple[str, ...] = ()
+    rewritten: tuple[int, ...] = ()
+    verdict: ServerVerdict = _SOUND
 
     def last_confirmed(self) -> float:
         return max(self.confirmed_at, self.registered_at)
@@ -132,6 +141,7 @@ class ControlConnection:
         self.on_drained: Callable[[Collection[str]], None] = lambda _: None
         self.on_registered: Callable[[Registered], None] = lambda _: None
         self.storage: Callable[[], Storage | None] = lambda: None
+        self.on_looked: Callable[[Board], None] = lambda _: None
         self._board = Board(config.limits.heartbeat_s)
         self._connection: Connection | None = None
         self._hint = ""  # the leader's address, as a master has reported it
@@ -174,18 +184,28 @@ class ControlConnection:
             backoff = Backoff(self._env, self._config.rpc)
             followed = ""  # without a majority, a master names a dead leader again and again
             while True:
-                if await self._serve_leader() or self._hint not in ("", followed):
+                if await self._serve_leader(nursery) or self._hint not in ("", followed):
                     backoff.reset()
                 followed = self._hint or followed
                 await backoff.wait()
 
     # -- the control connection
 
-    async def _serve_leader(self) -> bool:
-        """Register, and serve until the connection ends.
+    async def _serve_leader(self, outer: trio.Nursery) -> bool:
+        """Register, and serve until the connection ends. Returns whether it was registered.
 
-        Returns whether the registration succeeded.
+        The leader's orders end before the next registration, unless they wait for a stuck disk.
         """
+        ended = trio.Event()
+        registered = await outer.start(self._keep_connection, ended)
+        while not (ended.is_set() or any(d.health.is_stuck for d in self._store.directories)):
+            await self._env.clock.wait(ended, _LOOK_S)
+        if not self._has_had_disk:  # a new server ends if it cannot use any of its directories
+            self._store.must_be_usable()
+        return bool(registered)
+
+    async def _keep_connection(self, ended: trio.Event, task_status: trio.TaskStatus[bool]) -> None:
+        """Has started when the connection is over, and sets `ended` when its tasks are."""
         address = await self._candidate()
         registered = False
         async with trio.open_nursery() as nursery:
@@ -208,9 +228,8 @@ class ControlConnection:
                 self._learn(error, address)
             self._board.leader, self._connection = "", None
             nursery.cancel_scope.cancel()
-        if not self._has_had_disk:  # a new server ends if it cannot use any of its directories
-            self._store.must_be_usable()
-        return registered
+            task_status.started(registered)
+        ended.set()
 
     async def ask(self, message: Message) -> Any:
         """Return the leader's answer to a request. Raises Failure."""
@@ -269,7 +288,18 @@ class ControlConnection:
         if (await self._known_masters()).learn(addresses):
             log.info("%s: the masters are %s", self._env.name, ", ".join(addresses))
             work = partial(self._remembered.remember_addresses, addresses)
-            await self._env.run_blocking(work, "masters")
+            await self._on_working_disks(work)
+
+    async def _on_working_disks(self, work: Callable[[], T]) -> T:
+        """Use the remembered masters. Every disk has them, so stuck ones are left out."""
+
+        async def attempt() -> T:
+            present = [d for d in self._store.directories if not d.is_missing]
+            working = [d for d in present if not d.health.is_stuck] or present
+            self._remembered.use(tuple(directory.path for directory in working))
+            return await self._env.run_blocking(work, "masters")
+
+        return await self._store.isolation.run(attempt)
 
     def _learn(self, error: Failure, address: str) -> None:
         if error.code is Code.NOT_LEADER:
@@ -326,9 +356,10 @@ class ControlConnection:
         self._disks_changed = trio.Event()
         directories = [d for d in self._store.directories if not d.is_missing]
         epochs = self._epochs.present()
-        self._remembered.use(tuple(d.path for d in directories))
         self._has_had_disk |= any(d.writable for d in directories)
-        await self._look_at_self()
+        with self._env.clock.move_on_after(_LOOK_S):  # a busy disk must not delay a failover
+            await self._look_at_self()
+        self._board.disks = self._store.disk_reports()
         message = RegisterServer(
             config.id,
             self._address,
@@ -336,8 +367,8 @@ class ControlConnection:
             config.zone or self._address.rpartition(":")[0],
             config.cluster,
             self._board.disks,
-            await self._env.run_blocking(self._remembered.lineage, "masters"),
-            await self._env.run_blocking(self._remembered.born_ns, "masters"),
+            await self._on_working_disks(self._remembered.lineage),
+            await self._on_working_disks(self._remembered.born_ns),
             self._store.top_handle(),
             epochs,
             OURS,
@@ -349,9 +380,9 @@ class ControlConnection:
         self._board.note_return(self._env.clock.boottime(), self._limits.unconfirmed_s)
         self._board.registered_at = sent_at
         follow = partial(self._remembered.follow, answer.lineage)
-        await self._env.run_blocking(follow, "masters")
+        await self._on_working_disks(follow)
         belong = partial(self._remembered.belong, answer.born_ns, config.shard)
-        await self._env.run_blocking(belong, "masters")
+        await self._on_working_disks(belong)
         await self._epochs.judged(answer.old, directories)
         self._board.heartbeat_s = answer.heartbeat_s
         self.on_registered(answer)
@@ -459,7 +490,7 @@ class ControlConnection:
             unreported += self._store.take_unreported()
             if self._env.clock.monotonic() >= joining_due:
                 joining_due = self._env.clock.monotonic() + every_s
-                await self._store.delete_spares()
+                await self._store.isolation.run(self._store.delete_spares)
                 unreported += [h for h in self._store.joining() if h not in self._copying]
             if await self._report_new(connection, unreported):
                 unreported = []
@@ -513,7 +544,8 @@ class ControlConnection:
                 idle = [h for h in unknown if h not in self._copying]
                 idle = [h for h in idle if not self._store.is_changing(h)]
                 if idle:
-                    await self._delete([(handle, reported[handle]) for handle in idle])
+                    unwanted = [(handle, reported[handle]) for handle in idle]
+                    await self._store.isolation.run(partial(self._delete, unwanted))
             except Failure as error:
                 log.warning("%s: unknown replicas are kept: %s", self._env.name, error)
                 self._unknown.update(dict.fromkeys(due, now))
@@ -538,7 +570,8 @@ class ControlConnection:
         gone, left = frozenset(request.message.handles), list[int]()
         for directory in self._store.directories:
             work = partial(directory.quarantine.remove_chunks, gone)
-            if directory.writable:  # the leader reports the other disks as failed
+            if directory.state is DiskState.WORKS:  # the leader reports the others as failed
+                directory.must_not_be_stuck()
                 try:
                     await self._env.run_blocking(work, directory.path)
                 except OSError as error:
@@ -577,6 +610,9 @@ class ControlConnection:
             await self._store.delete_together(h for h in idle if self._may_delete(h, newest[h]))
 
     def _may_delete(self, handle: int, newest: int) -> bool:
+        disk = self._store.disk_of(handle)
+        if disk is not None and disk.health.is_stuck and not disk.health.is_hung:
+            return False
         return handle not in self._copying and (self._store.version_of(handle) or 0) <= newest
 
     async def _delete_one(self, handle: int, newest: int) -> bool:
@@ -584,6 +620,8 @@ class ControlConnection:
 
         Returns False if it has become a member again since the order was given.
         """
+        if self._store.is_stuck(handle) and self._store.turns.busy(handle):
+            return False
         async with self._store.turns.enter(handle):
             if not self._may_delete(handle, newest):
                 return False
@@ -594,13 +632,16 @@ class ControlConnection:
     # -- the board
 
     async def _watch(self) -> None:
-        """Note that this loop runs. Close the connection to a leader that refuses heartbeats."""
+        """Note that this loop runs, and how the disks do. Leave a leader that refuses us."""
         board = self._board
         while True:
             board.alive_at = self._env.clock.monotonic()
             if self._connection is not None and board.refused_by == board.leader:
                 self._connection.close()
-            await self._env.clock.sleep(self._env.clock.about(board.heartbeat_s / 2))
+            self._disks.look(board.verdict)
+            self._epochs.outdate_hung()
+            self.on_looked(board)
+            await self._env.clock.sleep(self._env.clock.about(min(_LOOK_S, board.heartbeat_s / 2)))
 
     async def _measure(self) -> None:
         """Measure the disks regularly. If a disk hangs, the figures just get old."""
@@ -614,7 +655,7 @@ class ControlConnection:
 
     async def _look_at_self(self) -> None:
         self.note_setup()
-        self._board.disks = await self._store.measure()
+        self._board.disks = await self._store.isolation.run(self._store.measure)
 
 
 class Heartbeats:
@@ -649,11 +690,14 @@ class Heartbeats:
             store.repair_bytes,
             self._board.setup,
             self._env.clock.wall_ns(),
+            self._evidence(),
         )
         sent_at = self._env.clock.boottime()
         try:
             connection = await self._connected(nursery, address)
-            await connection.call(message, timeout_s=self._config.limits.control_timeout_s)
+            timeout_s = self._config.limits.control_timeout_s
+            answer = (await connection.call(message, timeout_s=timeout_s)).message
+            self._board.verdict = answer if isinstance(answer, ServerVerdict) else _SOUND
             unconfirmed_s = self._config.limits.unconfirmed_s
             self._board.note_return(self._env.clock.boottime(), unconfirmed_s)
             self._board.confirmed_at = sent_at
@@ -674,7 +718,21 @@ class Heartbeats:
 
     def stalled_s(self) -> float:
         """For how long a disk, or the server's event loop, has made no progress."""
-        now = self._env.clock.monotonic()
-        loop_s = now - self._board.alive_at - self._board.heartbeat_s
-        since = self._store.busy_since()
-        return max(0.0, loop_s, 0.0 if since is None else now - since)
+        now, since = self._env.clock.monotonic(), self._store.busy_since()
+        return max(self._loop_stalled_s(), 0.0 if since is None else now - since)
+
+    def _loop_stalled_s(self) -> float:
+        silent_s = self._env.clock.monotonic() - self._board.alive_at
+        return max(0.0, silent_s - self._board.heartbeat_s)
+
+    def _evidence(self) -> Evidence:
+        disks = (d for d in self._store.directories if d.writable and not d.is_missing)
+        return Evidence(
+            disks=tuple(
+                DiskEvidence(d.path, d.health.stalled_s, d.health.service_s) for d in disks
+            ),
+            loop_stalled_s=self._loop_stalled_s(),
+            slow_from_s=self._config.limits.slow_sync_s / REQUESTS_PER_SYNC,
+            slow_peers=self._board.slow_peers,
+            rewritten=self._board.rewritten,
+        )

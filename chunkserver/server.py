@@ -12,6 +12,9 @@ from typing import Any
 
 import trio
 
+from chunkserver._disk_requests import DiskRequests
+from chunkserver._link_tests import echo, time_link
+from chunkserver._relief import Relief
 from chunkserver.admission import ChunkserverAdmission
 from chunkserver.advertised_address import own_address
 from chunkserver.batched_reads import BatchedReads
@@ -32,6 +35,7 @@ from chunkserver.snapshot_sync import fence_while_away, sync_frozen
 from dfs.config import Chunkserver
 from dfs.config.key_file import Keyring
 from dfs.errors import Code, Failure
+from dfs.messages._health import Echo, TimeLink
 from dfs.messages.chunks import ReadTables
 from dfs.messages.cluster import FenceFresh, FetchReplica, SettleChunk
 from dfs.messages.credentials import EndWrites
@@ -81,6 +85,7 @@ class ChunkServer:
         await self.store.start()
         async with trio.open_nursery() as nursery:
             await nursery.start(self._monitor.run)
+            self.store.isolation.nursery = nursery
             pool = Pool(self._endpoint, nursery)
             member = ResyncMember(self.store, self._address)
             data_path = DataPath(self._env, self._config, self.store, pool, self._address)
@@ -90,29 +95,21 @@ class ChunkServer:
             packs = self.metrics.packs = PackService(self._env, self._config, *about)
             await packs.storage.load()
             admission = ChunkserverAdmission(self._endpoint, data_path.fence, self._ask_leader)
-            handlers = self._handlers(data_path, member, scrub, packs)
+            requests = DiskRequests(self._env, self.store, data_path.waiting.is_forwarding)
+            data_path.fence.count_stuck = requests.count_stuck
+            admission.is_stuck = requests.is_stuck
+            handlers = requests.around(self._handlers(data_path, member, scrub, packs))
             address = await self._listen(nursery, handlers, admission)
-            sync_replicas = partial(sync_frozen, self.store, data_path.fence)
-            source = ResyncSource(self._env, self._config, self.store, member, pool, self._address)
             copier = Copier(self._env, self._config, self.store, member, pool)
-            control = ControlConnection(
-                self._env,
-                self._endpoint,
-                self._config,
-                self.store,
-                self._address,
-                {
-                    SettleChunk: source.handle,
-                    FenceFresh: member.fence_fresh,
-                    FetchReplica: copier.handle,
-                    SyncFrozen: partial(admission.freezing, sync_replicas),
-                    EndWrites: admission.ended_writes.end,
-                    **data_path.fence.handlers(),
-                    **packs.orders(copier),
-                },
-                copier.busy,
-            )
+            orders = {
+                **self._orders(data_path, member, admission, pool),
+                FetchReplica: copier.handle,
+                **packs.orders(copier),
+            }
+            server = self._env, self._endpoint, self._config, self.store, self._address
+            control = ControlConnection(*server, requests.around(orders), copier.busy)
             moving = ReplicaMover(self._env, self._config.limits, self.store)
+            control.on_looked = Relief(self.store, data_path, requests, moving, nursery).look
             control.on_drained = moving.drain
             _connect_packs(control, packs)
             self.metrics.control = control
@@ -148,9 +145,25 @@ class ChunkServer:
             **BatchedReads(self._env, self._config.rpc, self.store, data_path, packs).handlers(),
             **key_handlers(self._endpoint),
             **load_handlers(self._endpoint),
+            Echo: partial(echo, self._endpoint),
             ReadTables: partial(read_tables, self.store, member, packs),
         }
         return packs.around(handlers)
+
+    def _orders(
+        self, data_path: DataPath, member: ResyncMember, admission: ChunkserverAdmission, pool: Pool
+    ) -> Handlers:
+        """Return the handlers for the leader's orders, apart from those that copy chunks."""
+        sync_replicas = partial(sync_frozen, self.store, data_path.fence)
+        source = ResyncSource(self._env, self._config, self.store, member, pool, self._address)
+        return {
+            SettleChunk: source.handle,
+            FenceFresh: member.fence_fresh,
+            SyncFrozen: partial(admission.freezing, sync_replicas),
+            EndWrites: admission.ended_writes.end,
+            TimeLink: partial(time_link, self._endpoint),
+            **data_path.fence.handlers(),
+        }
 
     async def _ask_leader(self, message: Message) -> Any:
         if self.metrics.control is None:

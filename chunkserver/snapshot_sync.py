@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 
 import trio
 
@@ -30,12 +31,21 @@ async def sync_frozen(store: Store, fence: Fence, request: Request) -> Frozen:
     """Handle the order. A replica that cannot be synced is on a failed disk, and is no copy."""
     message: SyncFrozen = request.message
     fence.shut_out(message.away)
-    due = iter([handle for handle in store.in_use() if handle < message.frontier])
+    skipped = await store.isolation.run(partial(_sync_all, store, request))
+    stuck = [(handle, store.version_of(handle) or 0) for handle in skipped]
+    differing = dict.fromkeys((*store.damage.differing(), *stuck))
+    return Frozen(tuple((h, version) for h, version in differing if h < message.frontier))
+
+
+async def _sync_all(store: Store, request: Request) -> list[int]:
+    """Returns the replicas in use on stuck disks. A resync takes these out of their chunks."""
+    stuck = list(filter(store.is_stuck, (*store.in_use(), *store.turns.handles())))
+    frozen = (handle for handle in store.in_use() if handle < request.message.frontier)
+    due = iter([handle for handle in frozen if not store.is_stuck(handle)])
     async with trio.open_nursery() as nursery:
         for _ in range(AT_ONCE):
             nursery.start_soon(_sync_some, store, due, request)
-    differing = store.damage.differing()
-    return Frozen(tuple((h, version) for h, version in differing if h < message.frontier))
+    return stuck
 
 
 async def _sync_some(store: Store, due: Iterator[int], request: Request) -> None:
@@ -50,6 +60,11 @@ async def fence_while_away(env: Env, store: Store, fence: Fence) -> None:
     while True:
         await env.clock.sleep(max(LOOK_S, fence.confirmed_for_s()))
         if fence.confirmed_for_s() <= 0:
-            for handle, version in store.damage.differing():
-                with suppress(Failure):  # it is gone, or on a failed disk
-                    await store.fence_until_resync(handle, version)
+            await store.isolation.run(partial(_fence_differing, store))
+
+
+async def _fence_differing(store: Store) -> None:
+    for handle, version in store.damage.differing():
+        if not store.is_stuck(handle):
+            with suppress(Failure):  # it is gone, or on a failed disk
+                await store.fence_until_resync(handle, version)

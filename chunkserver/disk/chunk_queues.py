@@ -77,6 +77,10 @@ class ChunkQueues:
             for turn in turns.values():
                 turn.leave()
 
+    def handles(self) -> list[int]:
+        """Return the chunks on which there is any work."""
+        return list(self._queues)
+
     def busy(self, handle: int) -> bool:
         """Whether there is any work on that chunk."""
         return handle in self._queues

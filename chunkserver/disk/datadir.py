@@ -37,6 +37,7 @@ from __future__ import annotations
 import errno
 import json
 import logging
+import math
 import os
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -48,6 +49,7 @@ from msgspec.structs import replace
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
+from chunkserver.disk._health import DiskHealth
 from chunkserver.disk.format import DATA_OFFSET, Header
 from chunkserver.disk.headers import headers_after_stop
 from chunkserver.disk.io_threads import Lane
@@ -76,7 +78,8 @@ _HANDLES_PER_DIRECTORY_BITS = 12
 _MANY_DAMAGED, _DAMAGED_SHARE = 4, 10
 _KEPT_FREE = 0.05  # with less free space, `dfs status` calls a disk nearly full
 _AMPLE_BYTES = 1 << 30  # free space in which several new chunks can grow at the same time
-_PROBES = 3  # a disk is slow if so many probes in a row were
+_PROBES = 3  # whose times are kept
+_HUNG = "it has stopped answering"
 _EMPTY = "the directory is empty"
 _UNHEALTHY = frozenset({errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, errno.EUCLEAN})
 
@@ -87,6 +90,7 @@ class DataDir:
     def __init__(self, env: Env, path: str, limits: ChunkserverLimits, address: str) -> None:
         self._env, self.path, self._limits, self._address = env, path, limits, address
         self.lane = Lane(env, path, limits)
+        self.health = DiskHealth(env, limits, self.lane)
         self.quarantine = Quarantine(env, f"{path}/quarantine", limits.quarantine_bytes)
         self.identity = ""  # from identity.json; "" until it is known
         self.epoch = 0
@@ -122,12 +126,17 @@ class DataDir:
 
     @property
     def slow_sync_s(self) -> float:
-        """How long the last probes took at least, if that is too long; otherwise 0."""
-        least_s = min(self.sync_times_s) if len(self.sync_times_s) == _PROBES else 0.0
-        return least_s if least_s >= self._limits.slow_sync_s else 0.0
+        """How long a small sync takes, if the leader finds the disk suspect; otherwise 0."""
+        return max((self.health.service_s, *self.sync_times_s)) if self.health.is_suspect else 0.0
+
+    @property
+    def file_system(self) -> str:
+        return self._space.file_system
 
     @property
     def state(self) -> DiskState:
+        if self.health.is_hung:
+            return DiskState.DEAD
         if self.writable:
             return DiskState.WORKS
         return DiskState.DEAD if self._is_dead else DiskState.READ_ONLY
@@ -518,13 +527,14 @@ class DataDir:
     def takes_replicas(self) -> bool:
         """Whether a new replica can be created here."""
         is_full = self._space.lacks_inodes or not self.free_bytes
-        return self.writable and not self.is_missing and not is_full
+        return self.state is DiskState.WORKS and not self.is_missing and not is_full
 
     def worth(self) -> tuple[object, ...]:
         """Higher is better for a new replica. Sound disks with ample space are equal."""
         is_ample = self.free_bytes >= _AMPLE_BYTES
         return (
             self.writable and not self.is_missing,
+            self.takes_replicas and not self.health.is_stalled,
             self.takes_replicas and not self.emptying,
             is_ample,
             is_ample and not self.slow_sync_s,
@@ -606,7 +616,7 @@ class DataDir:
     def must_be_readable(self) -> None:
         """Raise Failure DISK EIO if the disk is dead, even if memory has some of its data."""
         if self.state is DiskState.DEAD:
-            text = f"{self._about(self.path)} cannot be read: {self.problem}"
+            text = f"{self._about(self.path)} cannot be read: {self.problem or _HUNG}"
             raise Failure(Code.DISK, text, errno=errno.EIO, detail=self._address)
 
     def must_not_hang(self) -> None:
@@ -615,6 +625,12 @@ class DataDir:
         if since is not None and now - since > self._limits.hangs_after_s:
             text = f"{self._about(self.path)} has made no progress for {now - since:.1f} s"
             raise Failure(Code.TIMEOUT, text, detail=self._address)
+
+    def must_not_be_stuck(self, *, since: float = math.inf) -> None:
+        """Raise Failure CHAIN_BROKEN if the disk is stuck, or has been after that time."""
+        if self.health.is_stuck or self.health.stuck_at > since:
+            text = f"{self._about(self.path)}: {_HUNG}"
+            raise Failure(Code.CHAIN_BROKEN, text, detail=self._address)
 
     def failure(self, error: OSError) -> Failure:
         """The Failure for an OSError of this disk. The error may make the disk unhealthy."""
@@ -643,14 +659,15 @@ class DataDir:
     def report(self) -> DiskReport:
         """The report for the master. Call `measure` first for current figures."""
         free = self.free_bytes if self.takes_replicas else 0
-        is_usable = self.writable and not (self.is_missing or self._space.lacks_inodes)
+        problem = self.problem or (_HUNG if self.health.is_hung else "")
+        is_usable = not (problem or self.is_missing or self._space.lacks_inodes)
         return DiskReport(
             self.path,
             self._space.total_bytes,
             free,
             self.replicas,
-            not self.problem,
-            self.problem,
+            not problem,
+            problem,
             quarantined_files=self.quarantine.blocks + self.quarantine.replicas,
             scrubbed_ns=self.scrubbed_ns,
             scrub_fraction=self.scrub_fraction,

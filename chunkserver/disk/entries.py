@@ -69,6 +69,8 @@ async def together(
         return done
 
     for directory in dict.fromkeys(entry.directory for entry in entries):
+        if directory.health.is_stuck:
+            continue
         some = [entry for entry in entries if entry.directory is directory]
         for entry, result in await directory.lane.run(partial(attempt, some), waits=True):
             on_done(entry, result)

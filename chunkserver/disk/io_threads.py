@@ -4,8 +4,8 @@ A write into the page cache takes some hundred microseconds, and passing it to a
 much again (`scripts/bench/chain.py` measures this). So work runs in the event loop as long as the
 disk is fast. After a piece of work has taken longer than `inline_below_s`, and while any work is in
 a thread, all work for this disk goes to threads, until the disk has been fast for `slow_memory_s`.
-So one slow piece can delay other disks once, but not again and again. Work that is expected to wait
-always goes to a thread. Heartbeats have their own event loop, and are never delayed.
+Work that is expected to wait always goes to a thread. So does all work of a server with several
+disks: any call may hang, and would stop the others. Heartbeats have their own event loop.
 
 A sync of little data takes a good disk less time than passing it to a thread. So such syncs run in
 the event loop while their moving average is below `inline_sync_below_s`. They are timed in threads
@@ -13,12 +13,13 @@ as well. After one that took a second, the next two dozen go to threads. While t
 has a single writer and no reader, nobody else is delayed, and a longer average is tolerated.
 
 A disk that hangs may still take writes and give data, as long as these only concern memory. So
-while other work waits for the disk itself, only the end of such work counts as progress.
+while older work waits for the disk itself, the quick end of later work is no progress.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
@@ -31,6 +32,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 _SMOOTHING = 0.2  # weight of the newest sync in the moving average
+_FROM_MEMORY_S = 0.02  # quicker work may not have needed the disk
 _ALONE_FACTOR = 4  # of `inline_sync_below_s`; beyond it a thread adds little to a sync
 
 
@@ -44,7 +46,11 @@ class Lane:
         self._recent_sync_s = 2 * limits.inline_sync_below_s  # slow until it proves fast
         self._threads_until = -1.0
         self._active = 0
-        self._waiting = 0  # how much of that waits for the disk itself
+        self._waiting: list[float] = []  # when that work began which waits for the disk itself
+        self._large_syncs = 0
+        self._ended_at = 0.0  # like `busy_since`, by the work of this lane alone
+        self.shares_loop = False  # the server has other disks
+        self.progress_at = -math.inf
         self._in_threads = 0
         # Since when the disk has made no progress. The thread with the heartbeats reads this.
         self.busy_since: float | None = None
@@ -55,7 +61,7 @@ class Lane:
     def is_fast(self) -> bool:
         """Whether short work may run in the event loop now."""
         return (
-            not self._in_threads
+            not (self._in_threads or self.shares_loop)
             and self._inline_below_s > 0
             and self._env.clock.monotonic() >= self._threads_until
         )
@@ -66,13 +72,15 @@ class Lane:
             return self.run_inline(work)
         started = self._begin()
         self._in_threads += not waits
-        self._waiting += waits
+        if waits:
+            self._waiting.append(started)
         try:
             return await self._env.run_blocking(work, self._path)
         finally:
             self._in_threads -= not waits
+            if waits:
+                self._waiting.remove(started)
             self._end(started, waits=waits)
-            self._waiting -= waits
 
     def run_inline(self, work: Callable[[], T]) -> T:
         """Do work in the event loop. The caller has checked `is_fast`."""
@@ -86,7 +94,11 @@ class Lane:
         """Make data durable. `is_small`: there is little of it. Returns the seconds it took."""
         if is_small and self.syncs_fast():
             return self.sync_inline(work)
-        took_s = await self.run(partial(self._timed, work), waits=True)
+        self._large_syncs += not is_small
+        try:
+            took_s = await self.run(partial(self._timed, work), waits=True)
+        finally:
+            self._large_syncs -= not is_small
         return self._averaged(took_s) if is_small else took_s
 
     def syncs_fast(self, *, is_alone: bool = False) -> bool:
@@ -113,25 +125,39 @@ class Lane:
         running_s = self._env.clock.monotonic() - self._busy_from if self._active else 0.0
         return self._busy_s + running_s
 
+    @property
+    def small_tasks(self) -> int | None:
+        """How many tasks use the disk; None if one of them syncs much data."""
+        return None if self._large_syncs else self._active
+
+    def note_device_progress(self, *, at_most_s: float) -> None:
+        """The device has completed requests. That counts for so long after this lane's last end."""
+        now = self._env.clock.monotonic()
+        if self._active and now - self._ended_at < at_most_s:
+            self.busy_since = self.progress_at = now
+
     def _begin(self) -> float:
         now = self._env.clock.monotonic()
         if not self._active:
             self._busy_from = now
         self._active += 1
         if self.busy_since is None:
-            self.busy_since = now
+            self.busy_since = self._ended_at = now
         return now
 
     def _end(self, started: float, *, waits: bool) -> None:
         now = self._env.clock.monotonic()
         self._active -= 1
+        has_waited = now - started > _FROM_MEMORY_S
+        if not self._waiting or (waits and (has_waited or started <= self._waiting[0])):
+            self.busy_since = self._ended_at = now
+            if waits or has_waited:
+                self.progress_at = now
         if not self._active:
             self._busy_s += now - self._busy_from
             self.busy_since = None
-        elif waits or not self._waiting:
-            self.busy_since = now
         if not waits and now - started > self._inline_below_s:
-            if now > self._threads_until:
+            if now > self._threads_until and not self.shares_loop:
                 took_ms = (now - started) * 1000
                 log.info("%s: disk %s took %.0f ms", self._env.name, self._path, took_ms)
             self._threads_until = now + self._slow_memory_s

@@ -10,14 +10,17 @@ on this machine shows which, so the server writes nothing there (`DataDir.is_mis
 In each case the server then registers again, so that the leader decides whether the disk is an old
 copy (`chunkserver.epochs`).
 
-Each working disk gets a small synced write now and then (`DataDir.probe`). Its time does not depend
-on what clients write, so disks can be compared by it, and an idle disk is judged, too.
+Each working disk gets a small synced write now and then (`DataDir.probe`), so that an idle disk is
+measured, too (`_health`). The monitor also carries out the leader's verdicts. A disk that has hung
+is used again once the leader no longer says so, and it has completed a probe.
 """
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 
 import trio
 
@@ -25,6 +28,7 @@ from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.store import Store
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
+from dfs.messages._health import STUCK_S, ServerVerdict
 from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
@@ -40,6 +44,7 @@ class DiskMonitor:
     ) -> None:
         self._env, self._limits, self._store, self._on_new = env, limits, store, on_new
         self._taking = trio.Lock()
+        self._verdict = ServerVerdict()
 
     def missing(self) -> list[DataDir]:
         return [directory for directory in self._store.directories if directory.is_missing]
@@ -92,23 +97,55 @@ class DiskMonitor:
             if is_back and await self._take_up(directory, if_empty=False):
                 log.info("%s: disk %s is there now", self._env.name, directory.path)
                 self._on_new()
+        health = directory.health
         while directory.writable:
-            is_sure = await self._probe(directory)
+            works = await self._probe(directory)
+            if works and health.is_hung and directory.path not in self._verdict.hung_disks:
+                await self._take_back(directory)
+            is_sure = not (health.is_changing or health.is_hung)
             await clock.sleep(clock.about(self._limits.disk_probe_s) if is_sure else _LOOK_S)
 
     async def _probe(self, directory: DataDir) -> bool:
-        """Time one sync. Returns whether it agrees with the disk's present rating, slow or fast."""
-        began = self._env.clock.monotonic()
+        """Time one sync. Returns False if the disk has stalled meanwhile, or has failed."""
+        began, before = self._env.clock.monotonic(), directory.lane.small_tasks
         try:
             await directory.run(directory.probe, waits=True)
         except Failure as failure:
             log.debug("%s: %s", self._env.name, failure.message)
-            return True
-        took_s, was_slow = self._env.clock.monotonic() - began, bool(directory.slow_sync_s)
+            return directory.writable  # it may just be full
+        took_s, after = self._env.clock.monotonic() - began, directory.lane.small_tasks
         directory.sync_times_s.append(took_s)
-        is_slow = bool(directory.slow_sync_s)
-        if is_slow != was_slow:
-            text = "%s: a sync on %s takes %.0f ms: it gets new chunks %s"
-            how = "only if others cannot" if is_slow else "again"
-            log.info(text, self._env.name, directory.path, 1000 * took_s, how)
-        return is_slow == (took_s >= self._limits.slow_sync_s)
+        if before is not None and after is not None:
+            directory.health.probed(took_s, beside=max(before, after))
+        return took_s < STUCK_S
+
+    async def _take_back(self, directory: DataDir) -> None:
+        unwanted = directory.health.unwanted
+        while unwanted:
+            handle, _ = unwanted.popitem()
+            with suppress(Failure):  # it is gone, or the disk has failed for good
+                await directory.run(partial(directory.remove, handle), waits=True)
+        directory.health.is_hung = False
+        log.info("%s: disk %s answers again", self._env.name, directory.path)
+
+    def look(self, verdict: ServerVerdict) -> None:
+        """Measure the progress of all disks, and carry out the latest verdict. Never blocks."""
+        self._verdict = verdict
+        present = [directory for directory in self._store.directories if not directory.is_missing]
+        devices = dict.fromkeys(directory.file_system for directory in present)
+        activities = {device: self._env.disk.activity(device) for device in devices}
+        for directory in present:
+            directory.lane.shares_loop = len(devices) > 1
+            was_stuck = directory.health.is_stuck
+            self._carry_out(verdict, directory)
+            directory.health.look(activities[directory.file_system])
+            if directory.health.is_stuck and not was_stuck:
+                log.info("%s: disk %s makes no progress", self._env.name, directory.path)
+                self._store.isolation.note_stuck()
+
+    def _carry_out(self, verdict: ServerVerdict, directory: DataDir) -> None:
+        health, path = directory.health, directory.path
+        health.is_suspect = path in verdict.suspect_disks
+        if path in verdict.hung_disks and health.is_stuck and not health.is_hung:
+            health.is_hung = True
+            log.error("%s: disk %s hangs, so its replicas are replaced", self._env.name, path)

@@ -8,6 +8,8 @@ While no disk is drained, replicas move from the fullest disk to the emptiest on
 fractions differ by more than `even_band`. That goes on until they differ by half as much. No move
 makes its target fuller than its source, so no replica moves back and forth.
 
+Replicas that clients keep changing also leave a disk that the leader finds suspect (`relieve`).
+
 A move of one replica:
 
     1. An empty copy is made on the other disk, where nobody sees it (`incoming`).
@@ -84,6 +86,7 @@ class ReplicaMover:
     def __init__(self, env: Env, limits: ChunkserverLimits, store: Store) -> None:
         self._env, self._limits, self._store = env, limits, store
         self._drained = trio.Event()  # set while a disk is drained
+        self._moving: dict[int, None] = {}
         self._in_flight_bytes = 0  # of replicas that move to even out the disks
 
     def drain(self, paths: Collection[str]) -> None:
@@ -108,6 +111,19 @@ class ReplicaMover:
                 if directory.emptying and directory.replicas:
                     await self._empty(directory)
             await self._env.clock.sleep(_PAUSE_S)
+
+    async def relieve(self, handles: Collection[int]) -> None:
+        """Move those of these replicas to sound disks that are on suspect ones."""
+        waiting = iter(handles)
+        async with trio.open_nursery() as nursery:
+            for _ in range(_AT_ONCE):
+                nursery.start_soon(self._relieve_some, waiting)
+
+    async def _relieve_some(self, waiting: Iterator[int]) -> None:
+        for entry in map(self._store.find, filter(self._store.has, waiting)):
+            target = self._target(entry)
+            if entry.directory.health.is_suspect and target and not target.health.is_suspect:
+                await self._try_move(entry, entry.directory, target)
 
     async def _even_out(self) -> None:
         """Move replicas off each disk that is much fuller than another, the fullest first."""
@@ -152,12 +168,17 @@ class ReplicaMover:
             await directory.run(directory.measure, waits=True)
 
     async def _try_move(self, entry: ReplicaEntry, source: DataDir, target: DataDir) -> None:
+        if entry.handle in self._moving:
+            return
+        self._moving[entry.handle] = None
         try:
             if self._is_movable(entry, source):
                 await self._move(entry, source, target)
         except Failure as error:
             text = "%s: replica %x stays on %s for now: %s"
             log.warning(text, self._env.name, entry.handle, source.path, error.message)
+        finally:
+            del self._moving[entry.handle]
 
     def _quiet_first(self, source: DataDir) -> Iterator[ReplicaEntry]:
         """The replicas of a disk; first those that nobody writes to."""
@@ -200,6 +221,7 @@ class ReplicaMover:
             and store.find(handle) is entry
             and entry.directory is source
             and source.writable
+            and not source.health.is_stuck
             and source.vouched
             and entry.state is ReplicaState.SETTLED
             and not store.damage.blocks(handle)
@@ -212,7 +234,7 @@ class ReplicaMover:
     def _fit(self, length_bytes: int) -> list[DataDir]:
         """The disks to which a replica of that length may move."""
         in_service = (d for d in self._store.directories if d.vouched and not d.emptying)
-        return [directory for directory in in_service if directory.has_space_for(length_bytes)]
+        return [d for d in in_service if d.has_space_for(length_bytes) and not d.health.is_stalled]
 
     # -- one replica
 

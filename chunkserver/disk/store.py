@@ -28,6 +28,7 @@ import trio
 
 from chunkserver.disk import changes
 from chunkserver.disk._disk_choice import DiskChoice
+from chunkserver.disk._isolation import Isolation
 from chunkserver.disk._replica_index import ReplicaIndex
 from chunkserver.disk.changes import Part as Part
 from chunkserver.disk.chunk_queues import ChunkQueues
@@ -46,6 +47,7 @@ from dfs.chunk.checksums import piece_checksums
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, runs_in
+from dfs.lru import LruCache
 from dfs.messages.chunks import Clearing, ReplicaState
 from dfs.messages.cluster import DiskReport, DiskState
 from dfs.runtime import Env
@@ -54,6 +56,7 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
+_PLACED_MAX = 4096  # new replicas whose disks are remembered before they are listed
 _FEW_BLOCKS = 16  # changed blocks that are synced without a thread while the disk is fast
 ZEROS = memoryview(bytes(BLOCK_BYTES))
 ZEROS_CHECKSUM = piece_checksums(ZEROS, 0)
@@ -71,6 +74,8 @@ class Store(ReplicaIndex):
         self.turns, self.meter = ChunkQueues(), StoreMeter()
         self.directories = [DataDir(env, p, config.limits, address) for p in config.data_dirs]
         self._choice = DiskChoice(self.directories)
+        self.isolation = Isolation()
+        self._placed: LruCache[int, DataDir] = LruCache(most_entries=_PLACED_MAX)
         self._open = OpenReplicas(self.turns)
         # Handle -> the time since when it is in use.
         self._in_use: OrderedDict[int, float] = OrderedDict()
@@ -195,7 +200,8 @@ class Store(ReplicaIndex):
         """Measure the free space of all disks at the same time."""
         async with trio.open_nursery() as nursery:
             for directory in self.directories:
-                nursery.start_soon(self._measure_one, directory)
+                if not directory.health.is_stuck:
+                    nursery.start_soon(self._measure_one, directory)
         for directory in self.directories:
             if self._reported_states[directory.path] is not directory.state:
                 self._reported_states[directory.path] = directory.state
@@ -204,7 +210,7 @@ class Store(ReplicaIndex):
 
     async def _measure_one(self, directory: DataDir) -> None:
         try:
-            await self._env.run_blocking(directory.measure, directory.path)
+            await directory.lane.run(directory.measure, waits=True)
         except OSError as error:
             directory.failure(error)
 
@@ -411,7 +417,20 @@ class Store(ReplicaIndex):
         """Choose a working disk, if possible none that is drained or slow."""
         best = self._choice.choose(handle)
         best.must_be_writable()
+        best.must_not_be_stuck()
+        self._placed.put(handle, best)
         return best
+
+    def disk_of(self, handle: int) -> DataDir | None:
+        """Return the disk that has the replica, or on which it is being created."""
+        if entry := self._index.get(handle):
+            return entry.directory
+        return self._placed.get(handle) if self.turns.busy(handle) else None
+
+    def is_stuck(self, handle: int) -> bool:
+        """Whether work on the replica would wait for a disk that hangs."""
+        disk = self.disk_of(handle)
+        return disk is not None and disk.health.is_stuck
 
     def moved(self, entry: ReplicaEntry, directory: DataDir, replica: Replica) -> None:
         """Note that the replica is on another disk now. The caller holds its turn."""
@@ -430,7 +449,9 @@ class Store(ReplicaIndex):
         entry = self._index.get(handle)
         if entry is None:
             return
-        if not entry.directory.writable:
+        if entry.directory.health.is_hung:
+            entry.directory.health.unwanted[handle] = None
+        if entry.directory.state is not DiskState.WORKS:
             self._give_up(entry)
             return
         self._open.close(entry)
@@ -448,14 +469,16 @@ class Store(ReplicaIndex):
     async def delete_together(self, handles: Iterable[int]) -> None:
         """Delete up to `TOGETHER` replicas. Those that need more care are left to `delete`."""
         found = [self._index[h] for h in handles if h in self._index and h not in self._spares]
-        entries = [entry for entry in found if entry.directory.writable]
+        entries = [entry for entry in found if entry.directory.state is DiskState.WORKS]
         for entry in entries:
             self._open.close(entry)
         await together(entries, ReplicaEntry.remove, lambda entry, _: self._give_up(entry))
 
     async def delete_spares(self) -> None:
         """Delete older replicas on disks that were away, if there are SETTLED ones on others."""
-        for handle in list(self._spares):
+        for handle, disks in list(self._spares.items()):
+            if self.turns.busy(handle) or any(disk.health.is_stuck for disk in disks):
+                continue
             async with self.turns.enter(handle):
                 entry = self._index.get(handle)
                 if entry is None or self.damage.blocks(handle) or not entry.directory.vouched:
@@ -467,6 +490,9 @@ class Store(ReplicaIndex):
         for directory in self._spares.pop(entry.handle, ()):
             if directory is entry.directory:
                 continue  # the replica was created again on that disk
+            if directory.health.is_hung:
+                directory.health.unwanted[entry.handle] = None
+                continue
             try:
                 await directory.run(partial(directory.remove, entry.handle), waits=True)
             except Failure as error:
@@ -491,8 +517,11 @@ class Store(ReplicaIndex):
 
         Returns False if its disk works, or if no disk does.
         """
-        if entry.directory.writable or not any(d.writable for d in self.directories):
+        working = [disk for disk in self.directories if disk.state is DiskState.WORKS]
+        if entry.directory in working or not working:
             return False
+        if entry.directory.health.is_hung:
+            self._spares.setdefault(entry.handle, []).append(entry.directory)
         entry.directory.is_behind = True  # the new replica may have the same version
         self._give_up(entry)
         return True

@@ -20,7 +20,7 @@ from dfs.chunk.checksums import verify
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReadChunk, ReadTable, ReplicaState
-from dfs.messages.cluster import FetchReplica
+from dfs.messages.cluster import DiskState, FetchReplica
 from dfs.messages.common import Done
 from dfs.rpc import Pool, Request
 from dfs.runtime import Env
@@ -94,7 +94,7 @@ class Copier:
         if self._store.has(handle):
             entry = self._store.find(handle)
             if (
-                entry.directory.writable
+                entry.directory.state is DiskState.WORKS
                 and entry.version >= version
                 and entry.state is not ReplicaState.JOINING
             ):

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import enum
 
+from dfs.messages._health import Evidence
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus, Storage
 from dfs.messages.erasure import ErasureStatus
@@ -191,6 +192,7 @@ class Heartbeat(Message, tag=146):
     repair_bytes: int = 0
     setup: Setup | None = None
     wall_ns: int = 0  # its clock
+    evidence: Evidence | None = None  # from release 0.14.0 on; the answer may be a ServerVerdict
 
 
 # -- master to chunkserver
@@ -372,6 +374,11 @@ class ServerStatus(Message, tag=172):
     clock_ahead_s: float = 0.0  # ahead of the masters' clocks
     unreached: str = ""  # why the leader cannot connect to it, though it counts as alive
     machine: str = ""  # as in its configuration
+    # From release 0.14.0 on:
+    suspect: str = ""  # why the server or its link is suspect
+    suspect_disks: tuple[tuple[str, str], ...] = ()  # paths, each with the reason
+    stalled_disks: tuple[str, ...] = ()  # of a dead server: those for which its process waits
+    unreached_by: tuple[str, ...] = ()  # hosts of clients that say so
 
 
 class History(Message, tag=316):

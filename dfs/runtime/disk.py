@@ -24,6 +24,16 @@ class DiskSpace:
     file_system: str = ""  # "KERNEL:DEVICE", equal for all its users until a reboot; "": unknown
 
 
+@dataclass(frozen=True, slots=True)
+class DeviceActivity:
+    """What a block device has completed for all its users, and how long it had work."""
+
+    requests: int
+    moved_bytes: int
+    busy_s: float
+    in_flight: int  # requests that it has now
+
+
 ENCRYPTED, IN_THE_CLEAR, UNKNOWN, NO_SWAP = "yes", "no", "unknown", "none"
 
 
@@ -218,6 +228,13 @@ class Disk(Protocol):
         ...
 
     def space(self, path: str) -> DiskSpace: ...
+
+    def activity(self, file_system: str) -> DeviceActivity | None:
+        """Return the counters of the device below a `DiskSpace.file_system`. Never blocks.
+
+        None if it has no single device, as with ZFS, Btrfs and tmpfs.
+        """
+        ...
 
     def allocated_sizes(self, path: str) -> Iterator[int]:
         """Yield what each file below a directory takes of the disk. Errors skip files."""

@@ -22,9 +22,10 @@ from functools import cached_property
 
 import xxhash
 
-from dfs.runtime.disk import DiskSpace, Encryption
+from dfs.runtime.disk import DeviceActivity, DiskSpace, Encryption
 from dfs.runtime.linux import pread_nowait, sync_file_range, syncfs
 from dfs.runtime.network import Buffer, remaining
+from dfs.runtime.real import _devices
 from dfs.runtime.real.encryption import encryption
 from dfs.runtime.real.key_value import RealKeyValue, sync_directory, verify_file
 from dfs.runtime.real.private_files import open_private
@@ -287,6 +288,9 @@ class RealDisk:
             lacks_inodes=status.f_files > 0 and status.f_favail == 0,
             file_system=f"{self._kernel:x}:{os.stat(path).st_dev:x}",
         )
+
+    def activity(self, file_system: str) -> DeviceActivity | None:
+        return _devices.activity(file_system)
 
     @cached_property
     def _kernel(self) -> int:

@@ -20,11 +20,12 @@ from dataclasses import dataclass
 import trio
 
 from dfs.errors import Code, Failure
-from dfs.runtime.disk import UNKNOWN, DiskSpace, Encryption
+from dfs.runtime.disk import UNKNOWN, DeviceActivity, DiskSpace, Encryption
 from dfs.runtime.network import Buffer
 from tests.simulation.world.env import SimEnv
 from tests.simulation.world.inode import PAGE_BYTES, Inode
 from tests.simulation.world.key_value import SimKeyValue, Store
+from tests.simulation.world.spindle import Spindle
 
 CAPACITY_BYTES = 1 << 40
 _NOT_CACHED_PROBABILITY = 1 / 8
@@ -59,6 +60,7 @@ class Media:
         self._operations_to_crash = 0
         self._crash_loses_power = True
         self.read_delay_s = 0.0
+        self.spindles: dict[str, Spindle] = {}  # by prefix; other paths have no queue
         self._hanging: dict[str, trio.Event] = {}  # by prefix; set when it goes on
 
     # -- faults
@@ -163,6 +165,13 @@ class Media:
 
     # -- what the disk asks
 
+    def file_system(self, path: str) -> str:
+        return next((prefix for prefix in self.spindles if path.startswith(prefix)), "")
+
+    def seek(self, env: SimEnv, path: str, requests: int = 1) -> None:
+        if self.spindles and (prefix := self.file_system(path)):
+            env.finish_in(self.spindles[prefix].queue(requests))
+
     def check(self, path: str, operation: str) -> None:
         for (prefix, refused), code in self._errors.items():
             if path.startswith(prefix) and refused in (operation, "any"):
@@ -172,6 +181,7 @@ class Media:
         """The one point where anything becomes durable."""
         self.check(path, "sync")
         env.charge(self.sync_delay_s)
+        self.seek(env, path, requests=2)
         crash = self._syncs_to_crash == 1
         self._syncs_to_crash = max(0, self._syncs_to_crash - 1)
         if crash and not self._crash_after_sync:
@@ -298,6 +308,7 @@ class SimFile:
         return self._inode.read_uncached_into(buffer, offset)
 
     def load(self, offset: int, length_bytes: int) -> None:
+        self._media.seek(self._env, self._path)
         self.pread_into(memoryview(bytearray(length_bytes)), offset)
 
     def pwrite(self, buffers: Sequence[Buffer], offset: int) -> None:
@@ -470,7 +481,13 @@ class SimDisk:
         path = self._at(path, "read")
         if not self._media.exists(path):
             self._media.inode(path)
-        return DiskSpace(self._media.capacity_bytes, self._media.free_bytes())
+        prefix = self._media.file_system(path)
+        name = prefix and f"{self._env.name}:{prefix}"
+        return DiskSpace(self._media.capacity_bytes, self._media.free_bytes(), file_system=name)
+
+    def activity(self, file_system: str) -> DeviceActivity | None:
+        spindle = self._media.spindles.get(file_system.partition(":")[2])
+        return spindle and spindle.activity()
 
     def allocated_sizes(self, path: str) -> Iterator[int]:
         return iter([self._media.inode(name).used_bytes for name in self._media.files(f"{path}/")])

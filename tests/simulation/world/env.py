@@ -129,6 +129,10 @@ class SimEnv:
             cost_s = min(self._blocking_cost_s + seconds, at_most_s)
             self._blocking_cost_s = max(self._blocking_cost_s, cost_s)
 
+    def finish_in(self, seconds: float) -> None:
+        """The call that runs just now takes at least this long."""
+        self.charge(seconds, at_most_s=seconds)
+
     async def run_blocking(self, work: Callable[[], T], lane: str = "") -> T:
         """Inline, between a random virtual delay and the time that its syncs take."""
         self.check_alive()

@@ -1,0 +1,102 @@
+"""Measures how one disk works, and holds the leader's verdict on it.
+
+Two figures tell a busy disk from a broken one, and neither depends on the length of its queue:
+
+    stall          for how long it has had work, and has completed nothing
+    service time   its busy time, divided by the requests that it has completed
+
+Both come from the kernel's counters of the device, which also see the single requests of a long
+sync. A file system without such counters is judged by the work of its lane and by timed probes.
+
+Work that a disk has begun is never abandoned, so it keeps its chunk's turn and its buffers. Others
+ask `is_stuck`, and stay away. `master._health` decides whether the disk is suspect or hung.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+
+from chunkserver.disk.io_threads import Lane
+from dfs.config import ChunkserverLimits
+from dfs.messages._health import STUCK_S
+from dfs.runtime import Env
+from dfs.runtime.disk import DeviceActivity
+
+REQUESTS_PER_SYNC = 8  # at most, for little data; converts times of syncs into service times
+_REQUEST_BYTES = 1 << 20  # moving so much counts as one more request
+_SAMPLES = 3  # the best of so many counts, so that one hiccup does not
+_SAMPLE_S, _SAMPLE_REQUESTS = 0.9, 2  # a sample has at least so much of both
+_BUSY_SHARE = 0.5
+# The device may work for others while this file system is frozen, or one disk of an array hangs.
+_DEVICE_COUNTS_S = 120.0
+
+
+class DiskHealth:
+    """The health of one data directory. Any thread may read it."""
+
+    def __init__(self, env: Env, limits: ChunkserverLimits, lane: Lane) -> None:
+        self._env, self._limits, self._lane = env, limits, lane
+        self.service_s = 0.0  # 0: unknown
+        self.is_suspect = False
+        self.is_hung = False  # its replicas do not count as copies
+        self.is_stuck = False  # it gets no new work
+        self.stuck_at = -math.inf  # when it was last seen so
+        self.unwanted: dict[int, None] = {}  # replicas that were deleted while it hung
+        self._samples_s: deque[float] = deque(maxlen=_SAMPLES)
+        self._last: tuple[float, DeviceActivity] | None = None
+        self._sample_start: tuple[float, DeviceActivity] | None = None
+
+    @property
+    def stalled_s(self) -> float:
+        since = self._lane.busy_since
+        return 0.0 if since is None else max(0.0, self._env.clock.monotonic() - since)
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether new replicas should go to other disks, because this one may hang."""
+        return self.is_stuck or self.stalled_s > self._limits.hangs_after_s
+
+    @property
+    def is_changing(self) -> bool:
+        """Whether the latest sample was slow, and more are needed to confirm that."""
+        limit_s = self._limits.slow_sync_s / REQUESTS_PER_SYNC
+        return bool(self._samples_s) and self.service_s <= limit_s < self._samples_s[-1]
+
+    def look(self, activity: DeviceActivity | None) -> None:
+        """Take the device's counters, if it has any. Called about twice a second."""
+        now = self._env.clock.monotonic()
+        if activity is not None:
+            self._note_progress(now, activity)
+            self._sample(now, activity)
+        self._last = None if activity is None else (now, activity)
+        self.is_stuck = self.is_hung or self.stalled_s >= STUCK_S
+        if self.is_stuck:
+            self.stuck_at = now
+
+    def probed(self, took_s: float, *, beside: int) -> None:
+        """Take the time of a small sync, which shared the disk with so many other small tasks."""
+        if self._last is None:
+            self._add_sample(took_s / (1 + beside) / REQUESTS_PER_SYNC)
+
+    def _note_progress(self, now: float, activity: DeviceActivity) -> None:
+        then, before = self._last or (now, activity)
+        is_busy = activity.in_flight or activity.busy_s - before.busy_s > _BUSY_SHARE * (now - then)
+        if is_busy and activity.requests != before.requests:
+            self._lane.note_device_progress(at_most_s=_DEVICE_COUNTS_S)
+
+    def _sample(self, now: float, activity: DeviceActivity) -> None:
+        then, before = self._sample_start = self._sample_start or (now, activity)
+        requests = activity.requests - before.requests
+        requests += (activity.moved_bytes - before.moved_bytes) // _REQUEST_BYTES
+        busy_s = activity.busy_s - before.busy_s
+        if requests < 0 or busy_s < 0:  # a counter has wrapped around
+            self._sample_start = None
+        elif now - then >= _SAMPLE_S and requests >= _SAMPLE_REQUESTS:
+            self._sample_start = now, activity
+            self._add_sample(busy_s / requests)
+
+    def _add_sample(self, service_s: float) -> None:
+        self._samples_s.append(service_s)
+        if len(self._samples_s) == _SAMPLES:
+            self.service_s = min(self._samples_s)
