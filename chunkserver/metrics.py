@@ -13,6 +13,7 @@ from chunkserver.disk.store import Store
 from chunkserver.leader import ControlConnection
 from chunkserver.packs.service import PackService
 from dfs.messages.chunks import CutChunk, ReadChunk, SyncChunk, WriteChunk
+from dfs.messages.cluster import DiskState
 from dfs.messages.new_chunks import CreateChunks
 from dfs.messages.scrubbing import DiskScrub
 from dfs.metrics.families import Number, counter, gauge, histogram
@@ -123,8 +124,8 @@ class ChunkserverMetrics:
 
     def _disks(self) -> Iterator[Metric]:
         now, each = self._env.clock.monotonic(), partial(_by_disk, self._store.directories)
-        about = "0 once a disk has failed and is read-only."
-        yield each("disk_healthy", about, lambda d: int(d.writable))
+        about = "0 once a disk has failed and is read-only, or while it hangs."
+        yield each("disk_healthy", about, lambda d: int(d.state is DiskState.WORKS))
         about = "Free space for new data, the reserve not counted."
         yield each("disk_free_bytes", about, lambda d: d.free_bytes)
         yield each("disk_total_bytes", "Size of the file system.", lambda d: d.report().total_bytes)

@@ -118,7 +118,7 @@ class NewReplicas:
         self, request: Request, parts: list[Part], progress: _Progress
     ) -> None:
         message: CreateChunks = request.message
-        directory = self._store.place(message.chunks[0].handle)
+        directory = self._store.place(*(chunk.handle for chunk in message.chunks))
         progress.waits_for(directory)
         syncs = await self._create_here(directory, message, parts)
         if message.chain:

@@ -218,14 +218,17 @@ groups:
         annotations:
           summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} has failed"
       - alert: DfsDiskSlow
-        expr: >-
-          dfs_chunkserver_disk_stalled_seconds > 5
-          or histogram_quantile(0.99, sum by (instance, disk, le)
-          (rate(dfs_chunkserver_disk_sync_duration_seconds_bucket[5m]))) > 1
-        for: 5m
+        expr: dfs_chunkserver_disk_stalled_seconds > 5
+        for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} is slow"
+          summary: "Disk {{ $labels.disk }} of {{ $labels.instance }} makes no progress"
+      - alert: DfsChunkserverSuspect
+        expr: dfs_master_suspect == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Chunkserver {{ $labels.server }} {{ $labels.disk }} is slow or unsteady: see dfs status"
       - alert: DfsDiskNearlyFull
         expr: dfs_chunkserver_disk_free_bytes < 0.05 * dfs_chunkserver_disk_total_bytes
         for: 10m

@@ -9,6 +9,7 @@ are:
     locks         which files their programs have locked
     reaper        ends sessions of dead clients, frees orphans that nobody has open
     chunkservers  which are alive, their free space, and which replicas need care
+    health        which of their disks and links are slow, hung or unsteady
     work queue    orders and limits the work on chunks
     resync        makes the replicas of a chunk equal
     repair        replaces missing replicas, and balances the use of the servers
@@ -76,6 +77,8 @@ from dfs.messages.metadata import CloseInode, GetChunks, OpenInode, RegisterOpen
 from dfs.messages.names import GetNames
 from dfs.messages.snapshots import GetParents, ListTouched, ReadEntries
 from dfs.rpc import Handlers, Pool, Request
+from master._health.chunkservers import ChunkserverHealth
+from master._health.relief import Relief
 from master.access.removed_files import RemovedFiles
 from master.access.service import VolumeAccess
 from master.access.volumes import VolumeService
@@ -187,9 +190,7 @@ class Leadership:
         self.locks.limited_locks = self.access.returned_locks
         self.checking = CheckService(shared, self.chunkservers, self.leases, self.answer)
         self.checking.rewrite = self.packs.upkeep.rewrite
-        self._drain = DiskDrain(shared, self.chunkservers, self.repair)
-        self._reach = ServerReachability(shared, self.chunkservers)
-        self._replica_audit = ReplicaAudit(shared, self.chunkservers, self.resync, self.repair)
+        self._watch_chunkservers(shared)
         self._timekeeping = Timekeeping(shared)
         self.upgrade = Upgrade(shared, self.chunkservers, self.sessions)
         self.upgrade.has_packs = lambda: self.packs.search.has_packs
@@ -207,6 +208,13 @@ class Leadership:
             *self.packs.polls,
         )
         check_connected(self)
+
+    def _watch_chunkservers(self, shared: Shared) -> None:
+        self._drain = DiskDrain(shared, self.chunkservers, self.repair)
+        self._reach = ServerReachability(shared, self.chunkservers)
+        self._replica_audit = ReplicaAudit(shared, self.chunkservers, self.resync, self.repair)
+        relief = Relief(shared, self.chunkservers, self.resync, self.repair)
+        self._health = ChunkserverHealth(shared, self.chunkservers, relief)
 
     def _made_erasure(self, shared: Shared) -> ErasureService:
         asked = self.sessions, self.reaper, self.chunkservers, self.packs, self.search, self.audit
@@ -329,6 +337,7 @@ class Leadership:
                 nursery.start_soon(self._recovery.overlays.run, pool)
                 nursery.start_soon(self._replica_audit.run, pool)
                 nursery.start_soon(self._reach.run)
+                nursery.start_soon(self._health.run)
                 nursery.start_soon(self.checking.run, pool)
 
     def end(self) -> None:

@@ -213,6 +213,11 @@ class MasterMetrics:
         healthy = [disk.healthy for server in alive for disk in server.disks]
         disks = {"healthy": sum(healthy), "failed": len(healthy) - sum(healthy)}
         yield _of_leader("disks", "disks of the living chunkservers.", disks, "state")
+        conditions = {str(server.id): server.condition for server in alive}
+        suspects = {(id, path): 1 for id, one in conditions.items() for path in one.suspect_disks}
+        suspects |= {(id, ""): int(bool(one.suspect)) for id, one in conditions.items()}
+        about = "1 for a slow or unsteady chunkserver, or for such a disk. From the leader only."
+        yield gauge("dfs_master_suspect", about, suspects, ("server", "disk"))
         about = "user data that fits, replication divided out."
         yield _of_leader("space_bytes", about, {"total": total, "free": free}, "kind")
         sets = queries.replica_sets(self._store)

@@ -35,6 +35,7 @@ from dfs.messages.cluster import (
     RepairStatus,
     ServerMode,
     ServerRepair,
+    ServerStatus,
     SetServerMode,
     TransferLeadership,
 )
@@ -131,7 +132,7 @@ class Operators:
             commit_index=raft.commit_index,
             applied_index=raft.applied_index,
             masters=self._masters(),
-            servers=statuses(self._tables, alive, heard.problems() if heard is not None else {}),
+            servers=self._servers(heard),
             sessions=counts.sessions,
             inodes=counts.inodes,
             chunks=counts.chunks,
@@ -169,6 +170,17 @@ class Operators:
             if heard
             else None,
             shard=shard_status(self._shared),
+        )
+
+    def _servers(self, heard: Chunkservers | None) -> tuple[ServerStatus, ...]:
+        if heard is None:
+            return statuses(self._tables, (), {})
+        frozen = heard.frozen()
+        return tuple(
+            msgspec.structs.replace(one, stalled_disks=frozen[one.id].stalled_disks)
+            if one.id in frozen
+            else one
+            for one in statuses(self._tables, heard.alive(), heard.problems())
         )
 
     def _mirror(self) -> MirrorStatus | None:

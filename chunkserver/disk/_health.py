@@ -27,6 +27,7 @@ REQUESTS_PER_SYNC = 8  # at most, for little data; converts times of syncs into 
 _REQUEST_BYTES = 1 << 20  # moving so much counts as one more request
 _SAMPLES = 3  # the best of so many counts, so that one hiccup does not
 _SAMPLE_S, _SAMPLE_REQUESTS = 0.9, 2  # a sample has at least so much of both
+_RESOLUTION_S = 0.0001  # the counters may show no time at all
 _BUSY_SHARE = 0.5
 # The device may work for others while this file system is frozen, or one disk of an array hangs.
 _DEVICE_COUNTS_S = 120.0
@@ -60,8 +61,11 @@ class DiskHealth:
     @property
     def is_changing(self) -> bool:
         """Whether the latest sample was slow, and more are needed to confirm that."""
-        limit_s = self._limits.slow_sync_s / REQUESTS_PER_SYNC
-        return bool(self._samples_s) and self.service_s <= limit_s < self._samples_s[-1]
+        return bool(self._samples_s) and self.service_s <= self._slow_from_s < self._samples_s[-1]
+
+    @property
+    def _slow_from_s(self) -> float:
+        return self._limits.slow_sync_s / REQUESTS_PER_SYNC
 
     def look(self, activity: DeviceActivity | None) -> None:
         """Take the device's counters, if it has any. Called about twice a second."""
@@ -98,5 +102,6 @@ class DiskHealth:
 
     def _add_sample(self, service_s: float) -> None:
         self._samples_s.append(service_s)
-        if len(self._samples_s) == _SAMPLES:
-            self.service_s = min(self._samples_s)
+        best_s = max(min(self._samples_s), _RESOLUTION_S)
+        if len(self._samples_s) == _SAMPLES or best_s <= self._slow_from_s:
+            self.service_s = best_s

@@ -151,7 +151,7 @@ class Lane:
         has_waited = now - started > _FROM_MEMORY_S
         if not self._waiting or (waits and (has_waited or started <= self._waiting[0])):
             self.busy_since = self._ended_at = now
-            if waits or has_waited:
+            if has_waited:
                 self.progress_at = now
         if not self._active:
             self._busy_s += now - self._busy_from

@@ -413,12 +413,13 @@ class Store(ReplicaIndex):
         taken, self._unreported, self.has_unreported = list(self._unreported), {}, trio.Event()
         return taken
 
-    def place(self, handle: int) -> DataDir:
+    def place(self, handle: int, *others: int) -> DataDir:
         """Choose a working disk, if possible none that is drained or slow."""
         best = self._choice.choose(handle)
         best.must_be_writable()
         best.must_not_be_stuck()
-        self._placed.put(handle, best)
+        for placed in (handle, *others):
+            self._placed.put(placed, best)
         return best
 
     def disk_of(self, handle: int) -> DataDir | None:

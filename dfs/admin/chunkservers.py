@@ -86,6 +86,13 @@ class Chunkserver:
         """The version of dfs, or "" if unknown. A leader of 0.1 does not send it."""
         return self.status.version
 
+    def why_slow(self, disk: Disk) -> str:
+        """Return why one of its disks is avoided, or ""."""
+        if disk.report is None or not disk.report.slow_sync_s:
+            return ""
+        marked = f"a sync takes {1000 * disk.report.slow_sync_s:.0f} ms"  # as before 0.14.0
+        return dict(self.status.suspect_disks).get(disk.path, marked)
+
     @property
     def tier(self) -> str:
         """Its label for storage classes; "" if it has none, or is dead."""
@@ -274,8 +281,7 @@ def _disk_row(server: Chunkserver, disk: Disk) -> list[str]:
         problem = disk.report.problem or (
             formatting.counted(damaged, "damaged block") * bool(damaged)
         )
-        if not problem and disk.report.slow_sync_s:
-            problem = f"a sync takes {1000 * disk.report.slow_sync_s:.0f} ms"
+        problem = problem or server.why_slow(disk)
         used = max(0, total - disk.report.free_bytes)
         space = [_size(disk.report.held_bytes), formatting.human_bytes(disk.report.free_bytes)]
         space.append(f"{100 * used // total}%" if total else "-")
@@ -301,6 +307,7 @@ def as_dict(server: Chunkserver) -> dict[str, Any]:
         "machine": server.status.machine or None,
         "alive": server.alive,
         "problem": server.status.problem,
+        "suspect": server.status.suspect,
         "awaited": server.awaited,
         "version": server.version or None,
         "mode": mode_name(server.mode),

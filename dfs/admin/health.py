@@ -148,13 +148,22 @@ def _server(server: Chunkserver, *, is_stuck: bool) -> Iterator[Finding]:
     if not server.alive:
         if not server.awaited:
             yield _dead(server, is_stuck)
+        if server.status.stalled_disks:
+            text = f"{server.name}: its process waits for {_stalled(server)}"
+            yield Finding(State.DEGRADED, "STALLED", text)
         return
     if server.status.unreached:
         text = f"{server.name}: the leader cannot connect to it, nor to any other chunkserver: "
         yield Finding(State.DEGRADED, "SERVER_OUT_OF_REACH", text + server.status.unreached)
     if server.status.stalled_s >= STALLED_S:
-        text = f"{server.name}: no progress on a disk for {duration(server.status.stalled_s)}"
-        yield Finding(State.DEGRADED, "STALLED", text)
+        text = f"no progress on {_stalled(server)} for {duration(server.status.stalled_s)}"
+        yield Finding(State.DEGRADED, "STALLED", f"{server.name}: {text}")
+    if server.status.suspect:
+        text = f"{server.name}: {server.status.suspect}; other servers are preferred"
+        yield Finding(State.SAFE, "SERVER_SUSPECT", text)
+    if hosts := ", ".join(sorted(server.status.unreached_by)):
+        text = f"{server.name}: clients on {hosts} say that they cannot reach it"
+        yield Finding(State.SAFE, "SERVER_UNREACHED", text)
     if server.mode == ServerMode.MAINTENANCE:
         left_s = server.repair.until_s if server.repair else 0
         left = f", {duration(left_s)} left" if left_s > 0 else " until it is taken back"
@@ -165,6 +174,10 @@ def _server(server: Chunkserver, *, is_stuck: bool) -> Iterator[Finding]:
         )
     for disk in server.disks:
         yield from _disk(server, disk)
+
+
+def _stalled(server: Chunkserver) -> str:
+    return " and ".join(f"disk {path}" for path in server.status.stalled_disks) or "a disk"
 
 
 def _dead(server: Chunkserver, is_stuck: bool) -> Finding:
@@ -216,11 +229,8 @@ def _disk(server: Chunkserver, disk: Disk) -> Iterator[Finding]:
     if 100 * used > DISK_FULL_PERCENT * total:
         text = f"{name}: {100 * used // total}% full"
         yield Finding(State.DEGRADED, "DISK_NEARLY_FULL", text)
-    if report.slow_sync_s:
-        text = (
-            f"{name}: a sync takes {1000 * report.slow_sync_s:.0f} ms; others get new chunks first"
-        )
-        yield Finding(State.SAFE, "DISK_SLOW", text)
+    if why := server.why_slow(disk):
+        yield Finding(State.SAFE, "DISK_SLOW", f"{name}: {why}; others get new chunks first")
     if report.quarantined_files:
         text = f"{name}: {counted(report.quarantined_files, 'file')} in quarantine"
         yield Finding(State.SAFE, "QUARANTINE", text)

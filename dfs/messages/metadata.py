@@ -71,6 +71,7 @@ class RegisterOpens(Message, tag=64):
     proofs: dict[int, bytes] = field(default_factory=dict)  # in a report: see `Rows`
     cleaned: int = 0  # the last `Registered.cleaning` of which the client's disk has nothing
     shards_version: int = 0  # of the `Shards` that the client knows
+    unreached: tuple[int, ...] = ()  # chunkservers that do not answer this client
 
 
 class Registered(Message, tag=62):
@@ -108,6 +109,7 @@ class Registered(Message, tag=62):
     limits: RateLimits | None = None  # of the credential
     cleaning: int = 0  # changes when disk caches have to be emptied for an erasure
     shards: Shards | None = None  # from shard 0, if the client knows another version
+    read_last: tuple[int, ...] = ()  # chunkservers with a slow disk or link
 
 
 class ReportAccess(Message, tag=75):

@@ -21,6 +21,7 @@ from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
 from dfs.messages import locks, metadata, rows, sizes, trash
 from dfs.messages import operations as ops
+from dfs.messages._health import NAMED_MAX
 from dfs.messages.classes import ReportUse
 from dfs.messages.cluster import GetMasters
 from dfs.messages.common import Credentials
@@ -203,6 +204,7 @@ _classify(
     release=msgspec.Raw,
     proofs=msgspec.Raw,  # only compared with those of the inodes that it claims
     shards_version=NUMBER,
+    unreached=_many(SMALL, NAMED_MAX),
 )
 _classify(metadata.OpenInode, session=SESSION, inode=INODE)
 _classify(metadata.CloseInode, session=SESSION, inode=INODE)

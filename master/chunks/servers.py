@@ -4,7 +4,9 @@ This answers their registrations and heartbeats, and sends them orders over the 
 keep to the leader. Liveness, space and the notes on replicas are in the leader's memory. The
 registry of addresses and the replica sets are in the replicated state. A server is alive while its
 heartbeats arrive. These have their own event loop on the server, so a slow disk does not look like
-a dead server. `master.chunks.reports` checks what servers report of their replicas.
+a dead server. But they are refused once the server's main loop has stood still for `_FROZEN_S`.
+`master.chunks.reports` checks what servers report of their replicas, and `master._health` judges
+their hardware.
 """
 
 from __future__ import annotations
@@ -21,9 +23,11 @@ from typing import Any
 
 import trio
 
+from dfs._recent import Recent
 from dfs.admin.formatting import counted, too_few_machines
 from dfs.errors import Code, Failure
 from dfs.lru import LruCache
+from dfs.messages._health import ServerVerdict
 from dfs.messages.chunks import FenceSession
 from dfs.messages.classes import Storage
 from dfs.messages.cluster import (
@@ -48,6 +52,7 @@ from dfs.rpc import Connection, Handlers, Request
 from dfs.rpc.codec import Message
 from dfs.rpc.key_report import GetKeys
 from dfs.upgrade.levels import Release
+from master._health.conditions import Condition
 from master.chunks import disk_epochs, placement
 from master.chunks.machines import Machines
 from master.chunks.missing_replicas import MissingReplicas
@@ -66,6 +71,8 @@ log = logging.getLogger(__name__)
 CALLBACK_TIMEOUT_S = 2.0
 FENCE_AGAIN_S = 0.25  # seconds until a server is asked again that could not be asked
 STALLED_S = 1.0  # a server without progress for so many seconds gets no new chunks
+_FROZEN_S = 15.0
+_COMPLAINT_S, _COMPLAINTS_MAX = 5.0, 4  # for how long, and how many, `dfs status` shows
 EMPTIES_DISKS = 2  # servers that know this level empty drained disks by themselves
 # With more servers than this, all replicas of a new chunk are in one group of at least GROUP_MIN.
 # The leader judges the cluster by its replica sets, so there must be far fewer of them than chunks.
@@ -88,7 +95,7 @@ class LiveServer:
     disks: tuple[DiskReport, ...]
     heard_at: float  # boottime
     release: Release
-    stalled_s: float = 0.0
+    stalled_s: float = 0.0  # for how long no disk has been able to take a new chunk
     recent: int = 0
     reported: bool = False  # whether its full report is complete
     # Chunks that it has reported in any way, until the report is complete.
@@ -111,6 +118,7 @@ class LiveServer:
     answered: LruCache[int, bool] = field(
         default_factory=lambda: LruCache(most_entries=ANSWERS_MAX)
     )
+    condition: Condition = field(default_factory=Condition)
 
     def has_reported(self, handle: int) -> bool:
         """Whether the notes say all that the server knows of its replica of this chunk."""
@@ -130,7 +138,25 @@ class LiveServer:
 
     @property
     def is_slow(self) -> bool:
-        return all(disk.slow_sync_s for disk in self._in_use() if disk.free_bytes)
+        """Whether it is avoided. Servers before 0.14.0 mark their slow disks themselves."""
+        if self.condition.suspect:
+            return True
+        slow = [
+            disk.slow_sync_s or disk.path in self.condition.suspect_disks
+            for disk in self._in_use()
+            if disk.free_bytes
+        ]
+        return bool(slow) and all(slow)
+
+    def take_heartbeat(self, message: Heartbeat, now: float) -> None:
+        self.disks, self.stalled_s, self.setup = message.disks, message.stalled_s, message.setup
+        self.condition.take(message.evidence, now)
+        self.condition.is_frozen = False
+        if message.evidence and message.stalled_s >= STALLED_S:
+            taking = [disk.path for disk in self._in_use() if disk.free_bytes]
+            stalls_s = (disk.stalled_s for disk in message.evidence.disks if disk.path in taking)
+            self.stalled_s = max(message.evidence.loop_stalled_s, min(stalls_s, default=0.0))
+            self.condition.is_frozen = message.evidence.loop_stalled_s >= _FROZEN_S
 
     @property
     def free_bytes(self) -> int:
@@ -169,6 +195,7 @@ class Chunkservers:
         self.machines = Machines(shared)
         self.notes = ReplicaNotes()
         self.missing_replicas = MissingReplicas(self.machines.count)  # the notes, by replica set
+        self.read_last: tuple[int, ...] = ()  # servers with any suspect part, for clients
         self.longest_silence_s = 0.0  # longest time between two heartbeats of a server
         # Whether the trash can free any space.
         self.frees_space: Callable[[], bool] = required(lambda: False)
@@ -207,6 +234,18 @@ class Chunkservers:
     def problems(self) -> dict[int, str]:
         """Why servers that send heartbeats count as dead."""
         return {id: live.problem for id, live in self._live.items() if live.problem}
+
+    def frozen(self) -> dict[int, Condition]:
+        """The servers whose last heartbeat said that their event loop had stopped."""
+        return {id: live.condition for id, live in self._live.items() if live.condition.is_frozen}
+
+    def note_unreached(self, servers: Iterable[int], host: str) -> None:
+        """A client on that host says that it cannot reach these servers."""
+        for condition in (live.condition for live in map(self.connected, servers) if live):
+            condition.unreached_by = condition.unreached_by or Recent(
+                self._env.clock, seconds=_COMPLAINT_S, most=_COMPLAINTS_MAX
+            )
+            condition.unreached_by.note(host)
 
     def place(self, count: int, avoid: tuple[int, ...]) -> tuple[tuple[int, ...], ...]:
         """Choose the servers for `count` new chunks. Raises Failure: OVERLOADED, or ENOSPC."""
@@ -417,7 +456,10 @@ class Chunkservers:
             message.release,
             setup=message.setup,
             machine=message.machine,
+            condition=old.condition if old and old.release == message.release else Condition(),
         )
+        if old is not None and self._is_silent(old):
+            self._note_outage(old)
         self.notes.drop_server(message.server)  # the old notes may be wrong by now
         log.info(
             "%s: chunkserver %d registered at %s", self._env.name, message.server, message.address
@@ -443,22 +485,30 @@ class Chunkservers:
             await self._raft.propose(NoteEpochs(message.server, message.epochs))
         return Done()
 
-    def _heartbeat(self, request: Request) -> Done:
+    def _heartbeat(self, request: Request) -> ServerVerdict | Done:
         message: Heartbeat = request.message
         live, now = self.registered(message.server), self._now()
         _refuse_hidden(live, live.address)
+        live.take_heartbeat(message, now)
+        if live.condition.is_frozen:
+            raise Failure(Code.UNAVAILABLE, f"chunkserver {live.id} has stopped working")
         self.longest_silence_s = max(self.longest_silence_s, now - live.heard_at)
         was_silent, live.heard_at = self._is_silent(live), now
         if was_silent:
+            self._note_outage(live)
             self.on_returned(live.id)
-        live.disks, live.stalled_s, live.setup = message.disks, message.stalled_s, message.setup
         if message.wall_ns:
             live.clock_ahead_s = (message.wall_ns - self._raft.clock.now_ns()) / 1e9
         self.on_heartbeat(live.id, message.client_bytes)
         live.recent = 0  # the reported space already includes recent chunks
-        return Done()
+        return live.condition.answer(is_avoided=live.is_slow)
 
     # -- inside
+
+    def _note_outage(self, live: LiveServer) -> None:
+        is_counted = live.condition.is_loop_stalled
+        if not is_counted and (live.id, "") not in self.modes():  # as in a maintenance
+            live.condition.outages.ended_at.append(self._now())
 
     async def _admit(self, message: RegisterServer, connection: Connection) -> None:
         """Raise Failure CONFIG if that server may not register."""
@@ -657,7 +707,9 @@ def _status(
     if live is None:
         machine = registry.machine_of(tables, server)
         return ServerStatus(server, address, zone, False, (), 0, problem=problem, machine=machine)
-    replicas = sum(d.replicas for d in live.disks)
+    replicas, condition = sum(d.replicas for d in live.disks), live.condition
+    working = [disk.path for disk in live.disks if disk.healthy]
+    evidence = condition.evidence.disks if condition.evidence else ()
     return ServerStatus(
         id=server,
         address=address,
@@ -668,8 +720,12 @@ def _status(
         version=live.release.version,
         problem="",
         setup=live.setup,
-        stalled_s=live.stalled_s,
+        stalled_s=max((live.stalled_s, *(d.stalled_s for d in evidence if d.path in working))),
         clock_ahead_s=live.clock_ahead_s,
         unreached=live.unreached,
         machine=live.machine,
+        suspect=condition.suspect,
+        suspect_disks=tuple(condition.suspect_disks.items()),
+        stalled_disks=tuple(path for path in condition.stalled_disks if path in working),
+        unreached_by=condition.unreached_by.all() if condition.unreached_by else (),
     )

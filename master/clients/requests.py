@@ -160,6 +160,9 @@ class Clients:
         else:
             introduced = self._leases.hear(session, connection)
             live.confirmed |= introduced
+        if message.unreached:
+            host = connection.address.rpartition(":")[0]
+            self._chunkservers.note_unreached(message.unreached, host)
         trail = audit.stored(self._tables).settings
         serves_until_ns, promotions = self._site()
         return Registered(
@@ -180,6 +183,7 @@ class Clients:
             cleaning=erasures.cleaning(self._tables).number,
             audits=1 + trail.reads if trail.is_on else 0,
             shards=self._changed_shards(request),
+            read_last=self._chunkservers.read_last,
         )
 
     def _changed_shards(self, request: Request) -> Shards | None:

@@ -264,7 +264,7 @@ async def no_chunkserver_was_started_yet(site: Site) -> None:
     pass
 
 
-@row(SAFE, "DISK_SLOW", "disk /disk-a: a sync takes 7")
+@row(SAFE, "DISK_SLOW", "disk /disk-a: a request takes 8")
 async def a_disk_is_slow(site: Site) -> None:
     site.world.disk("chunkserver-2").sync_delay_s = 0.7
 

@@ -25,6 +25,7 @@ async def probe(shared: Shared, handle: int, replica: Replica) -> None:
         await shared.pool.call(replica.address, message, timeout_s=timeout_s)
     except Failure as failure:
         if failure.code in SILENT:
+            shared.unreached.doubt(replica)
             text, link = failure.message, replica.address
             raise Failure(Code.CHAIN_BROKEN, text, detail=link) from failure
     shared.servers.answered(replica.server)

@@ -140,6 +140,8 @@ class Sessions:
         self.cleaning = 0  # as in `Registered`
         self.on_cleaning: Callable[[int], None] = lambda _: None  # with each heartbeat
         self.cleaned: Callable[[], int] = lambda: self.cleaning  # as in `RegisterOpens`
+        self.read_last: tuple[int, ...] = ()  # as in `Registered`
+        self.unreached: Callable[[], tuple[int, ...]] = tuple  # as in `RegisterOpens`
         self.use_report_s = 0.0  # see `dfs.client.file_use`
         self.patience_s = math.inf  # of callers, while the masters commit nothing
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
@@ -503,6 +505,7 @@ class Sessions:
             proofs=self._leases.proofs() if introduces else {},
             cleaned=self.cleaned(),
             shards_version=self.shards.version,
+            unreached=self.unreached(),
         )
         sent_at, timeout_s = self._env.clock.boottime(), self._limits.metadata_timeout_s
         turn = self.pause.asking()
@@ -521,6 +524,7 @@ class Sessions:
         if registered.limits is not None:
             self.rate_limits = registered.limits
             self.on_rate_limits()
+        self.read_last = registered.read_last
         self.cleaning = registered.cleaning
         self.on_cleaning(self.cleaning)
         self.leader_passes_sizes = registered.passes_sizes
