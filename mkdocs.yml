@@ -59,6 +59,7 @@ nav:
       - operate/storage-classes.md
       - operate/monitoring.md
       - operate/operations.md
+      - operate/hardware.md
       - operate/integrity.md
       - operate/metadata.md
       - operate/mirror.md
@@ -79,6 +80,7 @@ nav:
   - Internals:
       - internals/data-path.md
       - internals/failures.md
+      - internals/health.md
       - internals/history.md
       - internals/gateways.md
       - internals/invariants.md

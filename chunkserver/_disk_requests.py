@@ -5,11 +5,14 @@
 - A disk that completes nothing causes silence, and callers time out as with a dead server.
 - Once it is stuck, further requests for it are refused at once. They would hold memory and slots of
   their connections, which requests for the other disks need.
+- A writer drops a replica that does not come to serve its version. So while a resync takes long,
+  its source tells writers to wait instead. The leader sees to members that fail the resync.
 """
 
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
@@ -17,6 +20,7 @@ from typing import Any
 
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.store import Store
+from dfs.errors import Code, Failure
 from dfs.messages import chunks, cluster
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.new_chunks import CreateChunks
@@ -24,6 +28,7 @@ from dfs.rpc import Handlers, Request
 from dfs.rpc.service import Handler
 from dfs.runtime import Env
 
+_LONG_RESYNC_S = 1.0
 _CHANGES = (chunks.WriteChunk, chunks.ClearBlocks, chunks.CutChunk)
 _REFUSED = (
     *_CHANGES,
@@ -44,7 +49,8 @@ _TRACKED = (*_REFUSED, chunks.ReadChunk, ReadChunks, CreateChunks)
 @dataclass(slots=True)
 class _Pending:
     request: Request
-    reported_at: float  # or when it arrived
+    arrived_at: float
+    reported_at: float = -math.inf
 
 
 class DiskRequests:
@@ -58,6 +64,7 @@ class DiskRequests:
         self._pending: dict[int, _Pending] = {}
         self._numbers = itertools.count()
         self._has_stuck_disk = False
+        self._long_resyncs: dict[int, Request] = {}  # by chunk
 
     def around(self, handlers: Handlers) -> Handlers:
         """Return the same handlers, with those that use disks being watched."""
@@ -72,9 +79,11 @@ class DiskRequests:
         for pending in self._pending.values():
             if isinstance(pending.request.message, CreateChunks):
                 continue  # `new_replicas` reports more often
+            if self._is_long_resync(pending):
+                self._long_resyncs[pending.request.message.handle] = pending.request
             lanes = (disk.lane for disk in self._disks_of(pending.request.message))
             progress = [lane.progress_at for lane in lanes if lane.busy_since is not None]
-            if progress and min(progress) > pending.reported_at:
+            if progress and min(progress) > max(pending.arrived_at, pending.reported_at):
                 pending.reported_at = self._clock.monotonic()
                 pending.request.is_at_work()
 
@@ -94,8 +103,19 @@ class DiskRequests:
     def _answer(self, handler: Handler, request: Request) -> Any:
         if self._has_stuck_disk and isinstance(request.message, _REFUSED):
             self._refuse_if_stuck(request.message)
+        if self._long_resyncs and isinstance(request.message, (*_CHANGES, chunks.SyncChunk)):
+            self._postpone_if_resynced(request.message.handle, request.message.version)
         result = handler(request)
         return self._tracked(request, result) if hasattr(result, "__await__") else result
+
+    def _is_long_resync(self, pending: _Pending) -> bool:
+        is_resync = isinstance(pending.request.message, cluster.SettleChunk)
+        return is_resync and self._clock.monotonic() - pending.arrived_at > _LONG_RESYNC_S
+
+    def _postpone_if_resynced(self, handle: int, version: int) -> None:
+        resync = self._long_resyncs.get(handle)
+        if resync is not None and resync.message.version == version:
+            raise Failure(Code.OVERLOADED, f"chunk {handle:x} is being resynced")
 
     def _refuse_if_stuck(self, message: Any) -> None:
         """A copy may replace an idle replica on a hung disk, since another disk takes it."""
@@ -114,6 +134,8 @@ class DiskRequests:
             return await work
         finally:
             del self._pending[number]
+            if isinstance(request.message, cluster.SettleChunk):
+                self._long_resyncs.pop(request.message.handle, None)
 
     def _disks_of(self, message: Any) -> list[DataDir]:
         return [disk for disk in map(self._store.disk_of, _handles(message)) if disk is not None]

@@ -391,8 +391,12 @@ class DataPath:
             entry = self._with_version(message.handle, message.version)
             return await self._store.run(entry, _data_map)
 
-    async def _inspect(self, request: Request) -> ReplicaInfo:
+    async def _inspect(self, request: Request) -> ReplicaInfo | Done:
         message: InspectReplica = request.message
+        if message.is_probe:
+            if disk := self._store.disk_of(message.handle):
+                disk.must_not_hang()
+            return Done()
         async with self._store.turns.enter(message.handle):
             entry = self._store.find(message.handle)
             entry.directory.must_be_readable()

@@ -6,7 +6,8 @@ Two figures tell a busy disk from a broken one, and neither depends on the lengt
     service time   its busy time, divided by the requests that it has completed
 
 Both come from the kernel's counters of the device, which also see the single requests of a long
-sync. A file system without such counters is judged by the work of its lane and by timed probes.
+sync. Without such counters, the work of the lane and timed probes take their place. Probes also
+show a file system that is slow while its device is idle.
 
 Work that a disk has begun is never abandoned, so it keeps its chunk's turn and its buffers. Others
 ask `is_stuck`, and stay away. `master._health` decides whether the disk is suspect or hung.
@@ -33,18 +34,34 @@ _BUSY_SHARE = 0.5
 _DEVICE_COUNTS_S = 120.0
 
 
+class _ServiceTime:
+    """The best of the latest samples; 0 while it is unknown."""
+
+    def __init__(self, limits: ChunkserverLimits) -> None:
+        self._limits = limits
+        self._samples_s: deque[float] = deque(maxlen=_SAMPLES)
+        self.seconds = 0.0
+        self.is_rising = False  # the latest sample was slow, and more are needed to confirm that
+
+    def add(self, sample_s: float) -> None:
+        self._samples_s.append(max(sample_s, _RESOLUTION_S))
+        best_s, slow_from_s = min(self._samples_s), self._limits.slow_sync_s / REQUESTS_PER_SYNC
+        if len(self._samples_s) == _SAMPLES or best_s <= slow_from_s:
+            self.seconds = best_s
+        self.is_rising = self.seconds <= slow_from_s < sample_s
+
+
 class DiskHealth:
     """The health of one data directory. Any thread may read it."""
 
     def __init__(self, env: Env, limits: ChunkserverLimits, lane: Lane) -> None:
         self._env, self._limits, self._lane = env, limits, lane
-        self.service_s = 0.0  # 0: unknown
         self.is_suspect = False
         self.is_hung = False  # its replicas do not count as copies
         self.is_stuck = False  # it gets no new work
         self.stuck_at = -math.inf  # when it was last seen so
         self.unwanted: dict[int, None] = {}  # replicas that were deleted while it hung
-        self._samples_s: deque[float] = deque(maxlen=_SAMPLES)
+        self._of_device, self._of_probes = _ServiceTime(limits), _ServiceTime(limits)
         self._last: tuple[float, DeviceActivity] | None = None
         self._sample_start: tuple[float, DeviceActivity] | None = None
 
@@ -59,13 +76,13 @@ class DiskHealth:
         return self.is_stuck or self.stalled_s > self._limits.hangs_after_s
 
     @property
-    def is_changing(self) -> bool:
-        """Whether the latest sample was slow, and more are needed to confirm that."""
-        return bool(self._samples_s) and self.service_s <= self._slow_from_s < self._samples_s[-1]
+    def service_s(self) -> float:
+        return max(self._of_device.seconds, self._of_probes.seconds)
 
     @property
-    def _slow_from_s(self) -> float:
-        return self._limits.slow_sync_s / REQUESTS_PER_SYNC
+    def needs_probes(self) -> bool:
+        """Whether its state seems to be changing."""
+        return self.is_hung or self._of_device.is_rising or self._of_probes.is_rising
 
     def look(self, activity: DeviceActivity | None) -> None:
         """Take the device's counters, if it has any. Called about twice a second."""
@@ -79,9 +96,11 @@ class DiskHealth:
             self.stuck_at = now
 
     def probed(self, took_s: float, *, beside: int) -> None:
-        """Take the time of a small sync, which shared the disk with so many other small tasks."""
-        if self._last is None:
-            self._add_sample(took_s / (1 + beside) / REQUESTS_PER_SYNC)
+        """Take the time of a small sync, less that in which the device is known to have been busy.
+
+        It has shared the disk with `beside` other small tasks.
+        """
+        self._of_probes.add(took_s / (1 + beside) / REQUESTS_PER_SYNC)
 
     def _note_progress(self, now: float, activity: DeviceActivity) -> None:
         then, before = self._last or (now, activity)
@@ -98,10 +117,4 @@ class DiskHealth:
             self._sample_start = None
         elif now - then >= _SAMPLE_S and requests >= _SAMPLE_REQUESTS:
             self._sample_start = now, activity
-            self._add_sample(busy_s / requests)
-
-    def _add_sample(self, service_s: float) -> None:
-        self._samples_s.append(service_s)
-        best_s = max(min(self._samples_s), _RESOLUTION_S)
-        if len(self._samples_s) == _SAMPLES or best_s <= self._slow_from_s:
-            self.service_s = best_s
+            self._of_device.add(busy_s / requests)

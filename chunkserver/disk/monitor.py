@@ -102,12 +102,13 @@ class DiskMonitor:
             works = await self._probe(directory)
             if works and health.is_hung and directory.path not in self._verdict.hung_disks:
                 await self._take_back(directory)
-            is_sure = not (health.is_changing or health.is_hung)
+            is_sure = not health.needs_probes
             await clock.sleep(clock.about(self._limits.disk_probe_s) if is_sure else _LOOK_S)
 
     async def _probe(self, directory: DataDir) -> bool:
         """Time one sync. Returns False if the disk has stalled meanwhile, or has failed."""
         began, before = self._env.clock.monotonic(), directory.lane.small_tasks
+        busy_before_s = self._device_busy_s(directory)
         try:
             await directory.run(directory.probe, waits=True)
         except Failure as failure:
@@ -116,8 +117,13 @@ class DiskMonitor:
         took_s, after = self._env.clock.monotonic() - began, directory.lane.small_tasks
         directory.sync_times_s.append(took_s)
         if before is not None and after is not None:
-            directory.health.probed(took_s, beside=max(before, after))
+            busy_s = max(0.0, self._device_busy_s(directory) - busy_before_s)
+            directory.health.probed(took_s - busy_s, beside=max(before, after))
         return took_s < STUCK_S
+
+    def _device_busy_s(self, directory: DataDir) -> float:
+        activity = self._env.disk.activity(directory.file_system)
+        return activity.busy_s if activity else 0.0
 
     async def _take_back(self, directory: DataDir) -> None:
         unwanted = directory.health.unwanted

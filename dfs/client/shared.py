@@ -11,6 +11,7 @@ import trio
 
 from dfs import config as configuration
 from dfs.client.access_times import AccessTimes
+from dfs.client.chunks._unreached import Unreached
 from dfs.client.chunks.local_reads import LocalReplicas
 from dfs.client.chunks.packet import Grid
 from dfs.client.chunks.preallocation import ChunkPreallocator
@@ -118,6 +119,7 @@ class Shared:
         self.local = LocalChanges(self.leases, self.rows, numbers, self.quotas)
         self.access_times = AccessTimes(env, limits, leader, self.leases)
         self.servers = Servers(env, limits.avoid_server_s)
+        self._watch_servers()
         self.local_replicas = LocalReplicas(env, self.pool, sessions, self.servers, limits)
         self.places = ChunkPreallocator(env, leader, limits, nursery, sessions)
         self.write_batches = WriteBatches(env, limits, self.pool, sessions, nursery)
@@ -133,6 +135,11 @@ class Shared:
             self.disk_cache = DiskCache(env, config, nursery, tables, self.buffers)
             updater = self.disk_cache.updater
             sessions.on_cleaning, sessions.cleaned = updater.clean, lambda: updater.cleaned
+
+    def _watch_servers(self) -> None:
+        self.unreached = Unreached(self.env, self.pool, self.nursery, self.limits.read_timeout_s)
+        self.servers.unreached = self.sessions.unreached = self.unreached.servers
+        self.servers.read_last = lambda: self.sessions.read_last
 
     def _fit_buffers(self) -> None:
         """Buffer no more than the credential may send soon: recalls and snapshots wait for it."""

@@ -171,6 +171,7 @@ class InspectReplica(Message, tag=115):
     """Answers ReplicaInfo of this server's replica, or NO_REPLICA. TIMEOUT if its disk hangs."""
 
     handle: int
+    is_probe: bool = False  # only check that its disk does not hang; Done from release 0.14.0 on
 
 
 class ReplicaInfo(Message, tag=116):

@@ -20,7 +20,7 @@ from dfs.messages._health import NAMED_MAX, DiskEvidence
 from master._health.conditions import Outages
 from master._health.links import LinkTests
 from master._health.relief import Relief
-from master._health.verdicts import Part, Verdicts, outliers
+from master._health.verdicts import SUSPECT_ONE_IN, Part, Verdicts, outliers
 from master.chunks.servers import Chunkservers, LiveServer, by_machine
 from master.shared import Shared
 
@@ -61,7 +61,7 @@ class ChunkserverHealth:
         self._servers.update(now, accused, parts=len(alive))
         disks = sum(len(live.disks) for live in alive)
         slow = {**_unsteady(_disk_outages(alive), now), **_slow_disks(alive)}
-        self._slow_disks.update(now, slow, parts=disks)
+        self._slow_disks.update(now, slow, parts=max(disks, SUSPECT_ONE_IN))  # also one of two
         self._hung_disks.update(now, self._hung(alive), parts=disks)
         for live in alive:
             self._write_down(live)

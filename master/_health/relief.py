@@ -75,14 +75,18 @@ class Relief:
         if server not in chunk.servers or not self._is_in_order(chunk):
             return False
         needs = Needs(chunk.redundancy, chunk.servers, CHUNK_BYTES)
-        if not fleet[server].is_slow or classify(needs, fleet) is not None:
+        if not self._is_slow(server) or classify(needs, fleet) is not None:
             return False
         staying = tuple(other for other in chunk.servers if other != server)
         if not all(self._is_sound(other, chunk.handle) for other in staying):
             return False
         needs = Needs(chunk.redundancy, staying, CHUNK_BYTES)
         target = choose_target(needs, [fleet[other] for other in staying], fleet, UNBOUNDED)
-        return target is not None and not target.is_slow
+        return target is not None and not self._is_slow(target.id)
+
+    def _is_slow(self, server: int) -> bool:
+        live = self._chunkservers.find(server)
+        return live is not None and live.is_slow
 
     def _is_in_order(self, chunk: Chunk) -> bool:
         handle = chunk.handle

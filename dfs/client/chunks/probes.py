@@ -1,7 +1,7 @@
 """Finds out which chunkservers are silent, so that writes do not wait for them in vain.
 
-A probe distinguishes a hung server from a slow one. It is a request that needs no work: the state
-of a replica. A server that does not answer that within `limits.probe_timeout_s` is silent.
+A probe distinguishes a hung server from a slow one. It is a request that waits for no queue.
+A server that does not answer that within `limits.probe_timeout_s` is silent.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ SILENT = (Code.CHAIN_BROKEN, Code.CONNECTION_LOST, Code.TIMEOUT)
 
 async def probe(shared: Shared, handle: int, replica: Replica) -> None:
     """Raise Failure(CHAIN_BROKEN), which names the server, when it does not answer at once."""
-    message, timeout_s = InspectReplica(handle), shared.limits.probe_timeout_s
+    message, timeout_s = InspectReplica(handle, is_probe=True), shared.limits.probe_timeout_s
     try:
         await shared.pool.call(replica.address, message, timeout_s=timeout_s)
     except Failure as failure:

@@ -5,6 +5,8 @@ These are hints. Nothing here decides whether data is good.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from dfs.messages.metadata import Replica
 from dfs.runtime import Env
 
@@ -18,6 +20,8 @@ class Servers:
         self._failed_write_at: dict[int, float] = {}
         self._silent_at: dict[int, float] = {}
         self._spread = env.random.randrange(1 << 30)  # clients begin with different replicas
+        self.unreached: Callable[[], tuple[int, ...]] = tuple  # by this client's probes
+        self.read_last: Callable[[], tuple[int, ...]] = tuple  # as the leader says
         self.awaited_reads = 0  # in flight for open files; prefetching gives way to them
 
     def failed(self, server: int) -> None:
@@ -57,7 +61,7 @@ class Servers:
 
         Failed reads do not count: the fewer servers, the fewer replicas a chunk gets.
         """
-        return self._recent(self._failed_write_at)
+        return tuple(sorted({*self._recent(self._failed_write_at), *self.unreached()}))
 
     def order(
         self, replicas: tuple[Replica, ...], salt: int, *, is_packed: bool = False
@@ -70,7 +74,9 @@ class Servers:
         reachable = [r for r in replicas if r.address]
         at = (salt + self._spread * (not is_packed)) % max(1, len(reachable))
         rotated = reachable[at:] + reachable[:at]
-        if failed := self._recent(self._failed_at):
+        if slow := self.read_last():
+            rotated.sort(key=lambda r: r.server in slow)
+        if failed := self._recent(self._failed_at) + self.unreached():
             rotated.sort(key=lambda r: r.server in failed)
         return rotated
 

@@ -20,6 +20,7 @@ ERRORS = (
     "chunkserver.disk.blocks",
     "chunkserver.disk.damage",
     "chunkserver.disk.datadir",
+    "chunkserver.disk.monitor",  # a disk hangs
     "chunkserver.disk.quarantine",
     "chunkserver.disk.replica",
     "chunkserver.epochs",
