@@ -104,6 +104,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The other masters cannot connect to the one at {{ $labels.instance }}"
+      - alert: DfsMasterSuspect
+        expr: max by (shard, master) (dfs_raft_suspect) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk, link or process of master {{ $labels.master }} is slow: see dfs status"
+      - alert: DfsMasterDiskHangs
+        expr: dfs_raft_flush_stalled_seconds > 30
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of the master at {{ $labels.instance }} does not answer"
       - alert: DfsMajorityThin
         expr: >-
           sum by (shard) (up{job="dfs-masters"})

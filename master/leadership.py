@@ -51,12 +51,13 @@ session.
 
     no leadership                 NOT_LEADER, with the leader's address; or UNAVAILABLE, when this
                                   master is elected and does not know yet what was committed
-    leadership without a lease    UNAVAILABLE: another master may lead already. Heartbeats, and
-                                  notices of closed files are accepted anyway
+    leadership without a lease    UNAVAILABLE: another master may lead already. Notices of closed
+                                  files are accepted anyway. So are heartbeats, but their answer
+                                  waits for the lease
     it ends meanwhile             the handler goes on, in the task of its connection, with the parts
                                   it began with, which nobody else sees any more. It waits for
                                   nothing but Raft, which answers (OUTCOME_UNKNOWN); for a resync,
-                                  which releases it; or for half a second at the most
+                                  which releases it; or for an election timeout at the most
 
 So the parts call `raft.may_read()` only to check the lease, which a leader may lose and get again.
 They never check whether this master leads.
@@ -300,7 +301,22 @@ class Leadership:
         credential = request.connection.credential
         if credential is not None:
             return self.access.answer(credential, handler, request)
+        if message is Heartbeat and not self._raft.may_read():
+            return self._once_leased(handler(request))
         return handler(request)
+
+    async def _once_leased(self, answer: object) -> object:
+        """Confirm a heartbeat only under the lease. Raises Failure if that does not return soon.
+
+        A later leader relies on it: a server that it has not heard for `server_timeout_s` refuses
+        writes. A refusal at once would make all servers register again after each short lapse.
+        """
+        raft, scope = self._raft, self._scope
+        patience_s = raft.limits.election_timeout_max_s
+        await raft.until(lambda: raft.may_read() or scope.cancel_called, patience_s)
+        if scope.cancel_called or not raft.may_read():
+            raise raft.no_lease()
+        return answer
 
     async def run(self) -> None:
         """Do a leader's work until the leadership ends."""

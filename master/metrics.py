@@ -103,6 +103,12 @@ class MasterMetrics:
             "0 when most other masters cannot connect to this one at its registered address.",
             int(not raft.out_of_reach(raft.id)),
         )
+        yield gauge(
+            "dfs_raft_suspect",
+            "1 for a master whose disk, link or process is far slower than those of the others.",
+            {str(id): int(raft.is_suspect(id)) for id in raft.members()},
+            ("master",),
+        )
         yield gauge("dfs_raft_leader_id", "Who leads, as known here; 0: nobody.", raft.leader_id())
         yield gauge("dfs_raft_members", "Masters that are members.", len(raft.members()))
         yield gauge(
@@ -134,6 +140,11 @@ class MasterMetrics:
             "dfs_raft_flush_duration_seconds",
             "Flushes of log and state to disk, each one synced transaction.",
             store.flush_timings,
+        )
+        yield gauge(
+            "dfs_raft_flush_stalled_seconds",
+            "For how long the present flush has lasted.",
+            store.stalled_s(self._env),
         )
         yield gauge("dfs_master_state_bytes", "Size of the state file.", store.used_bytes())
         disk = self._disk

@@ -236,8 +236,15 @@ class Operators:
     def _master(self, id: int, address: str) -> MasterStatus:
         raft, release = self._raft, self._raft.release_of(id)
         version = "" if release is None else release.version
-        ahead_s = raft.clock.ahead_s(id)
-        return MasterStatus(id, address, raft.state_of(id), raft.is_reachable(id), version, ahead_s)
+        return MasterStatus(
+            id=id,
+            address=address,
+            state=raft.state_of(id),
+            reachable=raft.is_reachable(id),
+            version=version,
+            clock_ahead_s=raft.clock.ahead_s(id),
+            suspect=raft.health.suspects.get(id, ""),
+        )
 
     def _digest(self, request: Request) -> ClusterStatus:
         digest = queries.state_digest(self._tables)

@@ -15,6 +15,7 @@ import trio
 
 from dfs.config import Master
 from dfs.config.key_file import Keyring
+from dfs.messages._master_health import ProbeMaster
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus
 from dfs.messages.erasure import ErasureStatus
@@ -27,6 +28,8 @@ from dfs.rpc import Endpoint, Handler, Handlers, Identity, Request, serve
 from dfs.rpc.key_report import key_handlers
 from dfs.rpc.load_report import load_handlers
 from dfs.runtime import Env
+from master._health.master_probes import answer_probe
+from master._health.master_watch import MasterWatch
 from master.backup.dumps import Dumps
 from master.backup.opening import open_store
 from master.check.audit import remove_copy
@@ -107,6 +110,7 @@ class MasterServer:
     def handlers(self) -> Handlers:
         """Return the handlers that every master has. The leadership answers all other messages."""
         own = {
+            ProbeMaster: answer_probe,
             **self.raft.handlers(),
             **self._dumps.handlers(),
             **self._own_files.handlers(),
@@ -154,6 +158,7 @@ class MasterServer:
             )
             address: str = await self._nursery.start(listening)
             await self._nursery.start(self.raft.run)
+            self._nursery.start_soon(MasterWatch(shared).run)
             self._nursery.start_soon(self._dumps.run)
             self._nursery.start_soon(self._own_files.job.run)
             log.info("%s: serving on %s", env.name, address)

@@ -64,6 +64,7 @@ class Store:
         self._copying = trio.Lock()  # the file must not be replaced while it is copied
         self.on_damage: Callable[[Failure], None] = lambda _: None  # when the file cannot be read
         self.on_flushed: Callable[[WriteBatch], None] | None = None  # while it is rewritten
+        self.on_threaded_flush: Callable[[], None] = lambda: None  # when one begins
         self.replacements = 0  # how often another file has become the store
         self.flushes = 0
         self.flush_timings = Timings()
@@ -105,6 +106,13 @@ class Store:
     def put(self, table: str, key: bytes, value: bytes) -> None:
         self._active.setdefault(table, {})[key] = value
         self._active_bytes += len(key) + len(value) + _ENTRY_OVERHEAD_BYTES
+
+    def touch(self, table: str, key: bytes) -> None:
+        """Write a row again, unless there is something to flush already."""
+        if self._active or self._sealed or self.is_copied:
+            return
+        if (value := self.get(table, key)) is not None:
+            self.put(table, key, value)
 
     def delete(self, table: str, key: bytes) -> None:
         self._active.setdefault(table, {})[key] = None
@@ -171,6 +179,7 @@ class Store:
         elif self._has_changes(only):
             work = partial(self._write_timed, env, self._seal(only))
             self._flushing_since = env.clock.monotonic()
+            self.on_threaded_flush()
             self._flushed(await env.run_blocking(work, "raft"))
 
     def stalled_s(self, env: Env) -> float:

@@ -122,6 +122,7 @@ def _disk(name: str, disk: MasterDisk, *, leads: bool) -> Iterator[Finding]:
 def of_leader(answers: Sequence[Answer], leader: ClusterStatus) -> Iterator[Finding]:
     """Report what only the leader knows of the masters."""
     yield from _missed(answers, leader)
+    yield from _suspects(leader)
     yield from _clocks(leader)
     yield from _time(leader)
     yield from _refusing(leader)
@@ -148,6 +149,13 @@ def _missed(answers: Sequence[Answer], leader: ClusterStatus) -> Iterator[Findin
     if members == 2:
         text = "there are two masters, and the loss of either stops all: add a third"
         yield Finding(State.SAFE, "TWO_MASTERS", text)
+
+
+def _suspects(leader: ClusterStatus) -> Iterator[Finding]:
+    for master in leader.masters:
+        if master.suspect:
+            text = f"master {master.id} at {master.address} is suspect: {master.suspect}; check it"
+            yield Finding(State.DEGRADED, "MASTER_SUSPECT", text)
 
 
 def _off(ahead_s: float) -> str:

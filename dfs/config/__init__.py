@@ -96,6 +96,9 @@ class Raft:
     reach_s: float = 1.0
     ready_lag_entries: int = 1000  # a master that lags by more entries is not ready
     verify_below_bytes: int = 512 << 20  # smaller state files are verified completely at a start
+    # A master whose disk syncs, and which answers other masters, within this time is never suspect.
+    # Raise it above the round trip to a distant master.
+    slow_s: float = 0.05
 
 
 @dataclass(frozen=True)

@@ -358,6 +358,7 @@ class MasterStatus(Message, tag=171):
     reachable: bool
     version: str = ""  # of dfs; "" while it is not known
     clock_ahead_s: float = 0.0  # ahead of most other masters, as far as is known
+    suspect: str = ""  # why it should not lead
 
 
 class ServerStatus(Message, tag=172):

@@ -72,6 +72,10 @@ class Host(Protocol):
         """Whether that master is up, but most others cannot connect to it."""
         ...
 
+    def is_suspect(self, id: int) -> bool:
+        """Whether that master's disk, link or process is far slower than those of the others."""
+        ...
+
     def leadership_changed(self, leads: bool) -> None:
         """This master has started to serve as leader, or has stopped leading."""
         ...

@@ -17,10 +17,11 @@ from dataclasses import dataclass
 
 from dfs.config import Raft
 from dfs.errors import Code, Failure
-from dfs.rpc import Endpoint, meet
+from dfs.messages.cluster import Refusal
+from dfs.rpc import Connection, Endpoint, meet
 from dfs.runtime import Clock
 from master.raft.formats import Message
-from master.raft.links import Link
+from master.raft.links import Link, Links
 
 
 def reason(id: int, refused: str, running: str) -> str:
@@ -62,6 +63,21 @@ class Clones:
         """Whether the hello is from another process than that link. Unknown for older releases."""
         known = link.started_ns and hello["started_ns"] and not link.connection.closed.is_set()
         return bool(known and link.started_ns != hello["started_ns"])
+
+    def refuse_one(
+        self, links: Links, link: Link, connection: Connection, hello: Message
+    ) -> Refusal | None:
+        """Handle the hello of a rival. If both processes run, refuse one, and return why."""
+        if not self.both_run(link, hello):
+            links.postpone(connection)
+            return None
+        stays, goes = (link.connection, link.address), (connection, hello["address"])
+        if stays[1] != goes[1] == links.address(link.peer):
+            stays, goes = goes, stays
+        here, there = (f"{said} (seen as {seen.address})" for seen, said in (goes, stays))
+        why = reason(link.peer, here, there)
+        links.send_over(goes[0], {"type": "refused", "reason": why})
+        return Refusal("master", link.peer, goes[1], why)
 
     def both_run(self, link: Link, hello: Message) -> bool:
         """Note a rival's hello. Returns whether the link has brought messages long after its first.

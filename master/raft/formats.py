@@ -177,8 +177,9 @@ FIELDS: Mapping[str, Mapping[str, type]] = {
     },
     # Sent regularly, so that a link is never silent. `unreached`: masters that have a link with the
     # sender but that it cannot connect to at their registered addresses; `moved`: [id, address] of
-    # those among them to which it can connect at the address that they report; `wall_ns`: as above
-    "alive": {"unreached": list, "moved": list, "wall_ns": int},
+    # those among them to which it can connect at the address that they report;
+    # `wall_ns`: as above; `health`: an encoded `MasterReport`, or nothing. Older masters ignore it
+    "alive": {"unreached": list, "moved": list, "wall_ns": int, "health": bytes},
     # `entries` follow prevLogIdx; `stamp` is the sender's boottime, which the answer returns
     # (lease)
     "append_entries": {**_LOG, "prevLogIdx": int, "prevLogTerm": int, "entries": list},
@@ -213,7 +214,7 @@ LATER: Mapping[str, Message] = {
         "wall_ns": 0,
         "started_ns": 0,
     },
-    "alive": {"unreached": [], "moved": [], "wall_ns": 0},
+    "alive": {"unreached": [], "moved": [], "wall_ns": 0, "health": b""},
 }
 
 

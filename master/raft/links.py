@@ -121,6 +121,10 @@ class Links:
             if link is None or not link.connection.receive_notice_in_place(_IN_PLACE_S):
                 return
 
+    def is_link(self, connection: Connection) -> bool:
+        link = self._links.get(connection.peer.id)
+        return link is not None and link.connection is connection
+
     def heard(self, connection: Connection) -> bool:
         """Record that something was received. Returns whether the connection is a link."""
         link = self._links.get(connection.peer.id)

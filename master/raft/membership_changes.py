@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 NEARLY = 100  # a new member that lacks at most so many entries delays nobody
+FLUSHES_AWAITED = 2  # of its own, before a leader sees the last acknowledgement of its successor
 
 
 class MembershipChanges:
@@ -147,6 +148,21 @@ class MembershipChanges:
         self._node.proposals.expect(index, core.raftCurrentTerm, [waiter])
         core.replicate()
 
+    def drop_overdue_learners(self, core: Core) -> None:
+        for id in self._learners.overdue():
+            self._learners.remove(id)
+            core.remove_learner(id)
+
+    def close_wrong_disk_links(self, core: Core) -> None:
+        """Close older links to masters whose disk is not the one in the log.
+
+        The next hello is refused. Until then no vote of an emptied disk counts.
+        """
+        for peer in self._links.up():
+            link = self._links.get(peer)
+            if link and membership.refusal(core.membership.known, peer, link.nonce) is not None:
+                link.connection.close()
+
     # -- leadership
 
     async def transfer(self, id: int) -> None:
@@ -165,7 +181,8 @@ class MembershipChanges:
         target = successor(core, self._links, self._reach, id)
         self._node.handing_over = True
         try:
-            if not await self._node.until(partial(self._has_all, core, target), patience_s):
+            catch_up_s = patience_s + FLUSHES_AWAITED * self._store.recent_flush_s
+            if not await self._node.until(partial(self._has_all, core, target), catch_up_s):
                 raise Failure(Code.UNAVAILABLE, f"master {target} lags behind")
             await self._node.request(partial(self._hand_over, core, target))
             if not await self._node.until(lambda: not self._node.is_leader(), patience_s):

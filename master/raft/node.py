@@ -6,7 +6,8 @@ One round of the loop (it does what `core` demands of its caller):
     as a follower, apply entries  ->  wait for the next message, proposal or deadline
 
 During a flush the event loop goes on: messages queue in a bounded inbox, reads under the lease are
-answered, and proposals are collected for the next entry. `flushing` decides what is written.
+answered, and proposals are collected for the next entry. `flushing` decides what is written, and
+`_long_flushes` keeps the heartbeats going.
 
 While the loop rests and the disk is quick, the usual steps of a commit run in the task that has the
 proposal or the message (`_short_step`). They never wait, so steps still follow one another.
@@ -32,7 +33,7 @@ import trio
 from dfs.config import Master
 from dfs.daemon.setup_report import loopback_address
 from dfs.errors import Code, Failure
-from dfs.messages.cluster import FetchSnapshot, RaftMessage, Refusal
+from dfs.messages.cluster import FetchSnapshot, RaftMessage
 from dfs.messages.common import Done
 from dfs.rpc import Connection, Endpoint, Handlers, Reply, Request
 from dfs.runtime import Env
@@ -41,18 +42,21 @@ from dfs.runtime.current import current_env
 from dfs.upgrade.levels import OURS, Release
 from master.raft import duplicate_members, formats, membership
 from master.raft import hello as greeting
+from master.raft._long_flushes import LongFlushes
+from master.raft._peer_health import PeerHealth
 from master.raft.bootstrap import FirstStart
 from master.raft.clock import GroupClock
 from master.raft.core import Core, Machine, check_limits
 from master.raft.flushing import Flusher
 from master.raft.formats import Member, Message
 from master.raft.learners import Learners
-from master.raft.links import Link, Links
+from master.raft.links import Links
 from master.raft.membership_changes import MembershipChanges
 from master.raft.meter import RaftMeter
 from master.raft.proposals import Proposals, Waiter
 from master.raft.reachability import Reachability
 from master.raft.snapshots import FULL_S, SnapshotFetch, SnapshotSource, own_values
+from master.raft.transport import is_only_heartbeat
 from master.refusals import Refusals
 from master.state.commands import ApplyOperations
 from master.state.level import level_of
@@ -111,6 +115,8 @@ class RaftNode:
         self.clones = Refusals(env.clock, _CLONE_NAMED_S)
         self._fetched: tuple[int, int] | None = None  # index and term of a fetched snapshot
         self._flusher = Flusher(env, config, store)
+        self.long_flushes = LongFlushes(env, config.raft, store)
+        self.health = PeerHealth()
         self._wake, self._stepped = trio.Event(), Broadcast()
         self._rests = False  # the loop waits, and is not within a step
         self._rests_until = 0.0  # monotonic
@@ -164,7 +170,8 @@ class RaftNode:
         return self.proposals.submit(command)
 
     def is_leader(self) -> bool:
-        return self._core is not None and self._core.is_leader()
+        core = self._core
+        return core is not None and core.is_leader() and not self.long_flushes.successor(core)
 
     def may_read(self) -> bool:
         """Whether the state here has every acknowledged write, so that it may answer reads."""
@@ -172,8 +179,10 @@ class RaftNode:
 
     def leader_id(self) -> int:
         """The leader's id; 0 if unknown."""
-        node = self._core.leader_node() if self._core is not None else None
-        return node.id if node is not None else 0
+        if self._core is None:
+            return 0
+        node = self._core.leader_node()
+        return self.long_flushes.successor(self._core) or (node.id if node is not None else 0)
 
     def leader_address(self) -> str:
         """The leader's address; "" if unknown."""
@@ -181,7 +190,8 @@ class RaftNode:
 
     def not_leader(self) -> Failure:
         """Return the error that sends a caller to the leader."""
-        address = "" if self.is_leader() else self.leader_address()
+        is_outdated = self._store.stalled_s(self._env) and not self.is_up(self.leader_id())
+        address = "" if self.is_leader() or is_outdated else self.leader_address()
         text = f"{self._env.name} does not lead; {address or 'nobody known'} does"
         return Failure(Code.NOT_LEADER, text, detail=address)
 
@@ -232,6 +242,9 @@ class RaftNode:
     def out_of_reach(self, id: int) -> bool:
         """Whether that master is up, but most others cannot connect to it."""
         return self._reach.out_of_reach(id, self.members())
+
+    def is_suspect(self, id: int) -> bool:
+        return id in self.health.suspects
 
     def is_dispensable(self) -> bool:
         """Whether the other masters that are up are a majority without this one."""
@@ -327,7 +340,7 @@ class RaftNode:
 
     def serving_core(self) -> Core:
         """Return the core of a leader that is ready. Raises Failure NOT_LEADER or UNAVAILABLE."""
-        if self._core is None or not self._core.is_leader():
+        if self._core is None or not self.is_leader():
             raise self.not_leader()
         if not self.serves():
             raise Failure(Code.UNAVAILABLE, "this leader is not ready for that; try again")
@@ -367,6 +380,11 @@ class RaftNode:
         while self._flusher.is_wanted:
             await self._stepped.wait()
 
+    def exercise_disk(self) -> None:
+        """Have the loop flush soon, even if nothing has changed."""
+        self._store.touch(META, b"nonce")
+        self._wake.set()
+
     # -- the loop
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -378,6 +396,7 @@ class RaftNode:
             self._begin()
             self._links.start(self.nursery)
             self.nursery.start_soon(self._source.tidy)
+            self.nursery.start_soon(self.long_flushes.run, lambda: self._core)
             task_status.started()
             while True:
                 self._wake = trio.Event()
@@ -421,8 +440,8 @@ class RaftNode:
         if core is not None:
             self._register_moved(core)
             self._begin_entries(core)
-            self._drop_overdue_learners(core)
-            self._close_wrong_disk_links(core)
+            self._changes.drop_overdue_learners(core)
+            self._changes.close_wrong_disk_links(core)
             self._links.want(self._wanted(core))
         await self._flush(core)
         if core is not None:
@@ -457,21 +476,6 @@ class RaftNode:
         """Wake the loop if it has something to do earlier than it has planned."""
         if self._due(core, self._env.clock.monotonic()) < self._rests_until:
             self._wake.set()
-
-    def _drop_overdue_learners(self, core: Core) -> None:
-        for id in self._learners.overdue():
-            self._learners.remove(id)
-            core.remove_learner(id)
-
-    def _close_wrong_disk_links(self, core: Core) -> None:
-        """Close older links to masters whose disk is not the one in the log.
-
-        The next hello is refused. Until then no vote of an emptied disk counts.
-        """
-        for peer in self._links.up():
-            link = self._links.get(peer)
-            if link and membership.refusal(core.membership.known, peer, link.nonce) is not None:
-                link.connection.close()
 
     def _register_moved(self, core: Core) -> None:
         """Register one moved master's new address. The next step registers the next one."""
@@ -523,26 +527,32 @@ class RaftNode:
 
     def _received(self, request: Request) -> None:
         """Handle RaftMessage. It is queued unless the loop rests: a flush may be in progress."""
-        connection = request.connection
+        connection, peer, core = request.connection, request.connection.peer.id, self._core
         try:
             if connection.peer.role != "master":
                 raise Failure(Code.BAD_MESSAGE, f"{connection.peer} is no master")
             message = formats.decode_message(request.payload)
+            if message["type"] == "alive" and self._links.is_link(connection):
+                self.health.on_report(peer, message["health"])
         except Failure as failure:
             log.warning("%s: %s: %s", self._env.name, connection.peer, failure.message)
             connection.close()
             return
-        if self._rests and not self._inbox and self._is_only_heartbeat(connection.peer.id, message):
+        if self._rests and not self._inbox and is_only_heartbeat(core, peer, message):
             current_env.set(self._env)  # this task belongs to the connection
             self._process(connection, message)  # no reason to wake the loop
             return
-        core = self._core
         if core is not None and self._is_routine(core, message) and self._may_cut_short():
             self._short_step(core, partial(self._process_routine, core, connection, message))
             self._wake_if_due(core)
         elif len(self._inbox) < self.limits.max_inbox:  # otherwise it is lost, which Raft tolerates
             self._inbox.append((connection, message))
             self._wake.set()
+            if core is not None and not self._rests and self._links.is_link(connection):
+                current_env.set(self._env)
+                self.long_flushes.preview(core, peer, message)
+                if self.long_flushes.is_busy():  # the links of a hung master end
+                    self._links.heard(connection)
 
     def _is_routine(self, core: Core, message: Message) -> bool:
         """Whether these are entries or an acknowledgement of this term, and nothing else waits."""
@@ -562,18 +572,6 @@ class RaftNode:
             core.tick()
         if changing or core.change_pending():  # links follow the members
             self._wake.set()
-
-    def _is_only_heartbeat(self, peer: int, message: Message) -> bool:
-        """Whether the message only shows that its sender is alive, so that no step has to follow.
-
-        Most messages of an idle cluster are keepalives, and acknowledgements of heartbeats.
-        """
-        core, kind = self._core, message["type"]
-        if kind != "next_node_idx" or core is None or not core.is_leader():
-            return bool(kind == "alive")
-        last = core.journal.last_index
-        is_known = core.raftCommitIndex == core.match_index(peer) == last
-        return is_known and bool(message["success"] and message["next_node_idx"] == last + 1)
 
     def _process(self, connection: Connection, message: Message) -> None:
         kind = message["type"]
@@ -599,11 +597,14 @@ class RaftNode:
         return {**greeting.hello(self._store, self._config.cluster), **own}
 
     def _alive_message(self) -> Message:
-        return self._reach.alive_message()
+        return {**self._reach.alive_message(), "health": self.health.report}
+
+    def send_alive(self) -> None:
+        self._links.broadcast(self._alive_message())
 
     def _reach_changed(self) -> None:
         """Notify all masters at once, since any of them may be the leader."""
-        self._links.broadcast(self._reach.alive_message())
+        self.send_alive()
         self._may_have_moved = True
         self._wake.set()
 
@@ -626,7 +627,9 @@ class RaftNode:
             self._links.send_over(connection, {"type": "removed"})
             return
         if (link := self._links.get(peer)) and self._clones.is_rival(link, message):
-            self._on_rival(link, connection, message)
+            if refusal := self._clones.refuse_one(self._links, link, connection, message):
+                log.error("%s: %s", self._env.name, refusal.reason)
+                self.clones.note(refusal)
             return
         if self._core is None:
             self._founding.greeted(peer, message)
@@ -643,20 +646,6 @@ class RaftNode:
             self._core.transport.link_up(peer)
         else:
             self._founding.found_if_complete()
-
-    def _on_rival(self, link: Link, connection: Connection, hello: Message) -> None:
-        """Another process has sent a hello as the master at the end of that link."""
-        if not self._clones.both_run(link, hello):
-            self._links.postpone(connection)
-            return
-        stays, goes = (link.connection, link.address), (connection, hello["address"])
-        if stays[1] != goes[1] == self._links.address(link.peer):
-            stays, goes = goes, stays
-        here, there = (f"{said} (seen as {seen.address})" for seen, said in (goes, stays))
-        reason = duplicate_members.reason(link.peer, here, there)
-        log.error("%s: %s", self._env.name, reason)
-        self.clones.note(Refusal("master", link.peer, goes[1], reason))
-        self._links.send_over(goes[0], {"type": "refused", "reason": reason})
 
     def _is_removed(self, peer: int) -> bool:
         """Whether its removal is committed. Otherwise the next leader may undo it."""
@@ -717,6 +706,7 @@ class RaftNode:
     def leadership_changed(self, leads: bool) -> None:
         if not leads:
             self.proposals.deposed(self.not_leader)
+            self._stepped.notify_all()  # the loop may be waiting for its disk
         self.on_leadership(leads)
         if leads:
             self._may_have_moved = True

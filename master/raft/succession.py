@@ -19,8 +19,8 @@ def successors(core: Core, links: Links, reach: Reachability) -> list[int]:
 def successor(core: Core, links: Links, reach: Reachability, id: int) -> int:
     """Return the successor `id`, or for 0 the best one.
 
-    The best one was reached recently and has the most entries. Raises Failure(UNAVAILABLE) when
-    there is none.
+    The best one is not suspect, was reached recently and has the most entries. Raises
+    Failure(UNAVAILABLE) when there is none.
     """
     candidates = [peer for peer in successors(core, links, reach) if id in (0, peer)]
     if not candidates:
@@ -28,8 +28,8 @@ def successor(core: Core, links: Links, reach: Reachability, id: int) -> int:
         text = f"{who} {'cannot' if id else 'can'} take over: not reachable"
         raise Failure(Code.UNAVAILABLE, text)
 
-    def merit(peer: int) -> tuple[bool, int, int]:
-        return reach.just_met(peer), core.match_index(peer), -peer
+    def merit(peer: int) -> tuple[bool, bool, int, int]:
+        return not core.host.is_suspect(peer), reach.just_met(peer), core.match_index(peer), -peer
 
     return max(candidates, key=merit)
 

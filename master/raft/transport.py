@@ -39,6 +39,8 @@ log = logging.getLogger(__name__)
 
 Handler = Callable[[NumberedNode, Message], Message | None]
 
+_NO_PROGRESS = {"type": "next_node_idx", "next_node_idx": 0, "reset": False, "success": False}
+
 
 class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annotations
     """The transport as pysyncobj sees it. The `Host` does the sending."""
@@ -179,6 +181,28 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
     def _outgoing_vote(self, node: NumberedNode, message: Message) -> Message:
         return message
 
+    # -- during a flush (`_long_flushes`)
+
+    def send_bare_heartbeats(self) -> None:
+        core = self._core
+        now = {"term": core.raftCurrentTerm, "stamp": core.env.clock.boottime()}
+        for peer, node in self._linked.items():
+            if node in core.otherNodes:
+                self.post(peer, self._bare_heartbeat(now))
+
+    def renew_lease(self, peer: int, message: Message) -> None:
+        """Use only the time stamp of entries or of an acknowledgement. `receive` gets it later."""
+        core = self._core
+        if message["term"] != core.raftCurrentTerm:
+            return
+        if message["type"] == "next_node_idx":
+            if core.is_leader():
+                core.lease.echoed(peer, message["stamp"])
+        elif core.leader_node() == NumberedNode(peer):
+            core.stickiness.heard_leader()
+            core.prevote.cancel()
+            self.post(peer, {**_NO_PROGRESS, "term": message["term"], "stamp": message["stamp"]})
+
     # -- incoming
 
     def receive(self, peer: int, message: Message) -> None:
@@ -287,8 +311,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
 
     def _acknowledge_heartbeat(self, node: NumberedNode) -> None:
         """Report neither success nor failure: this follower is alive but installing a snapshot."""
-        nothing = {"next_node_idx": 0, "reset": False, "success": False}
-        self.send(node, {"type": "next_node_idx", **nothing})
+        self.send(node, dict(_NO_PROGRESS))
 
     def _on_snapshot(self, node: NumberedNode, message: Message) -> None:
         """The leader lacks old entries that this master needs, unless a late reply misled it."""
@@ -378,18 +401,18 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
         mine = (core.journal.last_term, core.journal.last_index)
         if candidate < mine or core.is_leader() or self._sticky():
             return
-        if candidate > mine or self._may_be_found(node):
+        if candidate > mine or self._is_fit_to_lead(node):
             self.post(node.id, {"type": "prevote_ok", "term": term})
 
-    def _may_be_found(self, node: NumberedNode) -> bool:
-        """Whether clients could find this candidate as leader.
+    def _is_fit_to_lead(self, node: NumberedNode) -> bool:
+        """Whether this candidate would serve clients well.
 
-        Clients cannot find a leader to which the other masters cannot connect, so another one
-        should be elected. But after a while without a leader, any leader is better than none.
+        They cannot find a leader to which the other masters cannot connect, and a suspect one slows
+        them down. But after a while without a leader, any leader is better than none.
         """
         core = self._core
-        patience_s = core.limits.link_timeout_s
-        return not core.host.out_of_reach(node.id) or core.stickiness.leaderless_s() > patience_s
+        is_unfit = core.host.out_of_reach(node.id) or core.host.is_suspect(node.id)
+        return not is_unfit or core.stickiness.leaderless_s() > core.limits.link_timeout_s
 
     def _on_prevote_ok(self, node: NumberedNode, message: Message) -> None:
         if node in self._core.otherNodes:
@@ -412,6 +435,19 @@ class PeerTransport(Transport):  # type: ignore[misc]  # pysyncobj has no annota
             return None
         core.prevote.force()
         return message
+
+
+def is_only_heartbeat(core: Core | None, peer: int, message: Message) -> bool:
+    """Whether the message only shows that its sender is alive, so that no step has to follow.
+
+    Most messages of an idle cluster are keepalives, and acknowledgements of heartbeats.
+    """
+    kind = message["type"]
+    if kind != "next_node_idx" or core is None or not core.is_leader():
+        return bool(kind == "alive")
+    last = core.journal.last_index
+    is_known = core.raftCommitIndex == core.match_index(peer) == last
+    return is_known and bool(message["success"] and message["next_node_idx"] == last + 1)
 
 
 class Window:

@@ -99,6 +99,9 @@ class Rig:
         self.fetches.append(peer)
         self.core.installing = True
 
+    def is_suspect(self, id: int) -> bool:
+        return False
+
     def out_of_reach(self, id: int) -> bool:
         return id in self.hidden
 
