@@ -26,9 +26,7 @@ from master.shared import Shared
 PADDING = bytes(12 << 10)
 THOROUGH_S = 0.8  # the length of a thorough round
 PROBE_GAP_S = 0.04
-LATE_FACTOR = (
-    3  # times `raft.slow_s`: one such answer, as after a lost packet, makes a round slow
-)
+LATE_FACTOR = 3  # times `raft.slow_s`: one such answer, as after a lost packet, makes a round slow
 BUSY_SHARE = 0.15  # of the time, spent in its own work
 BUSY_LAG_SHARE = 0.2  # of `raft.slow_s`: by so much the timers of a busy master are late
 

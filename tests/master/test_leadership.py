@@ -23,7 +23,6 @@ from dfs.messages.cluster import (
     ReportReplicas,
     SettleChunk,
 )
-from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkMap, Numbered, OpenSession, Submit, Submitted
 from dfs.messages.operations import DropReplicas
 from dfs.messages.recovery import GetRecovery
@@ -130,7 +129,7 @@ def test_a_leader_that_nobody_hears_answers_no_reads_and_then_does_not_lead(
             assert leader.leadership is not None
             failure = await refusal(connection, GetRows(0, ()))
             assert (failure.code, "no lease" in failure.message) == (Code.UNAVAILABLE, True)
-            assert await ask(connection, beat) == Done()
+            assert (await refusal(connection, beat)).code is Code.NOT_LEADER  # after a wait
             await cluster.until(lambda: leader.leadership is None)
             for message in (GetRows(0, ()), beat):
                 assert (await refusal(connection, message)).code is Code.NOT_LEADER

@@ -229,6 +229,13 @@ PROFILES = {
             focus=("blackout",),
         ),
         Profile(
+            "sick-masters",
+            "one master at a time is slow, hung or unsteady; a sound one takes over",
+            ("namespace", "logs"),
+            ("sick masters",),
+            seconds=40.0,
+        ),
+        Profile(
             "members",
             "masters come, go and are replaced; everything is drained and restarted",
             ("namespace", "logs"),

@@ -18,6 +18,7 @@ from tests.simulation.faults import (
     masters,
     operations,
     packs,
+    sick_masters,
     snapshots,
 )
 from tests.simulation.faults.kinds import KINDS, Kind, of_families
@@ -37,5 +38,6 @@ __all__ = [
     "of_families",
     "operations",
     "packs",
+    "sick_masters",
     "snapshots",
 ]

@@ -97,7 +97,7 @@ class Directed:
     name: str
     breaks: str
     plant: Plant
-    test: str  # in `tests/simulation`; `table.py` names the files
+    test: str  # in `tests/simulation`
 
     @property
     def area(self) -> str:

@@ -12,8 +12,7 @@ from tests.simulation.mutants import CATALOGUE, Mutant
 from tests.simulation.mutants.kinds import DIRECTED
 
 HEAD = "| mutant | what is broken | found by | profile (faults) | usual number of seeds |"
-DIRECTED_HEAD = """Only a directed test finds these,
-in `tests/simulation/test_fan_out.py`, `test_disk_cache.py` and `test_pack_rules.py`:
+DIRECTED_HEAD = """Only a directed test finds these, in `tests/simulation`:
 
 | mutant | what is broken | found by |"""
 

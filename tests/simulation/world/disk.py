@@ -45,6 +45,7 @@ class Media:
 
     def __init__(self, chance: random.Random, trace: Callable[..., None]) -> None:
         self.sync_delay_s = 0.0
+        self.is_timed = False  # whether a thread sees that delay on the clock
         self.capacity_bytes = CAPACITY_BYTES
         self.chance = chance
         self.trace = trace
@@ -182,6 +183,8 @@ class Media:
         self.check(path, "sync")
         env.charge(self.sync_delay_s)
         self.seek(env, path, requests=2)
+        if self.is_timed:
+            env.show_cost()
         crash = self._syncs_to_crash == 1
         self._syncs_to_crash = max(0, self._syncs_to_crash - 1)
         if crash and not self._crash_after_sync:

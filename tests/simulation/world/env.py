@@ -133,6 +133,10 @@ class SimEnv:
         """The call that runs just now takes at least this long."""
         self.charge(seconds, at_most_s=seconds)
 
+    def show_cost(self) -> None:
+        """Let the blocking work that runs just now read on the clock what it has taken so far."""
+        self._clock.thread_ahead_s = self._blocking_cost_s or 0.0
+
     async def run_blocking(self, work: Callable[[], T], lane: str = "") -> T:
         """Inline, between a random virtual delay and the time that its syncs take."""
         self.check_alive()
@@ -168,6 +172,7 @@ class SimEnv:
             return outcome.capture(work), self._blocking_cost_s
         finally:
             self._blocking_cost_s = None
+            self._clock.thread_ahead_s = 0.0
 
     async def run_beside(self, task: Callable[[], Awaitable[None]]) -> None:
         self.check_alive()

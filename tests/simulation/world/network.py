@@ -33,6 +33,8 @@ BACKLOG = 512
 CONNECT_TIMEOUT_S = 127.0  # Linux's own, after six unanswered SYNs
 ANY = "*"
 _SYN_RETRY_S = 1.0
+_RETRANSMISSION_S = 0.2
+_SMALL_FRAME_BYTES = 1500
 _LATENCY_MIN_S = 100e-6
 _LATENCY_TAIL_S = 2e-3
 _SHORT_READ_PROBABILITY = 1 / 16
@@ -56,7 +58,8 @@ class _Direction:
 
     def send(self, segment: bytes | OSError) -> None:
         self.unread_bytes += 0 if isinstance(segment, OSError) else len(segment)
-        if self.held or self.fabric.is_blocked(self.source, self.target):
+        is_dropped = self.fabric.is_too_large(self.source, self.target, segment)
+        if self.held or is_dropped or self.fabric.is_blocked(self.source, self.target):
             if not self.held:
                 self._held_at_s = self.fabric.timeline.now_s
             self.held.append(segment)
@@ -68,7 +71,7 @@ class _Direction:
         timeline = self.fabric.timeline
         if self.held and self.receiver.other.is_closed:
             self._last_due_s = max(self._last_due_s, 2 * timeline.now_s - self._held_at_s)
-        while self.held:
+        while self.held and not self.fabric.is_too_large(self.source, self.target, self.held[0]):
             self._schedule(self.held.popleft())
 
     def _schedule(self, segment: bytes | OSError) -> None:
@@ -76,6 +79,7 @@ class _Direction:
         length_bytes = 0 if isinstance(segment, OSError) else len(segment)
         sent_s = self.fabric.transmit(self.source, self.target, length_bytes)
         due_s = sent_s + self.latency_s + self.fabric.delay_s(self.source, self.target)
+        due_s += self.fabric.retransmission_s(self.source, self.target)
         self._last_due_s = max(due_s, self._last_due_s)  # in order
         timeline.call_at(self._last_due_s, lambda: self._deliver(segment))
 
@@ -278,6 +282,8 @@ class Fabric:
         self._busy_until_s: dict[tuple[str, str], float] = {}
         self._healed = trio.Event()
         self._next_port = 40_000
+        self.small_frames: dict[str, None] = {}  # nodes whose ports drop larger ones
+        self.losses: dict[str, float] = {}  # by node: the share of segments that are sent again
 
     # -- faults
 
@@ -307,7 +313,14 @@ class Fabric:
         self._shut.pop(node, None)
         self._release()
 
+    def mend_port(self, node: str) -> None:
+        self.small_frames.pop(node, None)
+        self.losses.pop(node, None)
+        self._release()
+
     def unblock_all(self) -> None:
+        self.small_frames.clear()
+        self.losses.clear()
         self._blocked.clear()
         self._shut.clear()
         self._silent.clear()
@@ -386,6 +399,15 @@ class Fabric:
             or (source, ANY) in self._blocked
             or (ANY, target) in self._blocked
         )
+
+    def is_too_large(self, source: str, target: str, segment: bytes | OSError) -> bool:
+        if source not in self.small_frames and target not in self.small_frames:
+            return False
+        return isinstance(segment, bytes) and len(segment) > _SMALL_FRAME_BYTES
+
+    def retransmission_s(self, source: str, target: str) -> float:
+        share = self.losses.get(source) or self.losses.get(target)
+        return _RETRANSMISSION_S if share and self._chance.random() < share else 0.0
 
     def delay_s(self, source: str, target: str) -> float:
         return self._delays_s.get((source, target), 0.0)

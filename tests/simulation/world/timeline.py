@@ -142,6 +142,7 @@ class NodeClock:
         self._read_at_s = -math.inf
         self._readings = 0
         self.wall_ahead_ns = 0
+        self.thread_ahead_s = 0.0
 
     def set_rate(self, rate: float) -> None:
         """Run faster or slower from now on. What sleeps already wakes when it was due."""
@@ -156,7 +157,7 @@ class NodeClock:
             raise Standstill(f"its clock was read {self._readings} times at {now_s:.3f} s")
         true_s = self._offset_s + now_s * self._rate
         self._last_s = max(true_s, self._last_s + _READ_STEP_S)
-        return self._last_s
+        return self._last_s + self.thread_ahead_s
 
     def boottime(self) -> float:
         return self.monotonic()

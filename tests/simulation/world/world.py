@@ -324,6 +324,21 @@ class World:
         self.tell("delay", a, b, delay_s)
         self._fabric.set_delay(a, b, delay_s)
 
+    def drop_large_frames(self, name: str) -> None:
+        """Each stream from or to the node stands still at its first large segment."""
+        self.tell("small frames", name)
+        self._fabric.small_frames[name] = None
+
+    def lose_packets(self, name: str, share: float) -> None:
+        """That share of the segments from or to the node arrives only when it is sent again."""
+        self.tell("loss", name, share)
+        self._fabric.losses[name] = share
+
+    def mend_port(self, name: str) -> None:
+        """End `drop_large_frames` and `lose_packets`."""
+        self.tell("port mended", name)
+        self._fabric.mend_port(name)
+
     def reset_links(self, a: str, b: str) -> None:
         """End all streams between two nodes."""
         self.tell("reset", a, b)
