@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Sequence
 
 from chunkserver.data_path import DataPath
 from chunkserver.disk.entries import TOGETHER
-from chunkserver.disk.loading import load_together
+from chunkserver.disk.loading import load_together, open_and_load
 from chunkserver.disk.store import Store
 from chunkserver.packs.service import PackService
 from chunkserver.packs.stored_ranges import StoredRange
@@ -88,7 +88,7 @@ class BatchedReads:
         return self._reply(reads, results)
 
     async def _from_disks(self, request: Request, reads: Sequence[ReadChunk]) -> Results:
-        await self._store.open_together(read.handle for read in reads)
+        await open_and_load(self._store, reads)
         results = {read: result for read in reads if (result := self._at_once(read)) is not None}
         cold = [read for read in reads if read not in results]
         if cold:

@@ -145,7 +145,8 @@ class ControlConnection:
         self._board = Board(config.limits.heartbeat_s)
         self._connection: Connection | None = None
         self._hint = ""  # the leader's address, as a master has reported it
-        self._remembered = RememberedMasters(env, config.data_dirs)
+        answering = tuple(disk.path for disk in store.directories if not disk.scan_hangs)
+        self._remembered = RememberedMasters(env, answering)
         self._epochs = DiskEpochs(env, store, config.limits.epoch_s)
         self._disks = DiskMonitor(env, config.limits, store, self._register_again)
         self._disks_changed = trio.Event()  # since the last registration began
@@ -338,6 +339,10 @@ class ControlConnection:
     def _log_missing_disks(self) -> None:
         """Only once registered: a server with another one's id seems to lack that one's disks."""
         for directory in self._disks.missing():
+            if directory.scan_hangs:
+                text = "%s: %s is not used yet: %s. Check the disk and its cable"
+                log.error(text, self._env.name, directory.path, directory.problem)
+                continue
             text = "%s: %s is not used: %s, and this server lacks a disk that it has had. Mount "
             text += "the disk. If this is its replacement, run `dfs disk accept %d %s`"
             path = directory.path

@@ -7,6 +7,8 @@ cache, and asks this server to bring the rest there.
 
 from __future__ import annotations
 
+from collections.abc import Awaitable
+
 from chunkserver import chain
 from chunkserver.disk.format import DATA_OFFSET, TABLE_OFFSET
 from chunkserver.disk.store import ReplicaEntry, Store
@@ -26,10 +28,21 @@ class LocalReads:
     def handlers(self) -> Handlers:
         return {FindReplica: self._find, LoadBlocks: self._load}
 
-    def _find(self, request: Request) -> ReplicaFile:
+    def _find(self, request: Request) -> ReplicaFile | Awaitable[ReplicaFile]:
         message: FindReplica = request.message
         if message.boot != self._boot:
             return ReplicaFile()
+        if self._readable(message).is_from_index:
+            return self._file_after_opening(message)
+        return self._file(message)
+
+    async def _file_after_opening(self, message: FindReplica) -> ReplicaFile:
+        """The client reads no header, so this server compares it with the index first."""
+        async with self._store.turns.enter(message.handle):
+            await self._store.run(self._readable(message), lambda _: None)
+        return self._file(message)
+
+    def _file(self, message: FindReplica) -> ReplicaFile:
         directory = self._readable(message).directory
         path = directory.replica_path(message.handle)
         return ReplicaFile(directory.path, directory.identity, path, TABLE_OFFSET, DATA_OFFSET)

@@ -43,10 +43,9 @@ _REPORT_S = 0.1  # well below the client's `write_batches.SILENCE_S`
 class _Progress:
     """Sends progress reports for one request, while the disk or link that it waits for advances."""
 
-    def __init__(self, clock: Clock, request: Request, hangs_after_s: float) -> None:
+    def __init__(self, clock: Clock, request: Request) -> None:
         self._clock = clock
         self._request = request
-        self._hangs_after_s = hangs_after_s
         self._awaited: DataDir | Call | None = None
 
     def waits_for(self, awaited: DataDir | Call | None) -> None:
@@ -62,8 +61,7 @@ class _Progress:
     def _has_advanced(self, since: float) -> bool:
         awaited = self._awaited
         if isinstance(awaited, DataDir):
-            busy_since = awaited.lane.busy_since
-            return busy_since is None or since - busy_since < self._hangs_after_s
+            return not awaited.health.is_stalled
         return awaited is not None and awaited.moved_at > max(since, awaited.begun)
 
 
@@ -98,7 +96,7 @@ class NewReplicas:
         return parts
 
     async def _admitted(self, request: Request, parts: list[Part]) -> Done:
-        progress = _Progress(self._env.clock, request, self._limits.hangs_after_s)
+        progress = _Progress(self._env.clock, request)
         try:
             async with trio.open_nursery() as nursery:
                 nursery.cancel_scope.shield = True
@@ -119,11 +117,19 @@ class NewReplicas:
     ) -> None:
         message: CreateChunks = request.message
         directory = self._store.place(*(chunk.handle for chunk in message.chunks))
+        directory.must_not_be_stuck()
+        arrived = self._env.clock.monotonic()
         progress.waits_for(directory)
         syncs = await self._create_here(directory, message, parts)
         if message.chain:
             progress.waits_for(None)  # connecting may never succeed
-            await self._forward(message, request.payload, progress)
+            try:
+                # The fence and snapshots have not waited for a request at a stuck disk.
+                directory.must_not_be_stuck(since=arrived)
+                await self._forward(message, request.payload, progress)
+            except Failure as failure:
+                self._note_differences(message, failure.detail)
+                raise
             progress.waits_for(directory)
         for replica, number in syncs.items():
             await self._store.rest_after_sync(replica, number)
@@ -166,11 +172,12 @@ class NewReplicas:
                 on_begun=progress.waits_for,
             )
         except Failure as error:
-            failure = chain.blame(error, link)
-            for chunk in message.chunks:
-                if self._store.version_of(chunk.handle) == chunk.version:
-                    self._store.may_differ(self._store.find(chunk.handle), failure.detail)
-            raise failure from None
+            raise chain.blame(error, link) from None
+
+    def _note_differences(self, message: CreateChunks, address: str) -> None:
+        for chunk in message.chunks:
+            if self._store.version_of(chunk.handle) == chunk.version:
+                self._store.may_differ(self._store.find(chunk.handle), address)
 
 
 def _check(message: CreateChunks, payload_bytes: int, max_chain: int) -> None:

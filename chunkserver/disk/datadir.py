@@ -7,6 +7,7 @@
                                a directory
     DIR/arriving/HANDLE        replicas that are being moved here (`incoming`), or created with
                                their data (`_group_commit`)
+    DIR/arriving/0             the headers of the replicas at rest, see `_header_index`
     DIR/quarantine/            files that cannot be used, kept for operators; see `quarantine`
     DIR/scrub.json             the progress of the scrub; see `scrub.state`
     DIR/damaged                blocks that are known to be damaged; see `scrub.damage_file`
@@ -49,6 +50,7 @@ from msgspec.structs import replace
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
+from chunkserver.disk._header_index import HeaderIndex
 from chunkserver.disk._health import DiskHealth
 from chunkserver.disk.format import DATA_OFFSET, Header
 from chunkserver.disk.headers import headers_after_stop
@@ -80,7 +82,9 @@ _KEPT_FREE = 0.05  # with less free space, `dfs status` calls a disk nearly full
 _AMPLE_BYTES = 1 << 30  # free space in which several new chunks can grow at the same time
 _PROBES = 3  # whose times are kept
 _HUNG = "it has stopped answering"
+_SEEK_S = 0.005
 _EMPTY = "the directory is empty"
+_SCAN_HANGS = "it has not answered since the server started"
 _UNHEALTHY = frozenset({errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, errno.EUCLEAN})
 
 
@@ -92,6 +96,8 @@ class DataDir:
         self.lane = Lane(env, path, limits)
         self.health = DiskHealth(env, limits, self.lane)
         self.quarantine = Quarantine(env, f"{path}/quarantine", limits.quarantine_bytes)
+        self.index = HeaderIndex(env, path)
+        self.scan_steps = 0  # rises while `scan` makes progress
         self.identity = ""  # from identity.json; "" until it is known
         self.epoch = 0
         self.old: frozenset[int] = frozenset()  # replicas of an old copy that are not resynced yet
@@ -132,6 +138,11 @@ class DataDir:
     @property
     def file_system(self) -> str:
         return self._space.file_system
+
+    @property
+    def seems_to_spin(self) -> bool:
+        """Whether its last probes all took as long as a seek. Virtual disks misstate their kind."""
+        return min(self.sync_times_s, default=0.0) >= _SEEK_S
 
     @property
     def state(self) -> DiskState:
@@ -274,14 +285,37 @@ class DataDir:
         text = f"{text}. Nothing was changed. Find out what wrote to this disk"
         raise Failure(Code.DISK, f"{text}; if it is lost, {remedy}")
 
+    def note_scan(self, *, hangs: bool) -> None:
+        """The server goes on without this disk, or its scan is over (`_disk_scans`)."""
+        if self.problem in ("", _SCAN_HANGS):
+            self.problem = _SCAN_HANGS if hangs else ""
+
+    @property
+    def scan_hangs(self) -> bool:
+        return self.problem == _SCAN_HANGS
+
     def _scan(self, damaged: dict[int, str]) -> Iterator[Header]:
+        indexed = {f"{handle:016x}": header for handle, header in self._load_index().items()}
         for name in self._env.disk.list_directory(f"{self.path}/replicas"):
             directory = f"{self.path}/replicas/{name}"
             self._made[directory] = None
+            self.scan_steps += 1
             for entry in self._env.disk.list_directory(directory):
-                found = self.scan_file(f"{directory}/{entry}", entry, damaged)
-                if found is not None:
+                self.scan_steps += 1
+                if entry in indexed:
+                    yield indexed.pop(entry)
+                elif found := self.scan_file(f"{directory}/{entry}", entry, damaged):
+                    self.index.offer(found)
                     yield found
+        for header in indexed.values():
+            self.index.note_removed(header.handle)
+
+    def _load_index(self) -> dict[int, Header]:
+        try:
+            return self.index.load(self.identity) if self.identity else {}
+        except OSError as error:
+            self._condemn(error)
+            return {}
 
     def scan_file(self, path: str, name: str, damaged: dict[int, str]) -> Header | None:
         """The corrected header of one file; None if it is no replica, or cannot be read."""
@@ -356,6 +390,7 @@ class DataDir:
 
     def _open_new(self, handle: int, version: int, generation: int, state: ReplicaState) -> Replica:
         self.take(DATA_OFFSET, handle)
+        self.index.erase(handle)
         path = self.replica_path(handle)
         with self._must_be_permitted():
             self.free_space_for_name(handle)
@@ -385,6 +420,7 @@ class DataDir:
 
     def rename_to_replica(self, path: str, handle: int) -> None:
         """The same, but durable only after `sync_entry`."""
+        self.index.erase(handle)
         with self._must_be_permitted():
             self._new_names[handle] = None
             self._env.disk.rename(path, self.replica_path(handle))
@@ -437,10 +473,12 @@ class DataDir:
     def remove(self, handle: int) -> None:
         """Delete the replica's file, as the master has ordered."""
         self._env.disk.unlink(self.replica_path(handle))
+        self.index.note_removed(handle)
 
     def remove_durably(self, handle: int) -> None:
         """Delete the replica's file, which has moved. No power loss brings it back."""
         self._env.disk.unlink(self.replica_path(handle))
+        self.index.note_removed(handle)
         self._env.disk.sync_directory(self._directory_of(handle))
 
     def exists(self, handle: int) -> bool:
@@ -450,6 +488,7 @@ class DataDir:
     def set_aside(self, handle: int, why: str) -> None:
         """Move a file that is not a valid replica into the quarantine."""
         self.quarantine.add_replica(self.replica_path(handle), handle, why)
+        self.index.erase(handle)  # now, as an operator may put the file back
 
     def quarantine_block(self, handle: int, block: int, data: bytes) -> None:
         """Save the bytes of a damaged block (`Blocks.salvage`) before they are replaced.
@@ -652,7 +691,7 @@ class DataDir:
             self._condemn(OSError(errno.EIO, text, self.path))
 
     def _condemn(self, error: OSError) -> None:
-        if not self.problem:
+        if self.scan_hangs or not self.problem:
             self.problem = error.strerror or str(error)
             log.error("%s: disk %s goes read-only: %s", self._env.name, self.path, error)
 

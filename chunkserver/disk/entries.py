@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
+import trio
+
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.replica import Replica
 from dfs.errors import Failure
@@ -39,13 +41,33 @@ class ReplicaEntry:
     # It is from an old copy of the disk, and was not opened since that is known.
     distrusted: bool = False
     unsynced_bytes: int = 0  # written by clients since its last sync began (`background_sync`)
+    contradicts_index: bool = False  # its last opening has found another header than the index had
 
     @property
     def is_lost(self) -> bool:
         return self.state is ReplicaState.LOST
 
+    @property
+    def is_from_index(self) -> bool:
+        """Whether its properties are from the disk's index, and its header was not read yet."""
+        return not self.recovered and self.handle in self.directory.index
+
+    def describes(self, replica: Replica) -> bool:
+        """Whether a file that was just opened is what this entry has promised."""
+        found = replica.version, replica.generation, replica.length_bytes
+        is_same = found == (self.version, self.generation, self.length_bytes)
+        return is_same and replica.state is ReplicaState.SETTLED
+
     def open(self) -> Replica:
-        return self.directory.open(self.handle, known=self.state if self.recovered else None)
+        replica = self.directory.open(self.handle, known=self.state if self.recovered else None)
+        self.contradicts_index = self.is_from_index and not self.describes(replica)
+        if self.contradicts_index and self.directory.writable:
+            try:
+                self.directory.index.erase(self.handle)
+            except OSError:
+                replica.close()
+                raise
+        return replica
 
     def remove(self) -> None:
         self.directory.remove(self.handle)
@@ -68,9 +90,17 @@ async def together(
                 done.append((entry, work(entry)))
         return done
 
-    for directory in dict.fromkeys(entry.directory for entry in entries):
-        if directory.health.is_stuck:
-            continue
+    async def on_disk(directory: DataDir) -> None:
         some = [entry for entry in entries if entry.directory is directory]
+        some.sort(key=lambda entry: entry.handle)  # files that were made together lie together
         for entry, result in await directory.lane.run(partial(attempt, some), waits=True):
             on_done(entry, result)
+
+    involved = dict.fromkeys(entry.directory for entry in entries)
+    directories = [directory for directory in involved if not directory.health.is_stuck]
+    if len(directories) == 1:
+        await on_disk(directories[0])
+    elif directories:
+        async with trio.open_nursery() as nursery:
+            for directory in directories:
+                nursery.start_soon(on_disk, directory)

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
+from chunkserver.disk._header_index import HeaderIndex
 from chunkserver.disk.format import DATA_OFFSET, Header
 from dfs.errors import unknown_format
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK
@@ -98,6 +99,7 @@ class Headers:
         self._dirty = bool(newest.intent)  # whether anything was written since then
         self._syncs: list[_Sync] = []
         self._sync_number = 0
+        self.index: HeaderIndex | None = None  # told of each header, once the store has the replica
 
     @classmethod
     def found(
@@ -136,7 +138,11 @@ class Headers:
         self._write_slot(header, 0 if 0 not in needed else 1 if 1 not in needed else 2)
 
     def _write_slot(self, header: Header, slot: int) -> None:
+        if self.index is not None:
+            self.index.erase(header.handle)
         self._file.pwrite([layout.pack_header(header)], slot * layout.SLOT_BYTES)
+        if self.index is not None:
+            self.index.offer(header)
         self.newest, self.slot = header, slot
         self.safe &= header.intent
         for sync in self._syncs:

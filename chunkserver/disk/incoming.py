@@ -13,7 +13,7 @@ So a starting server finds one of these cases (`take_in`):
 Never are there two files in DIR/replicas, of which a later stop could make the wrong one look
 better.
 
-All functions block.
+`_group_commit` and `_header_index` keep files in the same directory. All functions block.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
+from chunkserver.disk._header_index import INDEX_NAME
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.format import DATA_OFFSET, Header
 from chunkserver.disk.replica import Replica
@@ -78,7 +79,9 @@ class IncomingReplicas:
         if not self._directory.writable or not self._env.disk.exists(self._path):
             return found
         try:
-            for name in self._env.disk.list_directory(self._path):
+            listed = self._env.disk.list_directory(self._path)
+            names = [name for name in listed if name != INDEX_NAME]
+            for name in names:
                 header = self._directory.scan_file(f"{self._path}/{name}", name, {})
                 if header is None or not _counts(header, version_of(header.handle)):
                     self._env.disk.unlink(f"{self._path}/{name}")
@@ -87,7 +90,8 @@ class IncomingReplicas:
                 self.admit(header.handle)
                 found.append(header)
                 log.info("%s: replica %x has moved to %s", *self._about(header.handle))
-            self._env.disk.sync_directory(self._path)
+            if names:  # otherwise the scan's sync is enough (`HeaderIndex.load`)
+                self._env.disk.sync_directory(self._path)
         except OSError as error:
             self._directory.failure(error)
         return found

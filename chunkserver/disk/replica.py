@@ -50,6 +50,7 @@ from msgspec.structs import replace
 
 from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
+from chunkserver.disk._header_index import HeaderIndex
 from chunkserver.disk.block_table import BlockTable, pack_entry
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.deferred_size import DeferredSize, End
@@ -156,6 +157,12 @@ class Replica:
         if writable and newest.cutting:
             sectors.datasync(self._file)
             self._write_header(cutting=False)
+
+    def attach_index(self, index: HeaderIndex) -> None:
+        """Keep that index true from now on. Call it before any change of a replica at rest."""
+        self._headers.index = index
+        if self.handle not in index.pending:
+            index.offer(self._headers.newest)
 
     # -- what it is
 

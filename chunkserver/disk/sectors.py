@@ -27,10 +27,10 @@ def datasync(file: File) -> None:
         raise _failed_sync(error) from error
 
 
-def write_out(file: File, *, wait: bool) -> None:
+def write_out(file: File, offset: int = 0, *, wait: bool) -> None:
     """`File.write_out`, with errors as in `datasync`, which would not see them again."""
     try:
-        file.write_out(wait=wait)
+        file.write_out(offset, wait=wait)
     except OSError as error:
         raise _failed_sync(error) from error
 

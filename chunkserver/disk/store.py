@@ -1,8 +1,8 @@
 """All replicas of one chunkserver: the index of them, and access to their files.
 
-The index (handle -> `ReplicaEntry`) is read from the headers at the start. The number of open files
-is limited (`open_replicas`). Every access to a replica needs its chunk's turn (`chunk_queues`), and
-runs in the lane of its disk (`run`).
+The index (handle -> `ReplicaEntry`) is read from the disks at the start (`_disk_scans`). The number
+of open files is limited (`open_replicas`). Every access to a replica needs its chunk's turn
+(`chunk_queues`), and runs in the lane of its disk (`run`).
 
 A replica is in use from its first change until a sync during which nothing was written. Then its
 intent is empty, the replica is at rest, and it needs no recovery after a stop. Replicas are synced
@@ -28,7 +28,10 @@ import trio
 
 from chunkserver.disk import changes
 from chunkserver.disk._disk_choice import DiskChoice
+from chunkserver.disk._disk_scans import DiskScans
+from chunkserver.disk._indexing import update_index
 from chunkserver.disk._isolation import Isolation
+from chunkserver.disk._read_order import ReadOrder
 from chunkserver.disk._replica_index import ReplicaIndex
 from chunkserver.disk.changes import Part as Part
 from chunkserver.disk.chunk_queues import ChunkQueues
@@ -41,7 +44,6 @@ from chunkserver.disk.format import Header, block_bits, block_count
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.open_replicas import OpenReplicas
 from chunkserver.disk.replica import Replica
-from chunkserver.masters import RememberedMasters
 from chunkserver.meter import StoreMeter
 from dfs.chunk.checksums import piece_checksums
 from dfs.config import Chunkserver
@@ -58,6 +60,7 @@ T = TypeVar("T")
 
 _PLACED_MAX = 4096  # new replicas whose disks are remembered before they are listed
 _FEW_BLOCKS = 16  # changed blocks that are synced without a thread while the disk is fast
+_IDLE_MIN_S = 0.1  # between two looks for work, if `rest_after_s` is shorter
 ZEROS = memoryview(bytes(BLOCK_BYTES))
 ZEROS_CHECKSUM = piece_checksums(ZEROS, 0)
 
@@ -68,11 +71,11 @@ class Store(ReplicaIndex):
     def __init__(self, env: Env, config: Chunkserver, address: str) -> None:
         super().__init__(address, Damage(env, config.limits.max_suspicions))
         self._env, self._limits = env, config.limits
-        self._cluster, self._server = config.cluster, config.id
-        self._shard = config.shard
         self._accepts_empty = config.accept_empty_disks
         self.turns, self.meter = ChunkQueues(), StoreMeter()
         self.directories = [DataDir(env, p, config.limits, address) for p in config.data_dirs]
+        self._scans = DiskScans(env, config, self.directories)
+        self._read_order = ReadOrder()
         self._choice = DiskChoice(self.directories)
         self.isolation = Isolation()
         self._placed: LruCache[int, DataDir] = LruCache(most_entries=_PLACED_MAX)
@@ -80,7 +83,6 @@ class Store(ReplicaIndex):
         # Handle -> the time since when it is in use.
         self._in_use: OrderedDict[int, float] = OrderedDict()
         self._resting: dict[int, None] = {}  # no longer in use, and being synced
-        self._used = trio.Event()  # set when a replica is in use
         self._unreported: dict[int, None] = {}  # replicas that the leader does not know of yet
         self.has_unreported = trio.Event()  # set when there are some; replaced when they are taken
         self.is_reporting = False  # whether a full report pauses between its pages
@@ -105,27 +107,20 @@ class Store(ReplicaIndex):
 
     async def load(self, directories: Sequence[DataDir], *, if_empty: bool) -> None:
         """Claim these directories (`DataDir.claim`), and read their replicas. Raises as `start`."""
-        claimed = []
-        for directory in directories:
-            remembered = RememberedMasters(self._env, (directory.path,))
-            await self._env.run_blocking(
-                partial(remembered.check_shard, self._shard), directory.path
-            )
-            claim = partial(directory.claim, self._cluster, self._server, if_empty=if_empty)
-            if await self._env.run_blocking(claim, directory.path):
-                claimed.append(directory)
-                await self._add_all(directory.scan, directory)
+        claimed = await self._scans.scan(directories, if_empty=if_empty)
+        for directory, headers in claimed.items():
+            await self._add_all(headers, directory)
         for directory in claimed:
             take_in = partial(IncomingReplicas(self._env, directory).take_in, self.version_of)
-            await self._add_all(take_in, directory)
+            await self._add_all(await self._env.run_blocking(take_in, directory.path), directory)
         for directory in claimed:
             for handle in directory.unreadable:
                 if not self.has(handle):
                     self.damage.lost(handle, 0)
             directory.taken_up.set()
 
-    async def _add_all(self, find: Callable[[], list[Header]], directory: DataDir) -> None:
-        for header in await self._env.run_blocking(find, directory.path):
+    async def _add_all(self, headers: list[Header], directory: DataDir) -> None:
+        for header in headers:
             if not self.has(header.handle):
                 self._add(header, directory)
                 continue
@@ -160,9 +155,16 @@ class Store(ReplicaIndex):
     async def stop(self) -> None:
         """Sync the written replicas within the time limit, and close all files."""
         with self._env.clock.move_on_after(self._limits.stop_sync_s):
-            while self._in_use:
-                await self._rest(next(iter(self._in_use)))
+            async with trio.open_nursery() as nursery:
+                for directory in self.directories:
+                    nursery.start_soon(self._stop_disk, directory)
         self._open.close_all()
+
+    async def _stop_disk(self, directory: DataDir) -> None:
+        while (handle := self._longest_in_use(directory)) is not None:
+            await self._rest(handle)
+        at_least = 1 if directory.index.has_records else self._limits.index_after_replicas
+        await update_index(self._env, directory, self.turns, at_least=at_least)
 
     # -- queries
 
@@ -209,6 +211,8 @@ class Store(ReplicaIndex):
         return self.disk_reports()
 
     async def _measure_one(self, directory: DataDir) -> None:
+        if directory.scan_hangs:
+            return
         try:
             await directory.lane.run(directory.measure, waits=True)
         except OSError as error:
@@ -266,7 +270,8 @@ class Store(ReplicaIndex):
         replica.pins += 1
         try:
             work = partial(replica.blocks.warm, offset, length_bytes)
-            await entry.directory.run(work, waits=True)
+            async with self._read_order.after_preceding(entry, offset, length_bytes):
+                await entry.directory.run(work, waits=True)
         finally:
             self._open.unpin(entry, replica)
         return True
@@ -548,21 +553,35 @@ class Store(ReplicaIndex):
         """The replica has changed, or was not at rest when it was found."""
         if handle not in self._in_use:
             self._in_use[handle] = self._env.clock.monotonic()
-            self._used.set()
 
     async def bring_to_rest(self) -> None:
-        """Sync each replica that has been in use for some time. Runs for ever."""
+        """Sync each replica that has been in use for some time, and index it. Runs for ever."""
+        async with trio.open_nursery() as nursery:
+            for directory in self.directories:
+                nursery.start_soon(self._rest_replicas, directory)
+                nursery.start_soon(self._index_replicas, directory)
+
+    async def _rest_replicas(self, directory: DataDir) -> None:
+        clock = self._env.clock
         while True:
-            if not self._in_use:
-                self._used = trio.Event()
-                await self._used.wait()
+            handle = self._longest_in_use(directory)
+            if handle is None:
+                await clock.sleep(max(self._limits.rest_after_s, _IDLE_MIN_S))
                 continue
-            handle, since = next(iter(self._in_use.items()))
-            wait_s = since + self._limits.rest_after_s - self._env.clock.monotonic()
+            wait_s = self._in_use[handle] + self._limits.rest_after_s - clock.monotonic()
             if wait_s > 0:
-                await self._env.clock.sleep(wait_s)
-            elif handle in self._in_use:
+                await clock.sleep(wait_s)
+            else:
                 await self._rest(handle)
+
+    def _longest_in_use(self, directory: DataDir) -> int | None:
+        return next((h for h in self._in_use if self._index[h].directory is directory), None)
+
+    async def _index_replicas(self, directory: DataDir) -> None:
+        while True:
+            await self._env.clock.sleep(max(self._limits.rest_after_s, _IDLE_MIN_S))
+            at_least = self._limits.index_after_replicas
+            await update_index(self._env, directory, self.turns, at_least=at_least)
 
     async def _rest(self, handle: int) -> None:
         del self._in_use[handle]
@@ -574,7 +593,7 @@ class Store(ReplicaIndex):
             text, extra = "%s: replica %x not synced: %s", {"chunk": f"{handle:x}"}
             log.error(text, self._env.name, handle, error, extra=extra)
         finally:
-            del self._resting[handle]
+            self._resting.pop(handle, None)
 
     async def sync(self, handle: int, *, clean: bool = False) -> None:
         """Make the replica durable: data, header, and the name of a new file.
@@ -649,12 +668,23 @@ class Store(ReplicaIndex):
 
     # -- opening files
 
-    async def open_together(self, handles: Iterable[int]) -> None:
-        """Open up to `TOGETHER` replicas that are about to be used. Errors wait for that use."""
+    async def open_together(
+        self, handles: Iterable[int], then: Callable[[Replica], None] = lambda _: None
+    ) -> None:
+        """Open up to `TOGETHER` replicas that are about to be used. Errors wait for that use.
+
+        `then` runs right after each opening, while the disk's arm is there. It must not raise.
+        """
+
+        def open_one(entry: ReplicaEntry) -> Replica:
+            replica = entry.open()
+            then(replica)
+            return replica
+
         with self.turns.enter_idle(handles) as idle:
             entries = [self._index[handle] for handle in idle if handle in self._index]
             closed = [one for one in entries if one.replica is None and one.directory.writable]
-            await together(closed, ReplicaEntry.open, self._has_opened)
+            await together(closed, open_one, self._has_opened)
 
     async def _opened(self, entry: ReplicaEntry) -> Replica:
         try:
@@ -670,6 +700,9 @@ class Store(ReplicaIndex):
                 self._note_unreadable(entry)
             raise self._named(error) from None
         self._has_opened(entry, replica)
+        if entry.contradicts_index:  # the caller has checked its request against the index
+            text = f"{self._address}: the file of replica {entry.handle:x} was changed from outside"
+            raise Failure(Code.STALE_VERSION, text, detail=self._address)
         return replica
 
     def _has_opened(self, entry: ReplicaEntry, replica: Replica) -> None:
@@ -679,14 +712,15 @@ class Store(ReplicaIndex):
             entry.distrusted = False
         replica.blocks.remember_damage(entry.damaged | replica.blocks.missing())
         replica.blocks.doubtful |= entry.doubtful
-        if replica.state > entry.state:  # no client may ever ask for it, as for a piece
-            self._queue_reports([entry.handle])
+        if replica.state > entry.state or entry.contradicts_index:
+            self._queue_reports([entry.handle])  # no client may ever ask for it, as for a piece
         self._keep_open(entry, replica)
         if replica.intent:
             self._uses(entry.handle)
 
     def _keep_open(self, entry: ReplicaEntry, replica: Replica) -> None:
         entry.replica = replica
+        replica.attach_index(entry.directory.index)
         self._note(entry, replica)
         self._open.add(entry, limit=self._limits.max_open_replicas)
 

@@ -25,12 +25,13 @@ class Precheck:
 
     def __init__(self, file: File, handle: int) -> None:
         self._file = file
-        slots = sectors.salvage(file, 0, layout.HEADER_BYTES, uncached=True)
+        start = sectors.salvage(file, 0, TABLE_OFFSET + TABLE_BYTES, uncached=True)
+        slots = start[: layout.HEADER_BYTES]
         found = layout.valid_headers(slots)
         self.bad_header = not found or bool(layout.bad_slots(slots, handle))
         self.length_bytes = layout.true_length(found[0][0], file.size()) if found else 0
         self.suspects = 0
-        self._table = sectors.salvage(file, TABLE_OFFSET, TABLE_BYTES, uncached=True)
+        self._table = start[TABLE_OFFSET:]
 
     def look(self, offset: int, length_bytes: int) -> None:
         """Check a range of the data. It has to begin at a block."""

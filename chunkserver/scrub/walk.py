@@ -209,15 +209,15 @@ class Walk:
 
     async def _precheck(self, handle: int) -> tuple[int, bool]:
         """The suspect blocks, and whether the header or the whole file is suspect."""
+        step = max(1, self._limits.scrub_read_bytes // BLOCK_BYTES) * BLOCK_BYTES
+        begin = partial(_begin_precheck, self._directory, handle, step)
+        first_bytes = min(step, self._store.find(handle).length_bytes)
         try:
-            file, precheck = await self._read(
-                partial(_begin_precheck, self._directory, handle), DATA_OFFSET
-            )
+            file, precheck = await self._read(begin, DATA_OFFSET + first_bytes)
         except OSError:
             return 0, True  # `verify` finds the reason
-        step = max(1, self._limits.scrub_read_bytes // BLOCK_BYTES) * BLOCK_BYTES
         try:
-            for offset in range(0, precheck.length_bytes, step):
+            for offset in range(step, precheck.length_bytes, step):
                 size = min(step, precheck.length_bytes - offset)
                 await self._go_on()
                 await self._read(partial(precheck.look, offset, size), size)
@@ -282,10 +282,13 @@ class Walk:
         return f"{self._directory.path}/scrub.json"
 
 
-def _begin_precheck(directory: DataDir, handle: int) -> tuple[File, Precheck]:
+def _begin_precheck(directory: DataDir, handle: int, length_bytes: int) -> tuple[File, Precheck]:
+    """Read the header and the first data. A pause between them would cost another seek."""
     file = directory.open_apart(handle)
     try:
-        return file, Precheck(file, handle)
+        precheck = Precheck(file, handle)
+        precheck.look(0, length_bytes)
+        return file, precheck
     except BaseException:
         file.close()
         raise

@@ -288,7 +288,8 @@ class ChunkserverLimits:
     hangs_after_s: float = 1.0
     # Written data is synced after this time, even if no client requested it.
     rest_after_s: float = 30.0
-    # A replica is synced once this much was written to it, even without a request.
+    # A replica is synced once this much was written to it, even without a request. On a spinning
+    # disk its data is only written out, after an eighth of this.
     sync_ahead_bytes: int = 16 << 20
     control_timeout_s: float = 2.0  # time for the master's answer
     max_chain: int = 8  # most servers in a write chain
@@ -332,6 +333,10 @@ class ChunkserverLimits:
     storage_probe_s: float = 10.0  # interval at which keys are read again, and buckets are tried
     # A chunk that clients use in four of 24 such periods counts as busy, and is not packed.
     busy_hour_s: float = 3600.0
+    # A disk's index of headers, which shortens a start, is updated when it lacks so many replicas.
+    index_after_replicas: int = 128
+    # A server starts without a disk that makes no progress for this long, and adds it later.
+    disk_start_s: float = 15.0
 
 
 @dataclass(frozen=True)

@@ -76,8 +76,8 @@ class File(Protocol):
         """Make contents and length durable."""
         ...
 
-    def write_out(self, *, wait: bool) -> None:
-        """Begin to send the file's changed pages to the disk, and perhaps wait for that.
+    def write_out(self, offset: int = 0, *, wait: bool) -> None:
+        """Begin to send the changed pages from `offset` on to the disk, and perhaps wait for that.
 
         This makes nothing durable. But files that are all written out before the first `datasync`
         share one commit of the file system's journal. An error counts as that of a sync.

@@ -53,10 +53,10 @@ def pread_nowait(descriptor: int, buffer: memoryview, offset: int) -> int:
     return _call("preadv64v2", descriptor, vector, 1, ctypes.c_int64(offset), RWF_NOWAIT)
 
 
-def sync_file_range(descriptor: int, *, wait: bool) -> None:
-    """Call sync_file_range(2) for a whole file. Raises OSError."""
+def sync_file_range(descriptor: int, offset: int, *, wait: bool) -> None:
+    """Call sync_file_range(2) up to the end of the file. Raises OSError."""
     flags = _SYNC_FILE_RANGE_WRITE_AND_WAIT if wait else _SYNC_FILE_RANGE_WRITE
-    _call("sync_file_range", descriptor, ctypes.c_int64(0), ctypes.c_int64(0), flags)
+    _call("sync_file_range", descriptor, ctypes.c_int64(offset), ctypes.c_int64(0), flags)
 
 
 def syncfs(descriptor: int) -> None:

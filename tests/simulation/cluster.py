@@ -69,6 +69,8 @@ class Knobs:
     mark_gap_s: float = MasterLimits().mark_gap_s
     machines: int = 0  # among which the chunkservers are dealt out; 0: they name none
     disk_cache_bytes: int = 0  # of each client; 0: none
+    rest_after_s: float = ChunkserverLimits().rest_after_s
+    index_after_replicas: int = ChunkserverLimits().index_after_replicas
     report_page: int = ChunkserverLimits().report_page
     report_pages_per_s: float = MasterLimits().report_pages_per_s
 
@@ -295,6 +297,8 @@ class SimCluster:
             limits=ChunkserverLimits(
                 unknown_grace_s=self.knobs.unknown_grace_s,
                 busy_hour_s=self.knobs.busy_hour_s,
+                rest_after_s=self.knobs.rest_after_s,
+                index_after_replicas=self.knobs.index_after_replicas,
                 report_page=self.knobs.report_page,
             ),
             tier=self.tiers.get(n, ""),

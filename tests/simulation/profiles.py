@@ -44,6 +44,7 @@ class Profile:
     shares_machines: bool = False  # whether there are two chunkservers on each
     caches_in: tuple[str, ...] = ()  # seeds run these profiles in turn, with disk caches
     limited_in: tuple[tuple[str, str], ...] = ()  # the same, each with that `Plan.credential`
+    indexing_in: tuple[str, ...] = ()  # the same, with replicas that are soon in the disks' indexes
     sharded_in: tuple[str, ...] = ()  # the same, through routers, with further shards
     reporting_in: tuple[str, ...] = ()  # the same, with full reports that take many seconds
 
@@ -157,6 +158,13 @@ PROFILES = {
             (),
             seconds=40.0,
             sharded_in=("namespace", "locks", "sessions"),
+        ),
+        Profile(
+            "indexes",
+            "other profiles in turn, with chunkservers that start from their indexes of headers",
+            (),
+            seconds=40.0,
+            indexing_in=("blocks", "blackout", "packs", "overlays", "trees"),
         ),
         Profile(
             "slow-reports",
@@ -300,6 +308,11 @@ def draw(
         other = profile.sharded_in[seed % len(profile.sharded_in)]
         plan = draw(other, seed, seconds=seconds, faults=faults, packs=False)
         return replace(plan, profile=profile.name, shards=chance.choice((3, 3, 4)))
+    if profile.indexing_in:
+        other = profile.indexing_in[seed % len(profile.indexing_in)]
+        plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)
+        knobs = replace(plan.knobs, rest_after_s=chance.choice((0.3, 1.0)), index_after_replicas=1)
+        return replace(plan, profile=profile.name, knobs=knobs)
     if profile.reporting_in:
         other = profile.reporting_in[seed % len(profile.reporting_in)]
         plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)

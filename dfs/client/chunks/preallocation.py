@@ -21,6 +21,8 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
+_REFILL_WAIT_S = 1.0  # without a chunk, the caller would wait for the leader anyway
+
 
 class ChunkPreallocator:
     """Preallocates one client's chunks. They belong to its session (`ClientSession.places`)."""
@@ -35,7 +37,7 @@ class ChunkPreallocator:
     ) -> None:
         self._env, self._leader, self._limits = env, leader, limits
         self._nursery, self._sessions = nursery, sessions
-        self._taking = False
+        self._taking: trio.Event | None = None  # set when the request in progress is over
         self._invalidations = 0  # raised so that answers to earlier requests are ignored
 
     def invalidate(self) -> None:
@@ -51,10 +53,21 @@ class ChunkPreallocator:
             chunk = places.popleft()
             bad = any(replica.server in avoid for replica in chunk.replicas)
             found = None if bad or chunk.until < now else chunk
-        if len(places) < self._limits.places // 2 and not self._taking:
-            self._taking = True
-            self._nursery.start_soon(self._take_more, tuple(avoid))
+        self._refill(avoid)
         return found
+
+    def _refill(self, avoid: Collection[int]) -> None:
+        if len(self._sessions.current.places) < self._limits.places // 2 and self._taking is None:
+            self._taking = trio.Event()
+            self._nursery.start_soon(self._take_more, tuple(avoid), self._taking)
+
+    async def until_refilled(self) -> None:
+        """Wait briefly for the request in progress, if no chunk is left."""
+        deadline = self._env.clock.monotonic() + _REFILL_WAIT_S
+        while self._taking is not None and not self._sessions.current.places:
+            left_s = deadline - self._env.clock.monotonic()
+            if left_s <= 0 or not await self._env.clock.wait(self._taking, left_s):
+                return
 
     async def get(self, avoid: Collection[int]) -> PreallocatedChunk:
         """As `take`, but ask the leader if no chunk is left. Raises its Failure, as ENOSPC.
@@ -66,7 +79,7 @@ class ChunkPreallocator:
             (chunk,) = await self._ask(self._sessions.current, 1, tuple(avoid))
         return chunk
 
-    async def _take_more(self, avoid: tuple[int, ...]) -> None:
+    async def _take_more(self, avoid: tuple[int, ...], over: trio.Event) -> None:
         session = self._sessions.current
         try:
             session.places.extend(await self._ask(session, self._limits.places, avoid))
@@ -74,7 +87,8 @@ class ChunkPreallocator:
             # The leader makes each chunk until it preallocates again.
             log.debug("%s: no chunks preallocated: %s", self._env.name, failure.message)
         finally:
-            self._taking = False
+            self._taking = None
+            over.set()
 
     async def _ask(
         self, session: ClientSession, count: int, avoid: tuple[int, ...]

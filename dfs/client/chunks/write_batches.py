@@ -1,7 +1,8 @@
 """Sends the data of small new files in batches (`CreateChunks`), as `tar` and `cp -r` produce them.
 
 A file that follows another one closely waits a moment for more files whose chunks have the same
-servers. A program that waits for the data ends that wait (`send_now`).
+servers. A program that waits for the data ends that wait (`send_now`). While batches are on their
+way, every small file joins one: sent alone, it would slow down disks that are behind already.
 
 A batch is a short cut, and is tried once. It lasts as long as its servers report progress, but a
 waiting program tolerates only a short silence. After a failure each file is left to its
@@ -84,12 +85,16 @@ class WriteBatches:
         self._paused_until = -math.inf
         self._pauses_in_a_row = 0
 
+    def expects(self, length_bytes: int) -> bool:
+        """Whether a new file of that length would join the batches that are on their way."""
+        return bool(self._unfinished) and 2 * length_bytes <= self._limits.packet_bytes
+
     def offer(self, packet: Packet) -> bool:
         """Note that a file has only this data to send. Returns whether to call `write` for it."""
         if self._sessions.level < SPEED or 2 * packet.length_bytes > self._limits.packet_bytes:
             return False
         now = self._env.clock.monotonic()
-        follows_another = now - self._offered_at < GATHER_S
+        follows_another = now - self._offered_at < GATHER_S or bool(self._unfinished)
         self._offered_at = now
         return follows_another and now >= self._paused_until
 
@@ -130,7 +135,7 @@ class WriteBatches:
         is_early = await self._env.clock.wait(batch.due, GATHER_S)
         if not is_early:
             self._close(servers)
-        if is_early and len(batch.writes) == 1:
+        if is_early and len(batch.writes) == len(self._unfinished) == 1:
             # A program such as rsync waits for each file, and a plain write is answered sooner.
             self._paused_until = max(self._paused_until, self._env.clock.monotonic() + GATHER_S)
         elif all(write.is_allowed() for write in batch.writes):

@@ -167,12 +167,16 @@ class WriteBack:
             self._end = max(self._end, start + len(data))
             self._written_bytes += len(data)
         self.mtime_ns = self.written_ns = written_ns
-        if 2 * budget.taken_bytes > budget.limit_bytes:
+        if 2 * budget.taken_bytes > budget.limit_bytes and not self._is_bound_for_batch():
             self._dirty.make_all_due()
         self._pump()
         if not self._is_aging:
             self._is_aging = True
             self._shared.nursery.start_soon(self._age)
+
+    def _is_bound_for_batch(self) -> bool:
+        """If so, sending a part of the file early would cost its disks more than all of it."""
+        return self._may_batch and self._shared.write_batches.expects(self._end)
 
     def _begin_change(self, caller: Credentials) -> None:
         if self.is_clean:
@@ -183,6 +187,8 @@ class WriteBack:
     async def _age(self) -> None:
         while not self.is_clean or self._deferred_size.is_noted:
             await self._shared.env.clock.sleep(self._shared.limits.write_behind_s)
+            while self._is_batched:  # a flush would cut short the batches of other files
+                await self._progress.wait()
             await self.flush()
         self._is_aging = False
 
@@ -369,6 +375,7 @@ class WriteBack:
     async def _write_in_batch(self, packet: Packet) -> ChunkLocation | None:
         """Write and sync the file's first packet. None: it has to be sent by itself."""
         location = None
+        await self._shared.places.until_refilled()
         with suppress(Failure):  # the `ChunkWriter` tries again, and decides what a failure means
             location = None if self._abandoned else await self._locations.allocate_first()
         if location is None or not self._may_batch:

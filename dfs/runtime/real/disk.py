@@ -132,9 +132,9 @@ class RealFile:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF), self._path)
         os.fdatasync(self._fd)
 
-    def write_out(self, *, wait: bool) -> None:
+    def write_out(self, offset: int = 0, *, wait: bool) -> None:
         try:
-            sync_file_range(self._fd, wait=wait)
+            sync_file_range(self._fd, offset, wait=wait)
         except OSError as error:
             if error.errno not in (errno.ENOSYS, errno.EOPNOTSUPP, errno.EPERM):  # of sandboxes
                 raise
@@ -213,7 +213,11 @@ class RealDisk:
 
     def open(self, path: str, *, write: bool = False, create: bool = False) -> RealFile:
         flags = os.O_CLOEXEC | (os.O_RDWR if write else os.O_RDONLY) | (os.O_CREAT if create else 0)
-        return RealFile(path, os.open(path, flags, 0o600), self._slow_sync)
+        try:  # a new access time would cost a read a write to the journal
+            descriptor = os.open(path, flags | os.O_NOATIME, 0o600)
+        except PermissionError:  # only the file's owner may use that flag
+            descriptor = os.open(path, flags, 0o600)
+        return RealFile(path, descriptor, self._slow_sync)
 
     def open_shared(self, directory: str, name: str) -> RealSharedFile:
         descriptor = open_private(directory, name)

@@ -339,7 +339,7 @@ class SimFile:
             raise
         self._media.sync(self._env, self._path, self._inode.datasync)
 
-    def write_out(self, *, wait: bool) -> None:
+    def write_out(self, offset: int = 0, *, wait: bool) -> None:
         self._check("write-out")  # a power loss may keep any page anyway
 
     def truncate(self, length_bytes: int) -> None:
