@@ -150,7 +150,7 @@ def test_the_level_waits_for_an_older_mount_and_then_refuses_it(
 @pytest.mark.long
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(
-    "commit", ["af3eaa97", "5ecd03a9", "7e270b2d", "3c32ec70", "2d3aa8b7", "3009a548"]
+    "commit", ["af3eaa97", "5ecd03a9", "7e270b2d", "3c32ec70", "2d3aa8b7", "3009a548", "d2be394d"]
 )
 def test_mounts_that_know_packs_go_on_at_the_highest_level(
     cluster: Cluster, tmp_path: Path, commit: str
