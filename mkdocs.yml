@@ -42,6 +42,7 @@ nav:
       - operate/kubernetes.md
       - operate/sizing.md
       - operate/large-machines.md
+      - operate/durability.md
       - operate/configuration.md
       - operate/web.md
       - operate/accounts.md

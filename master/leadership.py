@@ -227,6 +227,7 @@ class Leadership:
     def _connect_packs(self) -> None:
         packs, limits = self.packs, self.trash.limits
         self.maintenance.check_drain = packs.check_drain
+        self.maintenance.durability.coded_packs = packs.upkeep.coded_packs
         packs.on_defined = self.idleness.read_classes
         packs.erasure.freeze = self.snapshots.freeze
         packs.until_reaped = self.reaper.until_reaped

@@ -14,7 +14,8 @@ from typing import NoReturn
 
 from prometheus_client.core import Metric
 
-from dfs.messages.cluster import RepairStatus
+from dfs.admin._durability import worst_by_class
+from dfs.messages.cluster import Durability, RepairStatus
 from dfs.messages.erasure import ErasureStatus
 from dfs.messages.mirror import Role
 from dfs.metrics.families import Values, counter, gauge, histogram
@@ -256,6 +257,22 @@ class MasterMetrics:
         )
         about = "chunks of which no complete replica is known."
         yield _of_leader("unreadable_chunks", about, status.unreadable)
+        yield from self._durability(status.durability)
+
+    def _durability(self, estimate: Durability | None) -> Iterator[Metric]:
+        repair_s, losses, by_class = None, {}, {}
+        if estimate is not None:
+            repair_s, by_class = estimate.disk_repair_s, worst_by_class(estimate)
+            losses = {
+                "any": estimate.any_loss,
+                "chunk": estimate.chunk_loss,
+                "metadata": estimate.metadata_loss,
+            }
+        yield _of_leader("disk_repair_seconds", "estimated time to repair a disk.", repair_s)
+        about = "estimated chance of a loss within a year."
+        yield _of_leader("loss_probability", about, losses, "kind")
+        about = "estimated chance to lose the least safe coded pack of a class within a year."
+        yield _of_leader("pack_loss_probability", about, by_class, "class")
 
     def _history(self) -> Iterator[Metric]:
         now_ns = self._raft.clock.now_ns()

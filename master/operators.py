@@ -47,6 +47,7 @@ from dfs.messages.search import SearchStatus
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import OURS
 from master.chunks import margins, repair_plan
+from master.chunks._durability import Estimator
 from master.chunks.deletions import Deletions
 from master.chunks.fleet import Fleet
 from master.chunks.missing_replicas import MissingReplicas
@@ -286,6 +287,7 @@ class Maintenance:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._limits, self._chunkservers = shared.limits, chunkservers
         self._resync, self._repair, self._deletions = resync, repair, deletions
+        self.durability = Estimator(shared, chunkservers, resync.queue.repair_limits)
         # Raises if packs need the server.
         self.check_drain: Callable[[int], None] = required(lambda _: None)
 
@@ -383,6 +385,7 @@ class Maintenance:
                 q for q in self._resync.queue.status() if q.waiting or q.running or q.backoff
             ),
             client_bytes=throttle.client_bytes,
+            durability=self.durability.current(),
         )
 
     def _why_stuck(self, fleet: Fleet) -> str:

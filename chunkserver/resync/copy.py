@@ -47,7 +47,7 @@ class Copier:
         """Copy from the first source that can serve. Raises the last one's Failure if none can."""
         message: FetchReplica = request.message
         failure = Failure(Code.BAD_MESSAGE, f"chunk {message.handle:x}: no source was named")
-        with self._counted(message.handle):
+        with self._counted(message.handle), self._peers.working_on(self._env.clock, request):
             for source in message.sources:
                 try:
                     await self._copy_from(source, request)

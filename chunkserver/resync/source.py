@@ -73,8 +73,9 @@ class ResyncSource:
         message: SettleChunk = request.message
         lock = self._in_progress.setdefault(message.handle, trio.Lock())
         try:
-            async with lock:
-                return await self._resync(message, request.is_at_work)
+            with self._peers.working_on(self._env.clock, request):
+                async with lock:
+                    return await self._resync(message, request.is_at_work)
         finally:
             if not lock.locked():
                 self._in_progress.pop(message.handle, None)

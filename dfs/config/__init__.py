@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from dfs.config._growing import AtLeast
 from dfs.config.key_file import KEY_MIN_BYTES as KEY_MIN_BYTES
 from dfs.config.key_file import read_keys
 from dfs.config.loader import check_address as check_address
@@ -189,15 +190,21 @@ class MasterLimits:
     repair_scan_chunks: int = 512  # chunks that repair checks at a time, in the leader's event loop
     # Waiting work of each kind in the leader's queue, except resyncs; more is found again later.
     repair_queue: int = 1024
-    repair_copies_at_once: int = 16  # replicas that repair copies at a time in the cluster
-    repair_changes_at_once: int = 32  # chunks under repair, including those that need no copy
-    copies_per_server: int = 2  # copies to or from one server at a time
-    # Total rate at which repair copies in the cluster; 0: no limit.
-    repair_bytes_per_s: int = 200 << 20
+    # Replicas that repair copies at a time in the cluster. Unless set: at least one for each disk.
+    repair_copies_at_once: int = AtLeast(16)
+    # Chunks under repair, with those that need no copy. Unless set: at least two for each disk.
+    repair_changes_at_once: int = AtLeast(32)
+    # Copies to or from one server at a time. Unless set: so many for each of its disks.
+    copies_per_server: int = AtLeast(2)
+    # Total rate at which repair copies in the cluster; 0: no limit. Unless set, it grows with the
+    # disks, by `repair_disk_bytes_per_s`.
+    repair_bytes_per_s: int = AtLeast(200 << 20)
     # Clients count as busy from this rate of reads and writes on.
     repair_busy_bytes_per_s: int = 4 << 20
     repair_share: float = 0.3  # share of the total rate that repair gets while clients are busy
-    repair_floor_bytes_per_s: int = 16 << 20  # lowest rate to which busy clients slow repair down
+    # Lowest rate to which busy clients slow repair down. Unless set, it grows with the disks, by
+    # the share `repair_share` of `repair_disk_bytes_per_s`.
+    repair_floor_bytes_per_s: int = AtLeast(16 << 20)
     repair_timeout_s: float = 20.0  # time that a copy may take in addition to the time at its rate
     # Pause after the first failed repair of a chunk; it doubles with each failure.
     repair_retry_s: float = 5.0
@@ -235,6 +242,10 @@ class MasterLimits:
     # Pages of the chunkservers' full reports that the leader takes each second, from all together.
     # Six pages of 4,096 replicas take about a tenth of its time.
     report_pages_per_s: float = 6.0
+    # What repair may read and write on each disk together, while clients are not busy.
+    repair_disk_bytes_per_s: int = 80 << 20
+    # Percentage of disks that fail in a year, for the estimate of durability in `dfs status`.
+    disk_failure_percent: float = 2.0
 
 
 @dataclass(frozen=True)

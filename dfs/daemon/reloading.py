@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import Any, Generic, TypeVar
 
 from dfs.config import Chunkserver, Client, Master
+from dfs.config._growing import AtLeast
 from dfs.daemon import logs
 from dfs.errors import Failure
 from dfs.runtime import Env
@@ -39,6 +40,7 @@ CHANGEABLE = frozenset(
         "contents_bytes",
         "contents_reserve_bytes",
         "copies_per_server",
+        "disk_failure_percent",
         "dead_fraction",
         "deletion_grace_full_s",
         "deletion_grace_s",
@@ -58,6 +60,7 @@ CHANGEABLE = frozenset(
         "rebalance_copies_at_once",
         "repair_bytes_per_s",
         "repair_copies_at_once",
+        "repair_disk_bytes_per_s",
         "repair_floor_bytes_per_s",
         "repair_grace_s",
         "repair_share",
@@ -132,5 +135,5 @@ def _differences(old: Any, new: Any, place: str = "") -> Iterator[tuple[object, 
         before, after = getattr(old, field.name), getattr(new, field.name)
         if dataclasses.is_dataclass(before):
             yield from _differences(before, after, f"{place}{field.name}.")
-        elif before != after:
+        elif before != after or isinstance(before, AtLeast) != isinstance(after, AtLeast):
             yield old, field.name, f"{place}{field.name}", after

@@ -606,6 +606,28 @@ class QueuedWork(Message, tag=500):
     backoff: int  # delayed after a failure
 
 
+class CodeDurability(Message, tag=1661):
+    """The packs of a class that have the code k+m, and so many sound pieces."""
+
+    storage_class: str
+    k: int
+    m: int
+    pieces: int
+    packs: int
+    pack_loss: float  # the yearly chance for each of them
+
+
+class Durability(Message, tag=1660):
+    """A leader's estimate (`docs/operate/durability.md`). Each loss is a yearly chance."""
+
+    disk_repair_s: float  # for the disk that takes longest, while clients are busy
+    needs_replacement: bool  # its data has nowhere else to go, so that time includes a day
+    any_loss: float
+    chunk_loss: float  # of the replicated chunk with the fewest live copies; 0 without any
+    metadata_loss: float
+    codes: tuple[CodeDurability, ...] = ()
+
+
 class RepairStatus(Message, tag=184):
     classes: tuple[RepairClass, ...]
     servers: tuple[ServerRepair, ...]
@@ -617,3 +639,4 @@ class RepairStatus(Message, tag=184):
     stuck: str = ""  # why waiting work cannot be done now (no free space, ...), or ""
     queue: tuple[QueuedWork, ...] = ()  # the kinds that have any work, the most urgent first
     client_bytes: int = 0  # that chunkservers have read and written for clients, under this leader
+    durability: Durability | None = None  # from release 0.14.0 on, once the leader knows enough

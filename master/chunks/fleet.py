@@ -14,10 +14,11 @@ much. So moved data is remembered (`Outflows`) until it is deleted and a heartbe
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from dfs.config import MasterLimits
 from dfs.messages.cluster import ServerMode
+from master.chunks._repair_limits import count_disks
 from master.chunks.servers import STALLED_S, Chunkservers
 from master.shared import Shared
 from master.state import queries
@@ -43,6 +44,8 @@ class ServerView:
     moved_bytes: int = 0  # growth of its used space once all moves are complete
     tier: str = ""  # as this leader has last heard
     machine: str = ""  # "": one of its own
+    is_slow: bool = False  # it is the last choice, as a source and as a target
+    disks: int = 1  # that it repairs with
 
 
 Fleet = Mapping[int, ServerView]
@@ -100,8 +103,11 @@ class FleetWatch:
         spared = self._chunkservers.spared()
         leaving_bytes = self.outflows.by_server()
         return {
-            server: replace(
-                self._view(server, zone, modes, server in spared),
+            server: self._view(
+                server,
+                zone,
+                modes,
+                spared=server in spared,
                 copies=copies.get(server, 0),
                 moved_bytes=coming_bytes.get(server, 0) - leaving_bytes.get(server, 0),
             )
@@ -113,14 +119,18 @@ class FleetWatch:
         server: int,
         zone: str,
         modes: Mapping[tuple[int, str], Mode],
+        *,
         spared: bool,
+        copies: int,
+        moved_bytes: int,
     ) -> ServerView:
         live, last = self._chunkservers.connected(server), self._chunkservers.registration(server)
         mode = modes[server, ""].mode if (server, "") in modes else ServerMode.IN_SERVICE
         dead_for_s = self._chunkservers.dead_for_s(server)
         ready = self._chunkservers.ready(server) is not None
         grace_over = dead_for_s > self._limits.repair_grace_s
-        fit = live is not None and live.free_bytes > 0 and live.stalled_s < STALLED_S
+        free_bytes = live.free_bytes if live is not None else 0
+        fit = live is not None and free_bytes > 0 and live.stalled_s < STALLED_S
         return ServerView(
             server,
             zone,
@@ -131,7 +141,11 @@ class FleetWatch:
             excused=mode == ServerMode.MAINTENANCE,
             takes=ready and fit and not spared,
             total_bytes=live.total_bytes if live is not None else 0,
-            free_bytes=live.free_bytes if live is not None else 0,
+            free_bytes=free_bytes,
             tier=last.storage.tier if last is not None else "",
             machine=self._chunkservers.machines.name_of(server),
+            is_slow=live is not None and live.is_slow,
+            disks=count_disks(live.disks) if live is not None else 1,
+            copies=copies,
+            moved_bytes=moved_bytes,
         )

@@ -60,15 +60,15 @@ class MissingReplicas:
         """The present round has covered all notes."""
         self._counted, self._counting = self._counting, Counter()
 
+    def known(self) -> Counter[Holders]:
+        """The counts. While many disks are failing, the present round may have the higher ones."""
+        return max(self._counted, self._counting, key=Counter.total)
+
     def apply(
         self, sets: Iterable[tuple[Redundancy, tuple[int, ...], int]]
     ) -> Iterator[tuple[Holders, int]]:
-        """The replica sets with their numbers of chunks, divided by the members that have a copy.
-
-        While many disks are failing, the present round may have more than the last one. Then it is
-        used.
-        """
-        known = max(self._counted, self._counting, key=Counter.total)
+        """The replica sets with their numbers of chunks, divided by the members with a copy."""
+        known = self.known()
         by_set: dict[tuple[Redundancy, tuple[int, ...]], list[Holders]] = {}
         for holders in known:
             by_set.setdefault((holders.redundancy, holders.servers), []).append(holders)

@@ -1,6 +1,6 @@
 """Repairs chunks, so that each has as many replicas as it should, on the right servers.
 
-At each interval this classifies all replica sets (`repair_queue`) and looks for the affected
+At each interval this classifies the replica sets (`repair_queue`) and looks for the affected
 chunks. Chunks with notes on their replicas are checked one by one. Rebalancing begins when nothing
 else waits. Each job is one step (`repair_plan`, `repair_steps`), after which the chunk is
 classified again. Chunks whose replicas may differ are left to `resync` first. No step is planned
@@ -28,6 +28,7 @@ from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
 from dfs.namespace import queries as namespace
+from master.chunks._sound_sets import SoundSets
 from master.chunks.fleet import Fleet, FleetWatch, ServerView
 from master.chunks.repair_plan import (
     UNBOUNDED,
@@ -39,10 +40,12 @@ from master.chunks.repair_plan import (
     Shift,
     choose_target,
     classify,
+    ends_of_copy,
     find_shifts,
     is_taken,
-    may_shift,
     plan,
+    shift_for,
+    sources_of,
 )
 from master.chunks.repair_queue import (
     Assessment,
@@ -50,6 +53,7 @@ from master.chunks.repair_queue import (
     PendingMoves,
     is_repairable,
     is_repairable_set,
+    is_sound,
     judge,
     set_key,
 )
@@ -57,7 +61,7 @@ from master.chunks.repair_steps import RepairSteps
 from master.chunks.repair_throttle import RepairThrottle
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
-from master.chunks.work_queue import BUSY, Answer, Group, Start, WorkKind
+from master.chunks.work_queue import Answer, Blocked, Group, Start, WorkKind
 from master.connections import required
 from master.shared import Shared
 from master.state import packs, queries, storage_classes
@@ -94,7 +98,9 @@ class Repair:
         self._steps = RepairSteps(shared, chunkservers, resync)
         self._fleet = FleetWatch(shared, chunkservers)
         self._began = self._now()
-        self.throttle = RepairThrottle(self._limits, self._began)
+        self._scaled = resync.queue.repair_limits
+        self.throttle = RepairThrottle(self._limits, self._began, self._scaled)
+        self._sound = SoundSets(self._tables)
         self.assessment = Assessment()
         self.running: dict[int, Job] = {}
         self._queue = resync.queue
@@ -102,6 +108,7 @@ class Repair:
         self._chunks = ChunkWalk(self._tables)
         self._leaving = PendingMoves(self._limits)
         self._unseen: deque[int] = deque()  # chunks to check that the walk would not find
+        self._unseen_at = 0.0  # when to go on with them, even if enough work waits
         self._sizes = (0, 0)  # chunks seen, their bytes
         self._assessed_at = 0.0
         self._walk_at = 0.0  # when to begin another walk, or go on with one
@@ -176,19 +183,19 @@ class Repair:
         return self._leaving.stranded()
 
     def views(self, copies: Mapping[int, int] | None = None) -> Fleet:
-        """The servers as they will be once the jobs in progress are done."""
-        return self._fleet.views(copies or {}, self._queue.coming_bytes())
+        """The servers as they will be once the jobs in progress are done. Updates the limits."""
+        fleet = self._fleet.views(copies or {}, self._queue.coming_bytes())
+        self._scaled.disks = {view.id: view.disks for view in fleet.values() if view.ready}
+        return fleet
 
     def copies(self) -> dict[int, int]:
         """Copies in progress, by server."""
         return self._queue.load(Group.REPAIR)
 
-    def rate_of_one(self, kind: WorkKind) -> int:
+    def rate_of_one(self, kind: WorkKind, reads: int = 1) -> int:
         """The bytes per second of one copy, if the maximum number is running; 0: no limit."""
-        allowed = self.throttle.allowed(endangered=kind is WorkKind.ENDANGERED)
-        slots = self._limits.repair_copies_at_once
-        ready = sum(v.ready for v in self.views().values())
-        slots = min(slots, max(1, ready * self._limits.copies_per_server // 2))
+        allowed = self.throttle.allowed(endangered=kind is WorkKind.ENDANGERED, reads=reads)
+        slots = self._scaled.slots()
         if kind is WorkKind.REBALANCING:
             slots = self._limits.rebalance_copies_at_once
             bound = self._limits.rebalance_bytes_per_s
@@ -217,7 +224,7 @@ class Repair:
             await self._assess()
             self._assessed_at = now
         walking = bool(self.assessment.actionable) and now >= self._walk_at
-        if walking and self._work.waiting() < self._limits.repair_changes_at_once:
+        if walking and self._work.waiting() < self._scaled.changes_at_once():
             await self._walk()
         self._rebalance()
         self._look_at_unseen()
@@ -228,18 +235,24 @@ class Repair:
             return BUSY_S
         return min(interval_s, UNSEEN_S) if self._unseen else interval_s
 
-    def _sets(self) -> list[tuple[Redundancy, tuple[int, ...], int]]:
-        return [each for each in queries.replica_sets(self._tables) if is_repairable_set(*each[:2])]
+    def _sets(self, fleet: Fleet) -> list[tuple[Redundancy, tuple[int, ...], int]]:
+        """The replica sets that may need repair."""
+        noted = self._missing_replicas.known()
+        sets = self._sound.others(fleet, self._limits.chunk_replicas, noted)
+        return [each for each in sets if is_repairable_set(*each[:2])]
 
     async def _assess(self) -> None:
         fleet, assessment = self.views(), Assessment()
-        sets, wanted = self._sets(), self._limits.chunk_replicas
+        sets, wanted = self._sets(fleet), self._limits.chunk_replicas
         if any(redundancy != redundancy.raised(wanted) for redundancy, _, _ in sets):
             await self._raise_copies()
-            sets = self._sets()
+            sets = self._sets(fleet)
         for begin in range(0, len(sets), SETS_AT_ONCE):
             for holders, chunks in self._missing_replicas.apply(sets[begin : begin + SETS_AT_ONCE]):
-                judge(assessment, holders, chunks, fleet)
+                if is_sound(holders, wanted, fleet):
+                    self._sound.add(holders)
+                else:
+                    judge(assessment, holders, chunks, fleet)
             await trio.lowlevel.checkpoint()
         if assessment.actionable != self.assessment.actionable:
             self._walk_at, self._fruitless = 0.0, 0
@@ -271,6 +284,10 @@ class Repair:
 
     def _look_at_unseen(self) -> None:
         """Check some of the chunks whose problems their replica sets do not show."""
+        has_enough = self._work.waiting() >= self._scaled.changes_at_once()
+        if has_enough and self._now() < self._unseen_at:
+            return
+        self._unseen_at = self._now() + UNSEEN_S
         fleet = self.views()
         for _ in range(min(len(self._unseen), UNSEEN_AT_ONCE)):
             handle = self._unseen.popleft()
@@ -362,7 +379,7 @@ class Repair:
 
     def _plan(
         self, kind: RepairClass, needs: Needs, handle: int, fleet: Fleet
-    ) -> Copy | Remove | Pause | None:
+    ) -> Copy | Remove | Pause | Blocked | None:
         """The next step, taking recently dropped servers into account.
 
         Such a server may not rejoin for `repair_rejoin_s`. After that, updating its replica is
@@ -378,9 +395,10 @@ class Repair:
         spared = replace(needs, avoid=(*needs.avoid, *recent))
         step = plan(spared, fleet, limits.copies_per_server)
         anybody = replace(needs, avoid=())
-        step = step or plan(anybody, fleet, limits.copies_per_server)
+        if step is None and spared.avoid:
+            step = plan(anybody, fleet, limits.copies_per_server)
         if step is None and plan(anybody, fleet, UNBOUNDED) is not None:
-            return Pause.BUSY
+            return Blocked(*ends_of_copy(anybody, fleet))
         return step
 
     def _is_awaited(self, view: ServerView, age_s: float) -> bool:
@@ -412,10 +430,10 @@ class Repair:
         self._leaving.strand(handle, stranded=step is None)
         if step is None:
             self._work.back_off(handle, kind=WorkKind(kind))
-        elif step is Pause.LATER:
+        elif isinstance(step, Pause):
             self._leave_for(handle, interval_s)
         else:
-            return BUSY if step is Pause.BUSY else self._start(Job(kind, step, size), chunk)
+            return step if isinstance(step, Blocked) else self._start(Job(kind, step, size), chunk)
         return None
 
     async def _ask_first(self, kind: WorkKind, chunk: Chunk) -> None:
@@ -516,16 +534,14 @@ class Repair:
                     return
 
     def _queue_shift(self, chunk: Chunk, shift: Shift, fleet: Fleet) -> bool:
-        if shift.source not in chunk.servers:
-            return False
         if chunk.redundancy.is_piece:
-            return self.move_piece(chunk.handle, shift.target)
-        may_move = is_repairable(chunk) and self._may_shift(chunk, shift, fleet)
+            return shift.source in chunk.servers and self.move_piece(chunk.handle, shift.target)
+        may_move = is_repairable(chunk) and self._shift_for(chunk, shift, fleet) is not None
         return may_move and self._work.add(WorkKind.REBALANCING, chunk.handle)
 
-    def _may_shift(self, chunk: Chunk, shift: Shift, fleet: Fleet) -> bool:
+    def _shift_for(self, chunk: Chunk, shift: Shift, fleet: Fleet) -> Shift | None:
         needs = Needs(chunk.redundancy, chunk.servers, CHUNK_BYTES, tier=self._tier_of(chunk))
-        return may_shift(shift, needs, fleet)
+        return shift_for(shift, needs, fleet, self._limits.rebalance_band)
 
     def _find_shifts(self, fleet: Fleet) -> list[Shift]:
         if self.assessment.possible:
@@ -534,12 +550,11 @@ class Repair:
 
     def _shift(self, chunk: Chunk, size_bytes: int, fleet: Fleet) -> Start | None:
         """The chunk's copy to the emptiest server, if that is still right."""
-        shift = next(
-            (s for s in self._find_shifts(fleet) if self._may_shift(chunk, s, fleet)), None
-        )
+        shifts = (self._shift_for(chunk, shift, fleet) for shift in self._find_shifts(fleet))
+        shift = next(filter(None, shifts), None)
         if shift is None:
             return None
-        step = Copy(shift.target, tuple(s for s in chunk.servers if fleet[s].ready))
+        step = Copy(shift.target, sources_of(fleet[s] for s in chunk.servers if fleet[s].ready))
         job = Job(RepairClass.REBALANCING, step, size_bytes)
         return self._start(job, chunk) if step.sources else None
 

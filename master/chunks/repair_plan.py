@@ -13,6 +13,9 @@ is leaving or does not serve.
 A file's chunk prefers servers without a tier, unless another zone can be had. A body prefers the
 tier of its class even then: `master.packs.upkeep` would bring it back there. Either takes any
 server rather than lack a copy. Rebalancing never leaves a tier.
+
+Slow servers are the last choice, and so are targets outside of the chunk's copysets (`_copysets`).
+A chunk waits for a better server that is merely busy, unless it is endangered.
 """
 
 from __future__ import annotations
@@ -22,6 +25,8 @@ from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 
 from dfs.chunk.redundancy import Redundancy
+from master.chunks import _copysets
+from master.chunks._repair_limits import copies_of
 from master.chunks.fleet import Fleet, ServerView
 
 UNBOUNDED = 1 << 30  # as a limit of copies
@@ -97,6 +102,7 @@ class _Members:
         self.present = [v for v in self.holding if not v.lost]
         self.kept = [v for v in self.present if not v.draining and v.id not in needs.leaving]
         self.serving = [v for v in self.kept if v in self.alive]
+        self.remaining = self.kept or self.present
 
 
 def _machines(views: Iterable[ServerView]) -> int:
@@ -139,15 +145,36 @@ def plan(needs: Needs, fleet: Fleet, copies_per_server: int) -> Copy | Remove | 
     members = _Members(needs, fleet)
     if not needs.redundancy.lacks(_machines(members.serving)) and kind != RepairClass.MISPLACED:
         reported = _machines(v for v in members.serving if v.ready)
-        return None if needs.redundancy.lacks(reported) else Remove(_victims(needs, members))
+        return None if needs.redundancy.lacks(reported) else Remove(_victims(needs, members, fleet))
     if kind == RepairClass.SURPLUS:
         return None  # there are enough members, but one has to return first
-    target = _target(needs, members, fleet, copies_per_server, kind)
-    sources = [v for v in members.alive if v.ready and v.copies < copies_per_server]
-    if target is None or not sources:
+    sources = [v for v in members.alive if v.ready and _has_slot(v, copies_per_server)]
+    if not any(v in sources for v in _first_sources(members, kind)):
         return None
-    sources.sort(key=lambda v: v.copies)
-    return Copy(target.id, tuple(v.id for v in sources))
+    target = _target(needs, members, fleet, copies_per_server, kind)
+    return None if target is None else Copy(target.id, sources_of(sources))
+
+
+def _has_slot(view: ServerView, copies_per_server: int) -> bool:
+    return view.copies < copies_of(copies_per_server, view.disks)
+
+
+def ends_of_copy(needs: Needs, fleet: Fleet) -> tuple[frozenset[int], frozenset[int]]:
+    """The sources and the targets with which `plan` begins a copy, once one of each has a slot."""
+    members, kind = _Members(needs, fleet), classify(needs, fleet)
+    best, others = _targets(needs, members, fleet, kind)
+    sources = frozenset(v.id for v in _first_sources(members, kind))
+    return sources, frozenset(v.id for v in (*best, *others))
+
+
+def _first_sources(members: _Members, kind: RepairClass | None) -> list[ServerView]:
+    ready = [v for v in members.alive if v.ready]
+    return [v for v in ready if not v.is_slow or kind == RepairClass.ENDANGERED] or ready
+
+
+def sources_of(holders: Iterable[ServerView]) -> tuple[int, ...]:
+    """The order in which a copy tries them: the least busy first, and slow ones last."""
+    return tuple(v.id for v in sorted(holders, key=lambda v: (v.is_slow, v.copies / v.disks)))
 
 
 def choose_target(
@@ -156,22 +183,50 @@ def choose_target(
     fleet: Fleet,
     copies_per_server: int,
 ) -> ServerView | None:
-    """The target of a copy: by zone and tier, then an older replica, then free space and load.
+    """The best target of a copy among the servers that have a slot for it."""
+    free = [v for v in _candidates(needs, fleet) if _has_slot(v, copies_per_server)]
+    return _cheapest(needs, _best_placed(needs, remaining, free, len(fleet)))
 
-    Where a disk has failed, others may be about to: that server comes last in its zone.
-    """
-    zones = [v.zone for v in remaining]
-    fit = [v for v in fleet.values() if _fits(v, needs) and v.copies < copies_per_server]
+
+def _candidates(needs: Needs, fleet: Fleet) -> list[ServerView]:
     serving = _Members(needs, fleet).serving
+    return [v for v in fleet.values() if _fits(v, needs) and not _is_beside(v, serving)]
+
+
+def _best_placed(
+    needs: Needs, remaining: Sequence[ServerView], candidates: list[ServerView], cluster_size: int
+) -> list[ServerView]:
+    """The best by zone, tier and speed that make a copyset, or restore the chunk's former set."""
+    zones = [v.zone for v in remaining]
+    by_drawbacks: dict[tuple[bool, ...], list[ServerView]] = {}
+    for view in candidates:
+        drawbacks = (
+            _is_beside(view, remaining),
+            bool(needs.tier) and view.tier != needs.tier,
+            view.zone in zones,
+            view.tier != needs.tier,
+            view.is_slow,
+        )
+        by_drawbacks.setdefault(drawbacks, []).append(view)
+    best = by_drawbacks[min(by_drawbacks)] if candidates else []
+    former = [v for v in best if _has_had_it(v, needs)]
+    return [*former, *_copysets.completing(remaining, best, cluster_size)]
+
+
+def _has_had_it(view: ServerView, needs: Needs) -> bool:
+    return view.id in needs.stale or view.id in needs.missing
+
+
+def _cheapest(needs: Needs, targets: Iterable[ServerView]) -> ServerView | None:
+    """The one with an older replica, or else by free space and load.
+
+    Where a disk has failed, others may be about to: that server comes last.
+    """
     return min(
-        (v for v in fit if not _is_beside(v, serving)),
+        targets,
         key=lambda v: (
-            _is_beside(v, remaining),
-            bool(needs.tier) and v.tier != needs.tier,
-            v.zone in zones,
-            v.tier != needs.tier,
             v.id in needs.disk_failed,
-            v.id not in needs.stale and v.id not in needs.missing,
+            not _has_had_it(v, needs),
             -v.free_bytes / (v.copies + 1),
             v.id,
         ),
@@ -189,14 +244,30 @@ def _fits(view: ServerView, needs: Needs) -> bool:
 def _target(
     needs: Needs, members: _Members, fleet: Fleet, copies_per_server: int, kind: RepairClass
 ) -> ServerView | None:
-    remaining = members.kept or members.present
-    if kind == RepairClass.MISPLACED:
-        fleet = _in_new_zones(members.kept, needs, fleet)
-    target = choose_target(needs, remaining, fleet, copies_per_server)
-    if target is None or target.tier == needs.tier or kind == RepairClass.ENDANGERED:
-        return target
-    best = choose_target(needs, remaining, fleet, UNBOUNDED)
-    return None if best and best.tier == needs.tier else target  # wait for a busy one
+    best, others = _targets(needs, members, fleet, kind)
+    if free := [v for v in best if _has_slot(v, copies_per_server)]:
+        return _cheapest(needs, free)
+    free = [v for v in others if _has_slot(v, copies_per_server)]
+    return _cheapest(needs, _best_placed(needs, members.remaining, free, len(fleet)))
+
+
+def _targets(
+    needs: Needs, members: _Members, fleet: Fleet, kind: RepairClass | None
+) -> tuple[list[ServerView], list[ServerView]]:
+    """The best targets, and those that will do while these are busy.
+
+    In a small cluster a new zone is no reason to wait: it may have just one server.
+    """
+    among = _in_new_zones(members.kept, needs, fleet) if kind == RepairClass.MISPLACED else fleet
+    others = _candidates(needs, among)
+    best = _best_placed(needs, members.remaining, others, len(fleet))
+    if not best or kind == RepairClass.ENDANGERED:
+        return best, others
+    if len(fleet) > _copysets.SMALL_CLUSTER:
+        return best, []
+    if best[0].tier == needs.tier:
+        others = [v for v in others if v.tier == needs.tier]
+    return best, [v for v in others if best[0].is_slow or not v.is_slow]
 
 
 def _in_new_zones(kept: Sequence[ServerView], needs: Needs, fleet: Fleet) -> Fleet:
@@ -213,22 +284,38 @@ def _in_new_zones(kept: Sequence[ServerView], needs: Needs, fleet: Fleet) -> Fle
     return {v.id: v for v in others if _fits(v, needs) and not _is_beside(v, kept)}
 
 
-def _victims(needs: Needs, members: _Members) -> tuple[int, ...]:
+def _victims(needs: Needs, members: _Members, fleet: Fleet) -> tuple[int, ...]:
     """The members to remove: those that must leave, and as many others as are surplus."""
     staying = list(members.kept)
     while needs.redundancy.exceeds(len(staying)):
-        staying.remove(max(staying, key=lambda v: _dispensable(v, staying, needs)))
+        staying.remove(max(staying, key=lambda v: _dispensable(v, staying, needs, fleet)))
     ids = [v.id for v in staying]
     return tuple(s for s in needs.servers if s not in ids)
 
 
 def _dispensable(
-    view: ServerView, staying: Sequence[ServerView], needs: Needs
+    view: ServerView, staying: Sequence[ServerView], needs: Needs, fleet: Fleet
 ) -> tuple[object, ...]:
-    """Who goes first: absent or behind, one of two on a machine or in a zone, off tier, full."""
+    """Who goes first: absent or behind, one of two on a machine or in a zone, off tier.
+
+    Then one without which the others are a copyset, and then the fullest.
+    """
     serves = view.ready and view.id not in needs.behind
     twins = _is_beside(view, staying), sum(v.zone == view.zone for v in staying) > 1
-    return not serves, twins, view.tier != needs.tier, used_fraction(view), view.id
+    leaves_copyset = _is_copyset([v for v in staying if v is not view], fleet)
+    return not serves, twins, view.tier != needs.tier, leaves_copyset, used_fraction(view), view.id
+
+
+def _is_copyset(members: Sequence[ServerView], fleet: Fleet) -> bool:
+    return len(fleet) <= _copysets.SMALL_CLUSTER or any(
+        one in _partners([v for v in members if v is not one], one.tier, fleet) for one in members
+    )
+
+
+def _partners(staying: Sequence[ServerView], tier: str, fleet: Fleet) -> Sequence[ServerView]:
+    """The servers of a tier that make a copyset with these."""
+    servers = [v for v in fleet.values() if v.tier == tier and not v.lost]
+    return _copysets.completing(staying, _copysets.apart(staying, servers), len(fleet))
 
 
 # -- rebalancing
@@ -250,14 +337,15 @@ class Shift:
 
 
 def find_shifts(fleet: Fleet, size_bytes: int, band: float) -> list[Shift]:
-    """The shift within each tier that needs one. The servers without a tier count as one.
+    """The shift within each tier and cell that needs one. No tier counts as a tier, too.
 
     Then the same within each machine: its chunks may have no other machine to go to.
     """
-    tiers: dict[tuple[str, str], dict[int, ServerView]] = {}
+    tiers: dict[tuple[str, str, int], dict[int, ServerView]] = {}
     for view in fleet.values():
+        cell = _copysets.cell_of(view.id, len(fleet))
         for machine in ("", view.machine):
-            tiers.setdefault((view.tier, machine), {})[view.id] = view
+            tiers.setdefault((view.tier, machine, cell), {})[view.id] = view
     return [shift for some in tiers.values() if (shift := find_shift(some, size_bytes, band))]
 
 
@@ -268,7 +356,7 @@ def find_shift(fleet: Fleet, size_bytes: int, band: float) -> Shift | None:
     """
     used = {v.id: used_fraction(v) for v in fleet.values()}
     givers = [v for v in fleet.values() if v.ready and v.total_bytes and not v.draining]
-    takers = [v for v in fleet.values() if v.takes and v.total_bytes]
+    takers = [v for v in fleet.values() if v.takes and v.total_bytes and not v.is_slow]
     if not givers or not takers:
         return None
     fullest = max(givers, key=lambda v: (used[v.id], v.id))
@@ -279,6 +367,25 @@ def find_shift(fleet: Fleet, size_bytes: int, band: float) -> Shift | None:
     if after < used[emptiest.id] + size_bytes / emptiest.total_bytes:
         return None
     return Shift(fullest.id, emptiest.id)
+
+
+def shift_for(shift: Shift, needs: Needs, fleet: Fleet, band: float) -> Shift | None:
+    """The move by which this chunk serves that shift, if there is one.
+
+    In a large cluster the chunk stays on a copyset, and few lead from the source straight to the
+    target. So a move may also go half of the way: from the source, or to the target.
+    """
+    if len(fleet) <= _copysets.SMALL_CLUSTER:
+        return shift if may_shift(shift, needs, fleet) else None
+    members, tier = [fleet[s] for s in needs.servers if s in fleet], fleet[shift.target].tier
+    for giver in sorted((v for v in members if v.tier == tier), key=used_fraction, reverse=True):
+        partners = _partners([v for v in members if v is not giver], tier, fleet)
+        for taker in sorted(partners, key=used_fraction):
+            if giver.id == shift.source or taker.id == shift.target:
+                move = find_shift({giver.id: giver, taker.id: taker}, needs.size_bytes, band / 2)
+                if move is not None and may_shift(move, needs, fleet):
+                    return move
+    return None
 
 
 def may_shift(shift: Shift, needs: Needs, fleet: Fleet) -> bool:

@@ -45,6 +45,14 @@ class Assessment:
     sourceless: int = 0  # chunks that can be read from failed disks alone
 
 
+def is_sound(holders: Holders, copies: int, fleet: Fleet) -> bool:
+    """Whether chunks with this replica set need nothing, if new ones get so many copies."""
+    if holders.absent or holders.redundancy != holders.redundancy.raised(copies):
+        return False
+    needs = Needs(holders.redundancy, holders.servers, CHUNK_BYTES)
+    return classify(needs, fleet) is None and not is_unreadable(needs, fleet)
+
+
 def judge(assessment: Assessment, holders: Holders, chunks: int, fleet: Fleet) -> None:
     """Add that many chunks with this replica set. `fleet` excludes copies in progress.
 

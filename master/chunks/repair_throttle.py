@@ -4,6 +4,7 @@ The limit for the whole cluster is `repair_bytes_per_s`. The counters in the hea
 clients are busy. If they are, repair gets the share `repair_share` of all traffic, but at least
 `repair_floor_bytes_per_s`. Chunks with a single replica left always get half of the limit. The
 allowed rate is divided among the copies that may run at a time, so each copy throttles itself.
+`_repair_limits` lets the limit and the floor grow with the disks.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 from collections import deque
 
 from dfs.config import MasterLimits
+from master.chunks._repair_limits import RepairLimits
 
 _SMOOTHING = 0.3  # weight of the latest interval between two heartbeats
 
@@ -18,8 +20,10 @@ _SMOOTHING = 0.3  # weight of the latest interval between two heartbeats
 class RepairThrottle:
     """The rate limit of repair. Times are seconds of boottime; `now` is when repair began."""
 
-    def __init__(self, limits: MasterLimits, now: float) -> None:
-        self._limits = limits
+    def __init__(
+        self, limits: MasterLimits, now: float, scaled: RepairLimits | None = None
+    ) -> None:
+        self._limits, self._scaled = limits, scaled or RepairLimits(limits)
         # server -> time and bytes for clients in its last heartbeat
         self._counters: dict[int, tuple[float, int]] = {}
         self._client_rates: dict[int, float] = {}
@@ -50,14 +54,17 @@ class RepairThrottle:
         """Bytes per second that clients transfer, counted for all replicas."""
         return sum(self._client_rates.values())
 
-    def allowed(self, *, endangered: bool = False) -> int:
-        """The allowed bytes per second for all copies together; 0: no limit."""
-        limits, bound = self._limits, self._limits.repair_bytes_per_s
+    def allowed(self, *, endangered: bool = False, reads: int = 1) -> int:
+        """The allowed bytes per second for all copies together; 0: no limit.
+
+        `reads` is the number of bytes that are read for each one written.
+        """
+        limits, bound = self._limits, self._scaled.bytes_per_s(reads)
         client_rate = self.client_rate()
         if client_rate < limits.repair_busy_bytes_per_s:
             return bound
         share = int(client_rate * limits.repair_share / max(0.01, 1.0 - limits.repair_share))
-        allowed = max(share, limits.repair_floor_bytes_per_s)
+        allowed = max(share, self._scaled.floor_bytes_per_s(reads))
         if endangered:
             allowed = max(allowed, bound // 2) if bound else 0
         return min(allowed, bound) if bound else allowed

@@ -53,7 +53,7 @@ from dfs.rpc.codec import Message
 from dfs.rpc.key_report import GetKeys
 from dfs.upgrade.levels import Release
 from master._health.conditions import Condition
-from master.chunks import disk_epochs, placement
+from master.chunks import _copysets, disk_epochs, placement
 from master.chunks.machines import Machines
 from master.chunks.missing_replicas import MissingReplicas
 from master.chunks.replica_notes import ReplicaNotes
@@ -74,10 +74,8 @@ STALLED_S = 1.0  # a server without progress for so many seconds gets no new chu
 _FROZEN_S = 15.0
 _COMPLAINT_S, _COMPLAINTS_MAX = 5.0, 4  # for how long, and how many, `dfs status` shows
 EMPTIES_DISKS = 2  # servers that know this level empty drained disks by themselves
-# With more servers than this, all replicas of a new chunk are in one group of at least GROUP_MIN.
-# The leader judges the cluster by its replica sets, so there must be far fewer of them than chunks.
-UNGROUPED_MAX = 64
-GROUP_MIN = 8
+UNGROUPED_MAX = _copysets.SMALL_CLUSTER
+GROUP_MIN = _copysets.CELL_MIN
 REFUSED_S = 10.0  # a refused server is named by `dfs status` for so long; it tries every second
 TWIN_S = 0.5  # seconds for a server to show that it still runs, when another registers in its place
 ANSWERS_MAX = 4096  # early reports that are remembered of each server; others are asked again
@@ -251,7 +249,8 @@ class Chunkservers:
         """Choose the servers for `count` new chunks. Raises Failure: OVERLOADED, or ENOSPC."""
         self._let_servers_return()
         alive, unwanted, spared = self.alive(), frozenset(avoid), self.spared()
-        return tuple(self._place_one(alive, unwanted, spared) for _ in range(count))
+        takers = _takers_of_copysets(alive, unwanted | spared)
+        return tuple(self._place_one(alive, takers, unwanted, spared) for _ in range(count))
 
     def _let_servers_return(self) -> None:
         """Raise OVERLOADED while a new leader still waits for registered servers.
@@ -575,15 +574,15 @@ class Chunkservers:
         return now - server.heard_at <= self._limits.server_timeout_s
 
     def _place_one(
-        self, alive: list[LiveServer], avoid: frozenset[int], spared: frozenset[int]
+        self,
+        alive: list[LiveServer],
+        takers: list[LiveServer],
+        avoid: frozenset[int],
+        spared: frozenset[int],
     ) -> tuple[int, ...]:
-        """Choose within one group of a large cluster, unless all servers can keep copies further
-        apart."""
-        copies, chosen = self._limits.chunk_replicas, tuple[int, ...]()
-        if len(alive) > UNGROUPED_MAX:
-            plain = [server for server in alive if not server.storage.tier] or alive
-            if len(plain) > UNGROUPED_MAX:
-                chosen = self._choose(*self._rated(_fit(self.group(plain))), avoid | spared)
+        """Choose a copyset of `takers`, unless all servers can keep the copies further apart."""
+        copies = self._limits.chunk_replicas
+        chosen = tuple(server.id for server in self.group(takers, copies, len(alive)))
         zones = {server.zone for server in alive}
         apart = len({self._live[server].zone for server in chosen})
         if len(chosen) < copies or apart < min(copies, len(zones)):
@@ -592,11 +591,11 @@ class Chunkservers:
             self._live[server].recent += 1
         return chosen
 
-    def group(self, alive: list[LiveServer]) -> list[LiveServer]:
-        """A random group. A server keeps its group until the cluster doubles."""
-        groups = 1 << (len(alive) // GROUP_MIN).bit_length() - 1
-        chosen = alive[self._env.random.randrange(len(alive))].id % groups
-        return [server for server in alive if server.id % groups == chosen]
+    def group(
+        self, alive: list[LiveServer], copies: int = 3, cluster_size: int = 0
+    ) -> list[LiveServer]:
+        """A random copyset among these servers, which are all by default. May be empty."""
+        return _copysets.draw(alive, copies, cluster_size or len(alive), self._env.random)
 
     def _place_among(
         self, alive: list[LiveServer], avoid: frozenset[int], spared: frozenset[int]
@@ -647,6 +646,14 @@ def by_machine(servers: Iterable[LiveServer]) -> list[list[LiveServer]]:
     for server in servers:
         found.setdefault(server.machine or server.id, []).append(server)
     return list(found.values())
+
+
+def _takers_of_copysets(alive: list[LiveServer], unwanted: frozenset[int]) -> list[LiveServer]:
+    """The servers among which a copyset is drawn; none in a small cluster."""
+    plain = [server for server in alive if not server.storage.tier] or alive
+    if len(plain) <= UNGROUPED_MAX:
+        return []
+    return [server for server in _fit(plain) if server.id not in unwanted and not server.is_slow]
 
 
 def _fit(servers: Iterable[LiveServer]) -> list[LiveServer]:

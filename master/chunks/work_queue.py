@@ -4,7 +4,8 @@ An owner (`WorkQueue.owner`) adds keys, each under a kind. When a key's turn com
 the owner, which looks at the present state and answers with a `Start`, with `BUSY`, or with None if
 nothing is left to do. So the queue holds no plans that could become obsolete.
 
-- Kinds are served in their order, and the keys of a kind in the order of their arrival.
+- Kinds are served in their order, and the keys of a kind in the order of their arrival. A repair
+  may overtake those that are `Blocked`.
 - An owner's key is in the queue once: it waits, runs, or is delayed.
 - Resync, repair and work on packs each have limits of their own, in total and for each server.
   Work that a client awaits has none.
@@ -22,7 +23,7 @@ import logging
 from collections import Counter, OrderedDict
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
-from itertools import count, islice
+from itertools import chain, count, islice
 from math import inf
 from typing import Any, Final, Generic, TypeVar
 
@@ -33,6 +34,7 @@ from dfs.config import MasterLimits
 from dfs.errors import Failure
 from dfs.messages.cluster import QueuedWork
 from dfs.runtime import Env
+from master.chunks._repair_limits import RepairLimits
 
 log = logging.getLogger(__name__)
 
@@ -102,8 +104,19 @@ class Busy(enum.Enum):
     BUSY = 1
 
 
+@dataclass(frozen=True, slots=True)
+class Blocked:
+    """The answer that a copy needs a slot on one of these sources, and on one of these targets.
+
+    The key keeps its place, and gets no turn until then.
+    """
+
+    sources: frozenset[int]
+    targets: frozenset[int]
+
+
 BUSY: Final = Busy.BUSY
-Answer = Start | Busy | None
+Answer = Start | Busy | Blocked | None
 
 
 class _State(enum.Enum):
@@ -124,6 +137,12 @@ class _Item:
     timer: int = 0  # the number of its valid timer
     failures: int = 0
     avoid: tuple[int, ...] = ()
+    blocked: Blocked | None = None
+
+    def is_blocked(self, full: frozenset[int]) -> bool:
+        """`full`: the servers without a slot."""
+        blocked = self.blocked
+        return blocked is not None and (blocked.sources <= full or blocked.targets <= full)
 
 
 class Owner(Generic[K]):
@@ -216,6 +235,7 @@ class WorkQueue:
 
     def __init__(self, env: Env, limits: MasterLimits, may_work: Callable[[], bool]) -> None:
         self._env, self._limits, self.may_work = env, limits, may_work
+        self.repair_limits = RepairLimits(limits)
         self._owners: list[Owner[Any]] = []
         self._waiting = {kind: OrderedDict[_Item, None]() for kind in WorkKind}
         self._running: dict[Group, dict[_Item, Start]] = {group: {} for group in Group}
@@ -231,6 +251,8 @@ class WorkQueue:
 
     def resume(self) -> None:
         """End all delays except those of resyncs, since a server is back or has a new mode."""
+        for item in chain.from_iterable(self._waiting.values()):
+            item.blocked = None
         for _, number, item in list(self._timers):
             if item.timer == number and item.kind > WorkKind.RESYNC:
                 self._place(item, item.kind, _State.WAITING)
@@ -252,22 +274,35 @@ class WorkQueue:
     def has_slot(self, kind: WorkKind, servers: tuple[int, ...] = ()) -> bool:
         """Whether the limits allow another job of that kind on these servers."""
         limits, group = self._limits, kind.group
+        if group is Group.REPAIR:
+            return self._has_repair_slot(kind, servers)
         total, per_server = {
             Group.AWAITED: (inf, inf),
             Group.RESYNC: (limits.settles_at_once, limits.settles_per_server),
-            Group.REPAIR: (limits.repair_changes_at_once, limits.copies_per_server),
             Group.PACKS: (limits.pack_jobs_at_once, 1),
         }[group]
         running = self._running[group].values()
         if len(running) >= total:
             return False
-        if group is Group.REPAIR and (servers or kind is WorkKind.REBALANCING):
-            copies = limits.repair_copies_at_once
-            if kind is WorkKind.REBALANCING:
-                copies = min(copies, limits.rebalance_copies_at_once)
-            if sum(bool(start.servers) for start in running) >= copies:
-                return False
         return all(sum(s in start.servers for start in running) < per_server for s in servers)
+
+    def _has_repair_slot(self, kind: WorkKind, servers: tuple[int, ...]) -> bool:
+        limits, running = self.repair_limits, self._running[Group.REPAIR].values()
+        if len(running) >= limits.changes_at_once():
+            return False
+        copies = limits.copies_at_once()
+        if kind is WorkKind.REBALANCING:
+            copies = min(copies, self._limits.rebalance_copies_at_once)
+        elif not servers:
+            return True
+        if sum(bool(start.servers) for start in running) >= copies:
+            return False
+        return self._full_servers().isdisjoint(servers)
+
+    def _full_servers(self) -> frozenset[int]:
+        """Those that have no slot for another copy."""
+        load, most = self.load(Group.REPAIR), self.repair_limits.copies_on
+        return frozenset(server for server, copies in load.items() if copies >= most(server))
 
     def waiting(self, group: Group) -> int:
         """The number of the group's keys that wait for their turn, without delayed ones."""
@@ -330,7 +365,7 @@ class WorkQueue:
         elif state in (_State.DELAYED, _State.BACKOFF) and kind > WorkKind.RESYNC:
             is_over = owner._counts[kind, state] >= DELAYED_TIMES * self._limits.repair_queue
             state = None if is_over else state
-        item.kind, item.state, item.timer = kind, state, 0
+        item.kind, item.state, item.timer, item.blocked = kind, state, 0, None
         if state is None:
             owner._items.pop(item.key, None)
             return
@@ -380,7 +415,8 @@ class WorkQueue:
         for kind, waiting in self._waiting.items():
             busy, most_busy = 0, BUSY_PACK_KEYS if kind.group is Group.PACKS else 1
             while waiting and self._may_start(kind, now):
-                if self._give_turn(nursery, next(islice(waiting, busy, None))):
+                due = self._next_key(kind, busy)
+                if due is not None and self._give_turn(nursery, due):
                     turns += 1
                 else:
                     busy += 1
@@ -391,6 +427,14 @@ class WorkQueue:
         # A turn may have added keys of a more urgent kind.
         return not any(keys and self._may_start(kind, now) for kind, keys in self._waiting.items())
 
+    def _next_key(self, kind: WorkKind, busy: int) -> _Item | None:
+        """The key whose turn it is, after so many busy ones."""
+        waiting = self._waiting[kind]
+        if kind.group is not Group.REPAIR:
+            return next(islice(waiting, busy, None))
+        full, first = self._full_servers(), islice(waiting, self.repair_limits.changes_at_once())
+        return next((item for item in first if not item.is_blocked(full)), None)
+
     def _may_start(self, kind: WorkKind, now: float) -> bool:
         at_risk = self._waiting[WorkKind.ENDANGERED] or self._waiting[WorkKind.UNDER_REPLICATED]
         if at_risk and kind.group is Group.PACKS:
@@ -398,7 +442,7 @@ class WorkQueue:
         return self._busy_until.get(kind, now) <= now and self.has_slot(kind)
 
     def _give_turn(self, nursery: trio.Nursery, item: _Item) -> bool:
-        """Ask the key's owner. Returns False if the key has kept its place."""
+        """Ask the key's owner. Returns False if the key has kept its place, and is not blocked."""
         item.active, answer = True, None
         try:
             answer = item.owner._turn(item.kind, item.key)
@@ -415,7 +459,8 @@ class WorkQueue:
             self._end_turn(item)
             return True
         item.active, item.then = False, None
-        return False
+        item.blocked = answer if isinstance(answer, Blocked) else None
+        return item.is_blocked(self._full_servers())
 
     async def _work(self, item: _Item, start: Start) -> None:
         group = item.kind.group

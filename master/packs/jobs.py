@@ -11,7 +11,6 @@ commit, its replicas are checked afterwards.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -120,7 +119,8 @@ class Jobs:
         """Return the server for a job: an idle one, if possible one of `near`. Raises Failure."""
         load = self.queue.load(Group.PACKS)
         able = self.placing.workers(list(filter(None, buckets)), load)
-        return next((server for server in able if server in near and not load[server]), able[0])
+        idle = (server for server in able if not load[server] and not self.placing.is_slow(server))
+        return next((server for server in idle if server in near), able[0])
 
     async def order(self, server: int, message: Message) -> Any:
         """Have a server do something, and return its answer. Raises Failure."""
@@ -131,9 +131,10 @@ class Jobs:
 
     async def verify(self, order: VerifyBodies, writer: int, buckets: Collection[str]) -> Verified:
         """Have new bodies read back, by another server than their writer if there is one."""
-        load = self.queue.load(Group.PACKS) + Counter({writer: self._limits.pack_jobs_at_once})
+        load = self.queue.load(Group.PACKS)
         able = self.placing.workers(list(filter(None, buckets)), load)
-        verified: Verified = await self.order(able[0], order)
+        reader = next((server for server in able if server != writer), writer)
+        verified: Verified = await self.order(reader, order)
         return verified
 
     async def commit(self, job: Job, command: object) -> None:

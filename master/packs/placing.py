@@ -125,8 +125,9 @@ class Placing:
         members, size = self.members(one), -(-length_bytes // form.k)
         chosen = layouts.spread(self.ranked(members, size), form.servers, form.per_zone)
         if not form.m and len(members) > UNGROUPED_MAX:  # as for chunks, to keep replica sets few
-            group = self.ranked(self._chunkservers.group(members), size)
-            apart = layouts.spread(group, form.servers, 1)
+            fast = [live for live in members if not live.is_slow]
+            group = self._chunkservers.group(fast, form.servers, len(self._chunkservers.alive()))
+            apart = layouts.spread(self.ranked(group, size), form.servers, 1)
             chosen = apart if len(apart) == form.servers else chosen
         if len(chosen) < form.servers:
             text = f"too few chunkservers have space for a pack of class {one.name} ({form})"
@@ -139,13 +140,18 @@ class Placing:
         """Return those that have space for a body or piece, the best first."""
         found = [
             placement.Candidate(
-                live.id, live.zone, live.pack_free_bytes, live.recent, machine=live.machine
+                live.id,
+                live.zone,
+                live.pack_free_bytes,
+                live.recent,
+                live.is_slow,
+                machine=live.machine,
             )
             for live in servers
             if live.pack_free_bytes >= size_bytes + FILE_BYTES and live.stalled_s < STALLED_S
         ]
         scores = {one: placement.score(one, self._env.random.random()) for one in found}
-        return sorted(found, key=scores.__getitem__, reverse=True)
+        return sorted(found, key=lambda one: (one.is_slow, -scores[one]))
 
     # -- who works
 
@@ -159,7 +165,10 @@ class Placing:
         return {live.id: replace(live.storage, failed_packs=()) for live in alive if live.setup}
 
     def workers(self, buckets: Collection[str], load: Counter[int]) -> list[int]:
-        """Return the servers that can use these buckets, the least busy first. Raises Failure."""
+        """Return the servers that can use these buckets: the least busy first, slow ones last.
+
+        Raises Failure.
+        """
         ready = [live for live in self.ready() if live.stalled_s < STALLED_S]
         problems = {
             live.id: next(filter(None, map(live.bucket_problem, buckets)), "") for live in ready
@@ -168,7 +177,10 @@ class Placing:
         if not able:
             why = next(iter(problems.values()), "no chunkserver is ready")
             raise Failure(Code.UNAVAILABLE, why)
-        return sorted(able, key=load.__getitem__)
+        return sorted(able, key=lambda server: (self.is_slow(server), load[server]))
+
+    def is_slow(self, server: int) -> bool:
+        return self._chunkservers.registered(server).is_slow
 
 
 def _zones(servers: Sequence[LiveServer]) -> list[str]:

@@ -185,7 +185,10 @@ class Rebuilding:
         if step is None:
             return None  # the next walk finds the pack again
         kind, piece, targets = step
-        for target in [s for s in targets if s not in self.work.avoided(number)] or targets:
+        targets = [s for s in targets if s not in self.work.avoided(number)] or targets
+        if kind is not WorkKind.ENDANGERED:
+            targets = [s for s in targets if not fleet[s].is_slow] or targets
+        for target in targets:
             if self._jobs.queue.has_slot(kind, (target,)):
                 run = partial(self._rebuild, pack, piece, target, kind)
                 return Start((target,), run, pack.body.piece_bytes, kind)
@@ -198,7 +201,7 @@ class Rebuilding:
             handle = PIECE | await jobs.numbers(1)
             jobs.hold(job, [(target, handle)])
             await jobs.propose(PlanReplicas(((target, handle),)))
-            order = RebuildPiece(place, piece, handle, self._repair.rate_of_one(kind))
+            order = RebuildPiece(place, piece, handle, self._repair.rate_of_one(kind, reads=body.k))
             try:
                 await jobs.order(target, order)
                 await jobs.commit(job, ReplacePiece(pack.number, old, handle, target))

@@ -31,6 +31,7 @@ from dfs.chunk.handles import is_piece
 from dfs.errors import Code, Failure
 from dfs.messages.classes import StorageClass
 from dfs.messages.packs import Body, NewBody, RewritePack, VerifyBodies
+from master.chunks._durability import PackKind
 from master.chunks.fleet import Fleet
 from master.chunks.missing_replicas import Lacks
 from master.chunks.repair import Repair
@@ -93,6 +94,7 @@ class Survey:
     incomplete: set[int] = field(default_factory=set)  # packs that lack items which are in use
     is_early: bool = False  # servers were still registering with a new leader
     spare_pieces: int | None = None
+    coded: Counter[PackKind] = field(default_factory=Counter)
 
 
 class Upkeep:
@@ -133,6 +135,12 @@ class Upkeep:
         """Return how many bytes of files fit into the space that compaction is about to free."""
         last = self.surveys.last
         return 0 if last is None else last.freeable_bytes // self._limits.chunk_replicas
+
+    def coded_packs(self) -> Counter[PackKind] | None:
+        """Return how many there are of each kind; None until a new leader has counted them."""
+        if next(packs.after(self._tables), None) is None:
+            return Counter()
+        return None if self.surveys.last is None else self.surveys.last.coded
 
     def is_counting(self, since: float) -> bool:
         """Whether there are packs, and what has died in them up to that time is not known yet."""
@@ -255,6 +263,8 @@ class Upkeep:
         """Count and queue a coded pack. Returns whether it has a piece that no server can take."""
         body, pieces = pack.body, self.rebuilding.pieces(pack.body, survey.fleet)
         verdict = judge(body.k, body.m, pieces)
+        name = survey.rules[pack.storage_class].name
+        survey.coded[PackKind(name, body.k, body.m, verdict.sound)] += 1
         survey.lacking += verdict.sound < len(pieces)
         survey.endangered += verdict.sound <= body.k <= verdict.readable
         survey.unreadable += verdict.readable < body.k

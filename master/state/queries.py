@@ -6,7 +6,7 @@ Queries about the namespace alone are in `dfs.namespace.queries`.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass
 from itertools import islice
 from typing import TypeVar
@@ -71,12 +71,17 @@ def replica_version(tables: Tables, handle: int, server: int) -> int | None:
     return None if chunk is None or server not in chunk.servers else chunk.version
 
 
-def replica_sets(tables: Tables) -> Iterator[tuple[Redundancy, tuple[int, ...], int]]:
+def replica_sets(
+    tables: Tables, without: Container[bytes] = ()
+) -> Iterator[tuple[Redundancy, tuple[int, ...], int]]:
     """Yield (redundancy, sorted servers, number of chunks) for every replica set.
 
-    An unreadable number counts as 1: the set has some chunks, and the leader goes on.
+    An unreadable number counts as 1: the set has some chunks, and the leader goes on. `without` has
+    the keys of sets to leave out.
     """
     for set_key, value in tables.scan(names.REPLICA_SETS):
+        if set_key in without:
+            continue
         count = _readable(records.decode_number, value)
         yield *records.decode_replica_set_key(set_key), 1 if count is None else count
 

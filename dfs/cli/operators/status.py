@@ -12,7 +12,7 @@ from typing import Any
 import click
 import trio
 
-from dfs.admin import chunkservers, reserves
+from dfs.admin import _durability, chunkservers, reserves
 from dfs.admin.health import Health, State
 from dfs.admin.shard_health import ByShard, ask_shards, judge_shard, judge_shards
 from dfs.cli import output
@@ -128,6 +128,7 @@ def _with_shards(cluster: str, by_shard: ByShard, health: Health) -> dict[str, A
     """With several shards, `shards` has the same for each, and servers and space are shard 0's."""
     made = as_dict(cluster, next(iter(by_shard.values())), health)
     if len(by_shard) > 1:
+        made["durability"] = _durability.of_shards(by_shard.values())
         made["shards"] = [
             {"shard": number, **as_dict(cluster, answers, judge_shard(answers))}
             for number, answers in by_shard.items()
@@ -149,6 +150,7 @@ def as_dict(cluster: str, answers: Sequence[Answer], health: Health) -> dict[str
         "notes": [note.as_dict() for note in health.notes],
         "survives": asdict(survival) if survival else None,
         "space": asdict(reserves.space(view)) if view else None,
+        "durability": _durability.of_shards([answers]),
         "leader": view,
         "repair": repair,
         "chunkservers": [chunkservers.as_dict(server) for server in servers],

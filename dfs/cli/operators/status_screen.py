@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 import click
 
-from dfs.admin import chunkservers, reserves
+from dfs.admin import _durability, chunkservers, reserves
 from dfs.admin.chunkservers import Chunkserver
 from dfs.admin.health import Finding, Health, State
 from dfs.admin.shard_health import ByShard
@@ -47,6 +47,7 @@ def report(
         *made,
         "",
         *_reserve_lines(leader.status, health),
+        *_durability.lines(_durability.of_shards([answers])),
         *(repair_lines(leader.repair) if leader.repair is not None else ()),
         *(queue_lines(leader.repair) if leader.repair is not None else ()),
         scrub_line(servers, now_ns),
@@ -70,7 +71,9 @@ def of_shards(
     if len(by_shard) == 1:
         return report(cluster, next(iter(by_shard.values())), health, now_ns, colour=colour)
     made = [_headline(cluster, health, colour), *_findings(health.findings), ""]
-    return [*made, *shard.table(by_shard), "", "`dfs status --shard N` shows a shard's servers"]
+    made += [*shard.table(by_shard), ""]
+    made += _durability.lines(_durability.of_shards(by_shard.values()))
+    return [*made, "`dfs status --shard N` shows a shard's servers"]
 
 
 def _headline(cluster: str, health: Health, colour: bool) -> str:

@@ -52,3 +52,4 @@ def test_a_file_system_that_servers_share_counts_once(dfs: Dfs) -> None:
     assert space["fits_bytes"] == pytest.approx(space["free_bytes"] / 3, rel=0.1)
     assert 2 * server["held_bytes"] < server["used_bytes"]
     assert status["survives"]["all_on_one"] == "disk"
+    assert status["durability"]["chunk_loss"] == pytest.approx(0.02, rel=0.02)

@@ -107,6 +107,7 @@ class FakeServer:
     copy_delay_s: float = 0.1
     fetched: int = 0  # copies that were not there already
     connection: Connection | None = None
+    heartbeat_s: float = HEARTBEAT_S
 
     def disk_reports(self) -> tuple[DiskReport, ...]:
         """As if every replica were a whole chunk."""
@@ -171,7 +172,7 @@ class FakeServer:
                 self.registered = True
                 while not connection.closed.is_set():
                     await connection.call(self._heartbeat(), timeout_s=1)
-                    await env.clock.sleep(HEARTBEAT_S)
+                    await env.clock.sleep(self.heartbeat_s)
             except Failure:
                 pass
             self.registered, self.connection = False, None

@@ -9,7 +9,7 @@ from tests.master.chunks.fake_servers import FakeCluster
 from tests.simulation.world import World
 
 MANY = UNGROUPED_MAX + 16
-SETS_MAX = 960  # 8 groups of 10 servers, of which 3 are chosen
+SETS_MAX = 960  # one for each pair of servers in different zones, and a set has three pairs
 CHUNKS = 2000
 
 

@@ -1,0 +1,178 @@
+"""Estimates the time to repair a disk, and the yearly chance of a loss, for `dfs status`.
+
+This applies `dfs.chunk._loss_model` to the replica sets, the coded packs and the masters. Only live
+copies count. The leader does not know which of a server's disks has a replica, so any may.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from dfs.chunk._loss_model import chance, loss_rate
+from dfs.config import MasterLimits
+from dfs.messages.cluster import CodeDurability, DiskReport, Durability
+from master.chunks._repair_limits import RepairLimits
+from master.chunks.servers import Chunkservers, LiveServer, by_machine
+from master.connections import required
+from master.shared import Shared
+from master.state import queries
+
+REPLACEMENT_S = 86400.0  # until somebody has replaced a disk, where repair needs that
+SLOT_USE = 0.7  # the share of its slots that repair keeps busy, by simulation
+REPLICA_S = 0.3  # for the commits and syncs of one copy, on spinning disks
+VALID_S_PER_SET = 0.005  # so that estimating takes a small share of the leader's time
+
+
+class PackKind(NamedTuple):
+    """Coded packs of one class that are equally safe."""
+
+    storage_class: str
+    k: int
+    m: int
+    sound: int  # pieces
+
+    @property
+    def fatal_disks(self) -> int:
+        return max(0, self.sound - self.k + 1)
+
+    @property
+    def fatal_sets(self) -> int:
+        """Of one pack."""
+        return math.comb(self.sound, self.fatal_disks)
+
+
+class Layout:
+    """How the chunks are spread over the live servers."""
+
+    def __init__(self, alive: Sequence[LiveServer]) -> None:
+        self.alive = alive
+        self._disks = {live.id: disks for live in alive if (disks := _disks_of(live))}
+        self.disks = len(frozenset[str]().union(*self._disks.values()))
+        self.chunks = Counter[frozenset[frozenset[str]]]()  # by the disks of each holder
+        self.neighbours = defaultdict[int, set[int]](set)  # the servers that share chunks with one
+        self.replicas = Counter[int]()  # by server
+        self.most_copies = 0
+
+    def add(self, servers: Sequence[int], copies: int, chunks: int) -> None:
+        holders = [server for server in servers if server in self._disks]
+        self.chunks[frozenset(self._disks[server] for server in holders)] += chunks
+        self.most_copies = max(self.most_copies, copies)
+        for server in holders:
+            self.replicas[server] += chunks
+            self.neighbours[server].update(other for other in holders if other != server)
+
+    def fatal_sets(self) -> Counter[int]:
+        """Their number, by size."""
+        found = Counter[int]()
+        for holders, chunks in self.chunks.items():
+            found[len(holders)] += min(chunks, math.prod(map(len, holders)))
+        return found
+
+
+def _disks_of(live: LiveServer) -> frozenset[str]:
+    """Names that are equal for directories on one file system, also of different servers."""
+    return frozenset(d.file_system or f"{live.id} {d.path}" for d in live.disks if d.healthy)
+
+
+def _data_bytes(disk: DiskReport) -> int:
+    return disk.total_bytes - disk.free_bytes if disk.held_bytes is None else disk.held_bytes
+
+
+def copying_s(layout: Layout, packs: Mapping[PackKind, int], limits: RepairLimits) -> float:
+    """The longest time to restore one disk's data, at the rate that busy clients leave."""
+    # Replicas and pieces, by the number of bytes that are read to restore one.
+    parts = Counter({1: layout.replicas.total() or 1})
+    for code, count in packs.items():
+        parts[code.k] += count * code.sound
+    byte_s = sum(n / limits.floor_bytes_per_s(reads) for reads, n in parts.items()) / parts.total()
+    slots, longest_s = limits.slots(), 0.0
+    for live in layout.alive:
+        sources = layout.neighbours[live.id]
+        has_mostly_copies = 2 * layout.replicas[live.id] >= sum(d.replicas for d in live.disks)
+        usable = slots
+        if sources and has_mostly_copies:
+            usable = min(slots, sum(map(limits.copies_on, sources)))
+        for disk in (disk for disk in live.disks if disk.healthy):
+            in_one_slot_s = _data_bytes(disk) * byte_s * slots + disk.replicas * REPLICA_S
+            longest_s = max(longest_s, in_one_slot_s / (usable * SLOT_USE))
+    return longest_s
+
+
+def needs_replacement(alive: Sequence[LiveServer], width: int) -> bool:
+    """Whether some disk's data would have nowhere to go, if it needs so many machines."""
+    machines = [[d for s in machine for d in s.disks if d.healthy] for machine in by_machine(alive)]
+    machines = [disks for disks in machines if disks]
+    pools = [[disk for disks in machines for disk in disks]] if len(machines) > width else machines
+    for disks in pools:
+        free_bytes = sum(disk.free_bytes for disk in disks)
+        if any(free_bytes - disk.free_bytes <= _data_bytes(disk) for disk in disks):
+            return True
+    return False
+
+
+def estimate(
+    layout: Layout,
+    packs: Mapping[PackKind, int],
+    masters: int,
+    limits: MasterLimits,
+    scaled: RepairLimits,
+) -> Durability:
+    width = max([layout.most_copies, *(code.k + code.m for code in packs)])
+    must_wait = needs_replacement(layout.alive, width)
+    repair_s = REPLACEMENT_S if must_wait else limits.repair_grace_s
+    repair_s += copying_s(layout, packs, scaled)
+    failure_rate = limits.disk_failure_percent / 100
+
+    def rate(disks: int, sets: int = 1) -> float:
+        disks = min(disks, layout.disks)
+        return min(sets, math.comb(layout.disks, disks)) * loss_rate(disks, repair_s, failure_rate)
+
+    fatal, codes = layout.fatal_sets(), []
+    chunk_rate = max(map(rate, fatal), default=0.0)
+    for code, count in sorted(packs.items()):
+        fatal[code.fatal_disks] += count * code.fatal_sets
+        loss = chance(rate(code.fatal_disks, code.fatal_sets))
+        codes.append(CodeDurability(code.storage_class, code.k, code.m, code.sound, count, loss))
+    metadata_rate = loss_rate(masters, REPLACEMENT_S, failure_rate)
+    return Durability(
+        disk_repair_s=repair_s,
+        needs_replacement=must_wait,
+        any_loss=chance(metadata_rate + sum(rate(disks, sets) for disks, sets in fatal.items())),
+        chunk_loss=chance(chunk_rate),
+        metadata_loss=chance(metadata_rate),
+        codes=tuple(codes),
+    )
+
+
+class Estimator:
+    """The estimates of one leadership."""
+
+    def __init__(self, shared: Shared, chunkservers: Chunkservers, scaled: RepairLimits) -> None:
+        self._shared, self._chunkservers, self._scaled = shared, chunkservers, scaled
+        self._last: Durability | None = None
+        self._valid_until = -math.inf  # boottime
+        # None while they are not counted yet.
+        self.coded_packs: Callable[[], Mapping[PackKind, int] | None] = required(lambda: None)
+
+    def current(self) -> Durability | None:
+        """None while the leader knows too little."""
+        shared, known, packs = self._shared, self._chunkservers, self.coded_packs()
+        if packs is None or known.gathering() or not known.alive():
+            return None
+        now = shared.env.clock.boottime()
+        if now >= self._valid_until:
+            layout, masters = self._layout(), len(shared.raft.members())
+            self._last = estimate(layout, packs, masters, shared.limits, self._scaled)
+            self._valid_until = now + VALID_S_PER_SET * len(layout.chunks)
+        return self._last
+
+    def _layout(self) -> Layout:
+        layout, sets = Layout(self._chunkservers.alive()), queries.replica_sets(self._shared.tables)
+        for holders, chunks in self._chunkservers.missing_replicas.apply(sets):
+            if chunks and holders.servers and not holders.redundancy.is_piece:
+                having = [server for server in holders.servers if server not in holders.absent]
+                layout.add(having, holders.redundancy.copies, chunks)
+        return layout
