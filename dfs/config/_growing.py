@@ -9,4 +9,4 @@ class AtLeast(int):
 
 def grown(limit: int, to: float) -> int:
     """Return the limit, raised to `to` unless somebody has set it."""
-    return max(int(limit), int(to)) if isinstance(limit, AtLeast) else limit
+    return max(int(limit), round(to)) if isinstance(limit, AtLeast) else limit

@@ -105,6 +105,8 @@ def needs_replacement(alive: Sequence[LiveServer], width: int) -> bool:
     """Whether some disk's data would have nowhere to go, if it needs so many machines."""
     machines = [[d for s in machine for d in s.disks if d.healthy] for machine in by_machine(alive)]
     machines = [disks for disks in machines if disks]
+    if len(machines) < width:
+        return True
     pools = [[disk for disks in machines for disk in disks]] if len(machines) > width else machines
     for disks in pools:
         free_bytes = sum(disk.free_bytes for disk in disks)

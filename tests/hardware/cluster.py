@@ -76,12 +76,6 @@ class Cluster(Machines):
         if host == CLIENT:
             self.links.hosts.wait_for("the mount", lambda: os.path.ismount(self.mount))
 
-    def remount(self) -> None:
-        """Afterwards all is durable, and the client has nothing cached."""
-        subprocess.run(["umount", "--internal-only", self.mount], check=True)
-        self.await_end(CLIENT)
-        self.start(CLIENT)
-
     def dfs(self, *arguments: object, host: str = CLIENT, check: bool = True) -> str:
         """Run a command, and return its output."""
         words = self.on(host, *self.command, f"--config={self.base}/{CLIENT}.toml", *arguments)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import shutil
 import signal
+import subprocess
 from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -94,6 +95,16 @@ class Machines:
     def launch(self, host: str, *command: object, **options: object) -> None:
         number = self.links.numbers[host]
         self.pids[host] = self.links.hosts.start(host, number, *command, **options)
+
+    def start(self, host: str) -> None:
+        """Start the file system's process of that host."""
+        raise NotImplementedError
+
+    def remount(self) -> None:
+        """Afterwards all is durable, and the client has nothing cached."""
+        subprocess.run(["umount", "--internal-only", self.mount], check=True)
+        self.await_end(CLIENT)
+        self.start(CLIENT)
 
     def signal(self, host: str, number: int) -> None:
         os.kill(self.pids[host], number)

@@ -9,7 +9,6 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
-import trio
 
 from dfs.admin import _durability
 from dfs.admin.health import judge
@@ -120,13 +119,14 @@ def test_sound_sets_are_judged_again_only_after_a_change(tmp_path):
         fake_repair.simulate(tmp_path, scenario, "abcd", MasterLimits(repair_grace_s=1))
 
 
-def test_a_long_queue_at_a_member_fails_no_resync_or_copy(tmp_path):
+def test_a_long_queue_at_a_member_fails_no_resync(tmp_path):
     async def scenario(p):
         inode = await p.write(b"f", bytes(range(256)) * 400, sync=True)
         (chunk,), leadership = await located(p.client, [inode]), p.cluster.leading().leadership
         member = servers_of(chunk)[-1]
-        disk = p.cluster.storing[f"chunkserver-{member}"].store.directories[0]
-        QUEUE
+        spindle = p.world.disk(f"chunkserver-{member}").spindles["/"] = Spindle(p.world.clock)
+        await p.world.clock.sleep(10)  # until the server has found the device's counters
+        spindle.queue(round(60 / spindle.seek_s))
         leadership.resync.doubt(chunk.handle, chunk.version)
         assert not await leadership.resync.until_resynced([chunk.handle], 45)
         assert await leadership.resync.until_resynced([chunk.handle], 120)
@@ -236,19 +236,23 @@ def test_status_estimates_durability_from_live_copies_and_pieces(tmp_path):
         await p.apply()
         await p.use()
         answers = await ask()
-        assert "if it is replaced in a day" in (
-            one := str(status_screen.report("sim", answers, judge(answers), 0))
+        coded = _durability.of_shards([answers])
+        (code,) = coded.codes
+        assert code.pack_loss == pytest.approx(
+            4 * loss_rate(3, coded.disk_repair_s, 0.02), rel=1e-6, abs=0
         )
-        assert "9.0 for the cluster" in one
-        assert "9.1 for a pack of class standard" in one
+        one = str(status_screen.report("sim", answers, judge(answers), 0))
+        assert "9.7 for the cluster" in one
+        assert f"{nines(code.pack_loss)} for a pack of class standard" in one
         two = status_screen.of_shards("sim", {0: answers, 1: answers}, judge(answers), 0)
-        assert "8.7 for the cluster" in str(two)
+        assert "9.4 for the cluster" in str(two)
         assert _durability.of_shards([answers, []]) is None
 
         p.world.crash("chunkserver-1")
         await p.world.clock.sleep(15)
-        (code,) = _durability.of_shards([await ask()]).codes
-        assert (code.pieces, nines(code.pack_loss)) == (3, 5.1)
+        degraded = _durability.of_shards([await ask()])
+        assert degraded.needs_replacement
+        assert [(code.pieces, nines(code.pack_loss)) for code in degraded.codes] == [(3, 5.1)]
 
     sim_packs.simulate(tmp_path, 4, scenario, masters=3)
 

@@ -695,9 +695,7 @@ def test_an_unknown_piece_waits_for_a_late_server(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(
-    "name", [name for name, one in DIRECTED.items() if one.area not in ("fan_out", "disk_cache")]
-)
+@pytest.mark.parametrize("name", [name for name, one in DIRECTED.items() if one.test in globals()])
 def test_a_directed_mutant_is_found(name: str, tmp_path: Path) -> None:
     with Taps() as taps:
         DIRECTED[name].plant(taps)

@@ -108,7 +108,7 @@ def estimate_with_dead_pieces(taps: Taps) -> None:
     taps.edit(Upkeep._judge, "body.m, verdict.sound", "body.m, len(pieces)")
 
 
-@directed("a_long_queue_at_a_member_fails_no_resync_or_copy")
+@directed("a_long_queue_at_a_member_fails_no_resync")
 def wait_for_a_busy_member_in_silence(taps: Taps) -> None:
     """The leader hears nothing of a resync that waits for a busy member."""
     taps.edit(Peers.ask, "if orders else", "if False else")
