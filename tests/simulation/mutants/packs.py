@@ -139,7 +139,7 @@ def read_no_rewritten_body_back(taps: Taps) -> None:
 @directed("another_server_reads_a_body_back")
 def read_back_on_the_writer(taps: Taps) -> None:
     """P4: the server that has written a body also checks it."""
-    taps.edit(Jobs.verify, "self.order(able[0], order)", "self.order(writer, order)")
+    taps.edit(Jobs.verify, "server != writer", "True")
 
 
 @of_packs("packs.durable")
