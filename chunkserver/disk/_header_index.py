@@ -16,7 +16,7 @@ file's header is SETTLED, has no intent, and agrees with the record. These rules
    its name (`erase`). Every change of a replica at rest begins with a header (`replica`).
 3. A start syncs the file, and then reads it from the disk itself. A killed process may have left
    an erasure only in the page cache.
-4. Releases before 0.14.0 would break rule 2. But before they change any replica, they durably
+4. Releases 0.3 to 0.13 would break rule 2. But before they change any replica, they durably
    delete each file in DIR/arriving that is no replica. That is why the index is there, under a name
    that they take for a handle, and why it needs no level.
 
