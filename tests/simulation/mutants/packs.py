@@ -139,7 +139,7 @@ def read_no_rewritten_body_back(taps: Taps) -> None:
 @directed("another_server_reads_a_body_back")
 def read_back_on_the_writer(taps: Taps) -> None:
     """P4: the server that has written a body also checks it."""
-    taps.edit(Jobs.verify, "server != writer", "True")
+    taps.edit(Jobs.verify, "self.order(reader, order)", "self.order(writer, order)")
 
 
 @of_packs("packs.durable")
