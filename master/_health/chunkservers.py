@@ -80,7 +80,7 @@ class ChunkserverHealth:
         working = (
             live
             for live in alive
-            if any(disk.free_bytes and (live.id, disk.path) not in hung for disk in live.disks)
+            if any(d.free_bytes and d.path not in live.condition.stalled_disks for d in live.disks)
         )
         return hung if len(by_machine(working)) >= self._limits.min_replicas else {}
 

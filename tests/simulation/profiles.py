@@ -47,6 +47,7 @@ class Profile:
     indexing_in: tuple[str, ...] = ()  # the same, with replicas that are soon in the disks' indexes
     sharded_in: tuple[str, ...] = ()  # the same, through routers, with further shards
     reporting_in: tuple[str, ...] = ()  # the same, with full reports that take many seconds
+    ailing_in: tuple[str, ...] = ()  # the same, with this profile's faults in place of theirs
 
 
 PROFILES = {
@@ -237,6 +238,14 @@ PROFILES = {
             focus=("blackout",),
         ),
         Profile(
+            "sick-chunkservers",
+            "other profiles in turn; one chunkserver is slow, hung or unsteady, or all are busy",
+            (),
+            ("sick chunkservers",),
+            seconds=40.0,
+            ailing_in=("blocks", "snapshots", "logs", "packs", "copies", "overlays", "turns"),
+        ),
+        Profile(
             "sick-masters",
             "one master at a time is slow, hung or unsteady; a sound one takes over",
             ("namespace", "logs"),
@@ -318,6 +327,11 @@ def draw(
         plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)
         knobs = replace(plan.knobs, report_page=chance.choice((1, 3)), report_pages_per_s=3.0)
         return replace(plan, profile=profile.name, knobs=knobs)
+    if profile.ailing_in:
+        other = profile.ailing_in[seed % len(profile.ailing_in)]
+        kinds = faults or tuple(of_families(profile.families))
+        plan = draw(other, seed, seconds=seconds, faults=kinds, packs=packs)
+        return replace(plan, profile=profile.name)
     if profile.caches_in:
         other = profile.caches_in[seed % len(profile.caches_in)]
         plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)

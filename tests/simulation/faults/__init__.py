@@ -18,6 +18,7 @@ from tests.simulation.faults import (
     masters,
     operations,
     packs,
+    sick_chunkservers,
     sick_masters,
     snapshots,
 )
@@ -38,6 +39,7 @@ __all__ = [
     "of_families",
     "operations",
     "packs",
+    "sick_chunkservers",
     "sick_masters",
     "snapshots",
 ]

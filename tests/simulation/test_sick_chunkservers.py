@@ -1,0 +1,372 @@
+"""Slow, hung and unsteady chunkservers are named, avoided and taken back. Busy ones are not."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from dfs.messages._health import LINK_TEST_S, LinkTime
+from dfs.messages.common import ROOT
+from master._health.links import Fault, locate
+from master._health.verdicts import HOLD_MIN_S, Verdicts, outliers
+from master.state import queries
+from tests.mistakes.site import at_site
+from tests.simulation.faults.sick_chunkservers import SLOW_SEEK_S, ill, overload, spin
+from tests.simulation.mutants.directed_runs import check_found, names_in
+from tests.support.scenarios import content, read_file, write_file
+from tests.support.sim_snapshots import take
+
+SICK, NODE = 2, "chunkserver-2"
+DATA = content(1, 70_000)
+long = pytest.mark.long
+
+
+class Ward:
+    """A cluster of spinning disks, and a client with some files."""
+
+    def __init__(self, site, client):
+        self.site, self.client, self.world = site, client, site.world
+        self.files = {}  # names -> inodes
+
+    async def create(self, count):
+        names = [b"%d" % (len(self.files) + n) for n in range(count)]
+        for name in names:
+            self.files[name] = await write_file(self.client, name, DATA, sync=True)
+        return names
+
+    async def rewrite(self, name, client=None, data=DATA[:4096]):
+        file = await (client or self.client).open_file(self.files[name], ROOT, write=True)
+        await file.write(0, data)
+        await file.sync()
+        await file.close()
+
+    async def rewrite_all(self):
+        async with trio.open_nursery() as nursery:
+            for name in self.files:
+                nursery.start_soon(self.rewrite, name)
+
+    def chunk(self, name):
+        return queries.chunk_map(self.site.leading().tables, self.files[name], 0, 1).chunks[0]
+
+    def servers(self, name):
+        return [replica.server for replica in self.chunk(name).replicas]
+
+    @property
+    def store(self):
+        return self.site.storing[NODE].store
+
+    def on_first_disk(self):
+        first = self.store.directories[0]
+        return [name for name in self.files if self.store.disk_of(self.chunk(name).handle) is first]
+
+    async def findings(self, code=""):
+        return [f.text for f in (await self.site.status()).findings if f.code.startswith(code)]
+
+    async def until_named(self, code, *, writing=True):
+        async with self.within(45):
+            while not (found := await self.findings(code)):
+                if writing:
+                    await self.rewrite_all()
+                await self.site.wait(1.0)
+        return found
+
+    async def until(self, holds, seconds=30):
+        async with self.within(seconds):
+            while not holds():
+                await self.site.wait(0.2)
+
+    async def recovers(self):
+        await self.site.until(lambda health: not health.findings, 120)
+        async with self.site.client("reader") as reader:
+            for name, inode in self.files.items():
+                assert await read_file(reader, name) == DATA
+                await self.site.check_replicas(reader, inode, 1)
+
+    @asynccontextmanager
+    async def within(self, seconds):
+        with self.world.clock.move_on_after(seconds) as scope:
+            yield
+        assert not scope.cancelled_caught, f"not within {seconds} s"
+
+
+def scenario(chunkservers=4, masters=1):
+    def made(body):
+        def test(tmp_path, expected_logs):
+            async def main(site):
+                for name in site.storing:
+                    spin(site, name)
+                await site.wait(2.0)
+                async with site.client(hard=True) as client:
+                    ward = Ward(site, client)
+                    try:
+                        await ward.create(8)
+                        await body(ward)
+                    finally:
+                        for name in site.storing:
+                            site.world.disk(name).go_on()
+
+            expected_logs("")
+            at_site(tmp_path, main, masters=masters, chunkservers=chunkservers)
+
+        return test
+
+    return made
+
+
+# -- slow and unsteady
+
+
+async def is_avoided(w, illness, code, text):
+    async with ill(w.site, NODE, illness):
+        found = await w.until_named(code)
+        assert all(line.startswith("chunkserver 2") and text in line for line in found), found
+        await w.site.wait(w.client.shared.limits.place_s + 1)
+        assert not any(SICK in w.servers(name) for name in await w.create(6))
+        assert w.client.shared.servers.read_last() == (SICK,)
+        async with w.within(1.0):
+            await w.rewrite_all()
+    await w.recovers()
+    await w.site.wait(w.client.shared.limits.place_s)
+    assert any(SICK in w.servers(name) for name in await w.create(6))
+
+
+@scenario()
+async def test_a_server_with_slow_disks_is_avoided(w):
+    await is_avoided(w, "slow disks", "DISK_SLOW", "a request takes")
+
+
+@scenario()
+async def test_a_server_with_a_slow_link_is_avoided(w):
+    async with ill(w.site, NODE, "slow link"):
+        for number in range(4):
+            await write_file(w.client, b"large %d" % number, DATA * 8, sync=True)
+        await is_avoided(w, "slow link", "SERVER_SUSPECT", "10 Mbit/s")
+
+
+@long
+@scenario()
+async def test_one_of_two_servers_that_are_cut_apart_is_avoided(w):
+    await is_avoided(w, "cut from a peer", "SERVER_SUSPECT", "between it and chunkserver 1")
+
+
+@long
+@scenario()
+async def test_an_unsteady_server_is_named(w):
+    async with ill(w.site, NODE, "unsteady process"):
+        assert "3 times" in (await w.until_named("SERVER_SUSPECT", writing=False))[0]
+    await w.recovers()
+
+
+@long
+@scenario()
+async def test_an_unsteady_disk_is_named(w):
+    async with ill(w.site, NODE, "unsteady disk"):
+        assert "/disk-a: it has stopped" in (await w.until_named("DISK_SLOW", writing=False))[0]
+    await w.recovers()
+
+
+@scenario(chunkservers=3)
+async def test_written_chunks_move_to_the_servers_other_disk(w):
+    assert w.on_first_disk()
+    async with ill(w.site, NODE, "slow disk"):
+        await w.until_named("DISK_SLOW")
+        await w.until(lambda: not w.on_first_disk())
+        await w.create(4)
+        assert not w.on_first_disk()
+        assert {w.chunk(name).version for name in w.files} == {1}
+
+
+@scenario(chunkservers=3)
+async def test_a_slow_server_keeps_copies_that_have_no_other_place(w):
+    async with ill(w.site, NODE, "slow disks"):
+        await w.until_named("DISK_SLOW")
+        await w.rewrite_all()
+        await w.site.wait(5.0)
+        await w.create(2)
+        assert {(w.chunk(name).version, len(w.servers(name))) for name in w.files} == {(1, 3)}
+
+
+@scenario()
+async def test_a_clients_complaint_is_shown_and_condemns_nobody(w):
+    w.world.partition("client", NODE)
+    await w.create(12)
+    assert "clients on client" in (await w.until_named("SERVER_UNREACHED"))[0]
+    await w.site.wait(15.0)
+    async with w.within(2.0):
+        assert not any(SICK in w.servers(name) for name in await w.create(6))
+    assert not await w.findings("SERVER_SUSPECT")
+    w.world.heal()
+    await w.recovers()
+
+
+# -- hung
+
+
+@scenario(chunkservers=3)
+async def test_a_hung_disk_is_repaired_and_taken_back(w):
+    async with ill(w.site, NODE, "hung disk"):
+        assert "disk /disk-a" in (await w.until_named("STALLED", writing=False))[0]
+        await w.site.wait(w.client.shared.limits.place_s)
+        async with w.within(1.0):
+            assert all(SICK in w.servers(name) for name in await w.create(3))
+        async with w.within(1.0):
+            await w.rewrite(w.on_first_disk()[0])
+        await w.until_named("EMPTY_DISK_FAILED", writing=False)
+        assert await w.site.until_redundant(30)
+    await w.recovers()
+    await w.until(lambda: not w.world.disk(NODE).files("/disk-a/replicas/"))
+    await w.create(4)
+    assert w.on_first_disk()
+
+
+@long
+@scenario(chunkservers=3)
+async def test_a_disk_that_has_hung_is_an_old_copy_after_a_reboot(w):
+    async with ill(w.site, NODE, "hung disk"):
+        await w.until_named("EMPTY_DISK_FAILED", writing=False)
+        await w.site.wait(3.0)
+        disk = w.store.directories[0]
+        assert queries.epochs(w.site.leading().tables, SICK)[disk.identity] > disk.epoch + 1
+        await w.rewrite_all()
+        w.world.crash(NODE)
+    w.site.restart(NODE)
+    await w.recovers()
+
+
+@scenario(masters=3)
+async def test_a_hung_disk_stops_no_snapshot_and_no_failover(w):
+    await w.rewrite_all()
+    async with ill(w.site, NODE, "hung disk"):
+        async with w.within(10.0):
+            await take(w.client, b"while it hangs")
+        w.world.crash(w.site.leader())
+        await w.site.until_leader()
+        await w.until(lambda: w.site.leadership().chunkservers.ready(SICK), 4.0)
+
+
+@scenario(chunkservers=3)
+async def test_a_dead_clients_write_at_a_hung_disk_holds_up_nobody(w):
+    await w.create(16)
+    name = next(name for name in w.on_first_disk() if w.servers(name)[0] == SICK)
+
+    async def doomed(_):
+        async with w.site.client("doomed") as client:
+            await w.rewrite(name, client, b"late")
+
+    async with ill(w.site, NODE, "hung disk"):
+        w.world.spawn("doomed", doomed)
+        await w.until(lambda: w.store.turns.busy(w.chunk(name).handle))
+        w.world.crash("doomed")
+        async with w.within(15.0):
+            await w.rewrite(name)
+    await w.recovers()
+
+
+@scenario(chunkservers=3)
+async def test_a_write_that_was_stuck_is_not_forwarded_later(w):
+    await w.create(16)
+    name = next(name for name in w.on_first_disk() if w.servers(name)[0] == SICK)
+
+    async def doomed(_):
+        async with w.site.client("doomed") as client:
+            await w.rewrite(name, client, b"late")
+
+    # The turn stands for earlier work on the chunk, which waits for the disk.
+    async with w.store.turns.enter(w.chunk(name).handle), ill(w.site, NODE, "hung disk"):
+        w.world.spawn("doomed", doomed)
+        await w.site.wait(1.0)
+        w.world.isolate("doomed")
+        await w.site.wait(8.0)
+    await w.site.wait(2.0)
+    w.world.crash("doomed")
+    await w.recovers()
+
+
+@long
+@scenario(chunkservers=3)
+async def test_writers_wait_while_all_disks_hang(w):
+    for name in w.site.storing:
+        w.world.disk(name).hang("/disk")
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(w.create, 1)
+        await w.site.wait(w.site.knobs.repair_grace_s + 10)
+        failed = await w.findings("DISK_FAILED")
+        for name in w.site.storing:
+            w.world.disk(name).go_on()
+    assert not failed
+    await w.recovers()
+
+
+@long
+@scenario()
+async def test_a_server_whose_event_loop_hangs_is_repaired(w):
+    async with ill(w.site, NODE, "hung process"):
+        await w.until(lambda: not any(SICK in w.servers(name) for name in w.files), 60)
+    await w.recovers()
+
+
+# -- busy
+
+
+@scenario(chunkservers=3)
+async def test_one_overloaded_server_loses_no_copy_and_is_not_blamed(w):
+    for other in ("chunkserver-1", "chunkserver-3"):
+        spin(w.site, other, 0.0001)  # and these have SSDs
+    for _ in range(4):
+        overload(w.site, NODE, 8.0)
+        await w.rewrite_all()
+        assert not await w.findings()
+    assert not w.client.shared.meter.failed_writes
+
+
+@scenario(chunkservers=3)
+async def test_a_writer_waits_for_a_resync_on_busy_disks(w):
+    overload(w.site, NODE, 8.0)
+    await w.site.leadership().resync.retire_version(w.chunk(b"0").handle)
+    await w.site.wait(0.1)
+    await w.rewrite(b"0")
+    assert len(w.servers(b"0")) == 3
+    assert not w.client.shared.meter.dropped_replicas
+
+
+@long
+@scenario(chunkservers=3)
+async def test_equally_slow_disks_are_not_blamed(w):
+    for name in w.site.storing:
+        spin(w.site, name, SLOW_SEEK_S)
+    for _ in range(6):
+        await w.rewrite_all()
+    await w.site.wait(15.0)
+    assert not await w.findings()
+
+
+# -- the pure rules
+
+
+def test_verdicts_are_capped_and_last_longer_after_a_relapse(tmp_path, expected_logs):
+    assert list(outliers({1: 0.01, 2: 0.011, 3: 0.3, 4: 0.04}, floor_s=0.03)) == [3]
+    verdicts = Verdicts()
+    for began, hold_s in ((0, HOLD_MIN_S), (100, 2 * HOLD_MIN_S)):
+        verdicts.update(began, dict.fromkeys("abc", "slow"), parts=6)
+        verdicts.update(began + hold_s - 1, {}, parts=6)
+        assert list(verdicts.suspects) == ["a", "b"]
+        verdicts.update(began + hold_s, {}, parts=6)
+        assert not verdicts.suspects
+
+
+def test_a_third_server_tells_a_slow_link_from_a_busy_one(tmp_path, expected_logs):
+    fast, slow, cut = LinkTime(0.004), LinkTime(0.4, bytes_per_s=1e6), LinkTime(LINK_TEST_S)
+    assert locate(slow, of_tester=fast, of_target=slow) is Fault.TARGET
+    assert locate(slow, of_tester=slow, of_target=fast) is Fault.TESTER
+    assert locate(cut, of_tester=fast, of_target=fast) is Fault.PATH
+    assert locate(slow, of_tester=slow, of_target=slow) is None
+    for busy in (LinkTime(0.4, bytes_per_s=100e6), LinkTime(0.4, processor_share=0.9)):
+        assert locate(busy, of_tester=fast, of_target=busy) is None
+
+
+@long
+@pytest.mark.parametrize("name", names_in("sick_chunkservers"))
+def test_a_mutant_is_found(name, tmp_path, expected_logs):
+    check_found(name, globals(), tmp_path, expected_logs)
