@@ -21,7 +21,7 @@ from typing import Any
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.store import Store
 from dfs.errors import Code, Failure
-from dfs.messages import chunks, cluster
+from dfs.messages import chunks, cluster, packs
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.new_chunks import CreateChunks
 from dfs.rpc import Handlers, Request
@@ -30,6 +30,13 @@ from dfs.runtime import Env
 
 _LONG_RESYNC_S = 1.0
 _CHANGES = (chunks.WriteChunk, chunks.ClearBlocks, chunks.CutChunk)
+_UNCHAINED = (  # their callers know a timeout, and no broken chain
+    chunks.LoadBlocks,
+    chunks.ReadTables,
+    packs.DescribeReplicas,
+    packs.ReadBody,
+    packs.WriteBody,
+)
 _REFUSED = (
     *_CHANGES,
     chunks.SyncChunk,
@@ -41,6 +48,8 @@ _REFUSED = (
     chunks.ReadFenced,
     cluster.SettleChunk,
     cluster.FetchReplica,
+    cluster.FenceFresh,
+    *_UNCHAINED,
 )
 # Reads may be answered from memory, so `data_path` refuses them. Batches go to other disks.
 _TRACKED = (*_REFUSED, chunks.ReadChunk, ReadChunks, CreateChunks)
@@ -124,7 +133,9 @@ class DiskRequests:
         )
         replaces = is_copy and not self._store.turns.busy(message.handle)
         for disk in self._disks_of(message):
-            if not (replaces and disk.health.is_hung):
+            if isinstance(message, _UNCHAINED):
+                disk.must_not_hang()
+            elif not (replaces and disk.health.is_hung):
                 disk.must_not_be_stuck()
 
     async def _tracked(self, request: Request, work: Awaitable[Any]) -> Any:
@@ -144,6 +155,8 @@ class DiskRequests:
 def _handles(message: Any) -> list[int]:
     if isinstance(message, ReadChunks):
         return [read.handle for read in message.reads]
-    if isinstance(message, CreateChunks):
+    if isinstance(message, packs.DescribeReplicas):
+        return [handle for handle, _ in message.replicas]
+    if isinstance(message, CreateChunks | chunks.ReadTables):
         return [chunk.handle for chunk in message.chunks]
     return [message.handle]

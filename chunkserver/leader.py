@@ -625,8 +625,9 @@ class ControlConnection:
 
         Returns False if it has become a member again since the order was given.
         """
-        if self._store.is_stuck(handle) and self._store.turns.busy(handle):
-            return False
+        disk = self._store.disk_of(handle)
+        if disk is not None and disk.health.is_stuck and self._store.turns.busy(handle):
+            return disk.health.is_hung  # if it returns, its replicas are reported again
         async with self._store.turns.enter(handle):
             if not self._may_delete(handle, newest):
                 return False
@@ -731,7 +732,7 @@ class Heartbeats:
         return max(0.0, silent_s - self._board.heartbeat_s)
 
     def _evidence(self) -> Evidence:
-        disks = (d for d in self._store.directories if d.writable and not d.is_missing)
+        disks = (d for d in self._store.directories if not d.is_missing)
         return Evidence(
             disks=tuple(
                 DiskEvidence(d.path, d.health.stalled_s, d.health.service_s) for d in disks

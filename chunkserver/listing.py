@@ -112,6 +112,7 @@ class Listing:
 
     async def _in_turn(self, handle: int, block: int) -> tuple[bool, str]:
         """Verify some blocks. Returns whether there are more, and the replica's digest."""
+        self._store.find(handle).directory.must_not_be_stuck()
         async with self._store.turns.enter(handle):
             entry = self._store.find(handle)
             if block == 0:
@@ -125,6 +126,8 @@ class Listing:
         """The paths of files in the quarantine."""
         found: list[str] = []
         for directory in self._store.directories:
+            if directory.health.is_stuck:
+                continue
             quarantine = directory.quarantine
             work = partial(quarantine.page, "", _QUARANTINED_MAX)
             try:

@@ -78,6 +78,7 @@ class ReplicaIndex:
                 disk=e.directory.state,
                 is_unpacked=e.generation in (UNPACKED_GENERATION, CUT_GENERATION),
                 is_cut=e.generation == CUT_GENERATION,
+                is_hung=e.directory.health.is_hung,
             )
             for e in found
         ]

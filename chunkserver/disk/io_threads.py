@@ -24,6 +24,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
 
+import trio
+
 from dfs.config import ChunkserverLimits
 from dfs.runtime import Env
 
@@ -46,7 +48,7 @@ class Lane:
         self._recent_sync_s = 2 * limits.inline_sync_below_s  # slow until it proves fast
         self._threads_until = -1.0
         self._active = 0
-        self._waiting: list[float] = []  # when that work began which waits for the disk itself
+        self._waiting: list[float] = []  # when each piece of work in threads began
         self._large_syncs = 0
         self._ended_at = 0.0  # like `busy_since`, by the work of this lane alone
         self.shares_loop = False  # the server has other disks
@@ -72,15 +74,17 @@ class Lane:
             return self.run_inline(work)
         started = self._begin()
         self._in_threads += not waits
-        if waits:
-            self._waiting.append(started)
+        self._waiting.append(started)
+        has_run = True
         try:
             return await self._env.run_blocking(work, self._path)
+        except trio.Cancelled:  # while it waited for a thread
+            has_run = False
+            raise
         finally:
             self._in_threads -= not waits
-            if waits:
-                self._waiting.remove(started)
-            self._end(started, waits=waits)
+            self._waiting.remove(started)
+            self._end(started, waits=waits, has_run=has_run)
 
     def run_inline(self, work: Callable[[], T]) -> T:
         """Do work in the event loop. The caller has checked `is_fast`."""
@@ -145,11 +149,12 @@ class Lane:
             self.busy_since = self._ended_at = now
         return now
 
-    def _end(self, started: float, *, waits: bool) -> None:
+    def _end(self, started: float, *, waits: bool, has_run: bool = True) -> None:
         now = self._env.clock.monotonic()
         self._active -= 1
         has_waited = now - started > _FROM_MEMORY_S
-        if not self._waiting or (waits and (has_waited or started <= self._waiting[0])):
+        is_oldest = not self._waiting or started <= self._waiting[0]
+        if has_run and (is_oldest or (waits and has_waited)):
             self.busy_since = self._ended_at = now
             if has_waited:
                 self.progress_at = now

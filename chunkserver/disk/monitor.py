@@ -126,6 +126,7 @@ class DiskMonitor:
         return activity.busy_s if activity else 0.0
 
     async def _take_back(self, directory: DataDir) -> None:
+        await self._store.take_back(directory)
         unwanted = directory.health.unwanted
         while unwanted:
             handle, _ = unwanted.popitem()
@@ -152,6 +153,9 @@ class DiskMonitor:
     def _carry_out(self, verdict: ServerVerdict, directory: DataDir) -> None:
         health, path = directory.health, directory.path
         health.is_suspect = path in verdict.suspect_disks
-        if path in verdict.hung_disks and health.is_stuck and not health.is_hung:
+        hangs = health.stalled_s >= STUCK_S
+        if not (directory.writable or hangs):  # it has answered with an error, and may be readable
+            health.is_hung = False
+        if path in verdict.hung_disks and hangs and not health.is_hung:
             health.is_hung = True
             log.error("%s: disk %s hangs, so its replicas are replaced", self._env.name, path)

@@ -30,8 +30,8 @@ sync that is in progress during step 3 keeps its guarantee.
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Iterator
-from contextlib import suppress
+from collections.abc import AsyncIterator, Collection, Iterator
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -106,10 +106,10 @@ class ReplicaMover:
         """Empty drained disks and even out the others, until cancelled."""
         while True:
             while not await self._env.clock.wait(self._drained, self._env.clock.about(_PAUSE_S)):
-                await self._even_out()
+                await self._store.isolation.run(self._even_out)
             for directory in self._store.directories:
                 if directory.emptying and directory.replicas:
-                    await self._empty(directory)
+                    await self._store.isolation.run(partial(self._empty, directory))
             await self._env.clock.sleep(_PAUSE_S)
 
     async def relieve(self, handles: Collection[int]) -> None:
@@ -130,6 +130,7 @@ class ReplicaMover:
         for source in sorted(self._store.directories, key=lambda d: -d.used_fraction()):
             if (
                 source.writable
+                and not source.health.is_stuck
                 and source.replicas
                 and self._emptier(source, 0, self._limits.even_band)
             ):
@@ -158,9 +159,11 @@ class ReplicaMover:
             target = self._emptier(source, length_bytes, band)
             if target is not None:
                 self._in_flight_bytes += length_bytes
-                await self._try_move(entry, source, target)
-                await self._measure(source)
-                self._in_flight_bytes -= length_bytes
+                try:
+                    await self._try_move(entry, source, target)
+                    await self._measure(source)
+                finally:
+                    self._in_flight_bytes -= length_bytes
             await trio.lowlevel.checkpoint()
 
     async def _measure(self, directory: DataDir) -> None:
@@ -195,6 +198,7 @@ class ReplicaMover:
             is_left = any(
                 self._target(e) is None or self._store.damage.blocks(e.handle) for e in left
             )
+            is_left = is_left or source.health.is_stuck
             source.emptying = Emptying.ELSEWHERE if is_left else Emptying.BESIDE
 
     async def _move_all(
@@ -202,7 +206,7 @@ class ReplicaMover:
     ) -> None:
         """Move one after another. `left` gets those that other servers have to take."""
         for entry in waiting:
-            if not source.emptying or not source.writable:
+            if not source.emptying or not source.writable or source.health.is_stuck:
                 return
             target = self._target(entry)
             if target is None:
@@ -291,7 +295,7 @@ class ReplicaMover:
 
     async def _take_over(self, move: Move) -> bool:
         """Let the copy replace the replica, unless too much has changed since it was made."""
-        async with self._store.turns.enter(move.entry.handle):
+        async with self._turn_with_target(move):
             if not self._is_movable(move.entry, move.source):
                 return False
             for _ in range(_PIECES_IN_TURN):
@@ -310,6 +314,20 @@ class ReplicaMover:
                     move.target.is_behind |= not move.target.writable
                     raise
             return True
+
+    @asynccontextmanager
+    async def _turn_with_target(self, move: Move) -> AsyncIterator[None]:
+        """If the target hangs in this turn, the chunk is stuck as if its own disk did."""
+        handle, source, target = move.entry.handle, move.source.health, move.target.health
+        async with self._store.turns.enter(handle):
+            self._store.moving_to[handle] = move.target
+            stuck_at = target.stuck_at
+            try:
+                yield
+            finally:
+                del self._store.moving_to[handle]
+                if target.stuck_at > stuck_at:
+                    source.stuck_at = target.stuck_at
 
     async def _replace(self, move: Move) -> None:
         """Raises Failure while the old file still counts."""

@@ -78,6 +78,8 @@ class Store(ReplicaIndex):
         self._read_order = ReadOrder()
         self._choice = DiskChoice(self.directories)
         self.isolation = Isolation()
+        self.moving_to: dict[int, DataDir] = {}  # by handle, while a move holds the chunk's turn
+        self._left: dict[DataDir, list[ReplicaEntry]] = {}  # of hung disks, see `leave`
         self._placed: LruCache[int, DataDir] = LruCache(most_entries=_PLACED_MAX)
         self._open = OpenReplicas(self.turns)
         # Handle -> the time since when it is in use.
@@ -429,6 +431,9 @@ class Store(ReplicaIndex):
 
     def disk_of(self, handle: int) -> DataDir | None:
         """Return the disk that has the replica, or on which it is being created."""
+        target = self.moving_to.get(handle)
+        if target is not None and target.health.is_stuck:
+            return target
         if entry := self._index.get(handle):
             return entry.directory
         return self._placed.get(handle) if self.turns.busy(handle) else None
@@ -528,9 +533,31 @@ class Store(ReplicaIndex):
             return False
         if entry.directory.health.is_hung:
             self._spares.setdefault(entry.handle, []).append(entry.directory)
+            self._left.setdefault(entry.directory, []).append(entry)
         entry.directory.is_behind = True  # the new replica may have the same version
         self._give_up(entry)
         return True
+
+    async def take_back(self, directory: DataDir) -> None:
+        """List those replicas of a hung disk again whose replacements have not joined their chunks.
+
+        They may be the last ones by now. Under the same version, nothing was written without them.
+        """
+        for entry in self._left.pop(directory, ()):
+            handle = entry.handle
+            async with self.turns.enter(handle):
+                copy = self._index.get(handle)
+                if copy and (copy.state, copy.version) == (ReplicaState.JOINING, entry.version):
+                    self._list_again(entry, in_place_of=copy)
+
+    def _list_again(self, entry: ReplicaEntry, *, in_place_of: ReplicaEntry) -> None:
+        spares = self._spares.get(entry.handle, [])
+        if entry.directory in spares:
+            spares[spares.index(entry.directory)] = in_place_of.directory
+            self._give_up(in_place_of)
+            self._index[entry.handle] = entry
+            entry.directory.replicas += 1
+            self._uses(entry.handle)
 
     def _give_up(self, entry: ReplicaEntry) -> None:
         self._open.close(entry)

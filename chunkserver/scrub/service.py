@@ -113,6 +113,7 @@ class Scrub:
         return found
 
     async def _on(self, directory: DataDir, work: Callable[[], T]) -> T:
+        directory.must_not_be_stuck()
         try:
             return await self._env.run_blocking(work, directory.path)
         except OSError as error:
@@ -140,5 +141,10 @@ class Scrub:
             self._complaint = trio.Event()
             while self._checks:
                 handle = next(iter(self._checks))
-                await verify(self._store, handle, self._checks.pop(handle))
+                blocks = self._checks.pop(handle)
+                await self._store.isolation.run(partial(self._verify, handle, blocks))
             await self._complaint.wait()
+
+    async def _verify(self, handle: int, blocks: int) -> None:
+        if not self._store.is_stuck(handle):
+            await verify(self._store, handle, blocks)

@@ -85,7 +85,8 @@ class Walk:
         self.state.paused = action is ScrubAction.PAUSE
         self._wanted |= action is ScrubAction.START and not self._walking
         self._changed.set()
-        await self.save()
+        if not self._directory.health.is_stuck:
+            await self.save()
 
     def status(self) -> DiskScrub:
         """The status for operators."""

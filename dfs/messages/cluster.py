@@ -150,6 +150,7 @@ class ReplicaReport(Message, tag=143):
     disk: int = 0  # a `DiskState`; a replica counts as a copy only if its disk works
     is_unpacked: bool = False  # made from a recipe, so it has all blocks even of an overlay
     is_cut: bool = False  # unpacked, and what lay beyond its length was erased before
+    is_hung: bool = False  # its disk is DEAD only because it hangs, and may return
 
 
 class ReportReplicas(Message, tag=144):

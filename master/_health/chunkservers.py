@@ -116,7 +116,7 @@ def _slow_disks(alive: Sequence[LiveServer]) -> dict[Disk, str]:
     floors_s = {s.id: s.condition.evidence.slow_from_s for s in alive if s.condition.evidence}
     tiers: dict[str, dict[Disk, float]] = {}
     for live, disk in _disks(alive):
-        if disk.service_s:
+        if disk.service_s and any(d.healthy and d.path == disk.path for d in live.disks):
             tiers.setdefault(live.storage.tier, {})[live.id, disk.path] = disk.service_s
     return {
         disk: f"a request takes {1000 * times_s[disk]:.0f} ms, on most disks {1000 * usual_s:.1f}"

@@ -24,6 +24,7 @@ class Note:
     old: bool = False  # it is on an old copy of its disk
     disk_failed: bool = False  # the reason for version 0
     readable: bool = False  # the disk may still serve reads
+    may_return: bool = False  # the disk only hangs, and the replica has all acknowledged data
 
     @property
     def is_no_copy(self) -> bool:

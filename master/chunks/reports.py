@@ -148,7 +148,8 @@ class Reports:
             live.seen.append(replica.handle)
         if replica.disk != DiskState.WORKS:  # there is nothing to resync: repair makes another copy
             readable = replica.disk == DiskState.READ_ONLY and _in_order(replica, chunk)
-            note = Note(0, disk_failed=True, readable=readable)
+            may_return = replica.is_hung and replica.state < ReplicaState.LOST
+            note = Note(0, disk_failed=True, readable=readable, may_return=may_return)
             self._notes.put(replica.handle, server, note)
             return True
         if _in_order(replica, chunk):

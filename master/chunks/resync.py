@@ -312,6 +312,7 @@ class Resync:
                     old=note.old,
                     given_up=live is None and self._is_given_up(server),
                     machine=self._chunkservers.machines.name_of(server),
+                    may_return=note.may_return,
                 )
             )
         return members

@@ -43,6 +43,7 @@ class Member:
     old: bool = False  # LOST, on an old copy of its disk
     given_up: bool = False  # it is dead, and an operator wants it replaced
     machine: str = ""  # "": one of its own
+    may_return: bool = False  # its version is 0 only while its disk hangs
 
     @property
     def present(self) -> bool:
@@ -105,7 +106,7 @@ def decide(
             return None
         return Wait(patience.lost_wait_s, "no complete replica is here")
     source = min(sources, key=_badness)
-    if source.old and any(m.complete and not m.old and not m.given_up for m in members):
+    if source.old and any(map(_may_be_current, members)):
         return Wait(patience.lost_wait_s, "only old copies are here")
     left_s = _wait_for_others(members, source, patience) - waited_s
     if left_s > 0:
@@ -114,6 +115,10 @@ def decide(
     if not _are_enough([m for m in part if m.complete], members, least):
         part = [m for m in members if m in part or _may_be_reached(m)]
     return _order(members, source, part, least)
+
+
+def _may_be_current(member: Member) -> bool:
+    return (member.complete or member.may_return) and not member.old and not member.given_up
 
 
 def _are_enough(some: Sequence[Member], members: Sequence[Member], least: int) -> bool:
@@ -154,6 +159,8 @@ def _badness(member: Member) -> tuple[object, ...]:
 
 
 def _wait_for_others(members: Sequence[Member], source: Member, patience: Patience) -> float:
+    if source.state == ReplicaState.LOST and any(m.may_return for m in members):
+        return patience.lost_wait_s
     if all(m.present for m in members):
         return 0.0
     if source.state == ReplicaState.LOST:
@@ -195,7 +202,7 @@ def _may_leave(
     """
     if member.state == ReplicaState.JOINING:
         return _are_enough(rest, members, least)
-    if not member.complete:
+    if not (member.complete or member.may_return):
         others = [m for m in members if m.complete and m.failures < FAILURES_MAX]
         return _are_enough(others, members, least)
     sound = [m for m in part if m.complete and m.present and m.state != ReplicaState.LOST]

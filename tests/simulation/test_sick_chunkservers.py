@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import errno
 from contextlib import asynccontextmanager
 
 import pytest
 import trio
 
 from dfs.messages._health import LINK_TEST_S, LinkTime
+from dfs.messages.chunks import ReplicaState
+from dfs.messages.cluster import DiskState
 from dfs.messages.common import ROOT
 from master._health.links import Fault, locate
 from master._health.verdicts import HOLD_MIN_S, Verdicts, outliers
+from master.chunks.resync_plan import Member, Patience, Wait, decide
 from master.state import queries
 from tests.mistakes.site import at_site
 from tests.simulation.faults.sick_chunkservers import SLOW_SEEK_S, ill, overload, spin
@@ -233,6 +237,37 @@ async def test_a_disk_that_has_hung_is_an_old_copy_after_a_reboot(w):
         w.world.crash(NODE)
     w.site.restart(NODE)
     await w.recovers()
+
+
+@scenario(chunkservers=3)
+async def test_a_disk_that_hangs_with_all_its_threads_is_given_up(w):
+    await w.create(24)
+    async with ill(w.site, NODE, "hung disk"):
+        await w.rewrite_all()
+        await w.until_named("DISK_FAILED", writing=False)
+        w.world.disk(NODE).fail("/disk-a", errno.EIO, "sync")
+    await w.until(lambda: w.store.directories[0].state is DiskState.READ_ONLY)
+
+
+@long
+@scenario(chunkservers=3)
+async def test_a_last_copy_is_taken_back_although_its_replacement_had_begun(w):
+    async with ill(w.site, NODE, "hung disk"):
+        for source in ("chunkserver-1", "chunkserver-3"):
+            w.world.limit_link(source, NODE, 50e3)
+        await w.until(w.store.joining, 60)
+        w.world.crash("chunkserver-1")
+        w.world.crash("chunkserver-3")
+    await w.until(lambda: not w.store.joining(), 60)
+    async with w.site.client("reader") as reader:
+        assert all([await read_file(reader, name) == DATA for name in w.files])
+
+
+def test_an_old_copy_does_not_replace_one_on_a_hung_disk(tmp_path, expected_logs):
+    old = Member(1, alive=True, reported=True, version=1, state=ReplicaState.LOST, old=True)
+    hung = Member(2, alive=True, reported=True, version=0, may_return=True)
+    decision = decide([old, hung], fresh=False, least=2, waited_s=1e6, patience=Patience(1, 60))
+    assert isinstance(decision, Wait)
 
 
 @scenario(masters=3)

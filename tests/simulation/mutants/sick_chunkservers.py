@@ -6,6 +6,7 @@ from chunkserver._disk_requests import DiskRequests
 from chunkserver.data_path import DataPath
 from chunkserver.disk._health import DiskHealth
 from chunkserver.disk._isolation import Isolation
+from chunkserver.disk.io_threads import Lane
 from chunkserver.disk.monitor import DiskMonitor
 from chunkserver.disk.moving import ReplicaMover
 from chunkserver.epochs import DiskEpochs
@@ -16,6 +17,7 @@ from master._health.chunkservers import ChunkserverHealth
 from master._health.links import LinkTests, locate
 from master._health.relief import Relief
 from master._health.verdicts import Verdicts, outliers
+from master.chunks import resync_plan
 from master.chunks.servers import LiveServer
 from tests.simulation.mutants.kinds import directed
 from tests.simulation.taps import Taps
@@ -24,7 +26,7 @@ from tests.simulation.taps import Taps
 @directed("a_server_with_slow_disks_is_avoided")
 def ignore_service_times(taps: Taps) -> None:
     """A slow disk is never suspect."""
-    taps.edit(chunkservers._slow_disks, "if disk.service_s:", "if False:")
+    taps.edit(chunkservers._slow_disks, "if disk.service_s and", "if False and")
 
 
 @directed("a_server_with_slow_disks_is_avoided")
@@ -179,3 +181,21 @@ def suspect_any_number(taps: Taps) -> None:
 def blame_a_busy_link(taps: Taps) -> None:
     """A link that carries much data counts as slow."""
     taps.edit(locate, "moves_enough or ", "")
+
+
+@directed("a_disk_that_hangs_with_all_its_threads_is_given_up")
+def take_cancelled_work_for_progress(taps: Taps) -> None:
+    """Work that never got a thread counts as completed."""
+    taps.edit(Lane.run, "has_run = False", "pass")
+
+
+@directed("a_last_copy_is_taken_back_although_its_replacement_had_begun")
+def forget_half_replaced_replicas(taps: Taps) -> None:
+    """A replica on a hung disk is gone once its copy has begun."""
+    taps.edit(DiskMonitor._take_back, "await self._store.take_back(directory)", "pass")
+
+
+@directed("an_old_copy_does_not_replace_one_on_a_hung_disk")
+def prefer_an_old_copy_to_a_hung_disk(taps: Taps) -> None:
+    """A resync does not wait for the only current replica."""
+    taps.edit(resync_plan._may_be_current, " or member.may_return", "")
