@@ -12,10 +12,10 @@ from functools import partial
 import trio
 
 from chunkserver._disk_requests import DiskRequests
+from chunkserver._heartbeats import Board
 from chunkserver.data_path import DataPath
 from chunkserver.disk.moving import ReplicaMover
 from chunkserver.disk.store import Store
-from chunkserver.leader import Board
 
 
 class Relief:

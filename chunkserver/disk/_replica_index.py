@@ -6,13 +6,17 @@ disks, the entry is that of the newest, and the others are spares.
 
 from __future__ import annotations
 
+from chunkserver.disk.chunk_queues import ChunkQueues
 from chunkserver.disk.damage import Damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.entries import ReplicaEntry
 from dfs.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION, number_of
 from dfs.errors import Code, Failure
+from dfs.lru import LruCache
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import DiskState, ReplicaReport
+
+_PLACED_MAX = 4096  # new replicas whose disks are remembered before they are listed
 
 
 class ReplicaIndex:
@@ -24,6 +28,9 @@ class ReplicaIndex:
         self._index: dict[int, ReplicaEntry] = {}
         # Handle -> disks with an older replica of the chunk.
         self._spares: dict[int, list[DataDir]] = {}
+        self.turns = ChunkQueues()
+        self.moving_to: dict[int, DataDir] = {}  # by handle, while a move holds the chunk's turn
+        self._placed: LruCache[int, DataDir] = LruCache(most_entries=_PLACED_MAX)
 
     def find(self, handle: int) -> ReplicaEntry:
         """Return a replica's entry. Raises Failure NO_REPLICA."""
@@ -35,6 +42,20 @@ class ReplicaIndex:
 
     def has(self, handle: int) -> bool:
         return handle in self._index
+
+    def disk_of(self, handle: int) -> DataDir | None:
+        """Return the disk that has the replica, or on which it is being created."""
+        target = self.moving_to.get(handle)
+        if target is not None and target.health.is_stuck:
+            return target
+        if entry := self._index.get(handle):
+            return entry.directory
+        return self._placed.get(handle) if self.turns.busy(handle) else None
+
+    def is_stuck(self, handle: int) -> bool:
+        """Whether work on the replica would wait for a disk that hangs."""
+        disk = self.disk_of(handle)
+        return disk is not None and disk.health.is_stuck
 
     def handles(self) -> list[int]:
         """Return the handles of all replicas in order."""

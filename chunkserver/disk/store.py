@@ -34,7 +34,6 @@ from chunkserver.disk._isolation import Isolation
 from chunkserver.disk._read_order import ReadOrder
 from chunkserver.disk._replica_index import ReplicaIndex
 from chunkserver.disk.changes import Part as Part
-from chunkserver.disk.chunk_queues import ChunkQueues
 from chunkserver.disk.damage import Damage, with_damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.deferred_size import NO_END, End
@@ -49,7 +48,6 @@ from dfs.chunk.checksums import piece_checksums
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, runs_in
-from dfs.lru import LruCache
 from dfs.messages.chunks import Clearing, ReplicaState
 from dfs.messages.cluster import DiskReport, DiskState
 from dfs.runtime import Env
@@ -58,7 +56,6 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-_PLACED_MAX = 4096  # new replicas whose disks are remembered before they are listed
 _FEW_BLOCKS = 16  # changed blocks that are synced without a thread while the disk is fast
 _IDLE_MIN_S = 0.1  # between two looks for work, if `rest_after_s` is shorter
 ZEROS = memoryview(bytes(BLOCK_BYTES))
@@ -72,15 +69,13 @@ class Store(ReplicaIndex):
         super().__init__(address, Damage(env, config.limits.max_suspicions))
         self._env, self._limits = env, config.limits
         self._accepts_empty = config.accept_empty_disks
-        self.turns, self.meter = ChunkQueues(), StoreMeter()
+        self.meter = StoreMeter()
         self.directories = [DataDir(env, p, config.limits, address) for p in config.data_dirs]
         self._scans = DiskScans(env, config, self.directories)
         self._read_order = ReadOrder()
         self._choice = DiskChoice(self.directories)
         self.isolation = Isolation()
-        self.moving_to: dict[int, DataDir] = {}  # by handle, while a move holds the chunk's turn
         self._left: dict[DataDir, list[ReplicaEntry]] = {}  # of hung disks, see `leave`
-        self._placed: LruCache[int, DataDir] = LruCache(most_entries=_PLACED_MAX)
         self._open = OpenReplicas(self.turns)
         # Handle -> the time since when it is in use.
         self._in_use: OrderedDict[int, float] = OrderedDict()
@@ -428,20 +423,6 @@ class Store(ReplicaIndex):
         for placed in (handle, *others):
             self._placed.put(placed, best)
         return best
-
-    def disk_of(self, handle: int) -> DataDir | None:
-        """Return the disk that has the replica, or on which it is being created."""
-        target = self.moving_to.get(handle)
-        if target is not None and target.health.is_stuck:
-            return target
-        if entry := self._index.get(handle):
-            return entry.directory
-        return self._placed.get(handle) if self.turns.busy(handle) else None
-
-    def is_stuck(self, handle: int) -> bool:
-        """Whether work on the replica would wait for a disk that hangs."""
-        disk = self.disk_of(handle)
-        return disk is not None and disk.health.is_stuck
 
     def moved(self, entry: ReplicaEntry, directory: DataDir, replica: Replica) -> None:
         """Note that the replica is on another disk now. The caller holds its turn."""
