@@ -117,6 +117,7 @@ def mount(
         log_format=log_format,
         log_level="debug" if verbose else None,
         metrics_listen=metrics_listen,
+        zone=asked.zone,
     )
     config = reloading.config
     place = _place(directory, config.cluster, asked)

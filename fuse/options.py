@@ -70,6 +70,7 @@ class Options:
     background: bool = False  # mount even if no master answers yet
     keep: bool = False  # replace the mount's process if it dies
     snapshots: bytes = snapshot_inodes.NAME  # the name that leads to the snapshots; b"" for none
+    zone: str | None = None  # in place of that in the configuration
 
 
 def parse(texts: Iterable[str], kernel: frozenset[str] = frozenset()) -> Options:
@@ -110,6 +111,8 @@ def _with(found: Options, option: str) -> Options:
         return replace(found, config=value)
     if option.startswith("snapshots="):
         return replace(found, snapshots=_name_of_snapshots(value))
+    if option.startswith("zone="):
+        return replace(found, zone=value)
     match option:
         case "allow_other":
             return replace(found, allow_other=True)
@@ -126,6 +129,7 @@ def _with(found: Options, option: str) -> Options:
     known = sorted(
         {*OPPOSITES, *_OPPOSITES, *ATIME}
         | {"allow_other", "bg", "config=FILE", "keep", "local_locks", "snapshots=NAME", "sync"}
+        | {"zone=NAME"}
     )
     raise Failure(
         Code.CONFIG, f"mount option {option!r} is not known; there are {', '.join(known)}"

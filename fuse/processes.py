@@ -12,12 +12,14 @@ the mount nor the one that unmounts it. So two rules hold:
 from __future__ import annotations
 
 import os
+import select
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass
 from functools import cache
 from pathlib import Path
 
 _START_TIME = 19  # field of /proc/PID/stat, counted from the one after the name
+_EXIT_CHECK_S = 1.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,6 +109,27 @@ def watch(about: Mapping[str, str | int]) -> int | None:
     if os.readlink("/proc/self/ns/pid") == wanted.namespace:
         return _watch_one_of([wanted.pid], wanted)
     return _watch_one_of(map(int, filter(str.isdigit, os.listdir("/proc"))), wanted)
+
+
+def wait_for_exit(pidfd: int, timeout_s: float) -> bool:
+    """Return whether the process has exited within that time.
+
+    A thread that waits for a hung disk keeps its process in the kernel. That counts as exited.
+    """
+    while timeout_s > 0:
+        if select.select([pidfd], [], [], min(timeout_s, _EXIT_CHECK_S))[0] or _is_zombie(pidfd):
+            return True
+        timeout_s -= _EXIT_CHECK_S
+    return False
+
+
+def _is_zombie(pidfd: int) -> bool:
+    try:
+        pid = _field(Path(f"/proc/self/fdinfo/{pidfd}").read_text(), "Pid").strip()
+        status = Path(f"/proc/{pid}/status").read_text(errors="replace")
+    except OSError:  # it has just gone, which its pidfd will show
+        return False
+    return _field(status, "State").strip().startswith("Z")
 
 
 def _watch_one_of(pids: Iterable[int], wanted: Identity) -> int | None:

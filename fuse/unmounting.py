@@ -9,8 +9,8 @@ nor signalled.
 from __future__ import annotations
 
 import errno
+import math
 import os
-import select
 import signal
 import subprocess
 import sys
@@ -72,7 +72,7 @@ def _end_at_once(mounted: Mounted) -> None:
         for _ in range(FORCED_TIMES):
             if unwritten:  # the second signal ends the process, if it sees both
                 signal.pidfd_send_signal(process, signal.SIGTERM)
-            if select.select([process], [], [], 2 * AGAIN_S)[0]:
+            if processes.wait_for_exit(process, 2 * AGAIN_S):
                 break
         else:
             click.echo(f"dfs: its process {about['pid']} has not ended yet", err=True)
@@ -147,14 +147,14 @@ def _unmount(mounted: Mounted, *, lazy: bool) -> None:
 
 def _wait_for_end(process: int, mounted: Mounted) -> None:
     """Wait for the mount's process. If that takes a while, print why."""
-    if select.select([process], [], [], SILENT_S)[0]:
+    if processes.wait_for_exit(process, SILENT_S):
         return
     holders = mountpoints.kept_by(mounted.device)
     names = ", ".join(f"{name} ({pid})" for pid, name in holders)
     why = f": other mount namespaces still have it, those of {names}" if holders else ""
     text = f"{mounted.mountpoint} is unmounted here; waiting for its process to end{why}"
     click.echo(f"dfs: {text}. It can be interrupted", err=True)
-    select.select([process], [], [])
+    processes.wait_for_exit(process, math.inf)
 
 
 def _sync(mountpoint: str) -> str | None:
@@ -197,7 +197,7 @@ def helper() -> NoReturn:
     lost = _sync(mounted.mountpoint) if about else None
     code = subprocess.run(plain, check=False).returncode
     if process is not None and not code and not mountpoints.is_anywhere(mounted.device):
-        select.select([process], [], [], HELPER_WAIT_S)
+        processes.wait_for_exit(process, HELPER_WAIT_S)
     if lost is not None:
         fail(f"{mounted.mountpoint}: {lost}", EXIT_UMOUNT_FAILED)
     sys.exit(code)

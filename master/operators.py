@@ -303,7 +303,10 @@ class Maintenance:
         addresses = tuple(address for _, address in sorted(self._raft.members().items()))
         peer = request.connection.peer
         drained = self._chunkservers.drained(peer.id) if peer.role == "chunkserver" else ()
-        return Masters(addresses, drained)
+        if not (wanted := request.message.zone):
+            return Masters(addresses, drained)
+        in_zone = tuple(id for id, _, zone in queries.servers(self._tables) if zone == wanted)
+        return Masters(addresses, drained, servers_in_zone=in_zone)
 
     # -- modes
 

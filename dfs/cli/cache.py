@@ -25,7 +25,7 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster
 from dfs.cli.progress import Progress, shown_progress
 from dfs.cli.target import CommandSession, Target, cluster_options, default_config
-from dfs.client.disk_cache import writing
+from dfs.client.disk_cache import _health, writing
 from dfs.client.disk_cache.file import CacheFile
 from dfs.client.disk_cache.format import FILE_NAME, Header
 from dfs.client.disk_cache.updater import Updater
@@ -60,8 +60,7 @@ def status_command(target: Target, as_json: bool) -> int:
     """
     env, settings = RealEnv("cli"), _settings(target)
     with _naming_errors(settings):
-        header = CacheFile(env.disk, settings.cache_dir).header()
-        is_disk_full = writing.spare_bytes(env.disk.space(settings.cache_dir)) < 0
+        header, is_disk_full, read_s = trio.run(_examine, env, settings.cache_dir)
     header = header or Header(settings.cache_dir_bytes)
     used_bytes, read_bytes = writing.used_bytes(header), header.hit_bytes + header.miss_bytes
     share = f" ({100 * header.hit_bytes // read_bytes}% of what was read)" if read_bytes else ""
@@ -74,6 +73,9 @@ def status_command(target: Target, as_json: bool) -> int:
     ]
     if is_disk_full:
         rows.append(["note", "its disk has too little free space, so the cache cannot grow"])
+    if read_s > _health.SLOW_MIN_SHARE * settings.limits.cache_dir_timeout_s:
+        text = f"its disk took {1000 * read_s:.0f} ms for a read, so clients may bypass the cache"
+        rows.append(["note", text])
     fields = {
         "directory": settings.cache_dir,
         "used_bytes": used_bytes,
@@ -82,9 +84,25 @@ def status_command(target: Target, as_json: bool) -> int:
         "miss_bytes": header.miss_bytes,
         "evicted_bytes": header.evicted_bytes,
         "disk_full": is_disk_full,
+        "disk_read_s": read_s,
     }
     output.result(fields, output.table(rows), as_json)
     return Exit.OK
+
+
+async def _examine(env: Env, directory: str) -> tuple[Header | None, bool, float]:
+    """Return the header, whether the disk is full, and the time for a read. Raises OSError."""
+
+    def examine() -> tuple[Header | None, bool, float]:
+        header = CacheFile(env.disk, directory).header()
+        is_disk_full = writing.spare_bytes(env.disk.space(directory)) < 0
+        began = env.clock.monotonic()
+        _health.probe(env, directory)
+        return header, is_disk_full, env.clock.monotonic() - began
+
+    with env.clock.move_on_after(_health.HUNG_UPDATE_S):
+        return await env.run_abandonable(examine)
+    raise OSError(errno.EIO, "its disk hangs, so clients read from the servers; check the disk")
 
 
 @command.command("clear")

@@ -34,3 +34,5 @@ class ClientMeter:
     fetched_bytes: int = 0  # received from chunkservers, compressed if they were packed
     prefetched_bytes: int = 0  # of files that no program had asked for yet
     prefetch_unused_bytes: int = 0
+    hedged_reads: int = 0  # late reads that were also asked of another replica
+    won_hedges: int = 0  # those of them that it answered first

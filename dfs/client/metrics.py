@@ -26,6 +26,8 @@ COUNTERS = {
     "fetched_bytes": "Data received from chunkservers; packed data counts as compressed.",
     "prefetched_bytes": "Data of files that were fetched before a program read them.",
     "prefetch_unused_bytes": "Prefetched data that no program has read.",
+    "hedged_reads": "Late reads that were also asked of another replica.",
+    "won_hedges": "Those of them that the other replica answered first.",
     "row_hits": "Questions about names and attributes answered under leases.",
     "row_misses": "The same, asked of the leader.",
     "recalls": "Times the leader wanted leased rows back.",
@@ -96,6 +98,11 @@ class ClientMetrics:
         yield "uncommitted_changes", changes, "Changes of names and attributes not committed yet."
         about = "For how long written data has waited for unavailable servers; 0 if none does."
         yield "stalled_seconds", max(one.stalls.seconds for one in each), about
+        is_bypassed = any(
+            one.disk_cache and one.disk_cache.updater.health.is_sick() for one in each
+        )
+        about = "1 while the disk cache is not used, because its disk hangs, is slow or fails."
+        yield "disk_cache_bypassed", int(is_bypassed), about
         yield "session", int(bool(shared.sessions.id)), "1 while it has a session."
         about = "For how long every request to the masters has failed; 0 if the last one did not."
         yield "unanswered_seconds", max(map(_unanswered_s, each)), about

@@ -11,6 +11,7 @@ import trio
 
 from dfs import config as configuration
 from dfs.client.access_times import AccessTimes
+from dfs.client.chunks._hedging import Hedger
 from dfs.client.chunks._unreached import Unreached
 from dfs.client.chunks.local_reads import LocalReplicas
 from dfs.client.chunks.packet import Grid
@@ -34,6 +35,7 @@ from dfs.client.rows.quotas import QuotaReservations
 from dfs.client.rows.reader import RowReader
 from dfs.client.snapshot_pause import Pause
 from dfs.errors import Code, Failure
+from dfs.messages.metadata import Replica
 from dfs.rpc import Endpoint, Pool
 from dfs.rpc.buffers import BufferPool
 from dfs.rpc.retry import Backoff, retry
@@ -131,15 +133,24 @@ class Shared:
         self.grid = Grid(limits.packet_bytes)
         self.disk_cache: DiskCache | None = None
         if config.cache_dir:
-            tables = TableFetcher(self.pool, self.servers, limits.read_timeout_s)
+            tables = TableFetcher(self.pool, self.servers, limits.read_timeout_s, self.hedger)
             self.disk_cache = DiskCache(env, config, nursery, tables, self.buffers)
             updater = self.disk_cache.updater
+            updater.health.server_read_s = self.hedger.server_read_s
             sessions.on_cleaning, sessions.cleaned = updater.clean, lambda: updater.cleaned
 
     def _watch_servers(self) -> None:
         self.unreached = Unreached(self.env, self.pool, self.nursery, self.limits.read_timeout_s)
         self.servers.unreached = self.sessions.unreached = self.unreached.servers
         self.servers.read_last = lambda: self.sessions.read_last
+        self.servers.nearby = lambda: self.leader.servers_in_zone
+        self.hedger = Hedger(self.env, self.limits, self.meter, self.nursery)
+        # Servers delay reads on purpose under a rate limit.
+        self.hedger.is_allowed = lambda: not self.sessions.rate_limits.bytes_per_s
+
+    def note_lost_hedge(self, replica: Replica) -> None:
+        self.servers.lost_hedge(replica.server)
+        self.unreached.doubt(replica)
 
     def _fit_buffers(self) -> None:
         """Buffer no more than the credential may send soon: recalls and snapshots wait for it."""

@@ -459,6 +459,9 @@ class ClientLimits:
     cache_dir_timeout_s: float = 0.5  # time for a read from `cache_dir`; then servers are asked
     # Of data that is newer than the last snapshot and arrives faster, `cache_dir` gets only a part.
     cache_dir_fresh_bytes_per_s: int = 64 << 20
+    # A read that takes this long, and four times as long as usual, is also asked of another
+    # replica; 0: never.
+    hedge_after_s: float = 0.05
 
 
 @dataclass(frozen=True)
@@ -537,6 +540,7 @@ class Client:
     kms_file: str = ""
     # The shard of `masters`. Only shard 0 leads to the others; a client of another sees that alone.
     shard: int = 0
+    zone: str = ""  # reads prefer the chunkservers that have this `zone`; "": none
 
 
 def load_key(path: str) -> bytes:

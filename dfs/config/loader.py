@@ -68,6 +68,7 @@ _MAY_BE_ZERO = frozenset(
         "contents_bytes",
         "debug_sync_delay_ms",
         "deletion_grace_s",
+        "hedge_after_s",
         "hop_margin_s",
         "inline_below_s",
         "inline_flush_below_s",

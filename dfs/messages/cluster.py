@@ -334,6 +334,8 @@ class SnapshotPiece(Message, tag=162):
 class GetMasters(Message, tag=163):
     """Ask the leader for the addresses of all masters. Answers Masters."""
 
+    zone: str = ""  # of the client
+
 
 class Masters(Message, tag=164):
     """The addresses of the present members, in the order of their ids.
@@ -343,6 +345,7 @@ class Masters(Message, tag=164):
 
     addresses: tuple[str, ...]
     drained: tuple[str, ...] = ()
+    servers_in_zone: tuple[int, ...] | None = None  # None without a zone, and before 0.14.0
 
 
 # -- operators

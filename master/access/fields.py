@@ -189,7 +189,7 @@ _classify(
     wanted=_LOCK | None,
 )
 _classify(locks.InheritLocks, session=SESSION, predecessor=SESSION, locks=_FILE_LOCKS)
-_classify(GetMasters)
+_classify(GetMasters, zone=str)
 _classify(metadata.OpenSession, client=str, release=msgspec.Raw, born_ns=NUMBER)
 _classify(metadata.CloseSession, session=SESSION)
 _classify(

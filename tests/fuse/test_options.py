@@ -34,3 +34,7 @@ def test_the_snapshots_can_have_another_name_or_none() -> None:
 def test_what_cannot_be_had_is_refused(option: str, told: str) -> None:
     with pytest.raises(Failure, match=told):
         parse([f"ro,{option}"])
+
+
+def test_the_option_zone_replaces_that_of_the_configuration() -> None:
+    assert [parse([text]).zone for text in ("ro", "zone=rack-1", "zone=")] == [None, "rack-1", ""]

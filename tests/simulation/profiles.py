@@ -253,6 +253,13 @@ PROFILES = {
             seconds=40.0,
         ),
         Profile(
+            "sick-reads",
+            "a replica answers late, or a cache's disk is sick; readers go on",
+            ("blocks", "folders"),
+            ("sick reads",),
+            seconds=30.0,
+        ),
+        Profile(
             "members",
             "masters come, go and are replaced; everything is drained and restarted",
             ("namespace", "logs"),

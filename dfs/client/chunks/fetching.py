@@ -1,14 +1,17 @@
 """Fetches a range of one chunk from its servers, and verifies every byte (C5).
 
 If a server fails, stays silent or answers what does not match its checksums, the next one is asked.
+If it is only late, the next one is asked as well (`_hedging.py`).
 This module knows nothing of overlays, truncations or retries with new locations (`reader.py`).
 """
 
 from __future__ import annotations
 
 import logging
+from functools import partial
 
 from dfs.chunk.checksums import verify
+from dfs.client.chunks._hedging import kind_of
 from dfs.client.chunks.batched_reads import OVERHANG_BYTES, Fetched, read_chunks
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.shared import Shared
@@ -34,19 +37,17 @@ class ChunkFetcher:
         self, location: ChunkLocation, offset: int, length_bytes: int
     ) -> Fetched | Failure:
         """Return the bytes from the first good replica, or else the most hopeful failure."""
-        is_packed = location.recipe is not None
-        salt = location.handle if is_packed else self._locations.inode + location.index
-        replicas = self._shared.servers.order(location.replicas, salt, is_packed=is_packed)
-        message = ReadChunk(
-            location.handle, location.version, offset, length_bytes, location.recipe, location.token
-        )
+        replicas = self._order(location)
+        message = _request(location, offset, length_bytes)
         failures: list[Failure] = []
         for replica in replicas:
             self._shared.servers.awaited_reads += 1
             try:
-                fetched = await self._ask(replica, message, is_last=replica is replicas[-1])
-                self._shared.servers.gave_data(replica.server)
-                return fetched
+                if replica is replicas[-1]:
+                    return await self._ask(replica, message, is_last=True)
+                first = self._ask(replica, message, is_last=False)
+                hedge = partial(self.hedge, replica, location, offset, length_bytes)
+                return await self._shared.hedger.race(kind_of(length_bytes), first, hedge)
             except Failure as failure:
                 self._note(location, replica, failure)
                 failures.append(failure)
@@ -58,6 +59,27 @@ class ChunkFetcher:
             return Failure(Code.UNAVAILABLE, text)
         return (hopeful or failures)[0]
 
+    async def hedge(
+        self, late: Replica, location: ChunkLocation, offset: int, length_bytes: int
+    ) -> Fetched | None:
+        """Ask the best replica other than the late one, once. See `Hedger.race`."""
+        other = next((replica for replica in self._order(location) if replica != late), None)
+        if other is None:
+            return None
+        message = _request(location, offset, length_bytes)
+        try:
+            fetched = await self._ask(other, message, is_last=False)
+        except Failure as failure:
+            self._note(location, other, failure)
+            return None
+        self._shared.note_lost_hedge(late)
+        return fetched
+
+    def _order(self, location: ChunkLocation) -> list[Replica]:
+        is_packed = location.recipe is not None
+        salt = location.handle if is_packed else self._locations.inode + location.index
+        return self._shared.servers.order(location.replicas, salt, is_packed=is_packed)
+
     async def _ask(self, replica: Replica, message: ReadChunk, *, is_last: bool) -> Fetched:
         """Read from one replica. There is more time if no other can be asked."""
         shared, limits = self._shared, self._shared.limits
@@ -67,6 +89,7 @@ class ChunkFetcher:
             (result,) = await read_chunks(shared, replica.address, batch, silence_s=silence_s)
             if isinstance(result, Failure):
                 raise result
+            shared.servers.gave_data(replica.server)
             return result
         received = await shared.pool.call(
             replica.address,
@@ -83,6 +106,7 @@ class ChunkFetcher:
             await report_damage(shared, replica, message)
             raise
         shared.meter.fetched_bytes += len(received.payload)
+        shared.servers.gave_data(replica.server)
         return Fetched(message.offset, received.payload.toreadonly(), data.checksums)
 
     def _travels_compressed(self, read: ReadChunk) -> bool:
@@ -95,6 +119,8 @@ class ChunkFetcher:
         self._shared.meter.checksum_mismatches += failure.code is Code.CORRUPT
         if failure.code not in (Code.STALE_VERSION, Code.OVERLOADED):
             self._shared.servers.failed(replica.server)
+        if failure.code is Code.TIMEOUT:
+            self._shared.unreached.doubt(replica)
         log.warning(
             "%s: replica at %s not read: %s",
             self._locations.about(location.index),
@@ -102,6 +128,12 @@ class ChunkFetcher:
             failure.message,
             extra=self._locations.extra(location, server=replica.server, code=failure.code.name),
         )
+
+
+def _request(location: ChunkLocation, offset: int, length_bytes: int) -> ReadChunk:
+    return ReadChunk(
+        location.handle, location.version, offset, length_bytes, location.recipe, location.token
+    )
 
 
 async def report_damage(shared: Shared, replica: Replica, read: ReadChunk) -> None:

@@ -3,7 +3,8 @@
 A chunkserver returns the path of a replica's file. What is read there is verified as usual.
 Whatever cannot be read that way is requested from the server: blocks that do not match because they
 are just being written, are damaged or are holes, and all that is beyond the file's end. The client
-never waits for a disk. If data is not in the page cache, it asks the server to load it.
+never waits for a disk. If data is not in the page cache, it asks the server to load it, unless that
+server is slow at present.
 
 A server may move a replica, and then the old file stays as it was. So a file counts only as long as
 nobody changes the chunk: it belongs to one `ChunkLocation`, which is asked for again when another
@@ -18,8 +19,11 @@ from __future__ import annotations
 import json
 import logging
 from collections import OrderedDict
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
+
+import trio
 
 from dfs.chunk.checksums import piece_checksums
 from dfs.client.chunks.servers import Servers
@@ -118,12 +122,19 @@ class LocalReplicas:
         """Whether a replica of the chunk may be on this machine, for all that is known."""
         return self.usable and any(one.address not in self._elsewhere for one in location.replicas)
 
-    async def find(self, location: ChunkLocation) -> LocalReplica | None:
-        """Open the file of a replica that is on this machine."""
+    def is_slow(self, replica: Replica) -> bool:
+        return self._servers.is_slow(replica.server)
+
+    async def find(
+        self, location: ChunkLocation, on_ask: Callable[[Replica], None] = lambda _: None
+    ) -> LocalReplica | None:
+        """Open the file of a replica that is on this machine. `on_ask` gets each server first."""
         self._boot = self._boot or self._env.disk.boot()
-        for replica in location.replicas:
+        in_zone = self._servers.nearby()
+        for replica in sorted(location.replicas, key=lambda one: one.server not in in_zone):
             is_near = replica.address and replica.address not in self._elsewhere
-            if is_near and not self._servers.has_failed(replica.server):
+            if is_near and not (self._servers.has_failed(replica.server) or self.is_slow(replica)):
+                on_ask(replica)
                 found = await self._ask(replica, location)
                 if found is not None:
                     return found
@@ -139,8 +150,11 @@ class LocalReplicas:
             return None
         about: ReplicaFile = answer.message
         try:
-            if about.path and self._is_here(about):
+            if about.path and await self._look_up(about):
                 return self._opened(about, replica)
+        except trio.TooSlowError:
+            self._failed(replica, Failure(Code.TIMEOUT, f"{about.directory} does not answer"))
+            return None
         except (OSError, ValueError) as error:
             log.info("replicas of %s cannot be read directly: %s", replica.address, error)
         self._elsewhere[replica.address] = None
@@ -161,6 +175,15 @@ class LocalReplicas:
         log.info("the replica at %s is not read directly: %s", replica.address, failure.message)
         if failure.code not in (Code.STALE_VERSION, Code.OVERLOADED):
             self._servers.failed(replica.server)
+
+    async def _look_up(self, about: ReplicaFile) -> bool:
+        """Like `_is_here`, in a thread. Afterwards the file can be opened without its disk."""
+
+        def look_up() -> bool:
+            return self._is_here(about) and self._env.disk.exists(about.path)
+
+        with self._env.clock.fail_after(self._limits.read_timeout_s):
+            return await self._env.run_abandonable(look_up, about.directory)
 
     def _is_here(self, about: ReplicaFile) -> bool:
         """Whether this process sees the server's own directory there, not one of a container."""
@@ -199,6 +222,10 @@ class _Chunk:
     replica: LocalReplica | None = None
     is_asked: bool = False
     asking: Lock = field(default_factory=Lock)
+    server: Replica | None = None  # the last one that was asked for the file
+
+    def note_server(self, server: Replica) -> None:
+        self.server = server
 
 
 class LocalChunks:
@@ -213,9 +240,29 @@ class LocalChunks:
     ) -> memoryview | None:
         """Return that range of the chunk, or None if its servers have to be asked."""
         data = self.read_at_once(location, offset, length_bytes)
-        if data is None and await self.load(location, offset, length_bytes):
+        return await self.load_and_read(location, offset, length_bytes) if data is None else data
+
+    async def load_and_read(
+        self, location: ChunkLocation, offset: int, length_bytes: int
+    ) -> memoryview | None:
+        """Like `read`, after `read_at_once` has failed."""
+        if await self.load(location, offset, length_bytes):
             return self.read_at_once(location, offset, length_bytes)
-        return data
+        return None
+
+    def may_wait(self, location: ChunkLocation, length_bytes: int) -> bool:
+        """Whether `load` will probably ask a server."""
+        chunk = self._chunks.get(location.index)
+        if chunk is None or not self._is_valid(chunk, location):
+            return location.recipe is None and length_bytes >= LARGE_BYTES
+        if chunk.is_asked:
+            return chunk.replica is not None
+        return chunk.reads >= READS_BEFORE or length_bytes >= LARGE_BYTES
+
+    def server_of(self, location: ChunkLocation) -> Replica | None:
+        """The server for which `load` waits."""
+        chunk = self._chunks.get(location.index)
+        return None if chunk is None else chunk.server
 
     def read_at_once(
         self, location: ChunkLocation, offset: int, length_bytes: int
@@ -231,6 +278,8 @@ class LocalChunks:
         replica = await self._replica(location, length_bytes)
         last = offset + length_bytes - 1
         if replica is not None and last < replica.loads_below and not replica.has(last):
+            if self._local.is_slow(replica.server):
+                return False
             request = LoadBlocks(location.handle, location.version, offset, length_bytes)
             await self._local.load(replica, request)
             if self._local.is_open(replica) and not replica.has(last):
@@ -249,8 +298,10 @@ class LocalChunks:
         chunk.reads += 1
         async with chunk.asking:
             if not chunk.is_asked and (chunk.reads > READS_BEFORE or length_bytes >= LARGE_BYTES):
-                chunk.is_asked = True
-                chunk.replica = await self._local.find(location)
+                chunk.replica = await self._local.find(location, chunk.note_server)
+                chunk.is_asked = bool(chunk.replica) or not any(
+                    map(self._local.is_slow, location.replicas)
+                )
         if self._chunks.get(location.index) is chunk and self._is_valid(chunk, location):
             return chunk.replica
         if chunk.replica is not None:

@@ -17,6 +17,7 @@ from contextlib import suppress
 from functools import partial
 
 from dfs.client.chunks import overlays
+from dfs.client.chunks._hedging import ReadKind
 from dfs.client.chunks.fetching import LASTING, ChunkFetcher
 from dfs.client.chunks.local_reads import LocalChunks
 from dfs.client.chunks.locations import ChunkLocations
@@ -107,11 +108,30 @@ class ChunkReader:
             return bytes(stop - start)
         found = None
         if self.is_cached or self._shared.local_replicas.may_have(source):
-            found = await self._local[number].read(source, start, stop - start)
+            found = await self._read_local(self._local[number], source, start, stop - start)
         if found is None and self._on_disk:
             found = await self._on_disk.read(source, start, stop - start)
         self.is_cached = found is not None
         return await self._fetch(source, start, stop) if found is None else found
+
+    async def _read_local(
+        self, local: LocalChunks, source: ChunkLocation, offset: int, length_bytes: int
+    ) -> Buffer | None:
+        """Read a replica on this machine. If its disk is late, a hedge asks another server."""
+        if (found := local.read_at_once(source, offset, length_bytes)) is not None:
+            return found
+
+        async def hedge() -> Buffer | None:
+            late = local.server_of(source)
+            fetched = (
+                await self._fetcher.hedge(late, source, offset, length_bytes) if late else None
+            )
+            return None if fetched is None else fetched.part(offset, length_bytes)
+
+        first = local.load_and_read(source, offset, length_bytes)
+        if not local.may_wait(source, length_bytes):
+            return await first
+        return await self._shared.hedger.race(ReadKind.LOCAL, first, hedge)
 
     async def _fetch(self, source: ChunkLocation, start: int, stop: int) -> Buffer | Failure:
         self._has_fetched = True

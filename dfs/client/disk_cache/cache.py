@@ -9,6 +9,7 @@ Invariants:
 - Nothing is stored that is not the chunk's own: no borrowed block, no byte beyond a pending
   truncation, no zeros for what lies beyond a replica's end.
 - No call raises an error of the disk, or lets the event loop wait for it.
+- A sick disk is not read at all (`_health`).
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from dfs.chunk.checksums import piece_checksums
 from dfs.client.chunks import overlays
 from dfs.client.disk_cache import format as formats
 from dfs.client.disk_cache import validation
+from dfs.client.disk_cache._health import AVOID_MIN_S
 from dfs.client.disk_cache.format import CHECKSUM_BYTES, UNFROZEN, Entry
 from dfs.client.disk_cache.updater import Updater
 from dfs.client.disk_cache.validation import TableFetcher
@@ -41,7 +43,7 @@ log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-AVOID_S = 10.0  # for so long a disk that was too slow is not waited for
+AVOID_S = AVOID_MIN_S  # for at least so long a sick disk is not used
 ERASED_MAX = 1024  # chunks in one batch
 
 
@@ -67,7 +69,7 @@ class DiskCache:
         self._env, self._config, self._tables, self._buffers = env, config, tables, buffers
         self.updater = Updater(env, config, nursery)
         self.meter = self.updater.meter
-        self._avoided_until_s = 0.0
+        self._health = self.updater.health
 
     def accepts(self, location: ChunkLocation) -> bool:
         """Whether blocks of that chunk may be in the cache."""
@@ -85,7 +87,7 @@ class DiskCache:
     ) -> list[Entry] | None:
         """Like `find`, but None as well if that would have to wait."""
         file = self.updater.file
-        if file is None or not self.accepts(location):
+        if file is None or not self.accepts(location) or self._health.is_sick():
             return None
         try:
             return file.find(formats.key_of(location), offset, offset + length_bytes, wait=False)
@@ -247,23 +249,28 @@ class DiskCache:
 
     async def _on_disk(self, call: Callable[..., T]) -> T | None:
         """Make a call of `CacheFile`, in a thread if it has to wait. None if it fails."""
+        if self._health.is_sick():
+            return None
         try:
             with suppress(BlockingIOError):
                 return call(wait=False)
             return await self._in_thread(partial(call, wait=True))
         except OSError as error:
             self.meter.errors += 1
+            self._health.note_bad_read(error.strerror or str(error))
             log.debug("%s: the disk cache cannot be read: %s", self._env.name, error)
             return None
 
     async def _in_thread(self, work: Callable[[], T]) -> T | None:
         """Return None if the disk is too slow, or has lately been."""
         clock = self._env.clock
-        if self._avoided_until_s and clock.monotonic() < self._avoided_until_s:
+        if self._health.is_sick():
             return None
-        with clock.move_on_after(self._config.limits.cache_dir_timeout_s):
-            return await self._env.run_abandonable(work, self._config.cache_dir)
+        began, timeout_s = clock.monotonic(), self._config.limits.cache_dir_timeout_s
+        with clock.move_on_after(timeout_s):
+            result = await self._env.run_abandonable(work, self._config.cache_dir)
+            self._health.note_read(clock.monotonic() - began)
+            return result
         self.meter.errors += 1
-        self._avoided_until_s = clock.monotonic() + AVOID_S
-        log.info("%s: the cache's disk is slow, so servers are asked for a while", self._env.name)
+        self._health.condemn(f"a read has not ended for {timeout_s:g} s")
         return None

@@ -16,6 +16,7 @@ import trio
 
 from dfs import config as configuration
 from dfs.client.disk_cache import cleanings, writing
+from dfs.client.disk_cache._health import CacheHealth
 from dfs.client.disk_cache.file import CacheFile
 from dfs.client.disk_cache.format import UNFROZEN
 from dfs.client.disk_cache.throttle import Throttle
@@ -52,6 +53,7 @@ class Updater:
         self._env, self._config, self._nursery = env, config, nursery
         self.file: CacheFile | None = None
         self.meter = CacheMeter()
+        self.health = CacheHealth(env, config)
         self.batch = Batch()
         self.problem = ""
         self.warming_since_ms = 0  # set by `dfs cache warm`
@@ -104,6 +106,8 @@ class Updater:
     def _takes(self, blocks: Blocks) -> bool:
         if self.warming_since_ms:  # the reader waits instead, by `until_room`
             return True
+        if self.health.is_sick():
+            return False
         if self._queued_bytes + len(blocks.data) > self._config.limits.cache_dir_queue_bytes:
             return False
         now_s = self._env.clock.monotonic()
@@ -125,12 +129,19 @@ class Updater:
         if not self.problem and not self._nursery.cancel_scope.cancel_called:
             with self._env.clock.move_on_after(END_S):
                 await self.flush()
+                if self.file is not None:
+                    await self._env.run_abandonable(self._close, self._config.cache_dir)
+
+    def _close(self) -> None:
+        """Runs in a thread, since the file system may write when a file is closed."""
+        self.file = None
 
     async def _run(self) -> None:
         clock = self._env.clock
         try:
             while True:
                 await self._write_batch()
+                await self.health.probe_if_due()
                 with clock.move_on_after(UPKEEP_S):
                     await self._has_news.wait()
                 with clock.move_on_after(GATHER_S):
@@ -165,11 +176,13 @@ class Updater:
         while True:
             now_ms = max(0, self._env.clock.wall_ns() // 10**6)
             work = partial(self._apply, batch, now_ms, cleaning)
+            self.health.updating_since = self._env.clock.monotonic()
             try:
                 return await self._env.run_abandonable(work, self._config.cache_dir)
             except BlockingIOError:
                 log.debug("%s: another process has locked the disk cache", self._env.name)
             finally:
+                self.health.updating_since = None
                 self.has_tried.set()
             await self._env.clock.sleep(pause_s)
             pause_s = min(1.2 * pause_s, longest_s)

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 
 import trio
 
+from dfs.client.chunks._hedging import Hedger, ReadKind
 from dfs.client.chunks.servers import Servers
 from dfs.client.disk_cache.format import CHECKSUM_BYTES, Entry
 from dfs.errors import Code, Failure
@@ -31,24 +32,30 @@ def agree(entries: list[Entry], table: bytes) -> bool:
 class TableFetcher:
     """Asks chunkservers for one client."""
 
-    def __init__(self, pool: Pool, servers: Servers, timeout_s: float) -> None:
+    def __init__(
+        self, pool: Pool, servers: Servers, timeout_s: float, hedger: Hedger | None = None
+    ) -> None:
         self._pool, self._servers, self._timeout_s = pool, servers, timeout_s
+        self._hedger = hedger
 
-    async def fetch(self, chunks: Sequence[ChunkLocation]) -> list[bytes]:
-        """Return the packed checksums of each chunk; b"" if they are not to be had."""
+    async def fetch(
+        self, chunks: Sequence[ChunkLocation], *, without: Replica | None = None
+    ) -> list[bytes]:
+        """Return the packed checksums of each chunk; b"" if they are not to be had.
+
+        `without`: the late server, if this is a hedge.
+        """
         by_server = defaultdict[Replica, list[int]](list)
         for number, chunk in enumerate(chunks):
-            is_packed = chunk.recipe is not None
-            replicas = self._servers.order(chunk.replicas, chunk.handle, is_packed=is_packed)
-            asked_anyway = [replica for replica in replicas if replica in by_server]
-            if replicas:
-                by_server[(asked_anyway or replicas)[0]].append(number)
+            if replica := self._servers.choose(chunk, by_server, without=without):
+                by_server[replica].append(number)
+        ask_server = self._ask if without else self._ask_hedged
         tables = [b""] * len(chunks)
 
         async def ask(replica: Replica, numbers: list[int]) -> None:
             for start in range(0, len(numbers), TABLES_MAX):
                 page = numbers[start : start + TABLES_MAX]
-                found = await self._ask(replica, [chunks[number] for number in page])
+                found = await ask_server(replica, [chunks[number] for number in page])
                 for number, table in zip(page, found, strict=False):
                     tables[number] = table
 
@@ -59,6 +66,18 @@ class TableFetcher:
                 for replica, numbers in by_server.items():
                     nursery.start_soon(ask, replica, numbers)
         return tables
+
+    async def _ask_hedged(self, replica: Replica, chunks: list[ChunkLocation]) -> tuple[bytes, ...]:
+        async def hedge() -> tuple[bytes, ...] | None:
+            tables = await self.fetch(chunks, without=replica)
+            if not all(tables):
+                return None
+            self._servers.lost_hedge(replica.server)
+            return tuple(tables)
+
+        if self._hedger is None:
+            return await self._ask(replica, chunks)
+        return await self._hedger.race(ReadKind.TABLES, self._ask(replica, chunks), hedge)
 
     async def _ask(self, replica: Replica, chunks: list[ChunkLocation]) -> tuple[bytes, ...]:
         wanted = tuple(

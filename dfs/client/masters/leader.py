@@ -80,6 +80,9 @@ class Leader:
         self._has_met_one = False  # a master of ours, so our key is right
         self._last_logged = ""  # in the log: which master leads; "" for none
         self._postponed_logged_at = -math.inf
+        self._has_logged_zone = False
+        self.zone = config.zone
+        self.servers_in_zone: frozenset[int] = frozenset()
         self.waits_for_first = False  # without end: no master has answered this client yet
         self.waits_for_landings = False  # at a mirror, however long they take
 
@@ -120,8 +123,13 @@ class Leader:
         return received
 
     async def learn_masters(self) -> None:
-        """Ask for the masters' addresses, which may all change over time."""
-        masters = await self.call(GetMasters(), Masters)
+        """Ask for the masters' addresses and for the servers in this zone. Both may change."""
+        masters = await self.call(GetMasters(self.zone), Masters)
+        self.servers_in_zone = frozenset(masters.servers_in_zone or ())
+        if masters.servers_in_zone == () and not self._has_logged_zone:
+            self._has_logged_zone = True
+            text = "%s: no chunkserver%s is in the zone %r; `dfs node list` shows their zones"
+            log.info(text, self._env.name, self._of_shard, self.zone)
         if self._masters.learn(masters.addresses):
             log.info("%s: the masters are %s", self._env.name, ", ".join(masters.addresses))
 

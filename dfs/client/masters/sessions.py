@@ -165,6 +165,9 @@ class Sessions:
 
     async def keep(self) -> None:
         """Keep the session alive until cancelled."""
+        if self._leader.zone:
+            with suppress(Failure):
+                await self._leader.learn_masters()
         for beat in count(1):
             part = CROWDED_PART if len(self._leases.held) > self._limits.leased_inodes else 1
             await self._env.clock.sleep(self._env.clock.about(part * self._limits.sign_of_life_s))

@@ -1,7 +1,7 @@
 """Fetches the chunks of many small files with few requests.
 
-Each chunk gets one attempt, at one server. A chunk that fails has no data afterwards, and no error
-is raised: the ordinary reader tries all replicas, and reports what remains.
+Each chunk gets one attempt, and a hedge if that is late. A chunk that fails has no data afterwards,
+and no error is raised: the ordinary reader tries all replicas, and reports what remains.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 import trio
 
+from dfs.client.chunks._hedging import ReadKind, kind_of
 from dfs.client.chunks.batched_reads import read_chunks
 from dfs.client.chunks.fetching import report_damage
 from dfs.client.shared import Shared
@@ -54,25 +55,38 @@ async def fetch(shared: Shared, chunks: Sequence[Chunk], *, ahead: bool) -> None
     groups = _by_server(shared, [chunk for chunk in chunks if chunk.data is None])
     if len(groups) == 1:
         server, group = groups.popitem()
-        await _ask(shared, server, group, ahead)
+        await _ask_hedged(shared, server, group, ahead)
     elif groups:
         async with trio.open_nursery() as nursery:
             for server, group in groups.items():
-                nursery.start_soon(_ask, shared, server, group, ahead)
+                nursery.start_soon(_ask_hedged, shared, server, group, ahead)
 
 
-def _by_server(shared: Shared, chunks: Sequence[Chunk]) -> dict[Replica, list[Chunk]]:
-    """A chunk goes to a server that is asked anyway, if one of these has it."""
+def _by_server(
+    shared: Shared, chunks: Sequence[Chunk], *, without: Replica | None = None
+) -> dict[Replica, list[Chunk]]:
     groups: dict[Replica, list[Chunk]] = {}
     for chunk in chunks:
-        location = chunk.location
-        servers = [server for server in groups if server in location.replicas]
-        if not servers:
-            is_packed = location.recipe is not None
-            servers = shared.servers.order(location.replicas, location.handle, is_packed=is_packed)
-        if servers and not shared.servers.has_failed(servers[0].server):
-            groups.setdefault(servers[0], []).append(chunk)
+        server = shared.servers.choose(chunk.location, groups, without=without)
+        if server is not None and not shared.servers.has_failed(server.server):
+            groups.setdefault(server, []).append(chunk)
     return groups
+
+
+async def _ask_hedged(
+    shared: Shared, server: Replica, chunks: Sequence[Chunk], ahead: bool
+) -> None:
+    async def hedge() -> bool | None:
+        async with trio.open_nursery() as nursery:
+            for other, group in _by_server(shared, chunks, without=server).items():
+                nursery.start_soon(_ask, shared, other, group, ahead)
+        if any(chunk.data is None for chunk in chunks):
+            return None
+        shared.note_lost_hedge(server)
+        return True
+
+    kind = ReadKind.BATCH if len(chunks) > 1 else kind_of(chunks[0].size_bytes)
+    await shared.hedger.race(kind, _ask(shared, server, chunks, ahead), hedge)
 
 
 async def _ask(shared: Shared, server: Replica, chunks: Sequence[Chunk], ahead: bool) -> None:

@@ -9,9 +9,10 @@ Invariant: the mode of a directory that has other contents is never changed.
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import stat
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from dfs.daemon.mountinfo import mount_table
@@ -59,6 +60,9 @@ def _open_file(folder: int, name: str, directory: os.stat_result) -> int:
     with ExitStack() as on_error:
         descriptor = os.open(name, flags, 0o600, dir_fd=folder)
         on_error.callback(os.close, descriptor)
+        # A read that updates the access time would wait for the journal, in spite of RWF_NOWAIT.
+        with suppress(PermissionError):
+            fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_NOATIME)
         status = os.fstat(descriptor)
         is_plain = stat.S_ISREG(status.st_mode) and status.st_nlink <= 1
         if not is_plain or status.st_uid not in (directory.st_uid, os.geteuid()):

@@ -20,6 +20,7 @@ from tests.simulation.faults import (
     packs,
     sick_chunkservers,
     sick_masters,
+    sick_reads,
     snapshots,
 )
 from tests.simulation.faults.kinds import KINDS, Kind, of_families
@@ -41,5 +42,6 @@ __all__ = [
     "packs",
     "sick_chunkservers",
     "sick_masters",
+    "sick_reads",
     "snapshots",
 ]
