@@ -153,6 +153,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The mount at {{ $labels.instance }} reaches no leading master"
+      - alert: DfsDiskCacheBypassed
+        expr: dfs_client_disk_cache_bypassed == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of the cache at {{ $labels.instance }} hangs, is slow or fails"
       - alert: DfsSessionLost
         expr: increase(dfs_client_lost_sessions_total[10m]) > 0
         labels: {severity: warning}

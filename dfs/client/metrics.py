@@ -98,9 +98,7 @@ class ClientMetrics:
         yield "uncommitted_changes", changes, "Changes of names and attributes not committed yet."
         about = "For how long written data has waited for unavailable servers; 0 if none does."
         yield "stalled_seconds", max(one.stalls.seconds for one in each), about
-        is_bypassed = any(
-            one.disk_cache and one.disk_cache.updater.health.is_sick() for one in each
-        )
+        is_bypassed = any(one.disk_cache and one.disk_cache.updater.is_bypassed() for one in each)
         about = "1 while the disk cache is not used, because its disk hangs, is slow or fails."
         yield "disk_cache_bypassed", int(is_bypassed), about
         yield "session", int(bool(shared.sessions.id)), "1 while it has a session."

@@ -279,7 +279,7 @@ def test_files_of_a_failed_batch_come_from_other_servers(tmp_path, fault, expect
             began = s.clock.monotonic()
             await check(client, files, list(files)[4:])
             meter = client.shared.meter
-            assert meter.checksum_mismatches if fault == "damaged" else meter.failed_reads
+            assert meter.checksum_mismatches if fault == "damaged" else meter.won_hedges
             assert s.clock.monotonic() - began < 2 * 3  # C6, for each of the two servers
 
     play(tmp_path, main)

@@ -11,6 +11,7 @@ from dfs.client.chunks import _hedging
 from dfs.client.metrics import ClientMetrics
 from dfs.client.prefetch import whole_chunks
 from dfs.messages.common import ROOT
+from dfs.upgrade.levels import HIGHEST
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import CACHE_DIR, SimCluster
 from tests.simulation.faults.sick_reads import (
@@ -24,7 +25,7 @@ from tests.simulation.faults.sick_reads import (
 )
 from tests.simulation.mutants.directed_runs import check_found, names_in
 from tests.support import sim_disk_cache
-from tests.support.scenarios import simulate, write_file
+from tests.support.scenarios import simulate, until, write_file
 
 SERVERS = [f"chunkserver-{n}" for n in (1, 2, 3)]  # by default these are their zones, too
 
@@ -35,6 +36,8 @@ def with_file(work):
     async def main(cluster: SimCluster) -> None:
         async with cluster.client() as writer:
             await cluster.until_registered(writer, 3)
+            await until(cluster, writer, lambda status: status.level == HIGHEST)
+            await cluster.world.clock.sleep(2.0)  # until the masters have an id for caches
             inode = await write_file(writer, b"f", DATA, sync=True)
         await work(cluster, inode)
 
@@ -99,7 +102,7 @@ async def test_a_late_batch_is_hedged(cluster: SimCluster, inode: int) -> None:
 def test_a_late_read_of_a_pack_is_hedged(tmp_path: Path) -> None:
     async def scenario(s) -> None:
         await s.write(b"f", DATA, sync=True)
-        await s.pack()
+        await s.apply()
         async with reader(s.cluster) as client:
             inode = (await client.lookup(client.root_inode, b"f")).inode
             assert (await client.chunk_map(inode, 0, 1)).chunks[0].recipe
@@ -159,6 +162,7 @@ async def check_cache(cluster: SimCluster, inode: int, illness: str) -> None:
     async with reader(cluster, cache_dir=CACHE_DIR) as client:
         await read_times_s(client, inode, 16)
         await clock.sleep(1.0)
+        assert metric(client, "disk_cache_stored_bytes")
         with ill_disk(cluster.world, READER, illness):
             assert sum(await read_times_s(client, inode, 40)) < 5 * SLOW_S
             await clock.sleep(20.0)

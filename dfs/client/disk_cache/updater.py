@@ -73,6 +73,10 @@ class Updater:
             self._is_started = True
             self._nursery.start_soon(self._run)
 
+    def is_bypassed(self) -> bool:
+        """Whether its disk is sick, or the file cannot be opened."""
+        return self.health.is_sick() or (self.file is None and bool(self.problem))
+
     def clean(self, cleaning: int) -> None:
         """Have the cache emptied for that cleaning of erasures, unless that has been done."""
         if self._first_cleaning is None:
