@@ -131,13 +131,16 @@ class Shared:
         self.cache = ReadCache(limits.cache_bytes)
         self.buffers = BufferPool(min(rpc.buffer_pool_bytes, IDLE_BUFFERS * limits.packet_bytes))
         self.grid = Grid(limits.packet_bytes)
-        self.disk_cache: DiskCache | None = None
-        if config.cache_dir:
-            tables = TableFetcher(self.pool, self.servers, limits.read_timeout_s, self.hedger)
-            self.disk_cache = DiskCache(env, config, nursery, tables, self.buffers)
-            updater = self.disk_cache.updater
-            updater.health.server_read_s = self.hedger.server_read_s
-            sessions.on_cleaning, sessions.cleaned = updater.clean, lambda: updater.cleaned
+        self.disk_cache: DiskCache | None = self._made_disk_cache() if config.cache_dir else None
+
+    def _made_disk_cache(self) -> DiskCache:
+        tables = TableFetcher(self.pool, self.servers, self.limits.read_timeout_s, self.hedger)
+        cache = DiskCache(self.env, self.config, self.nursery, tables, self.buffers)
+        updater = cache.updater
+        updater.health.server_read_s = self.hedger.server_read_s
+        self.sessions.on_cleaning = updater.clean
+        self.sessions.cleaned = lambda: updater.cleaned
+        return cache
 
     def _watch_servers(self) -> None:
         self.unreached = Unreached(self.env, self.pool, self.nursery, self.limits.read_timeout_s)
