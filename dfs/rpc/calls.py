@@ -147,6 +147,9 @@ class Calls:
             raise Failure(Code.BAD_MESSAGE, f"an answer to request {request_id}, never made")
         return call
 
+    def awaited_by(self, task: trio.lowlevel.Task) -> Call | None:
+        return next((call for call in self._calls.values() if call.task is task), None)
+
     def end(self, request_id: int) -> Call | None:
         """Remove a call: it was answered, cancelled or late.
 

@@ -195,6 +195,13 @@ class Connection:
         """End the connection: outstanding calls fail, handlers are cancelled. May be repeated."""
         self._end(f"the connection with {self.name} was closed")
 
+    def abandon(self, task: trio.lowlevel.Task) -> None:
+        """Fail the call for which that task waits, if any, and cancel it at the peer."""
+        if (call := self._calls.awaited_by(task)) is not None:
+            self._calls.end(call.number)
+            self._withdraw(call, call.number)
+            call.finish(Failure(Code.UNAVAILABLE, f"the answer of {self.name} is no longer needed"))
+
     async def _park(self, call: Call, request_id: int) -> None:
         call.task = trio.lowlevel.current_task()
 

@@ -403,7 +403,7 @@ def _with_packing(plan: Plan, *, strikes: bool) -> Plan:
     if strikes and not is_main and plan.stall_max_s == math.inf:
         families = PROFILES[plan.profile].families
         kinds = [k for k in of_families(["packs"]) if NEEDS.get(k, "masters") in families]
-        for kind in chance.sample(kinds, chance.randint(0, 2)):
+        for kind in chance.sample(kinds, min(len(kinds), chance.randint(0, 2))):
             at_s = round(chance.uniform(0, plan.seconds), 3)
             aimed.append(Strike(at_s, kind, chance.randrange(1 << 32)))
     ordered = tuple(sorted((*plan.strikes, *aimed), key=lambda strike: strike.at_s))

@@ -14,13 +14,17 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Generic, NoReturn, TypeVar
 
 import trio
 
 from dfs.client.meter import ClientMeter
 from dfs.config import ClientLimits
+from dfs.errors import Failure
+from dfs.rpc import Connection
 from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 
@@ -54,7 +58,7 @@ class _Read(Generic[T]):
     kind: ReadKind
     began: float
     hedge: Callable[[], Awaitable[T | None]]
-    scope: trio.CancelScope
+    interrupt: Callable[[], None]
     hedge_scope: trio.CancelScope | None = None
     hedge_result: T | None = None
 
@@ -77,27 +81,41 @@ class Hedger:
         self.is_allowed: Callable[[], bool] = lambda: True
 
     async def race(
-        self, kind: ReadKind, first: Awaitable[T], hedge: Callable[[], Awaitable[T | None]]
+        self,
+        kind: ReadKind,
+        first: Awaitable[T],
+        hedge: Callable[[], Awaitable[T | None]],
+        connection: Connection | None = None,
     ) -> T:
         """Return the result of `first`, or that of `hedge` if it comes earlier. Raises as `first`.
 
-        `hedge` must not raise. It returns None if it has failed.
+        `hedge` must not raise. It returns None if it has failed. If `first` only makes a call on an
+        open `connection`, it can be ended there, which saves each read a cancel scope.
         """
         if not self._limits.hedge_after_s:
             return await first
         if not self._is_watching:
             self._is_watching = True
             self._nursery.start_soon(self._watch)
-        read = _Read(kind, self._clock.monotonic(), hedge, trio.CancelScope())
+        scope = None
+        if connection is None:
+            scope = trio.CancelScope()
+            interrupt = scope.cancel
+        else:
+            interrupt = partial(connection.abandon, trio.lowlevel.current_task())
+        read = _Read(kind, self._clock.monotonic(), hedge, interrupt)
         self._unhedged[read] = None
         self._begun.notify_all()
         try:
-            with read.scope:
+            with scope or nullcontext():
                 result = await first
                 took_s = self._clock.monotonic() - read.began
                 self.usual_s[kind] += SMOOTHING * (took_s - self.usual_s[kind])
                 self._earn(TOKENS_PER_READ)
                 return result
+        except Failure:
+            if read.hedge_result is None:
+                raise
         finally:
             if read.hedge_scope is None:
                 del self._unhedged[read]
@@ -146,6 +164,6 @@ class Hedger:
         if read.hedge_result is None or scope.cancel_called:
             return
         self._meter.won_hedges += 1
-        read.scope.cancel()
+        read.interrupt()
         if self._clock.monotonic() - began < CLEAR_WIN_SHARE * (began - read.began):
             self._earn(1)

@@ -47,7 +47,9 @@ class ChunkFetcher:
                     return await self._ask(replica, message, is_last=True)
                 first = self._ask(replica, message, is_last=False)
                 hedge = partial(self.hedge, replica, location, offset, length_bytes)
-                return await self._shared.hedger.race(kind_of(length_bytes), first, hedge)
+                connection = self._shared.pool.get_at_once(replica.address)
+                kind = kind_of(length_bytes)
+                return await self._shared.hedger.race(kind, first, hedge, connection)
             except Failure as failure:
                 self._note(location, replica, failure)
                 failures.append(failure)
