@@ -335,6 +335,7 @@ class Leadership:
                 nursery.start_soon(self.work_queue.run)
                 nursery.start_soon(self.resync.run, pool)
                 nursery.start_soon(self.repair.run)
+                nursery.start_soon(self.maintenance.durability.run)
                 nursery.start_soon(self.deletions.run)
                 nursery.start_soon(self.packs.run)
                 nursery.start_soon(self.idleness.walks.run)

@@ -9,7 +9,8 @@ that stay with one of the `CHOICES` servers that give the lowest ranks. So the n
 bound, however many servers are replaced, and nothing has to be stored.
 
 That bound grows with the square of the servers, so they are divided into cells. All this is only a
-preference: callers fall back on any server rather than go without a copy or a zone.
+preference: callers fall back on any server rather than go without a copy or a zone. Each tier
+counts as a cluster of its own here.
 """
 
 from __future__ import annotations

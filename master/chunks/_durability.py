@@ -9,9 +9,13 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence
+from itertools import islice
 from typing import NamedTuple
 
+import trio
+
 from dfs.chunk._loss_model import chance, loss_rate
+from dfs.chunk.redundancy import Redundancy
 from dfs.config import MasterLimits
 from dfs.messages.cluster import CodeDurability, DiskReport, Durability
 from master.chunks._repair_limits import RepairLimits
@@ -22,8 +26,9 @@ from master.state import queries
 
 REPLACEMENT_S = 86400.0  # until somebody has replaced a disk, where repair needs that
 SLOT_USE = 0.7  # the share of its slots that repair keeps busy, by simulation
-REPLICA_S = 0.3  # for the commits and syncs of one copy, on spinning disks
-VALID_S_PER_SET = 0.005  # so that estimating takes a small share of the leader's time
+REPLICA_S = 0.5  # for the commits and syncs of one copy, on spinning disks
+SETS_AT_ONCE = 256  # before other tasks run
+PAUSE_S, PAUSE_S_PER_SET = 10.0, 0.005  # between two estimates in the background
 
 
 class PackKind(NamedTuple):
@@ -51,25 +56,22 @@ class Layout:
         self.alive = alive
         self._disks = {live.id: disks for live in alive if (disks := _disks_of(live))}
         self.disks = len(frozenset[str]().union(*self._disks.values()))
-        self.chunks = Counter[frozenset[frozenset[str]]]()  # by the disks of each holder
+        self.fatal_sets = Counter[int]()  # their number, by size
+        self._chunks = Counter[frozenset[frozenset[str]]]()  # by the disks of each holder
         self.neighbours = defaultdict[int, set[int]](set)  # the servers that share chunks with one
         self.replicas = Counter[int]()  # by server
         self.most_copies = 0
 
     def add(self, servers: Sequence[int], copies: int, chunks: int) -> None:
         holders = [server for server in servers if server in self._disks]
-        self.chunks[frozenset(self._disks[server] for server in holders)] += chunks
+        disks = frozenset(self._disks[server] for server in holders)
+        unused_sets = max(0, math.prod(map(len, disks)) - self._chunks[disks])
+        self.fatal_sets[len(disks)] += min(chunks, unused_sets)
+        self._chunks[disks] += chunks
         self.most_copies = max(self.most_copies, copies)
         for server in holders:
             self.replicas[server] += chunks
             self.neighbours[server].update(other for other in holders if other != server)
-
-    def fatal_sets(self) -> Counter[int]:
-        """Their number, by size."""
-        found = Counter[int]()
-        for holders, chunks in self.chunks.items():
-            found[len(holders)] += min(chunks, math.prod(map(len, holders)))
-        return found
 
 
 def _disks_of(live: LiveServer) -> frozenset[str]:
@@ -132,7 +134,7 @@ def estimate(
         disks = min(disks, layout.disks)
         return min(sets, math.comb(layout.disks, disks)) * loss_rate(disks, repair_s, failure_rate)
 
-    fatal, codes = layout.fatal_sets(), []
+    fatal, codes = layout.fatal_sets.copy(), []
     chunk_rate = max(map(rate, fatal), default=0.0)
     for code, count in sorted(packs.items()):
         fatal[code.fatal_disks] += count * code.fatal_sets
@@ -150,31 +152,44 @@ def estimate(
 
 
 class Estimator:
-    """The estimates of one leadership."""
+    """The estimates of one leadership: on demand if there are few sets, or else by `run`."""
 
     def __init__(self, shared: Shared, chunkservers: Chunkservers, scaled: RepairLimits) -> None:
         self._shared, self._chunkservers, self._scaled = shared, chunkservers, scaled
         self._last: Durability | None = None
-        self._valid_until = -math.inf  # boottime
         # None while they are not counted yet.
         self.coded_packs: Callable[[], Mapping[PackKind, int] | None] = required(lambda: None)
 
     def current(self) -> Durability | None:
         """None while the leader knows too little."""
-        shared, known, packs = self._shared, self._chunkservers, self.coded_packs()
-        if packs is None or known.gathering() or not known.alive():
-            return None
-        now = shared.env.clock.boottime()
-        if now >= self._valid_until:
-            layout, masters = self._layout(), len(shared.raft.members())
-            self._last = estimate(layout, packs, masters, shared.limits, self._scaled)
-            self._valid_until = now + VALID_S_PER_SET * len(layout.chunks)
+        sets = list(islice(queries.replica_sets(self._shared.tables), SETS_AT_ONCE + 1))
+        if len(sets) <= SETS_AT_ONCE:
+            layout = Layout(self._chunkservers.alive())
+            self._add(layout, sets)
+            self._last = self._estimate(layout)
         return self._last
 
-    def _layout(self) -> Layout:
-        layout, sets = Layout(self._chunkservers.alive()), queries.replica_sets(self._shared.tables)
+    async def run(self) -> None:
+        """Keep the estimate of a cluster with many sets up to date, until cancelled."""
+        sets: list[tuple[Redundancy, tuple[int, ...], int]] = []
+        while True:
+            await self._shared.env.clock.sleep(PAUSE_S + PAUSE_S_PER_SET * len(sets))
+            sets = list(queries.replica_sets(self._shared.tables))
+            if len(sets) > SETS_AT_ONCE:
+                layout = Layout(self._chunkservers.alive())
+                for begin in range(0, len(sets), SETS_AT_ONCE):
+                    await trio.lowlevel.checkpoint()
+                    self._add(layout, sets[begin : begin + SETS_AT_ONCE])
+                self._last = self._estimate(layout)
+
+    def _add(self, layout: Layout, sets: Sequence[tuple[Redundancy, tuple[int, ...], int]]) -> None:
         for holders, chunks in self._chunkservers.missing_replicas.apply(sets):
             if chunks and holders.servers and not holders.redundancy.is_piece:
                 having = [server for server in holders.servers if server not in holders.absent]
                 layout.add(having, holders.redundancy.copies, chunks)
-        return layout
+
+    def _estimate(self, layout: Layout) -> Durability | None:
+        shared, packs = self._shared, self.coded_packs()
+        if packs is None or self._chunkservers.gathering() or not layout.alive:
+            return None
+        return estimate(layout, packs, len(shared.raft.members()), shared.limits, self._scaled)

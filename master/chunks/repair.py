@@ -28,6 +28,7 @@ from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.chunks import ReplicaState
 from dfs.namespace import queries as namespace
+from master.chunks._copysets import SMALL_CLUSTER
 from master.chunks._sound_sets import SoundSets
 from master.chunks.fleet import Fleet, FleetWatch, ServerView
 from master.chunks.repair_plan import (
@@ -76,6 +77,7 @@ FRUITLESS_MAX = 5  # doublings of the pause after walks that found no work
 UNSEEN_AT_ONCE = 128
 UNSEEN_S = 0.25  # seconds between two checks of chunks with notes
 SETS_AT_ONCE = 512  # replica sets classified before other tasks run
+_SEARCHED_SERVERS = 4096  # in one round of rebalancing on copysets; all are searched for each chunk
 
 
 @dataclass(slots=True)
@@ -226,7 +228,7 @@ class Repair:
         walking = bool(self.assessment.actionable) and now >= self._walk_at
         if walking and self._work.waiting() < self._scaled.changes_at_once():
             await self._walk()
-        self._rebalance()
+        await self._rebalance()
         self._look_at_unseen()
         for kind in map(WorkKind, RepairClass):
             known = self.assessment.counts.get(RepairClass(kind), 0)
@@ -518,7 +520,7 @@ class Repair:
 
     # -- rebalancing
 
-    def _rebalance(self) -> None:
+    async def _rebalance(self) -> None:
         """Queue a chunk of the next page that can move from its tier's fullest server.
 
         This waits until the servers' figures include the moves of an earlier leader.
@@ -528,14 +530,20 @@ class Repair:
         if is_early or self._queue.waiting(Group.REPAIR) or not self._queue.has_slot(kind):
             return
         fleet = self.views(self.copies())
-        if shifts := self._find_shifts(fleet):
-            for chunk in self._chunks.next_page(limits.repair_scan_chunks):
-                if any(self._queue_shift(chunk, shift, fleet) for shift in shifts):
-                    return
+        shifts, chunks = self._find_shifts(fleet), limits.repair_scan_chunks
+        if on_copysets := any(shift.tier_size > SMALL_CLUSTER for shift in shifts):
+            chunks = min(chunks, 1 + _SEARCHED_SERVERS // len(fleet))
+        for chunk in self._chunks.next_page(chunks) if shifts else ():
+            if any(self._queue_shift(chunk, shift, fleet) for shift in shifts):
+                return
+            if on_copysets:
+                await trio.lowlevel.checkpoint()
 
     def _queue_shift(self, chunk: Chunk, shift: Shift, fleet: Fleet) -> bool:
         if chunk.redundancy.is_piece:
             return shift.source in chunk.servers and self.move_piece(chunk.handle, shift.target)
+        if shift.source not in chunk.servers and shift.tier_size <= SMALL_CLUSTER:
+            return False
         may_move = is_repairable(chunk) and self._shift_for(chunk, shift, fleet) is not None
         return may_move and self._work.add(WorkKind.REBALANCING, chunk.handle)
 

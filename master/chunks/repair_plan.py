@@ -21,8 +21,9 @@ A chunk waits for a better server that is merely busy, unless it is endangered.
 from __future__ import annotations
 
 import enum
+from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 
 from dfs.chunk.redundancy import Redundancy
 from master.chunks import _copysets
@@ -185,7 +186,7 @@ def choose_target(
 ) -> ServerView | None:
     """The best target of a copy among the servers that have a slot for it."""
     free = [v for v in _candidates(needs, fleet) if _has_slot(v, copies_per_server)]
-    return _cheapest(needs, _best_placed(needs, remaining, free, len(fleet)))
+    return _cheapest(needs, _best_placed(needs, remaining, free, fleet))
 
 
 def _candidates(needs: Needs, fleet: Fleet) -> list[ServerView]:
@@ -194,7 +195,7 @@ def _candidates(needs: Needs, fleet: Fleet) -> list[ServerView]:
 
 
 def _best_placed(
-    needs: Needs, remaining: Sequence[ServerView], candidates: list[ServerView], cluster_size: int
+    needs: Needs, remaining: Sequence[ServerView], candidates: list[ServerView], fleet: Fleet
 ) -> list[ServerView]:
     """The best by zone, tier and speed that make a copyset, or restore the chunk's former set."""
     zones = [v.zone for v in remaining]
@@ -208,9 +209,15 @@ def _best_placed(
             view.is_slow,
         )
         by_drawbacks.setdefault(drawbacks, []).append(view)
-    best = by_drawbacks[min(by_drawbacks)] if candidates else []
+    if not candidates:
+        return []
+    best = by_drawbacks[min(by_drawbacks)]
     former = [v for v in best if _has_had_it(v, needs)]
-    return [*former, *_copysets.completing(remaining, best, cluster_size)]
+    return [*former, *_copysets.completing(remaining, best, _tier_size(best[0].tier, fleet))]
+
+
+def _tier_size(tier: str, fleet: Fleet) -> int:
+    return sum(view.tier == tier for view in fleet.values())
 
 
 def _has_had_it(view: ServerView, needs: Needs) -> bool:
@@ -248,7 +255,7 @@ def _target(
     if free := [v for v in best if _has_slot(v, copies_per_server)]:
         return _cheapest(needs, free)
     free = [v for v in others if _has_slot(v, copies_per_server)]
-    return _cheapest(needs, _best_placed(needs, members.remaining, free, len(fleet)))
+    return _cheapest(needs, _best_placed(needs, members.remaining, free, fleet))
 
 
 def _targets(
@@ -260,10 +267,10 @@ def _targets(
     """
     among = _in_new_zones(members.kept, needs, fleet) if kind == RepairClass.MISPLACED else fleet
     others = _candidates(needs, among)
-    best = _best_placed(needs, members.remaining, others, len(fleet))
+    best = _best_placed(needs, members.remaining, others, fleet)
     if not best or kind == RepairClass.ENDANGERED:
         return best, others
-    if len(fleet) > _copysets.SMALL_CLUSTER:
+    if _tier_size(best[0].tier, fleet) > _copysets.SMALL_CLUSTER:
         return best, []
     if best[0].tier == needs.tier:
         others = [v for v in others if v.tier == needs.tier]
@@ -315,7 +322,7 @@ def _is_copyset(members: Sequence[ServerView], fleet: Fleet) -> bool:
 def _partners(staying: Sequence[ServerView], tier: str, fleet: Fleet) -> Sequence[ServerView]:
     """The servers of a tier that make a copyset with these."""
     servers = [v for v in fleet.values() if v.tier == tier and not v.lost]
-    return _copysets.completing(staying, _copysets.apart(staying, servers), len(fleet))
+    return _copysets.completing(staying, _copysets.apart(staying, servers), _tier_size(tier, fleet))
 
 
 # -- rebalancing
@@ -334,6 +341,7 @@ class Shift:
 
     source: int
     target: int
+    tier_size: int = field(default=0, compare=False)  # the number of servers in their tier
 
 
 def find_shifts(fleet: Fleet, size_bytes: int, band: float) -> list[Shift]:
@@ -342,11 +350,13 @@ def find_shifts(fleet: Fleet, size_bytes: int, band: float) -> list[Shift]:
     Then the same within each machine: its chunks may have no other machine to go to.
     """
     tiers: dict[tuple[str, str, int], dict[int, ServerView]] = {}
+    sizes = Counter(view.tier for view in fleet.values())
     for view in fleet.values():
-        cell = _copysets.cell_of(view.id, len(fleet))
+        cell = _copysets.cell_of(view.id, sizes[view.tier])
         for machine in ("", view.machine):
             tiers.setdefault((view.tier, machine, cell), {})[view.id] = view
-    return [shift for some in tiers.values() if (shift := find_shift(some, size_bytes, band))]
+    shifts = filter(None, (find_shift(some, size_bytes, band) for some in tiers.values()))
+    return [replace(shift, tier_size=sizes[fleet[shift.target].tier]) for shift in shifts]
 
 
 def find_shift(fleet: Fleet, size_bytes: int, band: float) -> Shift | None:
@@ -375,10 +385,11 @@ def shift_for(shift: Shift, needs: Needs, fleet: Fleet, band: float) -> Shift | 
     In a large cluster the chunk stays on a copyset, and few lead from the source straight to the
     target. So a move may also go half of the way: from the source, or to the target.
     """
-    if len(fleet) <= _copysets.SMALL_CLUSTER:
+    if shift.tier_size <= _copysets.SMALL_CLUSTER:
         return shift if may_shift(shift, needs, fleet) else None
     members, tier = [fleet[s] for s in needs.servers if s in fleet], fleet[shift.target].tier
-    for giver in sorted((v for v in members if v.tier == tier), key=used_fraction, reverse=True):
+    givers = [v for v in members if _is_concerned(v, shift, fleet)]
+    for giver in sorted(givers, key=used_fraction, reverse=True):
         partners = _partners([v for v in members if v is not giver], tier, fleet)
         for taker in sorted(partners, key=used_fraction):
             if giver.id == shift.source or taker.id == shift.target:
@@ -386,6 +397,15 @@ def shift_for(shift: Shift, needs: Needs, fleet: Fleet, band: float) -> Shift | 
                 if move is not None and may_shift(move, needs, fleet):
                     return move
     return None
+
+
+def _is_concerned(view: ServerView, shift: Shift, fleet: Fleet) -> bool:
+    """Whether the server is among those that the shift evens out."""
+    target = fleet[shift.target]
+    if _is_beside(target, [fleet[shift.source]]) and view.machine != target.machine:
+        return False
+    cells = {_copysets.cell_of(server, shift.tier_size) for server in (view.id, target.id)}
+    return view.tier == target.tier and len(cells) == 1
 
 
 def may_shift(shift: Shift, needs: Needs, fleet: Fleet) -> bool:

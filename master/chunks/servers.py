@@ -582,7 +582,8 @@ class Chunkservers:
     ) -> tuple[int, ...]:
         """Choose a copyset of `takers`, unless all servers can keep the copies further apart."""
         copies = self._limits.chunk_replicas
-        chosen = tuple(server.id for server in self.group(takers, copies, len(alive)))
+        drawn = self.group(takers, copies, len(_plain(alive))) if takers else []
+        chosen = tuple(server.id for server in drawn)
         zones = {server.zone for server in alive}
         apart = len({self._live[server].zone for server in chosen})
         if len(chosen) < copies or apart < min(copies, len(zones)):
@@ -648,9 +649,14 @@ def by_machine(servers: Iterable[LiveServer]) -> list[list[LiveServer]]:
     return list(found.values())
 
 
+def _plain(alive: list[LiveServer]) -> list[LiveServer]:
+    """Those without a tier, if there are any."""
+    return [server for server in alive if not server.storage.tier] or alive
+
+
 def _takers_of_copysets(alive: list[LiveServer], unwanted: frozenset[int]) -> list[LiveServer]:
     """The servers among which a copyset is drawn; none in a small cluster."""
-    plain = [server for server in alive if not server.storage.tier] or alive
+    plain = _plain(alive)
     if len(plain) <= UNGROUPED_MAX:
         return []
     return [server for server in _fit(plain) if server.id not in unwanted and not server.is_slow]

@@ -126,7 +126,7 @@ class Placing:
         chosen = layouts.spread(self.ranked(members, size), form.servers, form.per_zone)
         if not form.m and len(members) > UNGROUPED_MAX:  # as for chunks, to keep replica sets few
             fast = [live for live in members if not live.is_slow]
-            group = self._chunkservers.group(fast, form.servers, len(self._chunkservers.alive()))
+            group = self._chunkservers.group(fast, form.servers, len(members))
             apart = layouts.spread(self.ranked(group, size), form.servers, 1)
             chosen = apart if len(apart) == form.servers else chosen
         if len(chosen) < form.servers:

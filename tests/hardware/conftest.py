@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 from contextlib import ExitStack
 
 import pytest
@@ -16,6 +17,9 @@ def start_cluster(tmp_path):
     if reason := lacking():
         pytest.skip(reason)
     with ExitStack() as cleanup:
+        # A run that is terminated must not leave processes and mounts behind.
+        before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+        cleanup.callback(signal.signal, signal.SIGTERM, before)
 
         def start(settings=None, **shape) -> Cluster:
             cluster = Cluster(tmp_path, cleanup, **shape)

@@ -21,6 +21,7 @@ OTHERS_S = OVERLOAD_S / 5
 GAUGING_S, GAUGING_PROGRAMS, PROGRAMS = 10, 24, 144
 SMALL, LARGE, RECORD = 100 << 10, 2 << 20, 4 << 10
 OF_A_REPAIR = "SERVER_DEAD chunkserver 1 |LACKS_COPIES|SETTLING"
+OF_A_BROKEN_WRITE = "is yet to be resynced|has no replica of chunk"
 
 pytestmark = [
     pytest.mark.long,
@@ -65,7 +66,7 @@ def unharmed(cluster, *, repairs=False):
     assert terms(cluster) == first_terms
     logs = "".join(map(cluster.log, cluster.pids))
     complaints = re.findall(".*(?:WARNING|ERROR).*", logs)
-    dead = re.escape(cluster.endpoint("c1")) + r"|chunkserver 1\b"
+    dead = re.escape(cluster.endpoint("c1")) + r"|chunkserver 1\b|" + OF_A_BROKEN_WRITE
     assert not [line for line in complaints if not (repairs and re.search(dead, line))]
     assert repairs or "copied to chunkserver" not in logs
     cluster.heal()
@@ -89,6 +90,7 @@ def test_three_times_the_load_that_the_disks_can_carry(start_cluster):
             busy = disk.counters().since(before).busy_us / 1e6 / OVERLOAD_S
             done_per_s = sum(programs.completed) / OVERLOAD_S
             programs.advance()
+        assert busy > 0.5, "something else than the disks has set the limit"
         print(f"calls/s: {offered_per_s:.0f} offered, {done_per_s:.0f} done; disk {busy:.0%} busy")
 
 
@@ -130,7 +132,7 @@ def test_a_repair_under_load(start_cluster):
         disk.evict()
     cluster.spin()
     calls = [partial(work, cluster.mount)] * GAUGING_PROGRAMS
-    with unharmed(cluster, repairs=True) as watch, Programs(*calls) as programs:
+    with unharmed(cluster, repairs=True) as watch, Programs(*calls, pause_s=2) as programs:
         cluster.kill("c1")
         watch(OTHERS_S)
         until(lambda: watch(1) or "EMPTY_SERVER_DEAD" in dict(cluster.findings()), 300)

@@ -21,7 +21,15 @@ from dfs.daemon.reloading import take_over
 from dfs.layout import CHUNK_BYTES
 from master.chunks import _copysets, repair
 from master.chunks._repair_limits import RepairLimits
-from master.chunks.repair_plan import Copy, find_shift, plan, used_fraction
+from master.chunks.repair_plan import (
+    Copy,
+    Shift,
+    find_shift,
+    find_shifts,
+    plan,
+    shift_for,
+    used_fraction,
+)
 from master.chunks.servers import LiveServer
 from master.chunks.work_queue import Blocked, Start, WorkKind, WorkQueue
 from tests.master.chunks.aging import SERVERS, AgingCluster, needs, view
@@ -49,7 +57,7 @@ def _servers_may_fail(expected_logs):
 @pytest.mark.timeout(0)  # the virtual time has a limit
 @pytest.mark.parametrize("servers", [10, 100])
 def test_a_hundred_disks_repair_one_of_them_in_five_hours(tmp_path, servers):
-    share = float(os.environ.get("DFS_REPAIRED_SHARE", "0.01"))
+    share = float(os.environ.get("DFS_REPAIRED_SHARE", "0.005"))
     outcome = repair_a_disk(tmp_path, servers, share)
     print(outcome)
     assert outcome.hours < 5
@@ -166,7 +174,7 @@ def test_the_number_of_sets_stays_bounded():
         cluster.replace_a_server()
         counts.append(len(cluster.sets()))
     print(counts)
-    assert max(counts) < 0.035 * math.comb(SERVERS, 3)
+    assert max(counts) < 0.02 * math.comb(SERVERS, 3)
 
 
 @pytest.mark.parametrize("copies", [1, 2, 3, 4])
@@ -178,6 +186,30 @@ def test_a_set_lies_in_one_cell_and_on_different_machines(copies):
         (cell,) = {_copysets.cell_of(member.id, len(servers)) for member in members}
         cells.add(cell)
     assert len(cells) == 4
+
+
+def test_a_small_tier_of_a_large_cluster_is_rebalanced_as_a_whole():
+    fleet = {id: view(id) for id in range(1, 261)}
+    fleet |= {id: view(id, tier="ssd", free_bytes=1) for id in (261, 262, 263)}
+    fleet[264] = view(264, tier="ssd")
+    (shift,) = find_shifts(fleet, CHUNK_BYTES, 0.05)
+    assert shift_for(shift, needs(261, 262, 263), fleet, 0.05) == Shift(263, 264)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_the_leader_of_a_large_cluster_fills_a_new_server_and_has_an_estimate(tmp_path):
+    async def scenario(cluster, writer):
+        for server in cluster.servers.values():
+            server.heartbeat_s, server.disk_bytes = 0.5, 100 * CHUNK_BYTES
+        await fake_repair.set_mode(writer, 1, fake_repair.MAINTENANCE)
+        for _ in range(12):
+            await writer.make(50)
+        await fake_repair.set_mode(writer, 1, fake_repair.IN_SERVICE)
+        await cluster.until(lambda: len(cluster.servers[1].replicas) >= 8)
+        await cluster.until(cluster.leadership().maintenance.durability.current)
+
+    fake_repair.simulate(tmp_path, scenario, "abcdefg" * 10, MasterLimits(deletion_grace_s=1))
 
 
 def test_slow_servers_are_the_last_choice_of_repair(tmp_path):

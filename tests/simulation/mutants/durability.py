@@ -45,13 +45,13 @@ def place_on_any_set(taps: Taps) -> None:
 @directed(COPYSETS)
 def repair_onto_any_set(taps: Taps) -> None:
     """Repair ignores copysets."""
-    taps.edit(repair_plan._best_placed, "best, cluster_size)", "best, 0)")
+    taps.edit(repair_plan._best_placed, "_tier_size(best[0].tier, fleet)", "0")
 
 
 @directed(COPYSETS)
 def rebalance_onto_any_set(taps: Taps) -> None:
     """Rebalancing ignores copysets."""
-    taps.edit(repair_plan._partners, "len(fleet)", "0")
+    taps.edit(repair_plan._partners, "_tier_size(tier, fleet)", "0")
 
 
 @directed(COPYSETS)
