@@ -5,7 +5,8 @@ It runs on every master. Rounds of measuring are rare until any master has seen 
 Invariants:
 - A suspect master stays a member: it votes, stores the log, and leads if no other one can.
 - A leader hands over only to a sound master that has the whole log.
-- The pause between its hand-overs doubles, in case the slowness follows the leadership.
+- The pause between its attempts doubles: each holds writers up, and the slowness may follow the
+  leadership.
 """
 
 from __future__ import annotations
@@ -30,6 +31,8 @@ log = logging.getLogger(__name__)
 
 CALM_PAUSE_S = 3.0  # between two rounds
 THOROUGH_PAUSE_S = 0.1
+SETTLED_S = 60.0  # after so long with the same findings, thorough rounds are rare, too
+RETRY_S = 2.0  # after the first hand-over that has failed
 
 
 class MasterWatch:
@@ -44,7 +47,9 @@ class MasterWatch:
         self._reports: dict[int, MasterReport] = {}
         self._is_thorough = False
         self._hand_overs = 0
-        self._handed_over_at = -math.inf
+        self._hand_over_from = -math.inf
+        self._findings: tuple[bool, list[int]] = False, []  # any doubts, and who is accused
+        self._settled_at = math.inf
 
     async def run(self) -> None:
         async with trio.open_nursery() as nursery:
@@ -54,7 +59,9 @@ class MasterWatch:
             await job.run()
 
     def _pause_s(self) -> float:
-        return THOROUGH_PAUSE_S if self._is_thorough else self._env.clock.about(CALM_PAUSE_S)
+        if self._is_thorough and self._env.clock.monotonic() < self._settled_at:
+            return THOROUGH_PAUSE_S
+        return self._env.clock.about(CALM_PAUSE_S)
 
     def _take_report(self, job: Periodic, peer: int, encoded: bytes) -> None:
         """Raises Failure BAD_MESSAGE. Older masters send nothing, nor does one that is starting."""
@@ -86,7 +93,11 @@ class MasterWatch:
         self._reports = reports
         self._is_thorough = any(report.has_doubts for report in reports.values())
         accused = masters.accusations(reports, members)
-        self._verdicts.update(self._env.clock.monotonic(), accused, parts=len(members))
+        now = self._env.clock.monotonic()
+        if (findings := (self._is_thorough, list(accused))) != self._findings:
+            self._findings = findings
+            self._settled_at = now + SETTLED_S
+        self._verdicts.update(now, accused, parts=len(members))
         self._publish(self._verdicts.suspects)
         least_s = raft.limits.election_timeout_max_s
         raft.long_flushes.patience_s = masters.flush_patience_s(raft.id, reports, least_s=least_s)
@@ -101,10 +112,10 @@ class MasterWatch:
 
     async def _hand_over(self) -> None:
         raft = self._raft
-        passed_s = self._env.clock.monotonic() - self._handed_over_at
+        passed_s = self._env.clock.monotonic() - self._hand_over_from
         if passed_s > FORGIVEN_AFTER_S:
             self._hand_overs = 0
-        if passed_s < backoff.delay_s(self._hand_overs, first_s=HOLD_MIN_S, most_s=HOLD_MAX_S):
+        if passed_s < 0:
             return
         sound = [id for id in self._reports if id not in raft.health.suspects]
         if 2 * sum(map(raft.is_reachable, sound)) <= len(raft.members()):
@@ -113,7 +124,10 @@ class MasterWatch:
             await raft.transfer(0)
         except Failure as failure:
             log.info("%s: is suspect, and has not handed over: %s", self._env.name, failure.message)
-            return
-        log.info("%s: is suspect, and has handed over", self._env.name)
+            first_s = RETRY_S
+        else:
+            log.info("%s: is suspect, and has handed over", self._env.name)
+            first_s = HOLD_MIN_S
         self._hand_overs += 1
-        self._handed_over_at = self._env.clock.monotonic()
+        pause_s = backoff.delay_s(self._hand_overs, first_s=first_s, most_s=HOLD_MAX_S)
+        self._hand_over_from = self._env.clock.monotonic() + pause_s

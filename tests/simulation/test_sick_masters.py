@@ -11,9 +11,11 @@ import pytest
 from chunkserver.fence import Fence
 from dfs.admin import master_health
 from dfs.client import Client
+from dfs.errors import Code, Failure
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeDirectory
+from master.raft import RaftNode
 from master.state.commands import AdjustCounts
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SYNC, SimCluster
@@ -206,6 +208,25 @@ def test_a_suspect_master_completes_a_majority(tmp_path: Path, expected_logs: Ex
             assert not await load.until(lambda: cluster.leader() != load.first, 3.0)
 
     run(tmp_path, scenario)
+
+
+@pytest.mark.long
+def test_failed_hand_overs_become_rare(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
+    attempts = []
+
+    async def fail(original, node: RaftNode, id: int) -> None:
+        attempts.append(id)
+        raise Failure(Code.UNAVAILABLE, "the successor lags behind")
+
+    async def scenario(cluster: SimCluster, load: Load) -> None:
+        async with ill(cluster, load.first, "slow disk"):
+            assert await load.until(lambda: attempts)
+            await load.clock.sleep(12.0)
+        assert len(attempts) == 3  # after pauses of 2 s and 4 s
+
+    with Taps() as taps:
+        taps.around(RaftNode, "transfer", fail)
+        run(tmp_path, scenario)
 
 
 def test_equally_slow_disks_start_no_election(tmp_path: Path, expected_logs: ExpectedLogs) -> None:

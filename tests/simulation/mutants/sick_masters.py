@@ -94,3 +94,9 @@ def hand_over_to_a_suspect(taps: Taps) -> None:
 def hand_over_in_vain(taps: Taps) -> None:
     """A suspect leader hands over although every commit needs it."""
     taps.edit(MasterWatch._hand_over, "<= len(raft.members())", "== 0")
+
+
+@directed("failed_hand_overs_become_rare")
+def hand_over_without_pauses(taps: Taps) -> None:
+    """A suspect leader tries to hand over in every round."""
+    taps.edit(MasterWatch._hand_over, "passed_s < 0", "False")
