@@ -17,6 +17,8 @@ After any failure the client repeats each write as a `WriteChunk`, which finds t
 from __future__ import annotations
 
 from collections.abc import Coroutine
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import trio
@@ -131,8 +133,24 @@ class NewReplicas:
                 self._note_differences(message, failure.detail)
                 raise
             progress.waits_for(directory)
+        if not directory.lane.is_fast:
+            await self._end_syncs_together(directory, syncs)
         for replica, number in syncs.items():
             await self._store.rest_after_sync(replica, number)
+
+    async def _end_syncs_together(self, directory: DataDir, syncs: dict[Replica, int]) -> None:
+        """Save a trip to a thread for each replica. `rest_after_sync` sees to what is left."""
+        store = self._store
+
+        def end_syncs(replicas: list[Replica]) -> None:
+            for replica in replicas:
+                replica.end_sync(syncs[replica], clean=True)
+
+        with store.turns.enter_idle(replica.handle for replica in syncs) as idle:
+            opened = [store.find(handle).replica for handle in idle if store.has(handle)]
+            with suppress(Failure):  # the data is durable, and the disk has noted its error
+                ours = [replica for replica in syncs if replica in opened]
+                await directory.run(partial(end_syncs, ours))
 
     async def _create_here(
         self, directory: DataDir, message: CreateChunks, parts: list[Part]

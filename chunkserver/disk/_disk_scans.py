@@ -1,9 +1,9 @@
 """Claims and scans a server's disks at the same time, and leaves those behind that hang.
 
-A scan that makes no progress for `disk_start_s` goes on in its thread. Its disk counts as missing,
-like one that is not mounted. `monitor` asks for it again and again, and gets the result when it is
-there. The leader then has the disk's replicas compared with others (`epochs`). That is expensive,
-so a slow disk is waited for, and so is a hung one while no other disk could serve.
+A scan that makes hardly any progress for `disk_start_s` goes on in its thread. Its disk counts as
+missing, like one that is not mounted. `monitor` asks for it again and again, and gets the result
+when it is there. The leader then has the disk's replicas compared with others (`epochs`). That is
+expensive, so even a hung disk is waited for while no other disk could serve.
 
 Invariant: a directory has at most one scan, whose result is returned once.
 """
@@ -22,6 +22,8 @@ from chunkserver.masters import RememberedMasters
 from dfs.config import Chunkserver
 from dfs.errors import Failure
 from dfs.runtime import Env
+
+_LEAST_STEPS_PER_S = 5  # a sound spinning disk reads ten times as many headers
 
 
 @dataclass(slots=True)
@@ -71,10 +73,12 @@ class DiskScans:
             nursery.cancel_scope.cancel()
 
     async def _cancel_if_hung(self, directory: DataDir, waiting: trio.CancelScope) -> None:
-        steps = None
-        while steps != directory.scan_steps or not any(map(self._can_serve, self._directories)):
-            steps = directory.scan_steps
-            await self._env.clock.sleep(self._config.limits.disk_start_s)
+        period_s = self._config.limits.disk_start_s
+        is_sick = False
+        while not (is_sick and any(map(self._can_serve, self._directories))):
+            before = directory.scan_steps
+            await self._env.clock.sleep(period_s)
+            is_sick = directory.scan_steps - before < _LEAST_STEPS_PER_S * period_s
         waiting.cancel()
 
     def _can_serve(self, directory: DataDir) -> bool:

@@ -25,28 +25,32 @@ is deleted, also if it has an unknown format. A slot lies within one sector, and
 it is durably free. A snapshot of a disk is like a disk after a power loss; `epochs` judges its age.
 
 Files may also be replaced behind the server's back. So the first opening of a replica compares its
-header with the record, before any data is served (`entries`).
+header with the record, before any data is served (`entries`). A start compares a sample, so that it
+still notices a disk on which many files were damaged.
 
 Threads: calls for one handle need its turn, except `note_removed`. One `add` runs at a time.
 """
 
 from __future__ import annotations
 
+import errno
 import logging
 import struct
-from collections.abc import Iterable
-from contextlib import closing
+from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
 
 from chunkserver.disk import sectors
 from chunkserver.disk.format import Header
 from dfs.chunk.checksums import checksum
 from dfs.messages.chunks import ReplicaState
-from dfs.runtime import Env
+from dfs.runtime import Env, File
 
 log = logging.getLogger(__name__)
 
 INDEX_NAME = "0"
 SLOT_BYTES = 64
+_SAMPLES = 32  # records that a start compares with their files
+_LEAST_STRIDE = 16  # between them, in a small index
 _FIRST_SLOT = b"dfsindex 1\n".ljust(SLOT_BYTES, b"\0")
 _FREE_SLOT = bytes(SLOT_BYTES)
 _FIELDS = struct.Struct(">QQQQ")
@@ -64,6 +68,7 @@ class HeaderIndex:
         self._offsets: dict[int, int] = {}  # by handle: all slots that may have a record
         self._free_offsets: list[int] = []
         self._end = SLOT_BYTES
+        self.is_given_up = False  # until the next start; an erasure then deletes the whole file
         self.pending: dict[int, Header] = {}  # the headers of replicas at rest without a record
         self.obsolete: dict[int, None] = {}  # handles that have a record, but no file
 
@@ -76,8 +81,11 @@ class HeaderIndex:
 
     # -- starting
 
-    def load(self, identity: str) -> dict[int, Header]:
-        """Return the records by handle. After an OSError no replica may be changed."""
+    def load(self, identity: str, agrees: Callable[[Header], bool]) -> dict[int, Header]:
+        """Return the records by handle. After an OSError no replica may be changed.
+
+        `agrees` compares a record with its replica's file.
+        """
         self._identity = identity.encode()
         disk = self._env.disk
         if not disk.exists(self._directory):
@@ -85,7 +93,7 @@ class HeaderIndex:
         headers: dict[int, Header] = {}
         if INDEX_NAME in disk.list_directory(self._directory):
             try:
-                headers = self._parse(self._read())
+                headers = self._parse(self._read(), agrees)
             except (OSError, ValueError) as error:
                 log.info("%s: the index %s is made anew: %s", self._env.name, self.path, error)
                 disk.unlink(self.path)
@@ -98,7 +106,7 @@ class HeaderIndex:
             file.forget(0, file.size())
             return sectors.read_start(file, 0, file.size())
 
-    def _parse(self, content: bytes) -> dict[int, Header]:
+    def _parse(self, content: bytes, agrees: Callable[[Header], bool]) -> dict[int, Header]:
         if not content.startswith(_FIRST_SLOT) or len(content) % SLOT_BYTES:
             raise ValueError("it is incomplete, or of another format")
         headers: dict[int, Header] = {}
@@ -114,6 +122,9 @@ class HeaderIndex:
                 raise ValueError(f"it has two records of replica {header.handle:x}")
             headers[header.handle] = header
             offsets[header.handle] = offset
+        stride = max(_LEAST_STRIDE, len(headers) // _SAMPLES)
+        if not all(map(agrees, list(headers.values())[stride - 1 :: stride])):
+            raise ValueError("replicas were changed from outside")
         self._offsets = offsets
         self._free_offsets = free_offsets
         self._end = len(content)
@@ -145,13 +156,29 @@ class HeaderIndex:
                 end = file.size()  # a full disk may have refused the last record
                 for handle in handles:
                     if self._offsets[handle] < end:
-                        file.pwrite([_FREE_SLOT], self._offsets[handle])
+                        self._write_slot(file, _FREE_SLOT, self._offsets[handle])
                 sectors.datasync(file)
         except FileNotFoundError:  # somebody has deleted the index
+            self.is_given_up = True
+        if self.is_given_up:
+            with suppress(FileNotFoundError):
+                self._env.disk.unlink(self.path)
             self._env.disk.sync_directory(self._directory)
         for handle in handles:
             self.obsolete.pop(handle, None)
             self._free_offsets.append(self._offsets.pop(handle))
+
+    def _write_slot(self, file: File, content: bytes, offset: int) -> None:
+        """The kernel reads the page first. A bad sector there must not fail the whole disk."""
+        if self.is_given_up:
+            return
+        try:
+            file.pwrite([content], offset)
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            log.info("%s: the index %s is given up: %s", self._env.name, self.path, error)
+            self.is_given_up = True
 
     # -- adding records
 
@@ -160,7 +187,7 @@ class HeaderIndex:
         disk = self._env.disk
         disk.make_directory(self._directory)
         with closing(disk.open(self.path, write=True, create=True)) as file:
-            file.pwrite([_FIRST_SLOT], 0)
+            self._write_slot(file, _FIRST_SLOT, 0)
         disk.sync_directory(self._directory)
 
     def add(self, durable: Iterable[Header]) -> None:
@@ -170,7 +197,7 @@ class HeaderIndex:
                 if self.pending.get(header.handle) is header:
                     self.pending.pop(header.handle, None)
                     offset = self._offsets[header.handle] = self._take_slot()
-                    file.pwrite([self._pack(header)], offset)
+                    self._write_slot(file, self._pack(header), offset)
 
     def sync(self) -> None:
         with closing(self._env.disk.open(self.path, write=True)) as file:

@@ -84,7 +84,7 @@ _PROBES = 3  # whose times are kept
 _HUNG = "it has stopped answering"
 _SEEK_S = 0.005
 _EMPTY = "the directory is empty"
-_SCAN_HANGS = "it has not answered since the server started"
+_SCAN_HANGS = "it hangs or is very slow, and has not been read yet"
 _UNHEALTHY = frozenset({errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, errno.EUCLEAN})
 
 
@@ -312,10 +312,19 @@ class DataDir:
 
     def _load_index(self) -> dict[int, Header]:
         try:
-            return self.index.load(self.identity) if self.identity else {}
+            return self.index.load(self.identity, self._agrees_with) if self.identity else {}
         except OSError as error:
             self._condemn(error)
             return {}
+
+    def _agrees_with(self, record: Header) -> bool:
+        """Whether a replica's file is as the index says, or is gone. Raises OSError."""
+        self.scan_steps += 1
+        if not self.exists(record.handle):
+            return True
+        with closing(self.open_apart(record.handle)) as file:
+            headers = headers_after_stop(file, self.replica_path(record.handle))
+        return bool(headers) and replace(headers[0][0], sequence=0, boot=0, touched=0) == record
 
     def scan_file(self, path: str, name: str, damaged: dict[int, str]) -> Header | None:
         """The corrected header of one file; None if it is no replica, or cannot be read."""

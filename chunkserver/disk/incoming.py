@@ -20,7 +20,9 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from contextlib import closing
 
+from chunkserver.disk import sectors
 from chunkserver.disk._header_index import INDEX_NAME
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.format import DATA_OFFSET, Header
@@ -87,6 +89,8 @@ class IncomingReplicas:
                     self._env.disk.unlink(f"{self._path}/{name}")
                     continue
                 self._directory.free_space_for_name(header.handle)
+                with closing(self._env.disk.open(f"{self._path}/{name}", write=True)) as file:
+                    sectors.datasync(file)  # a group commit may have been killed before its sync
                 self.admit(header.handle)
                 found.append(header)
                 log.info("%s: replica %x has moved to %s", *self._about(header.handle))

@@ -665,7 +665,8 @@ class Store(ReplicaIndex):
         """End a sync that the caller has done. The replica is at rest, unless it was written."""
         entry = self._index.get(replica.handle)
         if entry is not None:
-            await self._end_sync(entry, replica, number, clean=True)
+            if replica.intent:
+                await self._end_sync(entry, replica, number, clean=True)
             if entry.replica is replica and not replica.intent:
                 self._in_use.pop(entry.handle, None)
 

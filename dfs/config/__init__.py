@@ -346,7 +346,7 @@ class ChunkserverLimits:
     busy_hour_s: float = 3600.0
     # A disk's index of headers, which shortens a start, is updated when it lacks so many replicas.
     index_after_replicas: int = 128
-    # A server starts without a disk that makes no progress for this long, and adds it later.
+    # A server starts without a disk that hardly advances for this long, and adds it later.
     disk_start_s: float = 15.0
 
 

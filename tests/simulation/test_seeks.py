@@ -28,7 +28,7 @@ from tests.client.small_files import check, unpack, write_like_tar
 from tests.simulation.mutants.kinds import DIRECTED
 from tests.simulation.taps import Taps
 from tests.simulation.world import World
-from tests.simulation.world.disk import SimDisk
+from tests.simulation.world.disk import SimDisk, SimFile
 from tests.simulation.world.env import NodeEnded
 from tests.support.scenarios import content, read_file, simulate, write_file
 
@@ -243,7 +243,65 @@ def test_a_file_that_was_replaced_from_outside_is_not_served_as_indexed(tmp_path
     world.run(main)
 
 
+def test_a_start_notices_many_damaged_files_despite_the_index(tmp_path):
+    world = World(1)
+
+    async def main() -> None:
+        await with_indexed_replicas(world, 40)
+        world.crash(NODE)
+        with Taps() as taps:
+            reads = calls_of(taps, DataDir, "scan_file")
+            store = await started(world)
+        assert not reads
+        for path in world.disk(NODE).files("/a/replicas/")[20:]:
+            store.env.disk.write_file(path, bytes(5000))
+        world.crash(NODE)
+        with pytest.raises(Failure, match="20 of 40 replicas have no valid header"):
+            await started(world)
+
+    world.run(main)
+
+
+def test_a_bad_sector_in_the_index_costs_only_the_index(tmp_path):
+    world = World(1)
+
+    def pwrite(original, file, *arguments):
+        if file._path == INDEX:
+            raise OSError(errno.EIO, "a bad sector")
+        original(file, *arguments)
+
+    async def main() -> None:
+        store = await with_indexed_replicas(world, 3)
+        with Taps() as taps:
+            taps.around(SimFile, "pwrite", pwrite)
+            await put(store, 1, 3, b"new")
+            await put(store, 2, 3, b"new")
+        assert store.directories[0].writable
+        world.crash(NODE)
+        check_against_headers(await started(world))
+
+    world.run(main)
+
+
 # -- all disks at once
+
+
+@pytest.mark.parametrize(("steps_per_s", "is_left_behind"), [(1, True), (50, False)])
+def test_a_start_waits_for_a_long_scan_unless_the_disk_limps(steps_per_s, is_left_behind):
+    world = World(1)
+
+    async def main() -> None:
+        store = store_on(world.env(NODE), "/a", "/b")
+        world.disk(NODE).hang("/a")  # a simulated thread does all its work in one moment
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(store.start)
+            for _ in range(60):
+                store.directories[0].scan_steps += steps_per_s
+                await world.clock.sleep(1)
+            world.disk(NODE).go_on()
+        assert [disk.is_missing for disk in store.directories] == [is_left_behind, False]
+
+    world.run(main)
 
 
 def test_a_server_starts_without_a_hung_disk_and_adds_it_later(tmp_path):
@@ -344,11 +402,12 @@ async def commit_batches(store: Store, batches: int) -> list[int]:
 def test_a_power_cut_in_a_group_commit_leaves_no_damage(tmp_path):
     async def main() -> bool:
         store = await started(world)
-        world.disk(NODE).crash_at_operation(operation)
+        world.disk(NODE).crash_at_operation(operation, power_loss=operation % 3 > 0)
         acknowledged = await commit_batches(store, 2)
         world.disk(NODE).crash_at_operation(0)
-        if not store.env.dead:
-            world.crash(NODE)
+        if store.env.dead:
+            await started(world)
+        world.crash(NODE)
         store = await started(world)
         assert not store.directories[0].unreadable
         assert not world.disk(NODE).files("/a/arriving/")
@@ -385,10 +444,13 @@ def test_a_batch_is_awaited_while_slow_disks_advance(tmp_path):
             files = await unpack(s, client, 5)
             for server in s.servers:
                 s.world.disk(server).sync_delay_s = 0.2
+                for disk in s.cluster.storing[server].store.directories:
+                    disk.lane._inline_below_s = 0  # as after slow work
             began = s.clock.monotonic()
             await client.sync_all()
             assert s.doors.count(WriteChunk) == len(s.servers)  # the first file
             assert s.clock.monotonic() - began > client.shared.limits.data_timeout_s
+            assert all(server.store.in_use_count <= 3 for server in s.cluster.storing.values())
             await check(s, files)
 
     play(tmp_path, scene)

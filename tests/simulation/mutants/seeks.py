@@ -10,6 +10,7 @@ from chunkserver.disk._header_index import HeaderIndex
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.headers import Headers
+from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.store import Store
 from chunkserver.new_replicas import _Progress
 from dfs.client.chunks.write_batches import WriteBatches
@@ -115,3 +116,21 @@ def relay_no_progress(taps: Taps) -> None:
 def slow_writer_leaves_batches(taps: Taps) -> None:
     """A writer that the disks slow down sends its files singly."""
     taps.edit(WriteBatches.offer, "bool(self._unfinished)", "False")
+
+
+@directed("a_power_cut_in_a_group_commit_leaves_no_damage")
+def admit_unsynced_replicas(taps: Taps) -> None:
+    """A start renames the files of a killed group commit without a sync."""
+    taps.edit(IncomingReplicas.take_in, "sectors.datasync(file)", "pass")
+
+
+@directed("a_start_notices_many_damaged_files_despite_the_index")
+def sample_no_records(taps: Taps) -> None:
+    """A start compares no record with its file."""
+    taps.replace(DataDir, "_agrees_with", lambda *_: True)
+
+
+@directed("a_bad_sector_in_the_index_costs_only_the_index")
+def keep_unwritable_index(taps: Taps) -> None:
+    """An index stays although a record could not be erased."""
+    taps.edit(HeaderIndex.erase_records, "if self.is_given_up:", "if False:")
