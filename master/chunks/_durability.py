@@ -64,10 +64,10 @@ class Layout:
 
     def add(self, servers: Sequence[int], copies: int, chunks: int) -> None:
         holders = [server for server in servers if server in self._disks]
-        disks = frozenset(self._disks[server] for server in holders)
-        unused_sets = max(0, math.prod(map(len, disks)) - self._chunks[disks])
-        self.fatal_sets[len(disks)] += min(chunks, unused_sets)
-        self._chunks[disks] += chunks
+        places = frozenset(self._disks[server] for server in holders)
+        unused_sets = max(0, math.prod(map(len, places)) - self._chunks[places])
+        self.fatal_sets[len(places)] += min(chunks, unused_sets)
+        self._chunks[places] += chunks
         self.most_copies = max(self.most_copies, copies)
         for server in holders:
             self.replicas[server] += chunks
