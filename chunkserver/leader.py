@@ -59,7 +59,7 @@ from dfs.rpc.codec import Message
 from dfs.rpc.master_addresses import KnownMasters
 from dfs.rpc.wrong_cluster import check_master
 from dfs.runtime import Env
-from dfs.upgrade.levels import OURS
+from dfs.upgrade.levels import HARDWARE, OURS
 
 log = logging.getLogger(__name__)
 
@@ -113,6 +113,7 @@ class ControlConnection:
         self._refusal = ""  # why a leader has refused this server; until one accepts it
         self._unregistered_since: float | None = None  # unregistered; inf: that was logged
         self._unknown: dict[int, float] = {}  # handle -> when its `unknown_grace_s` begins
+        self._note_level(0)
 
     @property
     def registered(self) -> bool:
@@ -223,8 +224,13 @@ class ControlConnection:
                 log.debug("%s: who the masters are: %s", self._env.name, error.message)
             else:
                 self.on_drained(reply.drained)
+                self._note_level(reply.level)
                 await self._remember(reply.addresses)
             await self._env.clock.sleep(MASTERS_BEATS * self._board.heartbeat_s)
+
+    def _note_level(self, level: int) -> None:
+        for directory in self._store.directories:
+            directory.index.may_be_created = level >= HARDWARE
 
     async def _report_epochs(self, connection: Connection) -> None:
         """Report new epochs, so that a copy of a disk is soon known to be old."""

@@ -304,7 +304,7 @@ class Maintenance:
         peer = request.connection.peer
         drained = self._chunkservers.drained(peer.id) if peer.role == "chunkserver" else ()
         if not (wanted := request.message.zone):
-            return Masters(addresses, drained)
+            return Masters(addresses, drained, level=level_of(self._tables))
         in_zone = tuple(id for id, _, zone in queries.servers(self._tables) if zone == wanted)
         return Masters(addresses, drained, servers_in_zone=in_zone)
 

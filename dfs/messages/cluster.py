@@ -346,6 +346,7 @@ class Masters(Message, tag=164):
     addresses: tuple[str, ...]
     drained: tuple[str, ...] = ()
     servers_in_zone: tuple[int, ...] | None = None  # None without a zone, and before 0.14.0
+    level: int = 0  # of the state, for chunkservers; 0 before 0.14.0
 
 
 # -- operators

@@ -24,8 +24,8 @@ all nodes know the next one (`master.upgrade`). The rules:
   state machine as well, since the level is part of the state. Reading needs no check.
 - A client knows the level from its heartbeats (`Sessions.level`). Chunkservers know that level
   then, so the client may send them messages of it.
-- Chunkservers do not know the level. They send something new only when a master or a client
-  requests it, with a message or field of that level.
+- Chunkservers learn the level some seconds late (`Masters.level`), and store a new format only
+  then. They send a new message only when a master or a client requests it.
 - Test both sides of the border, as `tests/master/state/test_level.py` does.
 """
 
@@ -80,7 +80,7 @@ EVERY_DAY = 12  # the level of shares in synced folders, full names, and all els
 KMS = 12  # the level of S3's key ids, whose data keys a key management service has wrapped
 SHARDS = 12  # the level of shards, junctions and regions
 EARLY_REPORTS = 12  # the level of `ReportChunk`, and of pauses in full reports
-HARDWARE = 13  # the level of verdicts on slow hardware, and all else of 0.14.0
+HARDWARE = 13  # the level of the chunkservers' index of headers, and all else of 0.14.0
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 
