@@ -12,6 +12,7 @@
 
 Each figure is one run on a new cluster. Masters have such disks, too, except in `start`. Its
 replicas are small and new, so they lie closer together than on a disk that has been in use.
+They are written through the mount, which takes longer than all other rows; see `--replicas`.
 """
 
 from __future__ import annotations
@@ -24,7 +25,6 @@ import shutil
 import signal
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -135,11 +135,9 @@ def start(name: str, options: argparse.Namespace) -> Figures:
             until(partial(is_served, path), START_PATIENCE_S)
         disk.heal()
 
-    with running(name, chunkservers=1) as system, ThreadPoolExecutor(4) as pool:
+    with running(name, chunkservers=1) as system:
         disk, numbers = system.disks["c1"][0], range(options.replicas)
-        lasts = list(
-            pool.map(fill, (numbers[at:][:IN_A_DIRECTORY] for at in numbers[::IN_A_DIRECTORY]))
-        )
+        lasts = list(map(fill, (numbers[at:][:IN_A_DIRECTORY] for at in numbers[::IN_A_DIRECTORY])))
         probes = lasts[:: -max(1, len(lasts) // PROBES)]
         system.remount()
         system.stop("c1")
