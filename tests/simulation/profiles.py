@@ -351,6 +351,14 @@ def draw(
         )
         plan = replace(plan, workloads=(*plan.workloads, *profile.workloads))
         return replace(plan, profile=profile.name, knobs=knobs, strikes=ordered)
+    plan = _own_plan(profile, seed, chance, seconds, faults)
+    return _with_packing(plan, strikes=not faults) if packs else plan
+
+
+def _own_plan(
+    profile: Profile, seed: int, chance: random.Random, seconds: float, faults: tuple[str, ...]
+) -> Plan:
+    """The plan of a profile that runs no other one."""
     plan = Plan(
         seed=seed,
         profile=profile.name,
@@ -366,8 +374,7 @@ def draw(
     if profile.shares_machines:
         knobs = replace(plan.knobs, machines=chance.choice((3, 3, 4)))
         plan = replace(plan, knobs=knobs, chunkservers=2 * knobs.machines)
-    plan = _with_leases(plan)
-    return _with_packing(plan, strikes=not faults) if packs else plan
+    return _with_leases(plan)
 
 
 def with_mirror(plan: Plan) -> Plan:
