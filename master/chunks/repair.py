@@ -406,7 +406,7 @@ class Repair:
     def _is_awaited(self, view: ServerView, age_s: float) -> bool:
         """Whether to wait for a server whose replica was dropped that long ago."""
         soon = not view.ready and age_s < self._limits.repair_grace_s
-        return not view.lost and (view.excused or soon)
+        return not (view.lost or view.draining) and (view.excused or soon)
 
     # -- jobs
 
