@@ -132,17 +132,26 @@ class MooseFs(Distributed):
 
 
 @contextmanager
-def running(name: str, **shape: Any) -> Iterator[Any]:
-    """A new system of that name, whose disks are still fast. `shape` is as for `Machines`."""
+def running(name: str, *, mb_per_s: int = 0, **shape: Any) -> Iterator[Any]:
+    """A new system of that name. `shape` is as for `Machines`.
+
+    With `mb_per_s` its disks spin before it starts, since dfs adapts to the kind of its disks.
+    """
+
+    def prepared(system: Any) -> Any:
+        if mb_per_s:
+            system.spin(mb_per_s=mb_per_s)
+        return system
+
     with TemporaryDirectory(prefix="spindles-") as directory, ExitStack() as cleanup:
         base = Path(directory)
         if name == "ext4":
-            yield Ext4(base, cleanup)
+            yield prepared(Ext4(base, cleanup))
         elif name.startswith("moosefs"):
-            peer = MooseFs(base, cleanup, **shape | {"masters": 1})
+            peer = prepared(MooseFs(base, cleanup, **shape | {"masters": 1}))
             peer.set_up(syncs=name == "moosefs+sync")
             yield peer
         else:
-            ours = Dfs(base, cleanup, **shape)
+            ours = prepared(Dfs(base, cleanup, **shape))
             ours.set_up(commit=name.partition("@")[2])
             yield ours

@@ -33,6 +33,7 @@ from tempfile import TemporaryDirectory
 from spindle_systems import running
 from workloads.place import Refused, run, timed
 
+from tests.hardware.disks import MB_PER_S
 from tests.hardware.machines import lacking
 from tests.hardware.programs import Programs, write_synced
 from tests.waiting import until
@@ -54,11 +55,10 @@ ILLNESSES = {
 def copy(name: str, options: argparse.Namespace) -> Figures:
     with (
         TemporaryDirectory() as source,
-        running(name, masters=3, modelled=options.modelled) as system,
+        running(name, mb_per_s=MB_PER_S, masters=3, modelled=options.modelled) as system,
     ):
         for number in range(FILES):
             Path(source, str(number)).write_bytes(os.urandom(FILE_BYTES))
-        system.spin()
         began = time.monotonic()
         run("cp", "-r", source, system.mount / "copy")
         system.make_durable(system.mount / "copy")
@@ -76,10 +76,9 @@ def large(name: str, options: argparse.Namespace) -> Figures:
             if any(file.read(MIB) != block for _ in range(LARGE_MIB)):
                 raise Refused(f"{name} has returned wrong data")
 
-    with running(name, masters=3, modelled=options.modelled) as system:
+    with running(name, mb_per_s=50, masters=3, modelled=options.modelled) as system:
         path, block, size_mb = system.mount / "large/file", os.urandom(MIB), LARGE_MIB * MIB / 1e6
         path.parent.mkdir()
-        system.spin(mb_per_s=50)
         figures = {"large file written, MB/s": size_mb / timed(write)}
         system.empty_caches()
         return figures | {"large file read, MB/s": size_mb / timed(read)}
