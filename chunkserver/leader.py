@@ -589,7 +589,10 @@ class ControlConnection:
         """
         disk = self._store.disk_of(handle)
         if disk is not None and disk.health.is_stuck and self._store.turns.busy(handle):
-            return disk.health.is_hung  # if it returns, its replicas are reported again
+            is_postponed = disk.health.is_hung and self._may_delete(handle, newest)
+            if is_postponed and self._store.has(handle):
+                disk.health.unwanted_in_use[handle] = newest
+            return is_postponed
         async with self._store.turns.enter(handle):
             if not self._may_delete(handle, newest):
                 return False

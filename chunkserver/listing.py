@@ -54,7 +54,12 @@ class Listing:
         if verify:
             for handle in handles:
                 digests[handle] = await self._verify(handle)
-        return [self._listed(h, digests.get(h, "")) for h in handles if self._store.has(h)]
+        return [self._listed(h, digests.get(h, "")) for h in handles if self._exists(h)]
+
+    def _exists(self, handle: int) -> bool:
+        if not self._store.has(handle):
+            return False
+        return handle not in self._store.find(handle).directory.health.unwanted_in_use
 
     def _page(self, message: ListReplicas, after: int, limit: int) -> tuple[list[int], bool]:
         """The next handles, and whether they are the last."""

@@ -61,6 +61,7 @@ class DiskHealth:
         self.is_stuck = False  # it gets no new work
         self.stuck_at = -math.inf  # when it was last seen so
         self.unwanted: dict[int, None] = {}  # replicas that were deleted while it hung
+        self.unwanted_in_use: dict[int, int] = {}  # the same, still listed: handles and versions
         self._of_device, self._of_probes = _ServiceTime(limits), _ServiceTime(limits)
         self._last: tuple[float, DeviceActivity] | None = None
         self._sample_start: tuple[float, DeviceActivity] | None = None

@@ -713,7 +713,7 @@ class DataDir:
             self.path,
             self._space.total_bytes,
             free,
-            self.replicas,
+            max(0, self.replicas - len(self.health.unwanted_in_use)),
             not problem,
             problem,
             quarantined_files=self.quarantine.blocks + self.quarantine.replicas,

@@ -127,6 +127,7 @@ class DiskMonitor:
 
     async def _take_back(self, directory: DataDir) -> None:
         await self._store.take_back(directory)
+        await self._delete_postponed(directory)
         unwanted = directory.health.unwanted
         while unwanted:
             handle, _ = unwanted.popitem()
@@ -134,6 +135,14 @@ class DiskMonitor:
                 await directory.run(partial(directory.remove, handle), waits=True)
         directory.health.is_hung = False
         log.info("%s: disk %s answers again", self._env.name, directory.path)
+
+    async def _delete_postponed(self, directory: DataDir) -> None:
+        store, postponed = self._store, directory.health.unwanted_in_use
+        while postponed:
+            handle, newest = postponed.popitem()
+            async with store.turns.enter(handle):
+                if store.disk_of(handle) is directory and (store.version_of(handle) or 0) <= newest:
+                    await store.delete(handle)
 
     def look(self, verdict: ServerVerdict) -> None:
         """Measure the progress of all disks, and carry out the latest verdict. Never blocks."""

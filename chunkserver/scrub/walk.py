@@ -124,7 +124,7 @@ class Walk:
     def _word(self) -> str:
         if not self._limits.scrub_bytes_per_s:
             return "off"
-        if not self._directory.writable:
+        if not self._directory.writable or self._directory.health.is_hung:
             return "failed"
         if self.state.paused:
             return "paused"

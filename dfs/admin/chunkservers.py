@@ -281,6 +281,8 @@ def _disk_row(server: Chunkserver, disk: Disk) -> list[str]:
         problem = disk.report.problem or (
             formatting.counted(damaged, "damaged block") * bool(damaged)
         )
+        if disk.path in server.status.stalled_disks:
+            problem = "it makes no progress"
         problem = problem or server.why_slow(disk)
         used = max(0, total - disk.report.free_bytes)
         space = [_size(disk.report.held_bytes), formatting.human_bytes(disk.report.free_bytes)]

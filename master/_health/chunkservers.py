@@ -119,7 +119,7 @@ def _slow_disks(alive: Sequence[LiveServer]) -> dict[Disk, str]:
         if disk.service_s and any(d.healthy and d.path == disk.path for d in live.disks):
             tiers.setdefault(live.storage.tier, {})[live.id, disk.path] = disk.service_s
     return {
-        disk: f"a request takes {1000 * times_s[disk]:.0f} ms, on most disks {1000 * usual_s:.1f}"
+        disk: f"a request takes {1000 * times_s[disk]:.0f} ms, on others {1000 * usual_s:.1f} ms"
         for times_s in tiers.values()
         for disk, usual_s in outliers(times_s, floor_s=0.0).items()
         if times_s[disk] > floors_s[disk[0]]

@@ -249,6 +249,16 @@ async def test_a_disk_that_hangs_with_all_its_threads_is_given_up(w):
     await w.until(lambda: w.store.directories[0].state is DiskState.READ_ONLY)
 
 
+@scenario()
+async def test_a_hung_disk_becomes_empty_although_its_replicas_are_in_use(w):
+    async with ill(w.site, NODE, "hung disk"):
+        await w.rewrite_all()
+        assert w.store.turns.handles()
+        await w.until_named("EMPTY_DISK_FAILED", writing=False)
+    await w.recovers()
+    assert not w.world.disk(NODE).files("/disk-a/replicas/")
+
+
 @long
 @scenario(chunkservers=3)
 async def test_a_last_copy_is_taken_back_although_its_replacement_had_begun(w):

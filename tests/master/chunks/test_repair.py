@@ -305,6 +305,18 @@ def test_a_dropped_server_that_is_dead_is_waited_for_as_long_as_its_grace(tmp_pa
     simulate(tmp_path, scenario, "aaaa", dataclasses.replace(LIMITS, deletion_grace_s=100.0))
 
 
+def test_a_dropped_server_that_is_drained_is_not_waited_for(tmp_path: Path) -> None:
+    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
+        (chunk,) = await writer.make()
+        dead = servers_of(chunk)[-1]
+        cluster.kill(dead)
+        await writer.drop(chunk, dead)
+        await set_mode(writer, dead, DRAINING)
+        await until_sets(writer, three_without(dead), timeout_s=20)
+
+    simulate(tmp_path, scenario, "aaaa", dataclasses.replace(LIMITS, deletion_grace_s=100.0))
+
+
 def test_where_too_few_would_be_left_the_failed_one_is_replaced_at_once(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
