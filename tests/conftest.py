@@ -196,3 +196,13 @@ def expected_logs() -> Iterator[ExpectedLogs]:
     for pattern in wanted:
         if not any(re.search(pattern, _line(record)) for record in collector.records):
             pytest.fail(f"no warning matches {pattern!r}", pytrace=False)
+
+
+@pytest.fixture
+def even_links(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Give all simulated links the mean latency, for a test that bounds a number of round trips.
+
+    Otherwise each connection draws 0.1 to 2.1 ms, and any new connection changes the later draws.
+    """
+    monkeypatch.setattr("tests.simulation.world.network._LATENCY_MIN_S", 500e-6)
+    monkeypatch.setattr("tests.simulation.world.network._LATENCY_TAIL_S", 0.0)

@@ -169,6 +169,7 @@ def suppress_gone() -> Iterator[None]:
 
 
 @pytest.mark.parametrize("mounts", [2, 3])
+@pytest.mark.usefixtures("even_links")
 def test_a_tree_that_several_remove_at_once(tmp_path: Path, mounts: int) -> None:
     """Each of its directories changes hands once or twice, for a commit each time."""
     directories = 20

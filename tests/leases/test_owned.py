@@ -420,6 +420,7 @@ def test_nobody_is_told_old_things_while_leaders_come_and_go(
     simulate(tmp_path, scenario, seed)
 
 
+@pytest.mark.usefixtures("even_links")
 def test_what_was_just_got_is_committed_while_its_turn_lasts(tmp_path: Path) -> None:
     """Two that change one directory in turn wait for little more than a commit."""
 
