@@ -81,7 +81,7 @@ class Walk:
     # -- orders, status
 
     async def order(self, action: ScrubAction) -> None:
-        """Carry out an operator's order. It is durable when this returns."""
+        """Carry out an operator's order. It is durable then, unless the disk is stuck."""
         self.state.paused = action is ScrubAction.PAUSE
         self._wanted |= action is ScrubAction.START and not self._walking
         self._changed.set()

@@ -6,7 +6,8 @@ Invariants:
 - Every verdict ends when its evidence does. It lasts twice as long with each relapse, so a part
   that is fast only while it is avoided does not disturb programs again and again.
 
-A verdict is a preference. Those who act on it never give up a copy or a quorum for it.
+A verdict never costs a last copy, `min_replicas` or a quorum. It may cost one of three copies until
+repair has replaced that (`relief`).
 """
 
 from __future__ import annotations
