@@ -8,21 +8,21 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections import deque
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
-from typing import NamedTuple
 
 import trio
 
 from dfs.client.tree import require
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring, os_failure
-from dfs.files.user_files import CHANGE, HIDDEN, Files, is_errno, stamp_of
-from dfs.messages.common import Attributes
+from dfs.files._walk import Item as Item
+from dfs.files._walk import Walk, bottom_up
+from dfs.files._walk import entries as entries
+from dfs.files.user_files import CHANGE, Files, is_errno, stamp_of
 from dfs.messages.operations import Keep, RemoveDirectory, Unlink
 from dfs.namespace import flags
-from dfs.namespace.permissions import EXECUTE, READ, sticky_forbids
+from dfs.namespace.permissions import READ, sticky_forbids
 
 NAMES_MAX = 250_000  # in one tree; the trash can hold four of these
 
@@ -49,42 +49,21 @@ class Progress:
             raise StoppedError
 
 
-class Item(NamedTuple):
-    """One name of a tree."""
-
-    directory: int
-    name: bytes
-    attributes: Attributes
-
-    @property
-    def is_folder(self) -> bool:
-        return stat.S_ISDIR(self.attributes.mode)
-
-    @property
-    def is_hidden(self) -> bool:
-        return self.name.startswith(HIDDEN)
-
-
-async def entries(files: Files, folder: Attributes) -> AsyncIterator[Item]:
-    """Yield what is in a folder, hidden names included. Raises EACCES."""
-    require(folder, files.caller, READ | EXECUTE, b"")
-    async for entry in files.listed(folder.inode):
-        yield Item(folder.inode, entry.name, entry.attributes)
-
-
 async def walk(files: Files, top: Item, progress: Progress) -> AsyncGenerator[Item, None]:
     """Yield all names of a tree, each folder before what is in it. Raises EACCES and E2BIG."""
-    waiting, count = deque([top] if top.is_folder else []), 1
     yield top
-    while waiting:
+    if top.is_folder:
         await progress.check()
-        async for item in entries(files, waiting.popleft().attributes):
-            if (count := count + 1) > NAMES_MAX:
-                raise os_failure(errno.E2BIG)
-            if item.is_folder and not item.is_hidden:
-                waiting.append(item)
-                memory_budget.keep("walk", len(waiting) * memory_budget.ENTRY_BYTES)
-            yield item
+    count = 1
+    below = Walk(files, top.attributes, hidden="include", vanished="raise", junctions="enter")
+    async for item in below:
+        if (count := count + 1) > NAMES_MAX:
+            raise os_failure(errno.E2BIG)
+        yield item
+        if item.is_hidden:
+            below.prune()
+        elif item.is_folder:
+            await progress.check()
 
 
 async def survey(
@@ -187,14 +166,10 @@ async def _remove(files: Files, item: Item, keep: Keep, began_ns: int, *, unchan
 
 async def remove_whole(files: Files, top: Item) -> None:
     """Remove a tree of any size without a survey, and commit that."""
-    began_ns, levels = files.client.now_ns(), [(top, entries(files, top.attributes))]
-    while levels:
-        item = await anext(levels[-1][1], None)
-        if item is not None and item.is_folder:
-            levels.append((item, entries(files, item.attributes)))
-            continue
-        item = item or levels.pop()[0]
-        keep = Keep.WITH_DIRECTORY if levels else Keep.ALONE
+    began_ns = files.client.now_ns()
+    async for item in bottom_up(files, top.attributes):
         with ignoring(errno.ENOENT):
-            await _remove(files, item, keep, began_ns, unchanged=False)
+            await _remove(files, item, Keep.WITH_DIRECTORY, began_ns, unchanged=False)
+    with ignoring(errno.ENOENT):
+        await _remove(files, top, Keep.ALONE, began_ns, unchanged=False)
     await files.commit()

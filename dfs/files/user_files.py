@@ -20,6 +20,7 @@ from dfs.client.shards.crossings import must_be_usable
 from dfs.client.tree import require
 from dfs.daemon import memory_budget
 from dfs.errors import Code, Failure, Refusal, ignoring, os_failure
+from dfs.files._walk import bottom_up
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
 from dfs.messages.operations import (
@@ -184,26 +185,18 @@ class Files:
         return None
 
     def listed(
-        self, directory: int, prefix: bytes = b"", page: int = PAGE
+        self, directory: int, prefix: bytes = b"", page: int = PAGE, *, stand_ins: bool = False
     ) -> AsyncIterator[Listed]:
         """Yield the entries whose names are longer than the prefix. No permission is checked."""
-        return listed(self.client, directory, prefix, prefix=prefix, page=page)
+        return listed(self.client, directory, prefix, prefix=prefix, page=page, stand_ins=stand_ins)
 
     async def empty(self, directory: int, but: bytes = b"") -> None:
         """Remove all that is in a directory, at any depth, except the name `but`."""
-        waiting, emptied = [directory], list[tuple[int, bytes]]()
-        while waiting:
-            at = waiting.pop()
-            async for entry in self.listed(at):
-                if (at, entry.name) == (directory, but):
-                    continue
-                if stat.S_ISDIR(entry.attributes.mode):
-                    waiting.append(entry.attributes.inode)
-                    emptied.append((at, entry.name))
-                else:
-                    await self.unlink(at, entry.name)
-        for at, name in reversed(emptied):
-            await self.remove_directory(at, name)
+        async for item in bottom_up(self, await self.attributes(directory), but=but):
+            if item.is_folder:
+                await self.remove_directory(item.directory, item.name)
+            else:
+                await self.unlink(item.directory, item.name)
 
     async def must_remove(self, directory: int, found: Attributes | None = None) -> None:
         """Raise EACCES unless the user may remove names in the directory, and this file's name."""

@@ -13,8 +13,8 @@ from dfs.client.shards import crossings, moves, places
 from dfs.client.shards.moves import VOLUME, Move, Stage, path_in
 from dfs.client.tree import Place, naming
 from dfs.errors import Code, Failure, quoted
+from dfs.files._walk import Walk
 from dfs.files.documents import Documents
-from dfs.files.trees import entries
 from dfs.gateway.web.editing.log import Head
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages.volumes import GetVolumes, Volumes, VolumeStatus
@@ -161,11 +161,12 @@ async def must_allow_region(target: Client, inside: Sequence[VolumeStatus]) -> N
 async def use_of(side: Side, path: bytes) -> tuple[int, int]:
     """Count the files and bytes below a directory without a quota."""
     top, files = await side.tree.find_or_none(path), side.files()
-    waiting, count, size_bytes = [top] if top else [], 0, 0
-    while waiting:
-        async for item in entries(files, waiting.pop()):
-            count, size_bytes = count + 1, size_bytes + item.attributes.allocated_bytes
-            waiting += [item.attributes] if item.is_folder else []
+    if top is None:
+        return 0, 0
+    count = size_bytes = 0
+    async for item in Walk(files, top, hidden="include", vanished="skip", junctions="skip"):
+        count += 1
+        size_bytes += item.attributes.allocated_bytes
     return count, size_bytes
 
 

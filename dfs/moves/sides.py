@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import stat
 
 from dfs.admin import quota_trees
 from dfs.admin.junctions import InShard
@@ -13,7 +12,7 @@ from dfs.client.shards.clients import naming_shard
 from dfs.client.shards.moves import MOVES, places_to
 from dfs.client.tree import Tree
 from dfs.errors import ignoring
-from dfs.files.trees import Item, entries
+from dfs.files._walk import Walk
 from dfs.files.user_files import Files
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import RemoveDirectory, RemoveXattr, SetAttributes, SetXattr
@@ -79,18 +78,15 @@ class Side(InShard):
         """Remove all that is in a directory, also what is immutable."""
         files = self.files()
         await _unlock(files, top)
-        levels = [(Item(0, b"", top), entries(files, top))]
-        while levels:
-            item = await anext(levels[-1][1], None)
-            if item is None:
-                done = levels.pop()[0]
-                if levels:
-                    await files.perform(RemoveDirectory(done.directory, done.name, ROOT))
+        walk = Walk(
+            files, top, hidden="include", vanished="raise", junctions="enter", revisits=True
+        )
+        async for item in walk:
+            if walk.is_leaving:
+                await files.perform(RemoveDirectory(item.directory, item.name, ROOT))
                 continue
             await _unlock(files, item.attributes)
-            if stat.S_ISDIR(item.attributes.mode):
-                levels.append((item, entries(files, item.attributes)))
-            else:
+            if not item.is_folder:
                 await files.unlink(item.directory, item.name)
         await files.commit()
 

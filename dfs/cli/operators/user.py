@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import stat
 import sys
 from collections.abc import Callable
 from pathlib import PurePosixPath
@@ -25,6 +26,7 @@ from dfs.gateway.accounts.registry import Registry, home_names, refusal
 from dfs.gateway.accounts.team_folders import make_team_folder
 from dfs.gateway.people import handover
 from dfs.gateway.people.management import ENABLED, NO_SECOND_FACTOR
+from dfs.messages.common import Attributes
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -340,12 +342,23 @@ async def folder_command(
     folder = await _folder(session, path)
     if not home_names(folder):
         raise refusal("/ cannot be a team folder: give a path such as /teams/design")
-    count = 0
+    count = linked = 0
+
+    async def note_spared(found: Attributes) -> None:
+        nonlocal linked
+        linked += stat.S_ISREG(found.mode)
+
     with shown_progress(quiet=as_json) as progress:
-        async for name, found in make_team_folder(registry, folder, gid, recursive=recursive):
+        changed = make_team_folder(
+            registry, folder, gid, recursive=recursive, on_spared=note_spared
+        )
+        async for name, found in changed:
             count += 1
             progress.begin(name, found.size_bytes)
             progress.advance(found.size_bytes)
+    if linked:
+        text = f"left {output.counted(linked, 'file')} with hard links outside the folder unchanged"
+        output.remark(f"warning: {text}: `find -type f -links +1` finds such files on a mount")
     if as_json:
         output.emit_json({"path": folder, "gid": gid, "changed": count})
 

@@ -9,8 +9,10 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import AsyncIterator
+from functools import partial
 
-from dfs.files.user_files import HIDDEN, Files, attribute_of
+from dfs.files.user_files import Files, attribute_of
+from dfs.gateway.accounts._team_trees import Change, TeamGrant
 from dfs.gateway.accounts.registry import Registry
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes, SetXattr
@@ -18,26 +20,26 @@ from dfs.namespace import acls
 
 
 async def make_team_folder(
-    registry: Registry, path: str, gid: int, *, recursive: bool = False
+    registry: Registry,
+    path: str,
+    gid: int,
+    *,
+    recursive: bool = False,
+    on_spared: Change | None = None,
 ) -> AsyncIterator[tuple[bytes, Attributes]]:
-    """Make the folder or change it, and yield each name and file that is done. Raises Failure."""
+    """Make the folder or change it, and yield each name and file that is done. Raises Failure.
+
+    `on_spared` gets the files that keep their permissions.
+    """
     files = registry.files
     top, _ = await registry.make_folder(path, 0o700)
-    waiting = [(os.fsencode(path), top)]
-    while waiting:
-        name, folder = waiting.pop()
-        await open_to_group(files, folder, gid)
-        yield name, folder
-        if not recursive:
-            break
-        async for entry in files.listed(folder.inode):
-            if entry.name.startswith(HIDDEN):
-                continue
-            if stat.S_ISDIR(entry.attributes.mode):
-                waiting.append((entry.name, entry.attributes))
-            elif stat.S_ISREG(entry.attributes.mode):
-                await open_to_group(files, entry.attributes, gid)
-                yield entry.name, entry.attributes
+    give = partial(open_to_group, files, gid=gid)
+    await give(top)
+    yield os.fsencode(path), top
+    if recursive:
+        grant = TeamGrant(files, await registry.teams.all(), gid, give=give, spare=on_spared)
+        async for item in grant.each_below(top):
+            yield item.name, item.attributes
     await files.commit()
     await registry.teams.put(str(top.inode), lambda _: gid)
 

@@ -7,7 +7,6 @@ handover can be repeated. Afterwards a new account can have the old name.
 
 from __future__ import annotations
 
-import errno
 import os
 import re
 import stat
@@ -16,8 +15,8 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from dfs.client.tree import Tree
-from dfs.errors import ignoring
-from dfs.files.user_files import HIDDEN, listed
+from dfs.files.user_files import listed
+from dfs.gateway.accounts._team_trees import TeamGrant
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.registry import Registry, refusal
 from dfs.gateway.accounts.team_folders import open_to_group
@@ -130,27 +129,22 @@ async def _team_of(people: People, receiver: Account, group: str, home: Attribut
 async def _give_contents(
     registry: Registry, home: Attributes, old_uid: int, new_uid: int, gid: int
 ) -> None:
-    """Hard links, team folders and other people's files keep their permissions.
+    """Other people's files keep their permissions.
 
     A file's owner changes last, so a repeated handover finds what is unfinished.
     """
     files, teams = registry.files, await registry.teams.all()
-    waiting = [home.inode]
-    while waiting:
-        async for entry in files.listed(waiting.pop()):
-            found = entry.attributes
-            if entry.name.startswith(HIDDEN) or str(found.inode) in teams:
-                continue
-            is_folder = stat.S_ISDIR(found.mode)
-            if is_folder:
-                waiting.append(found.inode)
-            if found.uid != old_uid:
-                continue
-            is_for_team = is_folder or (stat.S_ISREG(found.mode) and found.nlink == 1)
-            with ignoring(errno.ENOENT, errno.EPERM):  # removed meanwhile, or immutable
-                if is_for_team:
-                    await open_to_group(files, found, gid)
-                await files.give(found.inode, new_uid, gid if is_for_team else found.gid)
+
+    async def give(found: Attributes) -> None:
+        if found.uid == old_uid:
+            await open_to_group(files, found, gid)
+            await files.give(found.inode, new_uid, gid)
+
+    async def change_owner(found: Attributes) -> None:
+        if found.uid == old_uid:
+            await files.give(found.inode, new_uid, found.gid)
+
+    await TeamGrant(files, teams, gid, give=give, spare=change_owner).contents(home)
 
 
 async def _rename(registry: Registry, leaver: Leaver) -> str:

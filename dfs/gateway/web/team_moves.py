@@ -9,11 +9,10 @@ Only files that the mover owns, or may read and write, are changed: he could hav
 
 from __future__ import annotations
 
-import errno
 import stat
 
-from dfs.errors import ignoring
-from dfs.files.user_files import CHANGE, HIDDEN, Files, attribute_of
+from dfs.files.user_files import CHANGE, Files, attribute_of
+from dfs.gateway.accounts._team_trees import TeamGrant
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.call import Call
 from dfs.messages.common import ROOT, Attributes, Credentials
@@ -35,30 +34,21 @@ async def adopt(call: Call, source: Node, target: Node, name: bytes) -> None:
     if default_acl is None or top is None:
         return
     movers = target.callers_for(CHANGE)
-    folders = []
-
-    async def visit(found: Attributes) -> None:
-        if any(_may_give_away(found, mover) for mover in movers):
-            with ignoring(errno.ENOENT, errno.EPERM):  # removed meanwhile, or immutable
-                await _inherit(files, found, target.attributes.gid, default_acl)
-            if stat.S_ISDIR(found.mode):
-                folders.append(found.inode)
-
-    await visit(top)
-    while folders:
-        with ignoring(errno.ENOENT):
-            async for entry in files.listed(folders.pop()):
-                if not entry.name.startswith(HIDDEN):
-                    await visit(entry.attributes)
+    gid = target.attributes.gid
+    grant = TeamGrant(
+        files,
+        teams,
+        gid,
+        give=lambda found: _inherit(files, found, gid, default_acl),
+        allowed=lambda found: any(_may_give_away(found, mover) for mover in movers),
+    )
+    await grant.tree(top)
     await files.commit()
 
 
 def _may_give_away(found: Attributes, mover: Credentials) -> bool:
-    """A hard link would also open the file under its other names."""
-    if stat.S_ISDIR(found.mode):
-        return owns(found, mover) or may(found, mover, READ | CHANGE)
-    is_plain = stat.S_ISREG(found.mode) and found.nlink == 1
-    return is_plain and (owns(found, mover) or may(found, mover, READ | WRITE))
+    needed = READ | (CHANGE if stat.S_ISDIR(found.mode) else WRITE)
+    return owns(found, mover) or may(found, mover, needed)
 
 
 async def _inherit(files: Files, found: Attributes, gid: int, default_acl: bytes) -> None:

@@ -1,0 +1,134 @@
+"""The walk over a tree of the cluster, for all that surveys, copies, changes or removes one.
+
+It goes depth first, in the order of names, and follows no symlink. A directory is listed only after
+it was yielded, so the caller can change or prune it first. The memory follows the tree's depth: one
+page of entries for each level.
+
+S3's listings need another order, and `dfs.library.trees` walks by paths, also through a gateway.
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import AsyncIterator
+from typing import TYPE_CHECKING, Literal, NamedTuple, Self
+
+from dfs.client.tree import require
+from dfs.errors import ignoring
+from dfs.messages.common import Attributes
+from dfs.namespace.paths import HIDDEN
+from dfs.namespace.permissions import EXECUTE, READ
+from dfs.namespace.shard_inodes import shard_of
+
+if TYPE_CHECKING:
+    from dfs.files.user_files import Files
+
+
+class Item(NamedTuple):
+    """One name of a tree."""
+
+    directory: int
+    name: bytes
+    attributes: Attributes
+
+    @property
+    def is_folder(self) -> bool:
+        return stat.S_ISDIR(self.attributes.mode)
+
+    @property
+    def is_hidden(self) -> bool:
+        return self.name.startswith(HIDDEN)
+
+
+async def entries(
+    files: Files, folder: Attributes, *, stand_ins: bool = False
+) -> AsyncIterator[Item]:
+    """Yield what is in a folder, hidden names included. Raises EACCES."""
+    require(folder, files.caller, READ | EXECUTE, b"")
+    async for entry in files.listed(folder.inode, stand_ins=stand_ins):
+        yield Item(folder.inode, entry.name, entry.attributes)
+
+
+class Walk:
+    """Iterates over all names below `top`, as the user of `files`. Raises EACCES.
+
+    - `hidden`: what happens to the names that gateways and commands keep for themselves.
+    - `vanished`: what happens if a directory is removed before it is listed. It raises ENOENT.
+    - `junctions`: what happens to volumes of other shards. Skipping does not wait for their shard.
+    - `revisits`: each directory is yielded again after its entries, while `is_leaving` is true.
+    """
+
+    def __init__(
+        self,
+        files: Files,
+        top: Attributes,
+        *,
+        hidden: Literal["include", "skip"],
+        vanished: Literal["raise", "skip"],
+        junctions: Literal["enter", "skip"],
+        revisits: bool = False,
+    ) -> None:
+        self._files, self._revisits = files, revisits
+        self._skips_hidden = hidden == "skip"
+        self._skips_junctions = junctions == "skip"
+        self._tolerated = (errno.ENOENT,) if vanished == "skip" else ()
+        self._levels: list[tuple[Item, AsyncIterator[Item]]] = []
+        self._current = Item(0, b"", top)
+        self._enters = self._current.is_folder
+        self.is_leaving = False
+
+    @property
+    def path(self) -> bytes:
+        """The path of the current name within the tree, such as b"a/b"."""
+        above = [folder.name for folder, _ in self._levels[1:]]
+        return b"/".join((*above, self._current.name))
+
+    def prune(self) -> None:
+        """Neither enter nor revisit the current directory."""
+        self._enters = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Item:
+        if self._enters:
+            self._enters = False
+            below = entries(self._files, self._current.attributes, stand_ins=self._skips_junctions)
+            self._levels.append((self._current, below))
+        while self._levels:
+            item = await self._next_entry()
+            self.is_leaving = item is None
+            if item is not None:
+                self._current, self._enters = item, item.is_folder
+                return item
+            self._current, _ = self._levels.pop()
+            if self._revisits and self._levels:
+                return self._current
+        raise StopAsyncIteration
+
+    async def _next_entry(self) -> Item | None:
+        _, rest = self._levels[-1]
+        with ignoring(*self._tolerated):
+            async for item in rest:
+                if not self._skips(item):
+                    return item
+        return None
+
+    def _skips(self, item: Item) -> bool:
+        if self._skips_hidden and item.is_hidden:
+            return True
+        return self._skips_junctions and shard_of(item.attributes.inode) != shard_of(item.directory)
+
+
+async def bottom_up(files: Files, top: Attributes, *, but: bytes = b"") -> AsyncIterator[Item]:
+    """Yield all names below `top` in an order in which they can be removed.
+
+    `but` is a name in `top` that is left out, with all below it.
+    """
+    walk = Walk(files, top, hidden="include", vanished="skip", junctions="enter", revisits=True)
+    async for item in walk:
+        if (item.directory, item.name) == (top.inode, but):
+            walk.prune()
+        elif walk.is_leaving or not item.is_folder:
+            yield item
