@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 
 import trio
 
 from dfs.errors import THROTTLED, Code, Failure
 from dfs.rpc.buffers import BufferPool
-from dfs.rpc.calls import Call, Received, copy_of
+from dfs.rpc.calls import Received, copy_of
 from dfs.rpc.codec import Message
 from dfs.rpc.connection import Connection
 from dfs.rpc.endpoint import Endpoint
@@ -89,7 +89,6 @@ class Pool:
         timeout_s: float,
         silence_s: float | None = None,
         into: memoryview | None = None,
-        on_begun: Callable[[Call], None] | None = None,
     ) -> Received:
         """Get the connection and make a call on it, both within the timeout.
 
@@ -97,7 +96,7 @@ class Pool:
         silent, the next call uses a new connection (`doubting`).
 
         A call that exceeds a credential's rate limit is repeated for `throttled_s`. The timeout
-        applies to each attempt. `on_begun` gets each attempt, to watch its progress.
+        applies to each attempt.
         """
         connection = self._usable(address)
         if connection is None:
@@ -112,8 +111,6 @@ class Pool:
                 call = await connection.begin(
                     message, payload, timeout_s=timeout_s, silence_s=silence_s, into=into
                 )
-                if on_begun is not None:
-                    on_begun(call)
                 return await connection.answer(call)
             except Failure as failure:
                 if silence_s is not None and failure.code is Code.TIMEOUT:

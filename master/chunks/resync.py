@@ -72,6 +72,8 @@ class PendingResync:
     full: dict[int, None] = field(
         default_factory=dict
     )  # servers without space for the source's data
+    # Members that had the version that was served last, whatever their notes say by now.
+    up_to_date: dict[int, None] = field(default_factory=dict)
     rounds: int = 0  # attempts in a row that left a member out
     urgent: bool = False  # a client waits for it
     scope: trio.CancelScope | None = None  # cancels the present attempt, if that is possible
@@ -297,12 +299,16 @@ class Resync:
         for server in chunk.servers:
             live = self._chunkservers.connected(server)
             note = notes.get(server, Note(chunk.version))
+            if note.version == chunk.version:
+                entry.up_to_date[server] = None
+            # A version that nobody has served must not keep a full member from being the source.
+            is_fenced = note.version > 0 and server in entry.full and server in entry.up_to_date
             members.append(
                 Member(
                     server,
                     alive=live is not None or returning,
                     reported=live is not None and live.has_reported(chunk.handle),
-                    version=note.version,
+                    version=max(note.version, chunk.version) if is_fenced else note.version,
                     state=note.state,
                     damaged=note.damaged,
                     failures=entry.failures.get(server, 0),
@@ -452,6 +458,7 @@ class Resync:
         entry.served, entry.urgent, entry.lost = version, False, False
         self._work.forget_failures(entry.handle)
         entry.full.clear()
+        entry.up_to_date.clear()
         if entry.unserved == version:
             entry.unserved, entry.source = 0, None
             entry.resynced.set()
@@ -505,8 +512,10 @@ class Resync:
             # It is gone; the next attempt shows whether the others can be reached.
             self._schedule(entry)
             return
-        if error.errno == errno.ENOSPC and blamed in order.chain and blamed not in order.joining:
-            # Its replica has everything that was acknowledged, so it can be the source.
+        is_complete = blamed in order.chain and blamed not in order.joining
+        if error.errno == errno.ENOSPC and is_complete and blamed not in entry.full:
+            # Its replica has everything that was acknowledged, so it may be the source. If it is
+            # not chosen, its next failure counts like any other.
             entry.full = {blamed: None}
         elif error.errno == errno.EROFS and entry.failures.get(blamed, 0) < FAILURES_MAX:
             entry.failures[blamed] = FAILURES_MAX  # this will not change soon

@@ -11,6 +11,7 @@ import pytest
 import trio
 
 from dfs.client import OpenFile
+from dfs.client.chunks.locations import ChunkLocations
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
@@ -323,6 +324,36 @@ def test_a_server_whose_disks_refuse_is_left_out(tmp_path: Path, operation: str,
             assert victim not in s.servers
             assert s.stored(synced=True) == [b"data more"]
             await file.close()
+
+    play(tmp_path, scene, knobs=CHUNKS)
+
+
+@pytest.mark.parametrize("position", range(3))
+def test_a_full_server_reports_its_replica_before_the_writer_drops_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, position: int
+) -> None:
+    """The resync cannot give it the bytes that the others have taken, so it must be the source."""
+
+    async def scene(s: Scene) -> None:
+        drop = ChunkLocations.drop
+
+        async def drop_late(*arguments):
+            await s.clock.sleep(1.5)  # a new replica is reported after a second
+            return await drop(*arguments)
+
+        monkeypatch.setattr(ChunkLocations, "drop", drop_late)
+        async with s.mount() as client:
+            file, data = await create(client), pattern(200_000)
+            await file.write(0, data[:4096])
+            await file.sync()
+            chain = list(await s.chain(client, file))
+            disk = s.world.disk(chain.pop(position))
+            disk.capacity_bytes -= disk.free_bytes()
+            await file.write(4096, data[4096:])
+            await file.sync()
+            assert sorted(await s.chain(client, file)) == sorted(chain)
+            await file.close()
+            assert await s.content(file) == data
 
     play(tmp_path, scene, knobs=CHUNKS)
 
