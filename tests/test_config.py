@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from dfs import config
@@ -196,3 +197,9 @@ def test_a_key_must_be_long_enough_and_is_stripped(tmp_path: Path) -> None:
         config.load_key(str(path))
     with pytest.raises(Failure, match="No such file"):
         config.load_key(str(tmp_path / "none"))
+
+
+def test_the_default_limits_can_be_encoded() -> None:
+    limits = config.MasterLimits()
+    assert msgspec.json.decode(msgspec.json.encode(limits))["copies_per_server"] == 2
+    assert "copies_per_server=2," in repr(limits)

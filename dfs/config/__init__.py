@@ -191,20 +191,20 @@ class MasterLimits:
     # Waiting work of each kind in the leader's queue, except resyncs; more is found again later.
     repair_queue: int = 1024
     # Replicas that repair copies at a time in the cluster. Unless set: at least one for each disk.
-    repair_copies_at_once: int = AtLeast(16)
+    repair_copies_at_once: int = AtLeast.COPIES_AT_ONCE
     # Chunks under repair, with those that need no copy. Unless set: at least two for each disk.
-    repair_changes_at_once: int = AtLeast(32)
+    repair_changes_at_once: int = AtLeast.CHANGES_AT_ONCE
     # Copies to or from one server at a time. Unless set: so many for each of its disks.
-    copies_per_server: int = AtLeast(2)
+    copies_per_server: int = AtLeast.COPIES_PER_SERVER
     # Total rate at which repair copies in the cluster; 0: no limit. Unless set, it grows with the
     # disks, by `repair_disk_bytes_per_s`.
-    repair_bytes_per_s: int = AtLeast(200 << 20)
+    repair_bytes_per_s: int = AtLeast.BYTES_PER_S
     # Clients count as busy from this rate of reads and writes on.
     repair_busy_bytes_per_s: int = 4 << 20
     repair_share: float = 0.3  # share of the total rate that repair gets while clients are busy
     # Lowest rate to which busy clients slow repair down. Unless set, it grows with the disks, by
     # the share `repair_share` of `repair_disk_bytes_per_s`.
-    repair_floor_bytes_per_s: int = AtLeast(16 << 20)
+    repair_floor_bytes_per_s: int = AtLeast.FLOOR_BYTES_PER_S
     repair_timeout_s: float = 20.0  # time that a copy may take in addition to the time at its rate
     # Pause after the first failed repair of a chunk; it doubles with each failure.
     repair_retry_s: float = 5.0

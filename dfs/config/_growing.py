@@ -2,9 +2,20 @@
 
 from __future__ import annotations
 
+import enum
 
-class AtLeast(int):
-    """The default of such a limit: its value in a small cluster."""
+
+class AtLeast(enum.IntEnum):
+    """The defaults of such limits: their values in a small cluster. Encoders write numbers."""
+
+    COPIES_AT_ONCE = 16
+    CHANGES_AT_ONCE = 32
+    COPIES_PER_SERVER = 2
+    BYTES_PER_S = 200 << 20
+    FLOOR_BYTES_PER_S = 16 << 20
+
+    def __repr__(self) -> str:
+        return repr(self.value)
 
 
 def grown(limit: int, to: float) -> int:
