@@ -54,11 +54,11 @@ class CacheHealth:
             self.condemn(f"a write has not ended for {HUNG_UPDATE_S:g} s")
         return self._is_sick
 
-    def note_read(self, took_s: float) -> None:
-        """A read has waited for the disk."""
+    def note_read(self, took_s: float, *, is_data: bool) -> None:
+        """A read has waited for the disk. A good read of the index says nothing of the data."""
         if self._is_slow(took_s):
             self.note_bad_read(f"a read takes {1000 * took_s:.0f} ms")
-        else:
+        elif is_data:
             self._bad_reads = 0
 
     def note_bad_read(self, why: str) -> None:
@@ -84,6 +84,7 @@ class CacheHealth:
         env, directory = self._env, self._config.cache_dir
         if not self._is_sick or (began := env.clock.monotonic()) < self._avoided_until:
             return
+        self._avoided_until = began + AVOID_MIN_S
         try:
             await env.run_abandonable(lambda: probe(env, directory), directory)
         except OSError as error:

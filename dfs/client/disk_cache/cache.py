@@ -177,7 +177,7 @@ class DiskCache:
         file, buffer = self.updater.file, self._buffer_for(entries)
         if file is None:
             return None
-        is_intact = await self._on_disk(partial(file.read, entries, buffer))
+        is_intact = await self._on_disk(partial(file.read, entries, buffer), is_data=True)
         self.meter.errors += is_intact is False
         return self._hit(entries, buffer, location, offset, length_bytes) if is_intact else None
 
@@ -247,14 +247,17 @@ class DiskCache:
             await self.updater.has_tried.wait()
         self.updater.has_tried.set()  # no further read waits for it
 
-    async def _on_disk(self, call: Callable[..., T]) -> T | None:
+    async def _on_disk(self, call: Callable[..., T], *, is_data: bool = False) -> T | None:
         """Make a call of `CacheFile`, in a thread if it has to wait. None if it fails."""
         if self._health.is_sick():
             return None
         try:
             with suppress(BlockingIOError):
                 return call(wait=False)
-            return await self._in_thread(partial(call, wait=True))
+            began = self._env.clock.monotonic()
+            result = await self._in_thread(partial(call, wait=True))
+            self._health.note_read(self._env.clock.monotonic() - began, is_data=is_data)
+            return result
         except OSError as error:
             self.meter.errors += 1
             self._health.note_bad_read(error.strerror or str(error))
@@ -266,11 +269,9 @@ class DiskCache:
         clock = self._env.clock
         if self._health.is_sick():
             return None
-        began, timeout_s = clock.monotonic(), self._config.limits.cache_dir_timeout_s
+        timeout_s = self._config.limits.cache_dir_timeout_s
         with clock.move_on_after(timeout_s):
-            result = await self._env.run_abandonable(work, self._config.cache_dir)
-            self._health.note_read(clock.monotonic() - began)
-            return result
+            return await self._env.run_abandonable(work, self._config.cache_dir)
         self.meter.errors += 1
         self._health.condemn(f"a read has not ended for {timeout_s:g} s")
         return None

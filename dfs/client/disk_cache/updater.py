@@ -29,6 +29,7 @@ log = logging.getLogger(__name__)
 GATHER_S, GATHER_BYTES = 0.2, 4 << 20  # a batch is written when it is so old, or so large
 UPKEEP_S = 5.0  # without changes, free space and the file's name are checked so often
 LOCK_AGAIN_S = 0.005, 0.5  # the first and the longest pause while another process has the lock
+_CLOSING_LANE = "closing the disk cache"  # all threads of the disk's own lane may hang
 END_S = 3.0
 
 
@@ -130,11 +131,14 @@ class Updater:
             await self._progress.wait()
 
     async def end(self) -> None:
-        if not self.problem and not self._nursery.cancel_scope.cancel_called:
+        if self._nursery.cancel_scope.cancel_called:
+            return
+        if not self.problem:
             with self._env.clock.move_on_after(END_S):
                 await self.flush()
-                if self.file is not None:
-                    await self._env.run_abandonable(self._close, self._config.cache_dir)
+        if self.file is not None:
+            with self._env.clock.move_on_after(self._config.limits.cache_dir_timeout_s):
+                await self._env.run_abandonable(self._close, _CLOSING_LANE)
 
     def _close(self) -> None:
         """Runs in a thread, since the file system may write when a file is closed."""
