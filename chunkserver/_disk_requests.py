@@ -52,7 +52,7 @@ _REFUSED = (
     *_UNCHAINED,
 )
 # Reads may be answered from memory, so `data_path` refuses them. Batches go to other disks.
-_TRACKED = (*_REFUSED, chunks.ReadChunk, ReadChunks, CreateChunks)
+_TRACKED = (*_REFUSED, chunks.ReadChunk, ReadChunks, CreateChunks, cluster.DeleteReplicas)
 
 
 @dataclass(slots=True)
@@ -86,8 +86,6 @@ class DiskRequests:
         """Send progress reports. Called after each look at the disks."""
         self._has_stuck_disk = any(d.health.is_stuck for d in self._store.directories)
         for pending in self._pending.values():
-            if isinstance(pending.request.message, CreateChunks):
-                continue  # `new_replicas` reports more often
             if self._is_long_resync(pending):
                 self._long_resyncs[pending.request.message.handle] = pending.request
             lanes = (disk.lane for disk in self._disks_of(pending.request.message))
@@ -155,7 +153,7 @@ class DiskRequests:
 def _handles(message: Any) -> list[int]:
     if isinstance(message, ReadChunks):
         return [read.handle for read in message.reads]
-    if isinstance(message, packs.DescribeReplicas):
+    if isinstance(message, packs.DescribeReplicas | cluster.DeleteReplicas):
         return [handle for handle, _ in message.replicas]
     if isinstance(message, CreateChunks | chunks.ReadTables):
         return [chunk.handle for chunk in message.chunks]

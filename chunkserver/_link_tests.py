@@ -44,16 +44,7 @@ async def time_link(endpoint: Endpoint, request: Request) -> LinkTime:
 async def _exchange(endpoint: Endpoint, connection: Connection, results: list[LinkTime]) -> None:
     """Append the result after each round."""
     clock, payload = endpoint.env.clock, bytes(LINK_TEST_BYTES)
-    first: Echoed = (await connection.call(Echo(), timeout_s=LINK_TEST_S)).message
-    first_at = clock.monotonic()
     while len(results) <= _ROUNDS and results[-1].took_s > _FAST_S:
         began = clock.monotonic()
-        last: Echoed = (await connection.call(Echo(), [payload], timeout_s=LINK_TEST_S)).message
-        now = clock.monotonic()
-        moved = max(last.sent_bytes - first.sent_bytes, last.received_bytes - first.received_bytes)
-        result = LinkTime(
-            took_s=min(now - began, results[-1].took_s),
-            bytes_per_s=moved / (now - first_at),
-            processor_share=(last.processor_s - first.processor_s) / (now - first_at),
-        )
-        results.append(result)
+        await connection.call(Echo(), [payload], timeout_s=LINK_TEST_S)
+        results.append(LinkTime(min(clock.monotonic() - began, results[-1].took_s)))

@@ -155,8 +155,8 @@ def blame(error: Failure, link: str) -> Failure:
 class Window:
     """Limits the unfinished requests to one link. Waiting requests are served in order.
 
-    The limits are lower than those of the connection. So a call never waits inside the connection,
-    where two writes to one chunk could change their order.
+    The limits are lower than those of the connection. So the link reads every request, and can
+    report progress on it.
     """
 
     def __init__(self, max_requests: int, max_bytes: int) -> None:

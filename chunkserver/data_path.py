@@ -19,7 +19,8 @@ from typing import Any, TypeVar
 import trio
 
 from chunkserver import chain
-from chunkserver.chain import ChainRequest, Window
+from chunkserver._next_links import NextLinks
+from chunkserver.chain import ChainRequest
 from chunkserver.chain_waits import WaitingRequests
 from chunkserver.disk.background_sync import Streams
 from chunkserver.disk.chunk_queues import Turn
@@ -75,14 +76,12 @@ class DataPath:
         # Evidence for the leader.
         self.slow_peers = Recent[str](env.clock, seconds=_SLOW_PEERS_S, most=NAMED_MAX)
         self.rewritten = Recent[int](env.clock, seconds=_REWRITTEN_S, most=NAMED_MAX)
-        self._windows: dict[str, Window] = {}
-        # Link -> when it failed last, until it answers again.
-        self._broken_at: dict[str, float] = {}
+        self._links = NextLinks(config.rpc)
         self._last_synced = 0, 0  # the chunk of the last synced write, and `client_bytes` then
         interval_s = config.limits.downstream_timeout_s / REPORTS_PER_TIMEOUT
         self.waiting = WaitingRequests(env, interval_s)
         self.streams = Streams(env, config.limits, store)
-        self._new_replicas = NewReplicas(config.limits, store, pool, self.fence)
+        self._new_replicas = NewReplicas(config.limits, store, pool, self.fence, self._links)
 
     def handlers(self) -> Handlers:
         return {
@@ -281,20 +280,19 @@ class DataPath:
         """
         link, forwarded = chain.for_next_link(message)
         size = sum(len(buffer) for buffer in payload)
-        window = self._window(link)
+        window = self._links.window(message.chain)
         self.waiting.for_link(here.turn, waits=True)
         here.scope.shield = False  # nothing has changed yet, so the request may be cancelled
         await window.enter(size)
         self.waiting.holds_window(here.turn, partial(window.leave, size))
         try:
-            if self._broken_at.get(link, arrived) > arrived:
-                raise Failure(Code.CONNECTION_LOST, "it failed while this request waited")
+            self._links.must_not_have_failed(link, since=arrived)
             silence_s = chain.link_silence_s(
                 len(message.chain), self._limits.downstream_timeout_s, self._limits.hop_margin_s
             )
             self.waiting.for_link(here.turn, waits=False)  # connecting may never succeed
             # Meanwhile nobody can change the chunk, or resync it without the link.
-            patience_s = self._limits.hop_margin_s if link in self._broken_at else silence_s
+            patience_s = self._limits.hop_margin_s if link in self._links.broken_at else silence_s
             connection = await self._pool.get_within(link, patience_s)
             self.waiting.for_link(here.turn, waits=True)
             here.scope.shield = True
@@ -321,21 +319,14 @@ class DataPath:
     def _judge_link(self, here: _Here, link: str) -> None:
         """Find the server at fault downstream. Requests that wait for a dead link fail, too."""
         if here.link_failure is None:
-            self._broken_at.pop(link, None)
+            self._links.broken_at.pop(link, None)
             return
         here.link_failure = chain.blame(here.link_failure, link)
         self._store.meter.broken_links += here.link_failure.code is Code.CHAIN_BROKEN
         log.warning("%s: %s", self._env.name, here.link_failure)
         if here.changes:
             self._store.may_differ(here.entry, here.link_failure.detail)
-        if here.link_failure.code is Code.CHAIN_BROKEN and here.link_failure.detail == link:
-            self._broken_at[link] = self._env.clock.monotonic()
-
-    def _window(self, link: str) -> Window:
-        if link not in self._windows:
-            requests = max(1, self._rpc.max_in_flight // 2)
-            self._windows[link] = Window(requests, self._rpc.max_queued_bytes // 2)
-        return self._windows[link]
+        self._links.note_failure(link, here.link_failure, self._env.clock.monotonic())
 
     # -- reading
 

@@ -98,6 +98,7 @@ class ControlConnection:
         self.on_registered: Callable[[Registered], None] = lambda _: None
         self.storage: Callable[[], Storage | None] = lambda: None
         self.on_looked: Callable[[Board], None] = lambda _: None
+        self.around_orders: Callable[[Handlers], Handlers] = lambda handlers: handlers
         self._board = Board(config.limits.heartbeat_s)
         self._connection: Connection | None = None
         self._hint = ""  # the leader's address, as a master has reported it
@@ -168,7 +169,8 @@ class ControlConnection:
         registered = False
         async with trio.open_nursery() as nursery:
             try:
-                connection = await connect(self._endpoint, address, nursery, self._orders())
+                orders = self.around_orders(self._orders())
+                connection = await connect(self._endpoint, address, nursery, orders)
                 check_master(connection.peer, address)
                 await self._use_new_disks(connection)
                 await self._register(connection)

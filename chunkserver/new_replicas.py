@@ -8,8 +8,7 @@ Invariants:
 - The request never waits for a chunk's turn, so two chains in opposite order cannot deadlock.
 - A replica is at rest only after all later links have theirs. If this server stops before, or a
   link fails, the chunk is resynced as after an interrupted write.
-- Progress is reported only while this disk works, or the next link reports some. So the client
-  notices a dead server anywhere in the chain as soon as it would notice a dead first one.
+- It waits for the next link as a write does: within its window, and while that reports progress.
 
 After any failure the client repeats each write as a `WriteChunk`, which finds the server at fault.
 """
@@ -24,53 +23,34 @@ from typing import Any
 import trio
 
 from chunkserver import chain
+from chunkserver._next_links import NextLinks
 from chunkserver.disk._group_commit import GroupCommit, NewReplica
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import Part, Store
 from chunkserver.fence import Fence
 from dfs.chunk.checksums import verify
-from dfs.config import ChunkserverLimits
+from dfs.config import ChunkserverLimits, Rpc
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import Done
 from dfs.messages.new_chunks import CHUNKS_MAX, CreateChunks
 from dfs.rpc import Pool, Request
-from dfs.rpc.calls import Call
-from dfs.runtime import Clock
-
-_REPORT_S = 0.1  # well below the client's `write_batches.SILENCE_S`
-
-
-class _Progress:
-    """Sends progress reports for one request, while the disk or link that it waits for advances."""
-
-    def __init__(self, clock: Clock, request: Request) -> None:
-        self._clock = clock
-        self._request = request
-        self._awaited: DataDir | Call | None = None
-
-    def waits_for(self, awaited: DataDir | Call | None) -> None:
-        self._awaited = awaited
-
-    async def report(self) -> None:
-        while True:
-            since = self._clock.monotonic()
-            await self._clock.sleep(_REPORT_S)
-            if self._has_advanced(since):
-                self._request.is_at_work()
-
-    def _has_advanced(self, since: float) -> bool:
-        awaited = self._awaited
-        if isinstance(awaited, DataDir):
-            return not awaited.health.is_stalled
-        return awaited is not None and awaited.moved_at > max(since, awaited.begun)
+from dfs.rpc.service import at_work
 
 
 class NewReplicas:
     """The handler of `CreateChunks` on one chunkserver."""
 
-    def __init__(self, limits: ChunkserverLimits, store: Store, pool: Pool, fence: Fence) -> None:
+    def __init__(
+        self,
+        limits: ChunkserverLimits,
+        store: Store,
+        pool: Pool,
+        fence: Fence,
+        links: NextLinks | None = None,
+    ) -> None:
+        self._links = links or NextLinks(Rpc())
         self._limits = limits
         self._store = store
         self._pool = pool
@@ -98,41 +78,25 @@ class NewReplicas:
         return parts
 
     async def _admitted(self, request: Request, parts: list[Part]) -> Done:
-        progress = _Progress(self._env.clock, request)
         try:
-            async with trio.open_nursery() as nursery:
-                nursery.cancel_scope.shield = True
-                nursery.start_soon(progress.report)
-                try:
-                    await self._create_on_chain(request, parts, progress)
-                    return Done()
-                except Failure as error:
-                    failure = error  # raised outside of the nursery, so that it is in no group
-                finally:
-                    nursery.cancel_scope.cancel()
+            with trio.CancelScope(shield=True):
+                await self._create_on_chain(request, parts)
         finally:
             self._fence.leave(request.message.session)
-        raise failure
+        return Done()
 
-    async def _create_on_chain(
-        self, request: Request, parts: list[Part], progress: _Progress
-    ) -> None:
+    async def _create_on_chain(self, request: Request, parts: list[Part]) -> None:
         message: CreateChunks = request.message
         directory = self._store.place(*(chunk.handle for chunk in message.chunks))
         directory.must_not_be_stuck()
         arrived = self._env.clock.monotonic()
-        progress.waits_for(directory)
         syncs = await self._create_here(directory, message, parts)
         if message.chain:
-            progress.waits_for(None)  # connecting may never succeed
             try:
-                # The fence and snapshots have not waited for a request at a stuck disk.
-                directory.must_not_be_stuck(since=arrived)
-                await self._forward(message, request.payload, progress)
+                await at_work(self._env.clock, request, self._forward(request, directory, arrived))
             except Failure as failure:
                 self._note_differences(message, failure.detail)
                 raise
-            progress.waits_for(directory)
         if not directory.lane.is_fast:
             await self._end_syncs_together(directory, syncs)
         for replica, number in syncs.items():
@@ -172,8 +136,19 @@ class NewReplicas:
         store.client_bytes += sum(len(part.data) for part in parts)
         return syncs
 
-    async def _forward(
-        self, message: CreateChunks, payload: memoryview, progress: _Progress
+    async def _forward(self, request: Request, directory: DataDir, arrived: float) -> None:
+        message: CreateChunks = request.message
+        window = self._links.window(message.chain)
+        await window.enter(len(request.payload))
+        try:
+            # The fence and snapshots have not waited for a request at a stuck disk.
+            directory.must_not_be_stuck(since=arrived)
+            await self._call_next_link(message, request.payload, arrived)
+        finally:
+            window.leave(len(request.payload))
+
+    async def _call_next_link(
+        self, message: CreateChunks, payload: memoryview, arrived: float
     ) -> None:
         link = message.chain[0]
         forwarded = CreateChunks(message.chunks, message.chain[1:])
@@ -181,16 +156,16 @@ class NewReplicas:
             len(message.chain), self._limits.downstream_timeout_s, self._limits.hop_margin_s
         )
         try:
+            self._links.must_not_have_failed(link, since=arrived)
             await self._pool.call(
-                link,
-                forwarded,
-                (payload,),
-                timeout_s=silence_s,
-                silence_s=silence_s,
-                on_begun=progress.waits_for,
+                link, forwarded, (payload,), timeout_s=silence_s, silence_s=silence_s
             )
         except Failure as error:
-            raise chain.blame(error, link) from None
+            blamed = chain.blame(error, link)
+            if error.code in (Code.TIMEOUT, Code.CONNECTION_LOST):  # a refusal concerns no other
+                self._links.note_failure(link, blamed, self._env.clock.monotonic())
+            raise blamed from None
+        self._links.broken_at.pop(link, None)
 
     def _note_differences(self, message: CreateChunks, address: str) -> None:
         for chunk in message.chunks:

@@ -107,7 +107,8 @@ class ChunkServer:
                 **packs.orders(copier),
             }
             server = self._env, self._endpoint, self._config, self.store, self._address
-            control = ControlConnection(*server, requests.around(orders), copier.busy)
+            control = ControlConnection(*server, orders, copier.busy)
+            control.around_orders = requests.around
             moving = ReplicaMover(self._env, self._config.limits, self.store)
             control.on_looked = Relief(self.store, data_path, requests, moving, nursery).look
             control.on_drained = moving.drain
@@ -162,6 +163,7 @@ class ChunkServer:
             SyncFrozen: partial(admission.freezing, sync_replicas),
             EndWrites: admission.ended_writes.end,
             TimeLink: partial(time_link, self._endpoint),
+            Echo: partial(echo, self._endpoint),
             **data_path.fence.handlers(),
         }
 

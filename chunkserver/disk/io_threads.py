@@ -5,7 +5,8 @@ much again (`scripts/bench/chain.py` measures this). So work runs in the event l
 disk is fast. After a piece of work has taken longer than `inline_below_s`, and while any work is in
 a thread, all work for this disk goes to threads, until the disk has been fast for `slow_memory_s`.
 Work that is expected to wait always goes to a thread. So does all work of a server with several
-disks: any call may hang, and would stop the others. Heartbeats have their own event loop.
+disks: any call may hang, and would stop the others. And all work on a spinning disk, where a write
+may wait seconds for the journal. Heartbeats have their own event loop.
 
 A sync of little data takes a good disk less time than passing it to a thread. So such syncs run in
 the event loop while their moving average is below `inline_sync_below_s`. They are timed in threads
@@ -51,7 +52,7 @@ class Lane:
         self._waiting: list[float] = []  # when each piece of work in threads began
         self._large_syncs = 0
         self._ended_at = 0.0  # like `busy_since`, by the work of this lane alone
-        self.shares_loop = False  # the server has other disks
+        self.needs_threads = False  # the server has other disks, or this one spins
         self.progress_at = -math.inf
         self._in_threads = 0
         # Since when the disk has made no progress. The thread with the heartbeats reads this.
@@ -63,7 +64,7 @@ class Lane:
     def is_fast(self) -> bool:
         """Whether short work may run in the event loop now."""
         return (
-            not (self._in_threads or self.shares_loop)
+            not (self._in_threads or self.needs_threads)
             and self._inline_below_s > 0
             and self._env.clock.monotonic() >= self._threads_until
         )
@@ -162,7 +163,7 @@ class Lane:
             self._busy_s += now - self._busy_from
             self.busy_since = None
         if not waits and now - started > self._inline_below_s:
-            if now > self._threads_until and not self.shares_loop:
+            if now > self._threads_until and not self.needs_threads:
                 took_ms = (now - started) * 1000
                 log.info("%s: disk %s took %.0f ms", self._env.name, self._path, took_ms)
             self._threads_until = now + self._slow_memory_s

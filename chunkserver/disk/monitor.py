@@ -151,7 +151,7 @@ class DiskMonitor:
         devices = dict.fromkeys(directory.file_system for directory in present)
         activities = {device: self._env.disk.activity(device) for device in devices}
         for directory in present:
-            directory.lane.shares_loop = len(devices) > 1
+            directory.lane.needs_threads = len(devices) > 1 or directory.seems_to_spin
             was_stuck = directory.health.is_stuck
             self._carry_out(verdict, directory)
             directory.health.look(activities[directory.file_system])

@@ -125,6 +125,7 @@ class Shared:
         self.local_replicas = LocalReplicas(env, self.pool, sessions, self.servers, limits)
         self.places = ChunkPreallocator(env, leader, limits, nursery, sessions)
         self.write_batches = WriteBatches(env, limits, self.pool, sessions, nursery)
+        self.write_batches.on_silent = self.servers.doubt
         self.dirty_budget = ByteBudget(limits.dirty_bytes, files.send_all)
         sessions.on_rate_limits = self._fit_buffers
         self.stalls = Stalls(env, lambda: self.dirty_budget.taken_bytes)

@@ -48,7 +48,7 @@ class TimeLink(Message, tag=1603):
 
 
 class LinkTime(Message, tag=1604):
-    """The fastest of these requests, and the other server's load meanwhile."""
+    """The fastest of these requests. The leader adds the other server's load meanwhile."""
 
     took_s: float  # `LINK_TEST_S` if none was answered
     bytes_per_s: float = 0.0  # of other traffic, in its busier direction

@@ -13,7 +13,8 @@ these times is over:
   or those that do not);
 - `timeout_s` since the last progress of this call. Progress is: the call was made; the peer took
   some of its bytes, or sent some of its answer; the peer did so for an earlier call, or answered
-  it; the peer reported that it is working on this call (`Request.is_at_work`).
+  it; the peer reported that it is working on this call (`Request.is_at_work`), or on any
+  call while this one waits for a slot.
 
 The earlier calls and the call's own bytes are finite. So the call also fails if the peer takes all
 bytes and answers nothing, or answers everything except this call. Bytes count as taken when a full
@@ -188,6 +189,8 @@ class Calls:
         """
         assert call.silence_s is not None
         moved_at = max(call.moved_at, taken_at)
+        if not call.number:  # it waits for a slot, and all calls that have one are ahead of it
+            moved_at = max(moved_at, *self._done_at.values())
         number, received_at = self._received
         if number < call.number:
             moved_at = max(moved_at, received_at)

@@ -40,6 +40,8 @@ log = logging.getLogger(__name__)
 
 _EMPTY = memoryview(b"")
 _SMALL_BYTES = 16 << 10  # requests up to this size may be delayed a little, to be sent together
+# If this process has missed a deadline by so much, it first reads what has arrived meanwhile.
+_LATE_S, _CATCH_UP_S = 0.1, 0.02
 _TOGETHER = 3  # this happens from so many outstanding calls on
 
 
@@ -272,7 +274,7 @@ class Connection:
         Does nothing while the peer reads no data.
         """
         if not self._outbox.full:
-            self._post(Kind.PONG, request_id, b"")
+            self._post(Kind.PONG, request_id, b"", later=True)  # a busy server has many
 
     def _payload_bytes(self, header: bytes, payload: Sequence[Buffer]) -> int:
         """Return the payload's length.
@@ -372,6 +374,8 @@ class Connection:
                 self._post(Kind.PING, 0, b"")
             alarm, alarm_at = self._calls.set_alarm()
             await clock.wait(alarm, min(alarm_at, liveness.check_at) - now)
+            if clock.monotonic() - alarm_at > _LATE_S:
+                await clock.sleep(_CATCH_UP_S)
 
     def _check_key(self) -> None:
         """End a connection whose key was removed, and a replaced one that nobody uses any more."""

@@ -21,7 +21,15 @@ import trio
 
 from dfs.errors import Failure
 from dfs.lru import LruCache
-from dfs.messages._health import LINK_TEST_BYTES, LINK_TEST_S, SLOW_LINK_S, LinkTime, TimeLink
+from dfs.messages._health import (
+    LINK_TEST_BYTES,
+    LINK_TEST_S,
+    SLOW_LINK_S,
+    Echo,
+    Echoed,
+    LinkTime,
+    TimeLink,
+)
 from dfs.runtime import Env
 from master._health.verdicts import SLOW_FACTOR
 from master.chunks.servers import Chunkservers, LiveServer
@@ -135,8 +143,8 @@ class LinkTests:
             direct = await self._time(tester, target)
             if direct.took_s <= SLOW_LINK_S:
                 return None
-            of_tester = await self._time(witness, tester)
-            of_target = await self._time(witness, target)
+            of_tester = await self._time_with_load(witness, tester)
+            of_target = await self._time_with_load(witness, target)
         except Failure:  # a tester has gone silent, which is judged by its heartbeats
             return None
         fault = locate(direct, of_tester=of_tester, of_target=of_target)
@@ -153,6 +161,23 @@ class LinkTests:
         order = TimeLink(target.address)
         time: LinkTime = await self._chunkservers.order(tester.id, order, timeout_s=2 * LINK_TEST_S)
         return time
+
+    async def _time_with_load(self, tester: LiveServer, target: LiveServer) -> LinkTime:
+        """The leader asks for the load itself, since no answer may reach the tester in time."""
+        first, began = await self._counters(target), self._env.clock.monotonic()
+        test = await self._time(tester, target)
+        last = await self._counters(target)
+        passed_s = max(self._env.clock.monotonic() - began, SLOW_LINK_S)
+        moved = max(last.sent_bytes - first.sent_bytes, last.received_bytes - first.received_bytes)
+        return LinkTime(
+            took_s=test.took_s,
+            bytes_per_s=moved / passed_s,
+            processor_share=(last.processor_s - first.processor_s) / passed_s,
+        )
+
+    async def _counters(self, live: LiveServer) -> Echoed:
+        answer: Echoed = await self._chunkservers.order(live.id, Echo(), timeout_s=2 * LINK_TEST_S)
+        return answer
 
     def _able(self, server: int) -> LiveServer | None:
         """The server, if it can take part in a test."""

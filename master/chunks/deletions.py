@@ -37,6 +37,7 @@ log = logging.getLogger(__name__)
 NS = 1_000_000_000
 KEPT_AGAIN_S = 30.0  # seconds until a server is asked again to delete a replica that it has kept
 ANY_VERSION = (1 << 63) - 1  # for a chunk that no longer exists
+_STEPS_AT_ONCE = 8  # each reads a page of notes in the event loop
 AHEAD_MAX = 4096  # notes from the future that are remembered; others wait until some expire
 
 
@@ -61,6 +62,8 @@ class Deletions:
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
         self._limits = shared.limits
         self._walks: dict[int, Walk] = {}
+        self._walking: dict[int, None] = {}
+        self._steps = trio.CapacityLimiter(_STEPS_AT_ONCE)
         # (server, handle) of a note from the future -> boottime when it was first seen.
         self._ahead: dict[tuple[int, int], float] = {}
         self._wall_of_boot_ns = self._offset_ns()
@@ -71,35 +74,41 @@ class Deletions:
         return sum(max(walk.counted, walk.seen) for walk in self._walks.values())
 
     async def run(self) -> None:
-        """Delete replicas regularly, until cancelled."""
-        while True:
-            while await self._pass():
-                await trio.lowlevel.checkpoint()  # a pass may only read, and other tasks wait
-            await self._env.clock.sleep(self._env.clock.about(self._limits.reap_interval_s))
+        """Delete replicas regularly, until cancelled. A busy server delays no other."""
+        async with trio.open_nursery() as nursery:
+            while True:
+                for live in self._chunkservers.alive():
+                    if live.id not in self._walking and self._is_due(live):
+                        self._walking[live.id] = None
+                        nursery.start_soon(self._walk, live)
+                await self._env.clock.sleep(self._env.clock.about(self._limits.reap_interval_s))
 
-    async def _pass(self) -> bool:
-        """Do one step for every live server. Returns whether there is more to do."""
-        if recovering(self._tables) is not None:
-            return False  # the chunk map is not reliable yet, so nothing is deleted
+    def _is_due(self, live: LiveServer) -> bool:
+        walk = self._walks.setdefault(live.id, Walk())
+        rest_until = min(walk.rest_until, walk.rest_from + grace_s_of(self._limits, live))
+        return self._env.clock.boottime() >= rest_until
+
+    async def _walk(self, live: LiveServer) -> None:
         try:
-            return await self._carry_out()
+            has_more = True
+            while has_more:
+                async with self._steps:
+                    walk = self._walks[live.id]
+                    has_more = self._may_delete_on(live) and await self._step(live, walk)
         except Failure as error:
             log.info("%s: deletions postponed: %s", self._env.name, error)
-            return False
+        finally:
+            del self._walking[live.id]
 
-    async def _carry_out(self) -> bool:
-        more = False
-        for server in self._chunkservers.alive():
-            is_unsearched = not server.reported and leftovers.held_below(self._tables)
-            if self._raft.may_read() and not is_unsearched:
-                walk = self._walks.setdefault(server.id, Walk())
-                more = await self._step(server, walk) or more
-        return more
+    def _may_delete_on(self, live: LiveServer) -> bool:
+        if recovering(self._tables) is not None:
+            return False  # the chunk map is not reliable yet, so nothing is deleted
+        is_unsearched = not live.reported and leftovers.held_below(self._tables)
+        is_current = self._chunkservers.find(live.id) is live
+        return is_current and self._raft.may_read() and not is_unsearched
 
     async def _step(self, live: LiveServer, walk: Walk) -> bool:
         server, grace_s = live.id, grace_s_of(self._limits, live)
-        if self._env.clock.boottime() < min(walk.rest_until, walk.rest_from + grace_s):
-            return False
         batch = self._limits.reap_batch
         page = queries.deletions(self._tables, server, batch, walk.after)
         due = self._due(server, page, walk, grace_s)

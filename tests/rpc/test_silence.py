@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import pytest
 import trio
 
+from dfs.config import Rpc
 from dfs.errors import Code, Failure
 from dfs.rpc import Connection, Request
 from tests.conftest import ExpectedLogs
@@ -124,3 +126,22 @@ def test_a_peer_that_says_that_it_is_at_work_is_waited_for() -> None:
         assert waited_s == pytest.approx(20 + SILENCE_S, abs=0.3)
 
     run(at_work, main)
+
+
+async def works_for_long(world: World, request: Request) -> Told:
+    for _ in range(request.message.number):
+        await world.clock.sleep(1.0)
+        request.is_at_work()
+    return Told(request.message.number)
+
+
+def test_a_call_waits_for_a_slot_while_the_peer_works_on_others() -> None:
+    async def main(world: World, connection: Connection) -> None:
+        call = partial(connection.call, timeout_s=SILENCE_S, silence_s=SILENCE_S)
+        async with trio.open_nursery() as nursery:
+            for _ in range(Rpc().max_in_flight):
+                nursery.start_soon(call, Ask(5))
+            await world.clock.sleep(0.1)
+            assert (await call(Ask(0))).message == Told(0)
+
+    run(works_for_long, main)

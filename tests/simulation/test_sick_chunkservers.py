@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 import errno
+import itertools
+import math
 from contextlib import asynccontextmanager
 
 import pytest
 import trio
 
+from dfs.client.chunks.write_batches import _IN_FLIGHT
 from dfs.messages._health import LINK_TEST_S, LinkTime
-from dfs.messages.chunks import ReplicaState
+from dfs.messages.chunks import ReplicaState, WriteChunk
 from dfs.messages.cluster import DiskState
 from dfs.messages.common import ROOT
+from dfs.messages.new_chunks import CreateChunks
 from master._health.links import Fault, locate
 from master._health.verdicts import HOLD_MIN_S, Verdicts, outliers
 from master.chunks.resync_plan import Member, Patience, Wait, decide
 from master.state import queries
+from tests.chunkserver.cluster import cluster, simulated_site
+from tests.client.small_files import write_like_tar
 from tests.mistakes.site import at_site
 from tests.simulation.faults.sick_chunkservers import SLOW_SEEK_S, ill, overload, spin
 from tests.simulation.mutants.directed_runs import check_found, names_in
@@ -374,6 +380,58 @@ async def test_a_writer_waits_for_a_resync_on_busy_disks(w):
     await w.rewrite(b"0")
     assert len(w.servers(b"0")) == 3
     assert not w.client.shared.meter.dropped_replicas
+
+
+@scenario(chunkservers=3)
+async def test_batches_grow_while_a_disk_is_busy(w):
+    meter = w.client.shared.endpoint.meter
+    single_before = meter.calls[WriteChunk].count
+    overload(w.site, NODE, 8.0)
+    for number in range(40):
+        name = b"new %d" % number
+        w.files[name] = (await write_like_tar(w.client, name, DATA)).inode
+        await w.site.wait(0.01 if number < 2 else 0.15)
+    await w.client.sync_all()
+    assert meter.calls[WriteChunk].count == single_before + 1  # the first file
+    in_a_full_one = w.client.shared.limits.packet_bytes // len(DATA)
+    assert 0 < meter.calls[CreateChunks].count <= _IN_FLIGHT + math.ceil(40 / in_a_full_one)
+    assert not w.client.shared.meter.failed_writes
+    await w.recovers()
+
+
+@scenario(chunkservers=3)
+async def test_the_leader_waits_for_deletions_on_a_busy_disk(w):
+    overload(w.site, NODE, 8.0)
+    chunk = w.chunk(b"0")
+    disk = w.store.disk_of(chunk.handle)
+    async with trio.open_nursery() as nursery, w.store.turns.enter(chunk.handle):
+        nursery.start_soon(must_delete, w, chunk)
+        await disk.run(disk.probe, waits=True)  # earlier work on the chunk
+
+
+async def must_delete(w, chunk):
+    chunkservers = w.site.leadership().chunkservers
+    assert await chunkservers.delete_replicas(SICK, ((chunk.handle, chunk.version),)) == ()
+
+
+def test_full_chains_in_a_circle_do_not_wait_for_each_other(tmp_path, expected_logs):
+    async def main(site):
+        async with cluster(site, timeout_s=30) as made:
+            a, b, c = made.chain
+            chains = [(a, b, c), (b, c, a), (c, a, b)]
+            for handle, chain in enumerate(chains, 1):
+                await made.client.write(chain, handle, 0, b"x")
+            for one, other in itertools.permutations(made.chain, 2):
+                site.world.limit_link(one.split(":")[0], other.split(":")[0], 100_000)
+            with site.world.clock.move_on_after(20) as scope:
+                async with trio.open_nursery() as nursery:
+                    for offset, (handle, chain) in itertools.product(
+                        range(200), enumerate(chains, 1)
+                    ):
+                        nursery.start_soon(made.client.write, chain, handle, offset, b"y")
+            assert not scope.cancelled_caught
+
+    simulated_site().run(main)
 
 
 @long

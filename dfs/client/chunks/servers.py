@@ -39,6 +39,10 @@ class Servers:
         if silent:
             self._silent_at[server] = now
 
+    def doubt(self, server: int) -> None:
+        """The server may be silent. Writers probe it before they wait for it."""
+        self._silent_at[server] = self._env.clock.monotonic()
+
     def answered(self, server: int) -> None:
         """The server is reachable, whatever else is wrong with it."""
         self._silent_at.pop(server, None)

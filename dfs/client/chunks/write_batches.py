@@ -2,11 +2,13 @@
 
 A file that follows another one closely waits a moment for more files whose chunks have the same
 servers. A program that waits for the data ends that wait (`send_now`). While batches are on their
-way, every small file joins one: sent alone, it would slow down disks that are behind already.
+way, every small file joins one: sent alone, it would slow down disks that are behind already. If
+several are on their way to the same servers, the next one leaves when it is full, or when one of
+them has ended. So the batches grow with the load.
 
-A batch is a short cut, and is tried once. It lasts as long as its servers report progress, but a
-waiting program tolerates only a short silence. After a failure each file is left to its
-`ChunkWriter`, which knows how to recover. Batching then pauses, longer with each failure in a row.
+A batch is a short cut, and is tried once. It lasts as long as its servers report progress. After a
+failure each file is left to its `ChunkWriter`, which knows how to recover, and first probes a
+server that was silent. Batching then pauses, longer with each failure in a row.
 """
 
 from __future__ import annotations
@@ -22,18 +24,18 @@ from dfs import backoff
 from dfs.client.chunks.packet import Packet
 from dfs.client.masters.sessions import Sessions
 from dfs.config import ClientLimits
-from dfs.errors import Failure
+from dfs.errors import Code, Failure
 from dfs.messages.metadata import ChunkLocation
 from dfs.messages.new_chunks import CHUNKS_MAX, CreateChunks, FirstData
 from dfs.rpc import Pool
-from dfs.rpc.calls import Call
 from dfs.runtime import Env
 from dfs.upgrade.levels import SPEED
 
 log = logging.getLogger(__name__)
 
 GATHER_S = 0.1
-SILENCE_S = 0.5  # a dead server delays a program by this much beyond `data_timeout_s` (C6)
+SILENCE_S = 0.5  # unused; a released name
+_IN_FLIGHT = 4  # batches to the same servers, from which on further ones wait
 PAUSE_MIN_S = 1.0
 PAUSE_MAX_S = 600.0
 
@@ -52,20 +54,12 @@ class _Batch:
     servers: ReplicaSet
     writes: list[_Write] = field(default_factory=list)
     size_bytes: int = 0
-    due: trio.Event = field(default_factory=trio.Event)
-    awaited: trio.Event = field(default_factory=trio.Event)
-    progress_at: float = 0.0  # when it was sent, or its servers last answered another batch
+    due: trio.Event = field(default_factory=trio.Event)  # it need not wait for more files
+    closed: trio.Event = field(default_factory=trio.Event)  # it takes no more
     over: trio.Event = field(default_factory=trio.Event)
+    is_held: bool = False  # until another batch to its servers ends
+    follows_failure: bool = False
     is_durable: bool = False
-    call: Call | None = None
-
-    def begun(self, call: Call) -> None:
-        self.call = call
-
-    @property
-    def heard_at(self) -> float:
-        """When its servers last showed any progress."""
-        return max(self.progress_at, self.call.moved_at) if self.call else self.progress_at
 
 
 class WriteBatches:
@@ -84,6 +78,7 @@ class WriteBatches:
         self._offered_at = -math.inf
         self._paused_until = -math.inf
         self._pauses_in_a_row = 0
+        self.on_silent: Callable[[int], None] = lambda _: None  # a server that may be dead
 
     def expects(self, length_bytes: int) -> bool:
         """Whether a new file of that length would join the batches that are on their way."""
@@ -113,7 +108,7 @@ class WriteBatches:
         if batch is None:
             batch = self._gathering[servers] = _Batch(servers)
             self._unfinished.append(batch)
-            self._nursery.start_soon(self._gather_and_send, servers, batch)
+            self._nursery.start_soon(self._gather_and_send, batch)
         batch.writes.append(_Write(location, packet, is_allowed))
         batch.size_bytes += packet.length_bytes
         if len(batch.writes) == CHUNKS_MAX:
@@ -123,43 +118,36 @@ class WriteBatches:
 
     def send_now(self) -> None:
         """Send all batches without waiting for more files."""
-        for servers in list(self._gathering):
-            self._close(servers)
-        for batch in self._unfinished:
-            batch.awaited.set()
+        for batch in self._gathering.values():
+            batch.due.set()
 
     def _close(self, servers: ReplicaSet) -> None:
-        self._gathering.pop(servers).due.set()
+        batch = self._gathering.pop(servers)
+        batch.due.set()
+        batch.closed.set()
 
-    async def _gather_and_send(self, servers: ReplicaSet, batch: _Batch) -> None:
+    async def _gather_and_send(self, batch: _Batch) -> None:
         is_early = await self._env.clock.wait(batch.due, GATHER_S)
-        if not is_early:
-            self._close(servers)
+        in_flight = sum(other.servers == batch.servers for other in self._unfinished) - 1
+        if not batch.closed.is_set():
+            if in_flight < _IN_FLIGHT:
+                self._close(batch.servers)
+            else:
+                batch.is_held = True
+                await batch.closed.wait()
         if is_early and len(batch.writes) == len(self._unfinished) == 1:
             # A program such as rsync waits for each file, and a plain write is answered sooner.
             self._paused_until = max(self._paused_until, self._env.clock.monotonic() + GATHER_S)
-        elif all(write.is_allowed() for write in batch.writes):
-            batch.progress_at = self._env.clock.monotonic()
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._give_up_if_silent, batch, nursery.cancel_scope)
-                batch.is_durable = await self._send(batch.writes, batch.begun)
-                nursery.cancel_scope.cancel()
+        elif not batch.follows_failure and all(write.is_allowed() for write in batch.writes):
+            batch.is_durable = await self._send(batch.writes)
         self._unfinished.remove(batch)
-        for other in self._unfinished:
-            if batch.is_durable and other.servers == servers:
-                other.progress_at = self._env.clock.monotonic()
+        following = self._gathering.get(batch.servers)
+        if following is not None and following.is_held:
+            following.follows_failure = not batch.is_durable
+            self._close(batch.servers)
         batch.over.set()
 
-    async def _give_up_if_silent(self, batch: _Batch, sending: trio.CancelScope) -> None:
-        await batch.awaited.wait()
-        seen = None
-        while seen != batch.heard_at:
-            seen = batch.heard_at
-            await self._env.clock.sleep(seen + SILENCE_S - self._env.clock.monotonic())
-        self._pause("a program waits for a batch that is not answered")
-        sending.cancel()
-
-    async def _send(self, writes: list[_Write], on_begun: Callable[[Call], None]) -> bool:
+    async def _send(self, writes: list[_Write]) -> bool:
         chain = tuple(replica.address for replica in writes[0].location.replicas)
         if not all(chain):
             return False
@@ -168,14 +156,13 @@ class WriteBatches:
         timeout_s = self._limits.data_timeout_s
         try:
             await self._pool.call(
-                chain[0],
-                message,
-                payload,
-                timeout_s=timeout_s,
-                silence_s=timeout_s,
-                on_begun=on_begun,
+                chain[0], message, payload, timeout_s=timeout_s, silence_s=timeout_s
             )
         except Failure as failure:
+            for replica in writes[0].location.replicas:
+                is_named = failure.code is Code.CHAIN_BROKEN and failure.detail == replica.address
+                if is_named or failure.code in (Code.TIMEOUT, Code.CONNECTION_LOST):
+                    self.on_silent(replica.server)
             self._pause(failure.message)
             return False
         self._pauses_in_a_row = 0

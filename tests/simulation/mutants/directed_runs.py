@@ -26,4 +26,5 @@ def check_found(
         DIRECTED[name].plant(taps)
         with pytest.raises((AssertionError, BaseExceptionGroup)) as raised:
             tests[DIRECTED[name].test](directory, expected_logs)
-    assert isinstance(innermost(raised.value), AssertionError)
+    cause = innermost(raised.value)
+    assert isinstance(cause, AssertionError), repr(cause)

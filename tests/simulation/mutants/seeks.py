@@ -12,7 +12,6 @@ from chunkserver.disk.entries import ReplicaEntry
 from chunkserver.disk.headers import Headers
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.store import Store
-from chunkserver.new_replicas import _Progress
 from dfs.client.chunks.write_batches import WriteBatches
 from tests.simulation.mutants.kinds import directed
 from tests.simulation.taps import Taps
@@ -104,12 +103,6 @@ def rename_unsynced_replicas(taps: Taps) -> None:
 def commit_batches_singly(taps: Taps) -> None:
     """Batches share no commit."""
     taps.edit(GroupCommit._commit_group, "GROUP_BATCHES", "1")
-
-
-@directed("a_batch_is_awaited_while_slow_disks_advance")
-def relay_no_progress(taps: Taps) -> None:
-    """A server does not pass on the progress of a batch at the next link."""
-    taps.edit(_Progress._has_advanced, "awaited is not None", "False")
 
 
 @directed("files_stay_in_batches_while_the_disks_are_behind")

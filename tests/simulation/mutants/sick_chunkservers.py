@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from chunkserver._disk_requests import DiskRequests
+from chunkserver._next_links import NextLinks
 from chunkserver.data_path import DataPath
 from chunkserver.disk._health import DiskHealth
 from chunkserver.disk._isolation import Isolation
@@ -11,7 +12,9 @@ from chunkserver.disk.monitor import DiskMonitor
 from chunkserver.disk.moving import ReplicaMover
 from chunkserver.epochs import DiskEpochs
 from chunkserver.fence import Fence
+from chunkserver.new_replicas import NewReplicas
 from dfs.client.chunks.servers import Servers
+from dfs.client.chunks.write_batches import WriteBatches
 from master._health import chunkservers
 from master._health.chunkservers import ChunkserverHealth
 from master._health.links import LinkTests, locate
@@ -163,6 +166,30 @@ def blame_spinning_disks_among_ssds(taps: Taps) -> None:
 def drop_the_source_of_a_long_resync(taps: Taps) -> None:
     """A writer gives up a replica whose resync waits for a busy disk."""
     taps.edit(DiskRequests._is_long_resync, "_LONG_RESYNC_S", "1e9")
+
+
+@directed("full_chains_in_a_circle_do_not_wait_for_each_other")
+def share_one_window_for_a_link(taps: Taps) -> None:
+    """Requests for the last link wait behind those that have further ones."""
+    taps.edit(NextLinks.window, "chain[0], len(chain)", "chain[0], 0")
+
+
+@directed("batches_grow_while_a_disk_is_busy")
+def send_any_number_of_batches(taps: Taps) -> None:
+    """Each file gets a batch of its own while the disks are behind."""
+    taps.edit(WriteBatches._gather_and_send, "in_flight < _IN_FLIGHT", "True")
+
+
+@directed("the_leader_waits_for_deletions_on_a_busy_disk")
+def report_no_progress_of_deletions(taps: Taps) -> None:
+    """An order to delete times out on a busy disk."""
+    taps.edit(DiskRequests.around, "in _TRACKED", "in _TRACKED[:-1]")
+
+
+@directed("batches_grow_while_a_disk_is_busy")
+def relay_no_progress(taps: Taps) -> None:
+    """A server does not pass on the progress of a batch at the next link."""
+    taps.edit(NewReplicas._create_on_chain, "at_work(self._env.clock, request, ", "(")
 
 
 @directed("equally_slow_disks_are_not_blamed")
