@@ -236,10 +236,12 @@ dfs.files.copying S3_RECORD=dfs.files.encrypted:RECORD
 dfs.files.trees item_of=dfs.gateway.web.job_steps: PAGE=dfs.files.user_files:
 dfs.gateway.accounts.failed_logins FORGOTTEN_S=EXPIRY_S
     Counts.run=.job.run
+dfs.gateway.accounts.favourites Favourites.follow=dfs.retired:follow_favourites
 dfs.gateway.accounts.login_throttle FORGOTTEN_S=EXPIRY_S FIRST_FORGOTTEN_S=FIRST_EXPIRY_S
 dfs.gateway.accounts.mail MailSender.run=.job.run
 dfs.gateway.accounts.principal Visitor=Principal
 dfs.gateway.accounts.sessions Session=LoginSession
+dfs.gateway.accounts.shares Shares.follow_identity=dfs.retired:follow_share
 dfs.gateway.common.ancestors Way=Ancestry Ways=AncestryFinder
 dfs.gateway.common.rights Node.way=ancestry Right.loan=share_id Right.lent=shared_inode
     Right[loan]=share_id Node[way]=ancestry Finder(ways)=ancestries
@@ -279,6 +281,7 @@ dfs.gateway.web.api.search FOLDERS_MAX,TIME_S=dfs.gateway.search.finding:
 dfs.gateway.web.authentication visitor_of=principal_of
 dfs.gateway.web.call Call.visitor=principal Call.promotions=.dfs.retired:
 dfs.gateway.web.comments Comments.run=dfs.retired:run_jobs
+    Comments.follow_identity=dfs.retired:follow_comments
 dfs.gateway.web.conditions Wish=SaveOptions
 dfs.gateway.web.editing.saver Saver.run=.job.run
 dfs.gateway.web.job_steps Place=JobTarget

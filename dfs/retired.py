@@ -409,3 +409,21 @@ async def run_jobs(self: Any) -> None:
 async def report_search(self: Any, address: str) -> None:
     self.address = address
     await self.job.run()
+
+
+async def follow_share(self: Any, share: Any, new: Any) -> None:
+    place = {"inode": new.holder, "folder": share.folder and new.directory}
+    await self.update(share, identity=new.number, since_ns=await self.began_ns(share), **place)
+
+
+async def follow_comments(self: Any, old: int, new: Any) -> None:
+    for anchor in await self.anchors.of(old):
+        await follow_share(self.anchors, anchor, new)
+
+
+async def follow_favourites(self: Any, successors: Any) -> None:
+    async for uid, known in self._documents.each():
+        if any(one in successors for one in known):
+            await self._documents.change(
+                uid, lambda old: tuple(dict.fromkeys(successors.get(one, one) for one in old))
+            )

@@ -12,9 +12,6 @@ import stat
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from msgspec.structs import replace
-
-from dfs.client.paging import Pages
 from dfs.client.shards import places
 from dfs.client.tree import PAGE_ENTRIES, naming
 from dfs.errors import Code, Failure, os_failure, quoted
@@ -57,19 +54,11 @@ async def all_quotas(
     session: Operator, on_failure: Callable[[Failure], None] | None = None
 ) -> list[QuotaStatus]:
     """Return the quotas of all directories, by path. `on_failure`: see `Client.clients`."""
-    known, found = await places.Places.of(session.client), []
-    for shard in await session.client.clients(on_failure):
-        pages: Pages[GetQuotas, Quotas] = Pages(
-            shard.cluster_call,
-            GetQuotas(0),
-            lambda _, page: None if page.ends else GetQuotas(page.quotas[-1].inode),
-        )
-        found += [
-            replace(quota, path=await known.path(shard, quota.path, quota.inode))
-            async for page in pages
-            for quota in page.quotas
-        ]
-    return sorted(found, key=lambda quota: quota.path)
+
+    def rows_of(page: Quotas) -> tuple[QuotaStatus, ...]:
+        return page.quotas
+
+    return await places.in_all_shards(session.client, GetQuotas, rows_of, on_failure)
 
 
 async def quota_of(session: Operator, inode: int) -> QuotaStatus | None:

@@ -14,15 +14,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
-from msgspec.structs import replace
-
 from dfs.admin import junctions, placement, quota_trees, shards
 from dfs.admin.formatting import counted
-from dfs.client.paging import Pages, entries_of
+from dfs.client.paging import entries_of
 from dfs.client.shards import moves
 from dfs.client.shards.clients import naming_shard
 from dfs.client.shards.moves import Stage
-from dfs.client.shards.places import Places, volume_roots
+from dfs.client.shards.places import in_all_shards, volume_roots
 from dfs.client.snapshots import has_level
 from dfs.client.tree import Place, base_name, join, naming
 from dfs.errors import Code, Failure, ignoring, os_failure, quoted
@@ -240,19 +238,11 @@ async def listed(
     """Return all volumes, by path. `on_failure`: see `Client.clients`."""
     if not await has_level(client, TENANTS):
         return []
-    known, found = await Places.of(client), []
-    for shard in await client.clients(on_failure):
-        pages: Pages[GetVolumes, Volumes] = Pages(
-            shard.cluster_call,
-            GetVolumes(),
-            lambda _, page: None if page.ends else GetVolumes(page.volumes[-1].inode),
-        )
-        found += [
-            replace(volume, path=await known.path(shard, volume.path, volume.inode))
-            async for page in pages
-            for volume in page.volumes
-        ]
-    return sorted(found, key=lambda volume: volume.path)
+
+    def rows_of(page: Volumes) -> tuple[VolumeStatus, ...]:
+        return page.volumes
+
+    return await in_all_shards(client, GetVolumes, rows_of, on_failure)
 
 
 async def find(client: Client, inode: int) -> VolumeStatus | None:

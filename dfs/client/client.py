@@ -87,6 +87,15 @@ class Client(Files):
         """The limits of this client's credential; None with the cluster key."""
         return self.shared.leases.rights
 
+    @property
+    def env(self) -> Env:
+        return self.shared.env
+
+    @property
+    def level(self) -> int:
+        """The level of `shard` (`dfs.upgrade.levels`); 0 until its leader has answered."""
+        return self.shared.sessions.level
+
     # -- shards. A `dfs.client.shards.router.Router` has several; this client has one.
 
     @property

@@ -1,8 +1,8 @@
 """The gateways' own data, as small JSON files that all of them see at once.
 
-They are below `/.dfs-s3`, which only root may enter. `dfs.gateway.s3.store.documents` and the
-modules of `dfs.gateway.accounts` say which there are. Each shard has such a folder. Documents are
-in that of shard 0, unless they depend on the files of another (S8).
+They are below `/.dfs-s3`, which only root may enter. `dfs.files._records.catalogue` says which
+there are. Each shard has such a folder. Documents are in that of shard 0, unless they depend on the
+files of another (S8).
 
 A document is replaced as a whole, and only if it has not changed since the gateway read it.
 Gateways read documents from leased rows. So none uses an old one, and none has to ask for one that
@@ -16,7 +16,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import Generic, Self, TypeVar
 
 import msgspec
 
@@ -97,6 +97,24 @@ class Documents(Generic[T]):
         # Document name -> its directory. A removed directory is empty, so it cannot mislead.
         self._places: dict[str, int] = {}
         self._all: tuple[Attributes, dict[str, T]] | None = None  # with their directory's row
+        self._in_other_shards: dict[int, Self] = {}
+
+    def in_shard(self, shard: int) -> Self:
+        """The same folder in that shard. It has a cache of its own."""
+        if shard == self._shard:
+            return self
+        if shard not in self._in_other_shards:
+            self._in_other_shards[shard] = type(self)(
+                self._files.env,
+                self._files.client,
+                self._decoder.type,
+                "/".join(self._folder),
+                self._leaf,
+                kept_bytes=self._kept_bytes,
+                decoded=self._decoded,
+                shard=shard,
+            )
+        return self._in_other_shards[shard]
 
     def known(self, name: str) -> T | None:
         """The document if it is known to be current without asking the masters, else None.
@@ -216,27 +234,25 @@ class Documents(Generic[T]):
 
     async def names(self, prefix: str = "") -> list[str]:
         """The names of all documents, in order; or of those that go on after a prefix."""
-        folder = await self._path(self._folder, make=False)
-        if folder is None:
-            return []
         found = []
-        async for entry in self._files.listed(folder, prefix.encode()):
-            if not entry.name.startswith(HIDDEN):
-                found.append(entry.name.decode())
-                memory_budget.keep(
-                    f"names of {self._folder[0]}", len(found) * (100 + len(entry.name))
-                )
+        async for name in self.each_name(prefix):
+            found.append(name)
+            memory_budget.keep(f"names of {self._folder[0]}", len(found) * (100 + len(name)))
         return found
 
-    async def each(self, prefix: str = "") -> AsyncIterator[tuple[str, T]]:
-        """Yield the documents with their names. Only one page of names is held at a time."""
+    async def each_name(self, prefix: str = "") -> AsyncIterator[str]:
+        """Like `names`, but only one page of them is held at a time."""
         folder = await self._path(self._folder, make=False)
         if folder is not None:
             async for entry in self._files.listed(folder, prefix.encode()):
-                name = entry.name.decode()
-                value = None if entry.name.startswith(HIDDEN) else await self.read(name)
-                if value is not None:
-                    yield name, value
+                if not entry.name.startswith(HIDDEN):
+                    yield entry.name.decode()
+
+    async def each(self, prefix: str = "") -> AsyncIterator[tuple[str, T]]:
+        """Yield the documents with their names."""
+        async for name in self.each_name(prefix):
+            if (value := await self.read(name)) is not None:
+                yield name, value
 
     async def all(self) -> Mapping[str, T]:
         """All documents, which must be few. While none changes, this asks for nothing."""

@@ -1,7 +1,7 @@
 """Finds and cleans the gateways' records that name or quote what an erasure takes (X5).
 
-A master imports no gateway. So this module knows the folders below `/.dfs-s3`, and those fields of
-their documents that say which file or person they are about. It keeps all other fields as they are.
+A master imports no gateway. `dfs.files._records.catalogue` says which file or person a record is
+about. This module adds the rules for those that own files, or quote names in other ways.
 `tests/erasure/test_every_way.py` has the real gateways write them.
 
 A record with an identity follows its file, and its other fields may be out of date. So it stays if
@@ -10,9 +10,8 @@ that identity has a holder that is not taken. About files of other shards only t
 
 from __future__ import annotations
 
-import errno
 from collections import defaultdict
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -22,7 +21,9 @@ import msgspec
 from msgspec import Struct
 
 from dfs.client import Client
-from dfs.errors import Code, Failure
+from dfs.files._records.catalogue import BACKUPS, EDITS, KINDS, SHARES
+from dfs.files._records.schema import Kind, raw
+from dfs.files._records.upkeep import Record, Records, is_named_after, naming_damage
 from dfs.files.documents import Documents
 from dfs.files.encrypted import RECORD
 from dfs.files.user_files import Files, listed
@@ -36,28 +37,20 @@ from dfs.runtime import Env
 from master.erasure.elsewhere import OtherShards
 from master.erasure.names import History, Name, every_value
 from master.erasure.selection import Selection
-from master.state import past, shards
+from master.state import past, shards, trash
 from master.state.erasure.records import Spot
 from master.state.identities import records as identities
 
 T = TypeVar("T")
 
 BUCKETS_TOP, HOMES_TOP, STAGING = b"s3", b"home", b".webdav-saves"
-# Folders whose documents may name or quote any file.
-QUOTING = (
-    *("anchors", "comments", "edit-logs", "edits", "events", "jobs", "locks", "notices"),
-    *("shared-names", "shares", "web-uploaded", "web-uploads"),
-)
-# Folders with a person's documents: named UID or UID-…, or with the field `uid`.
-NAMED_BY_UID = (
-    *("people", "sessions", "confirmed-removals", "drives", "favourites", "former-names"),
-    *("full-names", "notices", "shared-names", "users"),
-)
-WITH_UID = ("tokens", "keys", "identities", "outbox")
+QUOTING = tuple(kind.folder for kind in KINDS if kind.quotes_files)
+NAMED_BY_UID = tuple(kind.folder for kind in KINDS if kind.is_named_by_uid)
+WITH_UID = tuple(kind.folder for kind in KINDS if kind.uid_fields and not kind.quotes_files)
 
 
 class _About(Struct):
-    """The fields by which shares, anchors, notices and comments name files and people."""
+    """The fields of notices, comments, accounts, locks and backups that the rules need."""
 
     inode: int = 0
     identity: int = 0
@@ -66,29 +59,21 @@ class _About(Struct):
     text: str = ""
     id: str = ""
     uid: int = -1
-    maker: int = -1
-    user: int | None = None
     by: str = ""
     comment: str = ""
     home: str = ""
+    staging: int = 0
 
 
-class _Named(Struct):
-    """An editor's head, a lock, or the wish of an upload."""
-
+class _Wish(Struct):
     name: bytes = b""
-    folder: int = 0
-    identity: int = 0
-    id: str = ""
-    uid: int = -1
-    stamp: tuple[int, int] = 0, 0
 
 
 class _WebUpload(Struct):
     folder: int
     hidden: bytes
     inode: int
-    wish: _Named
+    wish: _Wish
 
 
 class _OfBucket(Struct):
@@ -106,12 +91,6 @@ class _Reservation(Struct):
     keys: tuple[str, ...]
 
 
-class _Backup(Struct):
-    staging: int
-    original: int
-    identity: int
-
-
 @dataclass(slots=True)
 class Cleanup:
     """What to do with the gateways' records. `spots` are files that have to be erased as well."""
@@ -124,19 +103,15 @@ def _as(kind: type[T], value: object) -> T:
     return msgspec.convert(value, kind)
 
 
-def _raw(text: str) -> bytes:
-    return text.encode(errors="surrogateescape")
-
-
 class Folders:
     """The folders of documents, through a session of the leader."""
 
     def __init__(self, env: Env, client: Client, history: History) -> None:
-        self._env, self.client, self.history = env, client, history
+        self.client, self.history, self.records = client, history, Records(client)
         self.files = Files(env, client, ROOT, lasts=True)
 
     def of(self, folder: str, leaf: str = "") -> Documents[Any]:
-        return Documents(self._env, self.client, object, folder, leaf, kept_bytes=0)
+        return self.records.documents(folder, leaf)
 
     async def each(
         self, kind: type[T], folder: str, leaf: str = ""
@@ -144,12 +119,9 @@ class Folders:
         """Yield a folder's documents. Raises Failure for one that cannot be read."""
         documents = self.of(folder, leaf)
         for name in await documents.names():
-            try:
+            with naming_damage(folder, name):
                 if (value := await documents.read(name)) is not None:
                     yield name, _as(kind, value)
-            except msgspec.DecodeError:
-                text = f"the record /{HIDDEN.decode()}/{folder}/{name} is damaged: remove it"
-                raise Failure(Code.ERRNO, text, errno=errno.EIO) from None
 
     def ever_at(self, *names: bytes) -> list[int]:
         """Return the directories that a path below the gateways' folder has led to."""
@@ -180,7 +152,7 @@ class Folders:
         spots += ((one.inode, b"uploads") for one in await self.ever_in(self.ever_at(b"buckets")))
         homes = [one.inode for one in await self.ever_in(history.directories_at((HOMES_TOP,)))]
         async for _, account in self.each(_About, "people"):
-            homes += history.directories_at(filter(None, _raw(account.home).split(b"/")))
+            homes += history.directories_at(filter(None, raw(account.home).split(b"/")))
         if shards.own(history.tables):  # a home may be a volume, and no account is here
             homes += (root.inode for root in await self.ever_in([ROOT_INODE]))
         spots += ((home, STAGING) for home in dict.fromkeys(homes) if home != ROOT_INODE)
@@ -189,12 +161,10 @@ class Folders:
         tops += (name for name in beside if name.name.startswith(HIDDEN + b"-"))  # of uploads
         for folder in (*NAMED_BY_UID, "numbers") if person else ():
             names = await self.ever_in(self.ever_at(folder.encode()))
-            tops += (one for one in names if person and _is_of(person, one.name.decode()))
+            tops += (
+                one for one in names if person and is_named_after(person.uid, one.name.decode())
+            )
         return tops
-
-
-def _is_of(person: Person, document: str) -> bool:
-    return document.partition("-")[0] == str(person.uid)
 
 
 class Finder:
@@ -214,21 +184,42 @@ class Finder:
         self._names = {name.name for name in (*selection.names, *selection.earlier)}
         self._names.update(name for _, name in selection.spots)
         self._names.discard(b"")
-        self._ended_shares, self._comments = set[str](), set[str]()
+        self._ended = {kind: dict[str, Record]() for kind in KINDS}
+        self._comments = set[str]()
         self._cleanup = Cleanup()
 
     async def find(self) -> Cleanup:
         """The changes are in an order that may be interrupted: what leads to others goes last."""
-        await self._find_account()
-        await self._find_edits()
+        await self._find_declared()
+        leading = SHARES, BACKUPS
+        self._remove_ended(kind for kind in KINDS if kind not in leading)
+        await self._find_number()
+        await self._find_edit_logs()
         await self._find_of_buckets()
         await self._find_uploads()
         await self._find_backups()
         await self._find_locks_and_jobs()
-        last = [*await self._find_shares(), *await self._find_comments()]
+        await self._find_reservations()
+        last = await self._find_comments()
         await self._find_notices()
+        self._remove_ended(leading)
         self._cleanup.changes += last
         return self._cleanup
+
+    async def _find_declared(self) -> None:
+        records = self._folders.records
+        for kind, ended in self._ended.items():
+            if self._person is not None:
+                async for record in records.of_person(self._person.uid, kind):
+                    ended[record.name] = record
+            if kind.is_erased_with_file:
+                async for record in records.each(kind):
+                    if any(self._is_taken(*file) for file in record.files):
+                        ended[record.name] = record
+
+    def _remove_ended(self, kinds: Iterable[Kind]) -> None:
+        ended = (record for kind in kinds for record in self._ended[kind].values())
+        self._cleanup.changes += (partial(self._folders.records.remove, one) for one in ended)
 
     def _remove(self, folder: str, name: str, leaf: str = "") -> None:
         documents = self._folders.of(folder, leaf)
@@ -258,10 +249,13 @@ class Finder:
         if self._others.have(identity or inode or folder):
             return self._others.erase(Reference(Asked.FILE, inode, identity, folder, name))
         selection = self._selection
-        file = identities.holder_of(self._tables, identity) or inode
+        holder = identities.holder_of(self._tables, identity)
+        file = holder or inode
         if file in selection.taken:
             return True
         if past.is_named(self._tables, file):
+            return False
+        if holder and trash.leads_to(self._tables, holder):  # it was deleted at another path
             return False
         is_version = identity in self._identities or inode in selection.taken
         return is_version or selection.covers(folder, name)
@@ -271,32 +265,21 @@ class Finder:
 
     # -- a person
 
-    async def _find_account(self) -> None:
-        """The account goes first, so that its owner can do nothing more."""
+    async def _find_number(self) -> None:
         if (person := self._person) is None:
             return
-        for folder in NAMED_BY_UID:
-            for name in await self._folders.of(folder).names():
-                if _is_of(person, name):
-                    self._remove(folder, name)
-        for folder in WITH_UID:
-            async for name, one in self._folders.each(_About, folder):
-                if one.uid == person.uid:
-                    self._remove(folder, name)
         number, anonymous = str(person.uid), f"uid-{person.uid}"
         if await self._folders.of("numbers").read(number) not in (None, anonymous):
             self._filter("numbers", number, lambda _: anonymous)  # no newcomer may get the uid
 
     # -- texts and uploads
 
-    async def _find_edits(self) -> None:
+    async def _find_edit_logs(self) -> None:
         """Logs without a head have ended, and nothing says of which file they were."""
         logs, spared = await self._folders.of("edit-logs").names(), set[str]()
-        async for name, head in self._folders.each(_Named, "edits"):
-            if self._is_taken(head.stamp[0], head.identity, head.folder, head.name):
-                self._remove("edits", name)
-            else:
-                spared.add(head.id)
+        async for name, head in self._folders.each(dict[str, Any], EDITS.folder):
+            if name not in self._ended[EDITS]:
+                spared.add(head.get("id", ""))
         for log in logs:
             if log not in spared:
                 self._remove("edit-logs", log, leaf="1")
@@ -312,10 +295,9 @@ class Finder:
 
     async def _find_backups(self) -> None:
         history, staged = self._folders.history, self._others.staged
-        async for name, backup in self._folders.each(_Backup, "web-backups"):
-            if self._is_taken(backup.original, backup.identity, 0, b""):
+        async for name, backup in self._folders.each(_About, BACKUPS.folder):
+            if name in self._ended[BACKUPS]:
                 staged[backup.staging, int(name) if name.isdecimal() else 0] = None
-                self._remove("web-backups", name)
         for staging, inode in staged:
             async for one in history.names_in(staging):
                 if one.is_present and one.inode == inode:
@@ -326,22 +308,19 @@ class Finder:
             self._cleanup.spots[directory, name] = None
 
     async def _find_locks_and_jobs(self) -> None:
-        async for name, locks in self._folders.each(list[_Named], "locks"):
-            is_about = any(self._is_taken(0, 0, one.folder, one.name) for one in locks)
-            if is_about or (locks and all(self._is_person(one.uid) for one in locks)):
+        async for name, locks in self._folders.each(list[_About], "locks"):
+            if locks and all(self._is_person(one.uid) for one in locks):
                 self._remove("locks", name)
         for uid in await self._folders.of("jobs").names():
             async for name, job in self._folders.each(dict[str, Any], f"jobs/{uid}"):
-                if self._mentions(job) or (self._person and _is_of(self._person, uid)):
+                if self._mentions(job) or (self._person and is_named_after(self._person.uid, uid)):
                     self._remove(f"jobs/{uid}", name)
 
     def _mentions(self, value: object) -> bool:
         """Whether a stored answer has an erased name. Losing one about a namesake does no harm."""
         if isinstance(value, dict):
             names = (one for field, one in value.items() if field.endswith("name"))
-            is_named = any(
-                isinstance(one, str) and self._is_erased_name(_raw(one)) for one in names
-            )
+            is_named = any(isinstance(one, str) and self._is_erased_name(raw(one)) for one in names)
             return is_named or self._mentions(list(value.values()))
         return isinstance(value, list) and any(map(self._mentions, value))
 
@@ -363,7 +342,7 @@ class Finder:
                 prefixes.append((name.decode(), rest))
         async for id, event in folders.each(_OfBucket, "events"):
             own_rests = (rest for name, rest in prefixes if name == event.bucket)
-            about = Reference(Asked.OBJECT, folder=tops.get(event.bucket, 0), name=_raw(event.key))
+            about = Reference(Asked.OBJECT, folder=tops.get(event.bucket, 0), name=raw(event.key))
             if any(_is_below(event.key, rest) for rest in own_rests) or self._others.erase(about):
                 self._remove("events", id)
 
@@ -390,22 +369,13 @@ class Finder:
 
     # -- shares, comments and notices
 
-    def _ends(self, share: _About) -> bool:
-        name = b""
-        with suppress(ValueError):
-            name = bytes.fromhex(share.name)
-        return self._is_taken(share.inode, share.identity, share.folder, name)
-
-    async def _find_shares(self) -> list[Callable[[], Awaitable[object]]]:
-        folders, living = self._folders, set[str]()
-        async for id, share in folders.each(_About, "shares"):
-            ends = self._ends(share) or self._is_person(share.maker, share.user)
-            (self._ended_shares if ends else living).add(id)
+    async def _find_reservations(self) -> None:
+        folders = self._folders
+        living = set(await folders.of(SHARES.folder).names()).difference(self._ended[SHARES])
         is_stale = partial(self._is_stale, living)
         async for uid, reserved in folders.each(list[_Reservation], "shared-names"):
             if any(map(is_stale, reserved)):
                 self._filter("shared-names", uid, partial(_without, _Reservation, is_stale))
-        return [partial(folders.of("shares").remove, id) for id in sorted(self._ended_shares)]
 
     def _is_stale(self, living: set[str], reservation: _Reservation) -> bool:
         for kind, _, id in (one.partition("-") for one in reservation.keys):
@@ -417,16 +387,12 @@ class Finder:
             if self._others.have(folder):
                 return self._is_erased_name(reservation.own_name, folder)
         has_ended = any(
-            one.removeprefix("share-") in self._ended_shares for one in reservation.keys
+            one.removeprefix("share-") in self._ended[SHARES] for one in reservation.keys
         )
         return has_ended or self._is_erased_name(reservation.own_name)
 
     async def _find_comments(self) -> list[Callable[[], Awaitable[object]]]:
         folders, last = self._folders, list[Callable[[], Awaitable[object]]]()
-        async for id, anchor in folders.each(_About, "anchors"):
-            if self._ends(anchor):
-                self._remove("comments", id)
-                last.append(partial(folders.of("anchors").remove, id))
         if self._person is None:
             return last
         others = partial(_without, _About, lambda comment: self._is_person(comment.uid))
@@ -447,12 +413,12 @@ class Finder:
     def _quotes(self, notice: _About) -> bool:
         """The notice of an upload is about its folder, and has the file's name as its text."""
         is_by_person = self._person is not None and notice.by in self._person.names
-        text = _raw(notice.text)[: NAME_MAX_BYTES + 1]
+        text = raw(notice.text)[: NAME_MAX_BYTES + 1]
         return (
-            self._is_taken(notice.inode, notice.identity, notice.folder, _raw(notice.name))
+            self._is_taken(notice.inode, notice.identity, notice.folder, raw(notice.name))
             or (notice.inode, text) in self._selection.spots
             or (self._others.have(notice.inode) and self._is_taken(0, 0, notice.inode, text))
-            or self._is_erased_name(_raw(notice.name), notice.inode)
+            or self._is_erased_name(raw(notice.name), notice.inode)
             or notice.comment in self._comments
             or is_by_person
         )
@@ -463,4 +429,4 @@ def _without(kind: type[T], goes: Callable[[T], bool], items: list[object]) -> l
 
 
 def _is_below(object_key: str, names: list[bytes]) -> bool:
-    return _raw(object_key).split(b"/")[: len(names)] == names
+    return raw(object_key).split(b"/")[: len(names)] == names

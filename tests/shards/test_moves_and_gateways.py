@@ -64,7 +64,7 @@ OWN_KEY = {
 }
 
 
-@case((RecordMover.follow, "await self._follow_shares()", "pass"))
+@case((RecordMover.follow, "self._identities", "{}"))
 async def test_shares_links_comments_and_tokens_follow(rig: Rig):
     site = await site_on(rig)
     ann, bob = await site.user(ANN), await site.user(BOB, 1)

@@ -2,6 +2,7 @@
 
 import errno
 import stat
+from typing import get_type_hints
 
 import trio
 
@@ -9,7 +10,7 @@ from dfs.admin import quota_trees, volumes
 from dfs.client import Client
 from dfs.client.feed import Follower
 from dfs.client.rows.dependent_caches import every
-from dfs.client.shards import crossings
+from dfs.client.shards import _routing, crossings
 from dfs.client.shards.parts import ShardCaches
 from dfs.client.shards.router import ROUTED, Router
 from dfs.client.tree import Tree
@@ -44,7 +45,22 @@ def test_the_router_has_thought_of_each_call_of_a_client():
     of_shard_0 = {"act_for", "now_ns", "known", "inspect", "rights", "root_inode", "session"}
     of_single_clients = {"start", "stop", "take_after", "stored_link"}
     public = {name for name in vars(Client) if not name.startswith("_")}
-    assert public - set(vars(Router)) == of_shard_0 | of_single_clients | {"shard"}
+    assert public - set(vars(Router)) == of_shard_0 | of_single_clients | {"shard", "env", "level"}
+
+
+@case()
+async def test_each_request_to_a_leader_declares_its_routing(rig: Rig):
+    """A new one needs an entry in dfs/client/shards/_routing.py."""
+    requests = {kind.__name__: kind for kind in rig.home.leadership()._handlers}
+    declared = [*_routing.BY_FIELD, *_routing.PER_SHARD, *_routing.UNROUTED]
+    assert sorted(declared) == sorted(requests)
+    for name, path in _routing.BY_FIELD.items():
+        kind = requests[name]
+        for field in path.split("."):
+            kind = get_type_hints(kind)[field]
+        assert kind is int, name
+    for name in _routing.PER_SHARD:
+        assert not {"inode", "directory"} & set(requests[name].__struct_fields__), name
 
 
 @case()

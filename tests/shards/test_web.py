@@ -68,6 +68,8 @@ async def test_shares_comments_and_favourites_follow_a_move_into_another_shard(r
     await ann.good("POST", f"files/{file}/comments", {"text": "fine"})
     await bob.good("PUT", f"files/{file}/favourite")
     await bob.good("PUT", "/dav/Shared with me/d/a", b"new")
+    teams = site.gateways[0].parts.teams
+    await teams.add(str(await site.folder(ANN, "/ann/d/team")), 77)
     for shard in (2, 0):
         target = await volume_of(rig, ANN, f"/to-{shard}", shard)
         assert await jobs.codes(ann, "move", folder, to=str(target)) == []
@@ -76,6 +78,7 @@ async def test_shares_comments_and_favourites_follow_a_move_into_another_shard(r
         assert await web_reading.read(site.stranger(), f"{link}?download") == b"new"
         assert len((await bob.good("GET", f"files/{file}/comments"))["comments"]) == 1
         assert [one["file_id"] for one in (await bob.good("GET", "favourites"))["files"]] == [file]
+        assert await teams.names() == [await id_at(ann, f"/to-{shard}/d/team")]
     above = (await ann.good("GET", f"files/{file}/ancestors"))["folders"]
     assert [one["path"] for one in above] == ["/", "/to-0", "/to-0/d"]
 

@@ -8,19 +8,27 @@ from __future__ import annotations
 
 import errno
 import stat
-from typing import Self
+from collections.abc import Callable, Sequence
+from typing import Any, Self, TypeVar
+
+from msgspec.structs import replace
 
 from dfs.client.client import Client
 from dfs.client.paging import Pages, entries_of
 from dfs.client.shards.crossings import missing
 from dfs.client.tree import Tree, join
-from dfs.errors import Code, ignoring
+from dfs.errors import Code, Failure, ignoring
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.names import GetNames, Names
+from dfs.messages.quotas import QuotaStatus
 from dfs.messages.shards import GetJunctions, Junction, Junctions
+from dfs.messages.volumes import VolumeStatus
 from dfs.namespace.flags import JUNCTION
 from dfs.namespace.shard_inodes import shard_of
+from dfs.rpc.codec import Message
+
+Row = TypeVar("Row", QuotaStatus, VolumeStatus)
 
 OF_SERVICES = b".dfs"  # names in a shard's inode 1 that begin so are no volumes
 
@@ -90,6 +98,29 @@ async def volume_roots(client: Client) -> dict[bytes, int]:
         async for entry in entries_of(client, ROOT_INODE)
         if stat.S_ISDIR(entry.attributes.mode) and not entry.name.startswith(OF_SERVICES)
     }
+
+
+async def in_all_shards(
+    client: Client,
+    request: Callable[[int], Message],
+    rows_of: Callable[[Any], Sequence[Row]],
+    on_failure: Callable[[Failure], None] | None = None,
+) -> list[Row]:
+    """Return a list that each leader sends in pages by inode, sorted by the cluster's paths.
+
+    `request` asks for the page after an inode. `on_failure`: see `Client.clients`.
+    """
+    known, found = await Places.of(client), list[Row]()
+    for shard in await client.clients(on_failure):
+        pages: Pages[Message, Any] = Pages(
+            shard.cluster_call,
+            request(0),
+            lambda _, page: None if page.ends else request(rows_of(page)[-1].inode),
+        )
+        async for page in pages:
+            for row in rows_of(page):
+                found.append(replace(row, path=await known.path(shard, row.path, row.inode)))
+    return sorted(found, key=lambda row: row.path)
 
 
 class Places:

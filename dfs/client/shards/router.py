@@ -1,8 +1,8 @@
 """`Router` and `open_router`: the calls of a `Client`, for all shards of a cluster (S4).
 
 A call goes to the shard of the inode that it names, and one that names none to the first of
-`shards`. `shared` and `session` are those of shard 0, so code that uses them for an inode first
-asks `client_of`.
+`shards` (`_routing`). `shared` and `session` are those of shard 0, so code that uses them for an
+inode first asks `client_of`.
 
 While the cluster has no other shard, the router's methods are those of shard 0's client, and cost
 nothing. So callers must not keep a bound method.
@@ -27,6 +27,7 @@ from dfs.client.locks import FileLocking
 from dfs.client.masters.session import ShardSteps, Steps, cut_off
 from dfs.client.rows.dependent_caches import Caches
 from dfs.client.shards import copy_moves, crossings, isolation
+from dfs.client.shards._routing import subject_of as subject_of
 from dfs.client.shards.clients import ShardClients, with_each
 from dfs.client.shards.parts import ShardAccessTimes, ShardCaches, ShardLocking
 from dfs.client.shards.removals import RemovalOrder
@@ -34,8 +35,6 @@ from dfs.client.snapshot_names import link_target
 from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT, Attributes, Credentials
-from dfs.messages.credentials import CreateCredential
-from dfs.messages.identities import GetHolder, PassIdentity
 from dfs.messages.metadata import Answer, ChunkMap, DirectoryEntry, DirectoryPage, FsInfo
 from dfs.messages.operations import (
     CloneChunks,
@@ -48,7 +47,7 @@ from dfs.messages.operations import (
     named,
 )
 from dfs.messages.shards import Shards
-from dfs.messages.trash import BringBack, RestorePage
+from dfs.messages.trash import BringBack
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.flags import JUNCTION
 from dfs.namespace.junctions import UNUSABLE
@@ -430,21 +429,6 @@ ROUTED = tuple(
     for name, member in vars(Router).items()
     if callable(member) and name in dir(Client) and name[0] != "_" and name != "use_caches"
 )
-
-
-def subject_of(message: Message) -> int:
-    """Return the inode or identity that a request to a leader is about; 0 if there is none."""
-    match message:
-        case RestorePage():
-            return message.step.directory
-        case GetHolder():
-            return message.number
-        case PassIdentity():
-            return message.identity.holder
-        case CreateCredential():
-            return message.credential.volume
-    numbers = (getattr(message, field, 0) for field in ("inode", "directory", "top"))
-    return next(filter(None, numbers), 0)
 
 
 def _junctions(entries: Sequence[DirectoryEntry | Listed]) -> list[Attributes]:

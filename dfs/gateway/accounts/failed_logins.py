@@ -126,7 +126,7 @@ class Counts:
 
     @property
     def _documents(self) -> Documents[Tables] | None:
-        is_shared = self._client is not None and self._client.shared.sessions.level >= LEVEL
+        is_shared = self._client is not None and self._client.level >= LEVEL
         return self._stored if is_shared else None
 
     async def pause_s(self, *counts: Count) -> int:

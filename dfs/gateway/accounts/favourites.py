@@ -5,7 +5,7 @@ So a favourite follows its file through saves and renames. It gives no right to 
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Container
 
 from dfs.client import Client
 from dfs.files.documents import Documents
@@ -30,14 +30,6 @@ class Favourites:
         await self._documents.change(
             str(uid), lambda old: tuple(one for one in old if one not in identities)
         )
-
-    async def follow(self, successors: Mapping[int, int]) -> None:
-        """Replace identities in everybody's favourites."""
-        async for uid, known in self._documents.each():
-            if any(one in successors for one in known):
-                await self._documents.change(
-                    uid, lambda old: tuple(dict.fromkeys(successors.get(one, one) for one in old))
-                )
 
     async def remove_all(self, uid: int) -> None:
         await self._documents.remove(str(uid))

@@ -41,7 +41,7 @@ class FullNames:
         if len(name) > LETTERS_MAX or _FORBIDDEN.search(name) or not is_visible:
             rule = f"use up to {LETTERS_MAX} characters, with letters and no control characters"
             raise Failure(Code.CONFIG, f"that cannot be a full name: {rule}")
-        if self._client.shared.sessions.level < EVERY_DAY:
+        if self._client.level < EVERY_DAY:
             needed = f"all servers run dfs {LEVELS[EVERY_DAY].release}"
             raise Failure(Code.CONFIG, f"full names begin when {needed}: leave it out until then")
         return name

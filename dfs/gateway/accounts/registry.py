@@ -14,6 +14,7 @@ from dfs.admin import spreading
 from dfs.admin.volumes import Terms
 from dfs.client import Client
 from dfs.errors import Code, Failure
+from dfs.files._records.upkeep import Records
 from dfs.files.documents import Documents
 from dfs.files.user_files import HIDDEN, Files
 from dfs.gateway.accounts.accounts import NUMBERS_FOLDER, Account, Accounts, Role
@@ -143,12 +144,7 @@ class Registry:
     async def remove(self, uid: int) -> None:
         """Remove an account with its sessions, tokens and shares. Its files stay."""
         await self.accounts.set(uid, enabled=False)
-        await self.sessions.end_all(uid)
-        await self.shares.end_all(uid)
-        for name in await self.tokens.of(uid):
-            await self.tokens.documents.remove(name)
-        await self.notices.inboxes.remove(str(uid))
-        await self.favourites.remove_all(uid)
+        await Records(self._client).forget_account(uid)
         await self.accounts.remove(uid)
 
     async def gid_for(self, name: str) -> int:

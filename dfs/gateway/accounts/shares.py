@@ -22,10 +22,10 @@ import msgspec
 
 from dfs.client import Client
 from dfs.daemon import memory_budget
+from dfs.files._records.catalogue import share_keys
 from dfs.files.documents import Documents
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.tokens import Tokens, digest_of
-from dfs.messages.identities import FileIdentity
 from dfs.runtime import Env
 from dfs.upgrade import levels
 
@@ -91,8 +91,7 @@ class Share(msgspec.Struct, frozen=True, omit_defaults=True):
     @property
     def lists(self) -> list[str]:
         """The keys of the lists that have it."""
-        keys = {"from": self.maker, "to": self.user, "group": self.group}
-        return [f"{kind}-{number}" for kind, number in keys.items() if number is not None]
+        return share_keys(msgspec.structs.asdict(self))
 
 
 class Shares:
@@ -166,17 +165,6 @@ class Shares:
         place = {"inode": inode, "folder": folder, "name": name.hex()}
         place |= {"seen_ns": self._client.now_ns(), "has_name": True, **more}
         await self.set(id, **place)
-
-    async def follow_identity(self, share: Share, new: FileIdentity) -> None:
-        """Have a share lead to its file's copy in another shard. Its terms stay."""
-        since_ns = await self.began_ns(share)
-
-        def moved(old: Share) -> Share:
-            place = {"inode": new.holder, "folder": old.folder and new.directory}
-            since = since_ns if old == share else old.since_ns
-            return msgspec.structs.replace(old, identity=new.number, since_ns=since, **place)
-
-        await self._shares.change(share.id, moved)
 
     async def update(self, share: Share, **fields: int) -> None:
         """Change a share, unless it has changed since it was read."""

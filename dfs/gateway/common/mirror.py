@@ -82,7 +82,7 @@ async def unless_mirror(
     client: Client, chores: Sequence[Callable[[], Awaitable[object]]]
 ) -> NoReturn:
     """Run the chores whenever the cluster is writable."""
-    clock = client.shared.env.clock
+    clock = client.env.clock
     while True:
         while is_mirror(client):
             await clock.sleep(LOOK_S)

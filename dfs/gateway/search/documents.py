@@ -77,7 +77,7 @@ class Reader:
     """Reads files as root. `problem` says why documents cannot be parsed, if that is so."""
 
     def __init__(self, client: Client) -> None:
-        self._env, self._client = client.shared.env, client
+        self._env, self._client = client.env, client
         self._files = Files(self._env, client, ROOT, lasts=True)
         self._workers = Workers(self._env, "dfs.gateway.workers.extraction")
         self.problem = ""

@@ -106,7 +106,7 @@ class Searcher:
     async def _in_all_shards(self, time_s: float) -> list[Found]:
         """Return what each shard has. The first one has the volumes whose own names fit."""
         named, tops = Found(in_contents=True), dict(self._tops)
-        with self._client.shared.env.clock.move_on_after(time_s):
+        with self._client.env.clock.move_on_after(time_s):
             named.complete = await self._add_volumes(tops, named)
         parts: dict[int, Searcher] = {}
         for inode, top in tops.items():
@@ -154,7 +154,7 @@ class Searcher:
 
     async def _find_in_shard(self) -> Found:
         found = self._found
-        with self._client.shared.env.clock.move_on_after(TIME_S):
+        with self._client.env.clock.move_on_after(TIME_S):
             for address, is_whole in await self._processes():
                 try:
                     has_names = await (
@@ -165,12 +165,12 @@ class Searcher:
                     return found
                 except Failure as failure:
                     text = "%s: the search process %s does not answer: %s"
-                    log.info(text, self._client.shared.env.name, address, failure.message)
+                    log.info(text, self._client.env.name, address, failure.message)
             found.complete = await self._walk()
         return found
 
     async def _processes(self) -> list[tuple[str, bool]]:
-        if self._client.shared.sessions.level < OFFICE:
+        if self._client.level < OFFICE:
             return []
         status = await (await self._client.client_in(self._shard)).cluster_call(
             GetSearch(), SearchStatus
@@ -309,7 +309,7 @@ class RecentSearcher(Searcher):
         return self._by_time()[: self._wanted.limit]
 
     async def _find_in_shard(self) -> Found:
-        clock = self._client.shared.env.clock
+        clock = self._client.env.clock
         self._page_hits = max(self._page_hits, AT_ONCE)
         with clock.move_on_after(RECENT_INDEX_S), suppress(Failure):
             for address, is_whole in await self._processes():

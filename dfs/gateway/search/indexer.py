@@ -91,7 +91,7 @@ class Indexer:
         self, client: Client, engine: Engine, exclusions: Exclusions | None = None
     ) -> None:
         self._exclusions = exclusions
-        self._env, self._client, self._engine = client.shared.env, client, engine
+        self._env, self._client, self._engine = client.env, client, engine
         self._reader = Reader(client)
         self._purger = Purger(self._env, engine)
         self.cleaning = Cleaning(self._env, self._purger, engine.keeps_removed_s)

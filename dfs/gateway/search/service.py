@@ -35,7 +35,7 @@ class Service:
     def __init__(
         self, client: Client, engine: Engine, exclusions: Exclusions | None = None
     ) -> None:
-        self._env, self._client, self._engine = client.shared.env, client, engine
+        self._env, self._client, self._engine = client.env, client, engine
         self.indexer = Indexer(client, engine, exclusions)
         self._searches, self._seconds = 0, 0.0
         client.use.counts = False

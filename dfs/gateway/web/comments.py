@@ -8,7 +8,6 @@ has the comments. They are removed once neither the trash nor a snapshot can bri
 from __future__ import annotations
 
 import errno
-import hashlib
 from collections.abc import Mapping, Sequence
 from functools import partial
 
@@ -17,6 +16,7 @@ import msgspec
 from dfs.client import Client, snapshots
 from dfs.client.shards.isolation import unless_away
 from dfs.errors import ignoring
+from dfs.files._records.catalogue import anchor_keys, identity_key, name_key
 from dfs.files.documents import Documents
 from dfs.files.identities import IdentityFinder
 from dfs.files.trees import Item
@@ -26,7 +26,6 @@ from dfs.gateway.common.election import Turn
 from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web.shared_file_replacement import RECORD_S, Replacements
-from dfs.messages.identities import FileIdentity
 from dfs.messages.names import GetNames, Names
 from dfs.namespace.saves import GAP_NS
 from dfs.periodic import Periodic
@@ -42,24 +41,17 @@ class Comment(msgspec.Struct, frozen=True):
     text: str
 
 
-def _by_name(folder: int, name: bytes) -> str:
-    return f"name-{folder}-{hashlib.sha256(name).hexdigest()[:32]}"
-
-
 class _Anchors(Shares):
     def _lists_of(self, share: Share) -> list[str]:
-        if share.identity:
-            return [f"identity-{share.identity}"]
-        by_name = _by_name(share.folder, bytes.fromhex(share.name))
-        return [f"inode-{share.inode}", *[by_name] * bool(share.folder)]
+        return anchor_keys(msgspec.structs.asdict(share))
 
     async def at(self, inode: int, folder: int, name: bytes) -> list[Share]:
         """Return the anchors without an identity that may be this file's."""
-        found = [*await self._listed(f"inode-{inode}"), *await self._listed(_by_name(folder, name))]
+        found = [*await self._listed(f"inode-{inode}"), *await self._listed(name_key(folder, name))]
         return [anchor for anchor in found if not anchor.identity]
 
     async def of(self, identity: int) -> list[Share]:
-        return await self._listed(f"identity-{identity}") if identity else []
+        return await self._listed(identity_key(identity)) if identity else []
 
     async def put(self, old: Share, new: Share) -> None:
         """Change an anchor, and list it under its new place."""
@@ -141,12 +133,6 @@ class Comments:
                     place = {"inode": made[inode], "folder": anchor.folder and folder}
                     moved = msgspec.structs.replace(anchor, name=name.hex(), **place)
                     await self._anchors.put(anchor, moved)
-
-    async def follow_identity(self, old: int, new: FileIdentity) -> None:
-        """Give a file's comments to its copy in another shard."""
-        for anchor in await self._anchors.of(old):
-            place = {"inode": new.holder, "folder": anchor.folder and new.directory}
-            await self._anchors.update(anchor, identity=new.number, **place)
 
     async def _tidy_in_turn(self) -> None:
         if await self.threads.has_folder() and await self._turn.take():

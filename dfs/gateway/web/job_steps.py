@@ -298,6 +298,8 @@ class Work:
             if node.is_folder:
                 await move_by_copy.mark(files, made[node.inode], node.inode)
             await move_by_copy.follow(self._call.parts, people, items, top, made)
+            if stays_same and node.is_folder:
+                await move_by_copy.follow_teams(self._call.parts, made)
             if stays_same and shard_of(node.inode) != shard_of(place.folder.inode):
                 await move_by_copy.follow_into_shard(self._call.parts, items, top, made)
             await trees.remove(files, items, Progress(), unchanged=True)

@@ -16,6 +16,8 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from dfs.files._records.schema import Copies
+from dfs.files._records.upkeep import Records
 from dfs.files.trees import Item
 from dfs.files.user_files import Files, attribute_of
 from dfs.gateway.common.rights import Node
@@ -86,12 +88,14 @@ async def follow_into_shard(
 
 async def follow_identities(parts: Parts, successors: Mapping[int, FileIdentity]) -> None:
     """Change the records that name these identities. It can be repeated."""
-    async for share in parts.shares.each():
-        if new := successors.get(share.identity):
-            await parts.shares.follow_identity(share, new)
-    for old, new in successors.items():
-        await parts.comments.follow_identity(old, new)
-    await parts.favourites.follow({old: new.number for old, new in successors.items()})
+    await Records(parts.client).follow(Copies(directories={}, identities=successors))
+
+
+async def follow_teams(parts: Parts, made: Mapping[int, int]) -> None:
+    """Let the copies of team folders take their places."""
+    teams = map(int, await parts.teams.all())
+    if copied := {folder: made[folder] for folder in teams if folder in made}:
+        await Records(parts.client).follow(Copies(directories=copied, identities={}))
 
 
 async def _follow_tokens(parts: Parts, uid: int, made: Mapping[int, int]) -> None:

@@ -108,22 +108,15 @@ class Uploads:
         self._may_upload = may_upload
         self._env, self._client = env, client
         self._files = Files(env, client, ROOT, lasts=True)
-        self._records: dict[int, Records] = {}
-        _, self.open, self.completed = self.in_shard(0)
+        self.open = Documents(env, client, Upload, OPEN, "meta")
+        self.completed = Documents(env, client, Completed, COMPLETED)
         self.leftovers = Leftovers(env, client)
         self.job = Periodic(
             env, "uploads", self.expire, lambda: env.clock.about(SWEEP_S), starts_at_once=True
         )
 
     def in_shard(self, shard: int) -> Records:
-        if shard not in self._records:
-            env, client = self._env, self._client
-            self._records[shard] = Records(
-                shard,
-                Documents(env, client, Upload, OPEN, "meta", shard=shard),
-                Documents(env, client, Completed, COMPLETED, shard=shard),
-            )
-        return self._records[shard]
+        return Records(shard, self.open.in_shard(shard), self.completed.in_shard(shard))
 
     def of(self, id: str) -> Records:
         """Return the records that have an upload with that id, if any do."""

@@ -56,7 +56,7 @@ class Classes:
         self._fresh_until = 0.0  # monotonic
 
     async def refresh(self) -> None:
-        if self._client.shared.sessions.level >= AT_REST:
+        if self._client.level >= AT_REST:
             await self._fetch()
 
     async def _fetch(self) -> None:

@@ -84,7 +84,7 @@ class KeyIds:
         self, transit: Transit, id_: str, transit_key: str, buckets: Collection[str]
     ) -> KeyId:
         """Register a new key id."""
-        if self._client.shared.sessions.level < KMS:
+        if self._client.level < KMS:
             release = LEVELS[KMS].release
             raise refused(f"key ids begin when all servers run dfs {release}: see `dfs status`")
         if not KEY_ID.fullmatch(id_):

@@ -58,7 +58,7 @@ class Sections:
         self._env, self._client = env, client
         self._files = Files(env, client, ROOT, lasts=True)
         self._volumes = VolumeIndex(client)
-        self._tops: dict[int, Documents[Top]] = {}  # by shard
+        self._tops = Documents(env, client, Top, BUCKETS, SETTINGS)
 
     async def of_key(self, bucket: Section, key: str) -> Section:
         """Return the section in which an object with that key lies. It needs only shard 0."""
@@ -118,11 +118,7 @@ class Sections:
             await self._documents(section).remove_all(section.name)
 
     def _documents(self, section: Section) -> Documents[Top]:
-        if (shard := section.shard) not in self._tops:
-            self._tops[shard] = Documents(
-                self._env, self._client, Top, BUCKETS, SETTINGS, shard=shard
-            )
-        return self._tops[shard]
+        return self._tops.in_shard(section.shard)
 
 
 def raw(key: str) -> bytes:

@@ -56,19 +56,12 @@ class Samples:
 
     def __init__(self, parts: Parts) -> None:
         self._parts, self._env = parts, parts.env
-        self._by_shard: dict[int, Documents[tuple[Sample, ...]]] = {}
+        self._days = Documents(parts.env, parts.client, tuple[Sample, ...], "samples")
         self._turn = Turn.of(parts.env, parts.client, "samples", 4 * EVERY_S)
         self.job = Periodic(parts.env, "chart-samples", self._take_if_needed, lambda: EVERY_S)
 
-    def _days_of(self, shard: int) -> Documents[tuple[Sample, ...]]:
-        """Each shard has its own samples."""
-        if shard not in self._by_shard:
-            about = self._env, self._parts.client, tuple[Sample, ...], "samples"
-            self._by_shard[shard] = Documents(*about, shard=shard)
-        return self._by_shard[shard]
-
     async def all(self, shard: int = 0) -> list[Sample]:
-        return sorted([one async for _, day in self._days_of(shard).each() for one in day])
+        return sorted([one async for _, day in self._days.in_shard(shard).each() for one in day])
 
     async def _take_if_needed(self) -> None:
         accounts = await self._parts.accounts.all()
@@ -76,7 +69,7 @@ class Samples:
             await in_each_shard(self._parts.client, self.take)
 
     async def take(self, shard: int = 0) -> None:
-        client, days = await self._parts.client.client_in(shard), self._days_of(shard)
+        client, days = await self._parts.client.client_in(shard), self._days.in_shard(shard)
         now_s = self._env.clock.wall_ns() // 10**9
         view, day = await look(Root(client)), now_s // DAY_S
         last = (await days.read(str(day)) or (Sample(0, 0, 0, 0, 0),))[-1]

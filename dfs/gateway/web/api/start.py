@@ -81,7 +81,7 @@ def _changer(call: Call) -> int:
 
 async def add_favourite(call: Call) -> None:
     node, uid = await call.node(), _changer(call)
-    if call.parts.client.shared.sessions.level < EVERY_DAY:
+    if call.parts.client.level < EVERY_DAY:
         text = f"Favourites begin when all servers run dfs {LEVELS[EVERY_DAY].release}."
         raise WebError(409, "too_early", text, "Ask the cluster's operator.")
     known = await call.parts.favourites.of(uid)

@@ -167,7 +167,7 @@ async def _purge(call: Call, folder: Node, names: Sequence[InTrash]) -> int:
         raise os_failure(errno.EACCES)
     if call.principal.is_device:
         raise WebError(403, "forbidden", "A device cannot delete for good.", "Use a browser.")
-    if client.shared.sessions.level < OFFICE:
+    if client.level < OFFICE:
         text = "The masters cannot purge single files yet."
         raise WebError(409, "too_early", text, "Upgrade all nodes to 0.9.0.")
     wanted, versions = {one.lost.id for one in names}, list[tuple[bytes, int]]()
@@ -214,7 +214,7 @@ async def _deleted(call: Call) -> tuple[list[tuple[Node, InTrash]], bool]:
             volumes = await call.parts.volumes.below(top.attributes)
             for inode in (top.inode, *(one.root for one in volumes)):
                 is_whole &= await collect(inode, FindLosses(inode), None)
-        if "under" not in call.request.query and call.parts.client.shared.sessions.level >= LEVEL:
+        if "under" not in call.request.query and call.parts.client.level >= LEVEL:
             uid = call.principal.account.uid
             for shard in call.parts.client.shards:
                 is_whole &= await collect(numbers(shard).start, FindLossesOf(uid), uid)

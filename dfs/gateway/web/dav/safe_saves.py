@@ -252,7 +252,7 @@ async def drop_placeholder(call: Call, old: Node) -> None:
     A file stays if it has had contents, or if shares need it to follow the name's history.
     """
     client, folder = call.parts.client, old.ancestry[-2].attributes.inode
-    if not old.attributes.size_bytes and client.shared.sessions.level >= OFFICE:
+    if not old.attributes.size_bytes and client.level >= OFFICE:
         with ignoring(Code.ERRNO):  # the file is saved
             page = await client.cluster_call(ListLost(folder, ROOT, old.name), LostNames)
             earlier = await client.cluster_call(ListLost(old.inode, ROOT, b""), LostNames)

@@ -297,7 +297,7 @@ async def _is_renamed(call: Call, node: Node) -> bool:
 
 
 def _has_cursors(call: Call) -> bool:
-    return call.parts.client.shared.sessions.level >= EVERY_DAY
+    return call.parts.client.level >= EVERY_DAY
 
 
 async def select(call: Call) -> None:

@@ -293,14 +293,11 @@ class Logs:
     def __init__(self, env: Env, client: Client) -> None:
         self._env, self._client = env, client
         self._files = Files(env, client, ROOT, lasts=True)
-        self._heads: dict[int, Documents[Head]] = {}  # by shard
-        self.heads = self.heads_in(0)
+        self.heads = Documents(env, client, Head, "edits")
         self._followed: dict[str, Log] = {}
 
     def heads_in(self, shard: int) -> Documents[Head]:
-        if shard not in self._heads:
-            self._heads[shard] = Documents(self._env, self._client, Head, "edits", shard=shard)
-        return self._heads[shard]
+        return self.heads.in_shard(shard)
 
     def shard_of(self, key: str) -> int:
         """Return the shard that has the log with that key, if any has."""

@@ -24,7 +24,7 @@ Runs = list[tuple[int, int, int]]
 async def confirm(call: Call) -> Response:
     name, now_s = _document_name(call), call.parts.client.now_ns() // 10**9
     new = _runs_of((await body_of(call, messages.Removals)).ids, now_s)
-    if call.parts.client.shared.sessions.level >= EVERY_DAY:
+    if call.parts.client.level >= EVERY_DAY:
         await call.parts.confirmed_removals.put(
             name, lambda old: (_current(old, now_s) + new)[-RUNS_MAX:]
         )

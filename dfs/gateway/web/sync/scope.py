@@ -54,7 +54,7 @@ def answer(value: object) -> Response:
 
 def require_level(call: Call) -> None:
     """Raise 409 until the cluster knows sync clients."""
-    if call.parts.client.shared.sessions.level < SYNC:
+    if call.parts.client.level < SYNC:
         text = "Syncing begins when all servers of the cluster run dfs 0.6.0."
         raise WebError(409, "too_early", text, "Ask its operator.")
 

@@ -1,0 +1,93 @@
+"""A sample of each kind of record follows its file, and goes with its file or person."""
+
+import pytest
+
+from dfs.files._records.catalogue import KINDS
+from dfs.files._records.schema import DOCUMENT_NAME, WHOLE
+from dfs.files._records.upkeep import Records
+from dfs.files.identities import IdentityFinder
+from dfs.messages import operations as ops
+from dfs.messages.common import ROOT
+from dfs.messages.erasure import PlanErasure
+from dfs.moves import steps
+from dfs.namespace.shard_inodes import shard_of
+from master.erasure.documents import Finder
+from tests.shards.rig import AWAY, Rig, case, erase
+from tests.volumes.rig import discard, mkdir, put
+
+UID = 1234
+ABOUT_FILES = [kind for kind in KINDS if kind.file and not kind.is_sharded]
+
+
+async def add_samples(rig: Rig, parent: int) -> Records:
+    """Make the directory `d`, and a record of each kind about it."""
+    records, inode = Records(rig.client), await mkdir(rig.client, parent, b"d")
+    await rig.client.commit()
+    identity = await IdentityFinder(rig.client).assign(inode, parent)
+    for kind in ABOUT_FILES:
+        name, fields = str(UID), kind.file
+        entry = {fields.inode or fields.folder: inode, fields.identity or "unused": identity}
+        entry |= {"uid": UID, "maker": UID, "staging": 0, "of a later release": True}
+        if fields.inode == DOCUMENT_NAME:
+            name = str(inode)
+        record = kind.with_entries({}, [identity if fields.identity == WHOLE else entry])
+        for folder in kind.dependents:
+            await records.documents(folder).add(name, [])
+        for key in kind.index_keys(record):
+            await records.documents(kind.index.folder).add(key, [name])
+        await records.documents(kind.folder).add(name, record)
+    return records
+
+
+async def assert_gone(records: Records, is_gone) -> None:
+    for kind in ABOUT_FILES:
+        files = [file async for record in records.each(kind) for file in record.files]
+        assert bool(files) != is_gone(kind), kind.folder
+        for folder in (*kind.dependents, kind.index.folder) if kind.index else ():
+            assert bool(await records.documents(folder).names()) != is_gone(kind), folder
+
+
+@case(logs=AWAY)
+async def test_records_follow_a_move_and_are_erased_with_their_indexes(rig: Rig):
+    records = await add_samples(rig, rig.roots[1])
+    await steps.move(await rig.command(), b"/v/1", 2)
+    for kind in ABOUT_FILES:
+        (record,) = [one async for one in records.each(kind)]
+        shards = {shard_of(number) for number in record.files[0][:3] if number}
+        assert shards == {2 if kind.follows_copy else 1}, kind.folder
+        assert kind.file.identity == WHOLE or "of a later release" in str(record.value)
+        if kind.index:
+            keys = await records.documents(kind.index.folder).names()
+            assert keys == kind.index_keys(record.value)
+    await erase(rig, rig.client, PlanErasure((b"/v/1/d",), "one"))
+    await assert_gone(records, lambda kind: kind.is_erased_with_file or kind.quotes_files)
+
+
+@case()
+async def test_records_end_with_their_account(rig: Rig):
+    records = await add_samples(rig, rig.roots[0])
+    for other in (UID // 10, UID + 1, UID * 10):
+        await records.forget_account(other)
+    await assert_gone(records, lambda _: False)
+    await records.forget_account(UID)
+    await assert_gone(records, lambda kind: kind.ends_with_account)
+
+
+@pytest.mark.long
+@case((Finder._is_taken, "if holder and", "if False and"), logs=AWAY)
+async def test_an_erasure_spares_the_share_of_a_file_that_was_deleted_elsewhere(rig: Rig):
+    root, shares = rig.roots[1], Records(rig.client).documents("shares")
+
+    async def share_new_file(id: str) -> None:
+        inode = await put(rig.client, root, b"report")
+        identity = await IdentityFinder(rig.client).assign(inode, root)
+        about = {"inode": inode, "identity": identity, "folder": root, "name": b"report".hex()}
+        await shares.add(id, about)
+
+    await share_new_file("other")
+    await rig.client.perform(ops.Rename(root, b"report", root, b"renamed", 0, ROOT))
+    await discard(rig.client, root, b"renamed")
+    await rig.clock.sleep(61)  # or the next file would be a save of that one
+    await share_new_file("erased")
+    await erase(rig, rig.client, PlanErasure((b"/v/1/report",), "one"))
+    assert await shares.names() == ["other"]
