@@ -87,6 +87,7 @@ nav:
       - internals/invariants.md
       - internals/leases.md
       - internals/locks.md
+      - internals/quotas.md
       - internals/resuming.md
       - internals/clones.md
       - internals/packs.md

@@ -242,7 +242,7 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
     def mv(
         self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **_: Any
     ) -> None:
-        """Rename each path. Only a move to another quota or key copies."""
+        """Rename each path. Only a move to another volume or key copies."""
         Move(self.fs, Selection(self, recursive, maxdepth), path1, path2).run()
 
     def get(

@@ -12,15 +12,15 @@ import stat
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from dfs.client._quota_trees import pass_on
 from dfs.client.shards import places
-from dfs.client.tree import PAGE_ENTRIES, naming
+from dfs.client.tree import naming
 from dfs.errors import Code, Failure, os_failure, quoted
-from dfs.messages.operations import InheritQuota, QuotaState, SetQuota
+from dfs.messages.operations import QuotaState, SetQuota
 from dfs.messages.quotas import GetQuotas, Quotas, QuotaStatus
 
 if TYPE_CHECKING:
     from dfs.admin.operator import Operator
-    from dfs.client import Client
 
 
 async def set_quota(session: Operator, path: bytes, size: int | None, files: int | None) -> None:
@@ -36,7 +36,7 @@ async def set_quota(session: Operator, path: bytes, size: int | None, files: int
     with naming(path):
         if not is_known:
             await _set(session, inode, files_max, bytes_max, QuotaState.SETTING)
-            await _pass_on(session.client, inode)
+            await pass_on(session.client, inode)
         await _set(session, inode, files_max, bytes_max, QuotaState.IN_FORCE)
 
 
@@ -47,7 +47,7 @@ async def remove_quota(session: Operator, path: bytes) -> None:
         raise os_failure(errno.ENODATA, f"{quoted(path)} has no quota of its own")
     with naming(path):
         await _set(session, inode, 0, 0, QuotaState.REMOVING)
-        await _pass_on(session.client, inode)
+        await pass_on(session.client, inode)
 
 
 async def all_quotas(
@@ -76,38 +76,3 @@ async def _directory(session: Operator, path: bytes) -> int:
 
 async def _set(session: Operator, inode: int, files: int, size: int, state: QuotaState) -> None:
     await session.client.perform(SetQuota(inode, files, size, int(state), session.caller))
-
-
-async def _pass_on(client: Client, top: int) -> None:
-    """Count everything below the directory against the directory's own quota."""
-    waiting = [top]
-    while waiting:
-        directory = waiting.pop()
-        try:
-            waiting += await _pass_to_entries(client, directory)
-        except Failure as failure:
-            if failure.errno != errno.ENOENT or directory == top:
-                raise  # otherwise it was removed meanwhile
-
-
-async def _pass_to_entries(client: Client, directory: int) -> list[int]:
-    """Change the directory's entries, and return those that have entries themselves.
-
-    It continues until an empty page, because entries that are renamed meanwhile move to the end.
-    """
-    found: list[int] = []
-    cookie = 0
-    while True:
-        page = await client.read_directory(directory, cookie, PAGE_ENTRIES)
-        if not page.entries:
-            return found
-        last = page.entries[-1].cookie
-        await client.perform(InheritQuota(directory, cookie, last))
-        cookie = last
-        found += [
-            entry.attributes.inode
-            for entry in page.entries
-            if entry.name not in (b".", b"..")
-            and stat.S_ISDIR(entry.attributes.mode)
-            and entry.attributes.quota != entry.attributes.inode
-        ]

@@ -18,7 +18,7 @@ import trio
 from msgspec.structs import replace
 
 from dfs import config as configuration
-from dfs.client import origin
+from dfs.client import _quota_trees, origin
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.open_file import OpenFile
@@ -55,6 +55,7 @@ from dfs.messages.operations import (
 )
 from dfs.messages.rows import Wanted
 from dfs.namespace import queries, read_only, snapshot_inodes
+from dfs.namespace.quotas import OTHER_QUOTA
 from dfs.namespace.shard_inodes import shard_of
 from dfs.rpc import Endpoint, Identity
 from dfs.rpc.codec import Message
@@ -412,9 +413,22 @@ class Client(Files):
             answer = await self.shared.quotas.patiently(perform)
         except Failure as failure:
             if type(operation) is Rename and failure.errno == errno.EXDEV:
-                await self.expect_copy_move(operation)
+                return await self._rename_across(operation, failure, session)
             raise
         return self._shown(self._newest(answer)) if isinstance(answer, Attributes) else answer
+
+    async def _rename_across(
+        self, rename: Rename, refusal: Failure, session: ClientSession | None
+    ) -> Answer:
+        """Go on with a rename that has got EXDEV. That stands unless only the quotas differ."""
+        if refusal.detail == OTHER_QUOTA:  # below its level, the leader refuses again
+            try:
+                return await _quota_trees.rename(self, rename, session)
+            except Failure as failure:
+                refusal = failure
+        if refusal.errno == errno.EXDEV:
+            await self.expect_copy_move(rename)
+        raise refusal
 
     async def expect_copy_move(self, rename: Rename) -> None:
         """Tell the masters that copying and removing will take the place of this rename."""

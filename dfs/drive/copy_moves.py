@@ -1,4 +1,4 @@
-"""Recognizes moves between quotas or keys at the cluster, which give everything a new id (D8).
+"""Recognizes moves between volumes or keys at the cluster, which give everything a new id (D8).
 
 What the user has excluded, and folders in which a rule ignores something, are *pinned*: they get
 an identity at the cluster, which the masters pass to the copy (D12). A synced file is recognized

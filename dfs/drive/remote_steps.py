@@ -31,7 +31,7 @@ Request = tuple[Step, messages.Change]
 
 
 class RemoteSteps:
-    """`unmovable` has the ids that the cluster cannot move, since quota, key or share differ."""
+    """`unmovable` has the ids that the cluster cannot move, since volume, key or share differ."""
 
     def __init__(
         self, state: State, api: Api, follower: Follower, transfers: Transfers, outcomes: Outcomes

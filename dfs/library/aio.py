@@ -454,7 +454,7 @@ class FileSystem:
     ) -> None:
         """Rename atomically. Without `replace`, an existing target raises FileExistsError.
 
-        Another quota or key raises EXDEV. With `may_copy`, the source is then copied with its
+        Another volume or key raises EXDEV. With `may_copy`, the source is then copied with its
         permissions, and removed if it has not changed meanwhile.
         """
         old, new = _bytes(source), _bytes(target)

@@ -13,6 +13,7 @@ Answers: creating operations and `SetAttributes` answer `Attributes` of the inod
 from __future__ import annotations
 
 import enum
+from typing import TypeGuard
 
 from dfs.messages.common import Credentials
 from dfs.rpc.codec import Message
@@ -147,6 +148,9 @@ class Rename(Message, tag=27):
     `flags` is a `RenameFlags` value. With `expects` the new name must lead to that inode, with that
     `data_version`; otherwise nothing changes (ESTALE). So a client replaces only the file that it
     knows.
+
+    Between quotas it fails with EXDEV, unless the tree has at most `reassigns_max` names. Only the
+    leader carries out such a rename, from level 13 on.
     """
 
     parent: int
@@ -157,6 +161,7 @@ class Rename(Message, tag=27):
     caller: Credentials
     expects: tuple[int, int] | None = None
     keep: int = 0  # a `Keep`, for the file that is replaced
+    reassigns_max: int = 0
 
 
 class SetAttributes(Message, tag=28):
@@ -373,6 +378,15 @@ class QuotaState(enum.IntEnum):
     REMOVING = 2
 
 
+class TemporaryStep(enum.IntEnum):
+    """The life of a quota that only counts a large tree for its rename. From level 13 on."""
+
+    BEGIN = 1
+    COUNTED = 2
+    REMOVE = 3
+    END = 4
+
+
 class SetQuota(Message, tag=37):
     """Limit what a directory and everything below it may use; 0 for no limit.
 
@@ -387,6 +401,7 @@ class SetQuota(Message, tag=37):
     bytes_max: int
     state: int  # a QuotaState
     caller: Credentials
+    temporary: int = 0  # a TemporaryStep
 
 
 class InheritQuota(Message, tag=38):
@@ -493,6 +508,11 @@ def for_log(operation: Operation) -> str:
         is_data = field in _DATA_FIELDS and isinstance(value, bytes | bytearray | memoryview)
         parts.append(f"{field}=<{len(value)} bytes>" if is_data else f"{field}={value!r}")
     return f"{type(operation).__name__}({', '.join(parts)})"
+
+
+def reassigns(operation: object) -> TypeGuard[Rename]:
+    """Whether the operation is a rename that may take inodes to another quota."""
+    return type(operation) is Rename and operation.reassigns_max > 0
 
 
 def named(operation: Operation) -> dict[int, tuple[bytes, ...]]:

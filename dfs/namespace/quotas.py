@@ -2,8 +2,8 @@
 
 `Inode.quota` is the nearest directory with a quota, from the inode itself upwards; 0 for none. A
 new inode inherits it from its directory. A name never leads to an inode that counts against another
-quota than the name's directory. A rename or link that would do this is refused with EXDEV, and
-mv(1) then copies, as between file systems. There is one exception: a file that had names on both
+quota than the name's directory. A link that would do this is refused with EXDEV, and a rename
+reassigns what it moves (`_reassigning`). There is one exception: a file that had names on both
 sides when a quota was set keeps them. It counts where it was assigned or moved last.
 
 An inode counts as one file, and with the space that its data takes (`Inode.allocated_bytes`), until
@@ -19,15 +19,17 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import NamedTuple
 
+from dfs.errors import Code, Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
-from dfs.messages.operations import InheritQuota, QuotaState, SetQuota
+from dfs.messages.operations import InheritQuota, QuotaState, SetQuota, TemporaryStep
 from dfs.namespace.records import Inode, decode_index, key2
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import DIRINDEX
 
 ENTRIES_AT_ONCE = 1024
+OTHER_QUOTA = "other quota"  # detail of EXDEV if `Rename.reassigns_max` may help
 PROMISED = "promised"  # detail of EDQUOT if clients may have reserved quota that they do not use
 
 
@@ -71,18 +73,21 @@ def is_unassigned(inode: Inode, directory: Inode) -> bool:
 
 
 def check_move(inode: Inode, origin: Inode, directory: Inode) -> None:
-    """Raise EXDEV unless the inode may move from one directory to the other.
+    """Raise EXDEV unless the inode may move without reassigning anything below it.
 
-    A directory has to stay below the same quota, since otherwise everything below it would have to
-    be reassigned. A file then counts against the quota of its new place.
+    A file then counts against the quota of its new place.
     """
-    is_tree = stat.S_ISDIR(inode.mode)
-    if origin.quota != directory.quota or (is_tree and is_unassigned(inode, directory)):
+    if origin.quota != directory.quota:
+        text = refusal(errno.EXDEV, f"inode {inode.number} to directory {directory.number}").message
+        raise Failure(Code.ERRNO, text, errno=errno.EXDEV, detail=OTHER_QUOTA)
+    if stat.S_ISDIR(inode.mode) and is_unassigned(inode, directory):
         raise refusal(errno.EXDEV, f"inode {inode.number} to directory {directory.number}")
 
 
 def set_quota(rows: Rows, operation: SetQuota) -> Done:
     """Have the directory count against its own quota, or no longer."""
+    if operation.temporary == TemporaryStep.END:
+        return Done()
     directory = rows.inode(operation.inode)
     about = f"quota of inode {directory.number}"
     if operation.caller.uid != 0:

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import errno
 import stat
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 from dfs.layout import LINK_MAX, ROOT_INODE
 from dfs.messages.common import Credentials, Done
 from dfs.messages.operations import Rename, RenameFlags
-from dfs.namespace import quotas, storage_classes
+from dfs.namespace import _reassigning, quotas, storage_classes
 from dfs.namespace.directories import (
     DOTS,
     DirectoryEntry,
@@ -46,6 +47,7 @@ class _Move:
     target: Inode | None
     exchange: bool
     crosses: bool  # it goes to another directory
+    reassigns: bool  # and with that to another quota
 
 
 def rename(rows: Rows, operation: Rename) -> Done:
@@ -56,6 +58,9 @@ def rename(rows: Rows, operation: Rename) -> Done:
         return Done()
     _check_permissions(move, operation.caller)
     _check_target(move)
+    if move.reassigns:
+        for inode, origin, directory in _moved(move):
+            _reassigning.reassign(rows, inode, origin, directory, names_max=operation.reassigns_max)
     if move.exchange:
         _exchange(rows, move)
     else:
@@ -96,7 +101,16 @@ def _look_up(rows: Rows, operation: Rename) -> _Move:
         target,
         exchange,
         crosses=old_parent is not new_parent,
+        reassigns=operation.reassigns_max > 0 and old_parent.quota != new_parent.quota,
     )
+
+
+def _moved(move: _Move) -> Iterator[tuple[Inode, Inode, Inode]]:
+    """Yield each inode that moves, with its old and its new directory."""
+    yield move.source, move.old_parent, move.new_parent
+    if move.exchange:
+        assert move.target is not None
+        yield move.target, move.new_parent, move.old_parent
 
 
 def _check_loops(rows: Rows, move: _Move) -> None:
@@ -139,16 +153,14 @@ def _check_permissions(move: _Move, caller: Credentials) -> None:
 
 def _check_target(move: _Move) -> None:
     if move.crosses:
-        quotas.check_move(move.source, move.old_parent, move.new_parent)
-        storage_classes.check_move(move.source, move.old_parent, move.new_parent)
+        for inode, origin, directory in _moved(move):
+            if not move.reassigns:
+                quotas.check_move(inode, origin, directory)
+            storage_classes.check_move(inode, origin, directory)
     if move.exchange:
         assert move.target is not None
-        if move.crosses:
-            quotas.check_move(move.target, move.new_parent, move.old_parent)
-            storage_classes.check_move(move.target, move.new_parent, move.old_parent)
-        elif quotas.is_unassigned(move.source, move.old_parent) != quotas.is_unassigned(
-            move.target, move.old_parent
-        ):
+        source_waits = quotas.is_unassigned(move.source, move.old_parent)
+        if not move.crosses and source_waits != quotas.is_unassigned(move.target, move.old_parent):
             raise refusal(errno.EXDEV, f"inode {move.source.number}: a quota is being set just now")
         return
     if move.target is not None and move.target.entries:

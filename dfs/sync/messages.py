@@ -292,7 +292,7 @@ class Touch(Struct, tag="touch"):
 class Move(Struct, tag="move"):
     """Give the file or folder with that id a free name.
 
-    `may_copy`: if quota or key differ, the gateway may copy and remove it. See `Result.copies`.
+    `may_copy`: if volume or key differ, the gateway may copy and remove it. See `Result.copies`.
     """
 
     folder: Number

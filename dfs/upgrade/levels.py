@@ -81,6 +81,7 @@ KMS = 12  # the level of S3's key ids, whose data keys a key management service 
 SHARDS = 12  # the level of shards, junctions and regions
 EARLY_REPORTS = 12  # the level of `ReportChunk`, and of pauses in full reports
 HARDWARE = 13  # the level of the chunkservers' index of headers, and all else of 0.14.0
+QUOTA_RENAMES = 13  # the level from which a rename between quotas keeps its inodes
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

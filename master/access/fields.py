@@ -91,7 +91,14 @@ _classify(ops.MakeLink, "first", **_ENTRY, inode=INODE)
 _classify(ops.Unlink, "is_final", **_REMOVAL)
 _classify(ops.RemoveDirectory, **_REMOVAL, began_ns=MOMENT)
 _classify(
-    ops.Rename, **_ENTRY, new_parent=INODE, new_name=NAME, flags=SMALL, expects=EXPECTED, keep=KEEP
+    ops.Rename,
+    **_ENTRY,
+    new_parent=INODE,
+    new_name=NAME,
+    flags=SMALL,
+    expects=EXPECTED,
+    keep=KEEP,
+    reassigns_max=SMALL,
 )
 _classify(
     ops.SetAttributes,

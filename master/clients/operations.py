@@ -38,14 +38,17 @@ from dfs.messages.operations import (
     Create,
     DropReplicas,
     Operation,
+    Rename,
     ReplaceChunk,
     SetClass,
     SetXattr,
+    reassigns,
 )
-from dfs.namespace import read_only
+from dfs.namespace import _reassigning, read_only
 from dfs.namespace.junctions import MOVE_RECORD, UNUSABLE
 from dfs.namespace.refusals import as_answer
 from dfs.rpc import Handlers, Request
+from dfs.upgrade.levels import QUOTA_RENAMES
 from master.chunks.repair import Repair
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
@@ -59,8 +62,9 @@ from master.leases.gate import Gate, Sender, answers_of
 from master.leases.leases import Leases
 from master.raft.proposals import Waiter
 from master.shared import Shared
-from master.state import queries, storage_classes
+from master.state import _quota_moves, queries, storage_classes
 from master.state.commands import NumbersTaken, TakeNumbers
+from master.state.level import level_at_least
 from master.state.mirror import records as mirror
 from master.state.replicas import next_version
 from master.state.reservations import ReserveChunks, ReserveInodes
@@ -259,8 +263,10 @@ class Operations:
         return answers
 
     def _filled_in(self, numbered: Numbered) -> Numbered:
-        """Choose servers for the new chunks of an AllocateChunks."""
+        """Choose servers for the new chunks of an AllocateChunks, and limit a rename."""
         operation = numbered.operation
+        if reassigns(operation):
+            return msgspec.structs.replace(numbered, operation=self._limited_rename(operation))
         if not isinstance(operation, AllocateChunks) or not operation.count:
             return numbered
         count = min(operation.count, CHUNKS_MAX)
@@ -270,6 +276,14 @@ class Operations:
         wanted = self._limits.chunk_replicas
         filled = msgspec.structs.replace(operation, count=count, replicas=replicas, wanted=wanted)
         return Numbered(numbered.sequence, filled, numbered.forgotten)
+
+    def _limited_rename(self, rename: Rename) -> Rename:
+        """The limit is in the log, so masters of all releases apply the same one."""
+        is_known = level_at_least(self._tables, QUOTA_RENAMES)
+        most = min(rename.reassigns_max, _reassigning.NAMES_MAX) if is_known else 0
+        if _quota_moves.crosses_border(self._tables, rename):
+            most = 0  # it would be refused after all, so nobody has to return the tree's leases
+        return msgspec.structs.replace(rename, reassigns_max=most)
 
     def _follow_up(self, session: int, numbered: Numbered, answer: Answer) -> list[int]:
         """Do what follows from a committed change. Returns the chunks that have to be resynced."""

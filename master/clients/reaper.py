@@ -19,6 +19,7 @@ import trio
 
 from dfs.errors import Code, Failure
 from master.access.removed_files import RemovedFiles
+from master.clients._abandoned_quotas import AbandonedQuotas
 from master.clients.sessions import LiveSessions
 from master.leases.dry_run import dry_run
 from master.leases.leases import Leases
@@ -51,6 +52,7 @@ class Reaper:
         self._reaping: frozenset[int] = frozenset()
         # orphan with an unreadable row -> boottime of the next attempt
         self._unreadable: dict[int, float] = {}
+        self._abandoned_quotas = AbandonedQuotas(shared)
         self.removed_files: RemovedFiles  # the leadership sets it
 
     def wake(self) -> None:
@@ -97,6 +99,8 @@ class Reaper:
             self._expire_sessions()
             self._leases.note_silent()
             is_whole = recovering(self._tables) is None and not is_landing(self._tables)
+            if is_whole:
+                self._abandoned_quotas.look(nursery)
             return is_whole and await self._reap(nursery)
         except Failure as error:
             log.info("%s: housekeeping postponed: %s", self._env.name, error)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from dfs.messages.metadata import Numbered
-from dfs.messages.operations import CREATING, Operation, named
+from dfs.messages.operations import CREATING, Operation, named, reassigns
 from dfs.namespace.records import NUMBER_END, decode_entry, key
 from dfs.namespace.tables import DENTRIES, INODES, Readable
 
@@ -23,7 +23,7 @@ def first_violation(
     for numbered in operations:
         operation = numbered.operation
         touched = named(operation)
-        if not touched:
+        if not touched or reassigns(operation):
             return f"{type(operation).__name__} is for the leader to decide"
         for inode in (*touched, *_led_to(tables, operation, touched)):
             if inode not in created and not is_own(inode):

@@ -7,6 +7,9 @@ been made meanwhile. If no lease conflicts now, the operation enters the log in 
 From the first run on the operation's inodes are busy: nobody gets a lease on them until the change
 is applied. A waiting operation does not delay others. One that waits for too long is refused for
 now (OVERLOADED), and its client sends it again under the same number.
+
+The speculative state cannot tell whether a rename between quotas will fit. So operations that read
+its inodes wait until it is applied. Other such renames wait too, since each may take a while.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ import trio
 from dfs.errors import Code, Failure, os_failure
 from dfs.messages.common import Refused
 from dfs.messages.metadata import Answer, Numbered, Submitted
-from dfs.messages.operations import CREATING, Operation, named
+from dfs.messages.operations import CREATING, Operation, named, reassigns
 from dfs.messages.rows import Changing
 from dfs.namespace.cloning import is_from_snapshot
 from dfs.namespace.records import key
@@ -30,6 +33,7 @@ from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import INODES
 from dfs.rpc import Connection
+from dfs.runtime.broadcast import Broadcast
 from master.leases.claims import first_violation
 from master.leases.dry_run import CRASHED, dry_run
 from master.leases.grants import UNTOLD, Wants
@@ -90,6 +94,8 @@ class Gate:
         self._numbers = InodeNumbers(shared.raft)
         # (session, sequence) of the operations in the log that are not applied yet.
         self._in_flight: set[tuple[int, int]] = set()
+        self._reassigning: _Change | None = None  # the rename between quotas among these
+        self._reassigned = Broadcast()
         # Requests that wait for recalls: the session, its operations, and how to cancel the wait.
         self._waiting: dict[object, tuple[int, list[_Change], trio.CancelScope]] = {}
         leases.on_held_up, leases.forget_numbers = self._let_go, self._numbers.forget
@@ -115,7 +121,9 @@ class Gate:
                 while waiting:
                     await self._numbers.ready(sum(c.creates and not c.number for c in waiting))
                     self._send_free(sender, waiting, sent)
-                    if waiting:
+                    if any(map(self._is_held_back, waiting)):
+                        await self._reassigned.wait()
+                    elif waiting:
                         asking = asking or self._begin_asking(sender, waiting[0])
                         await self._recall_conflicts(sender, waiting, asking)
             answers: dict[int, Answer] = {c.numbered.sequence: _postponed(c) for c in waiting}
@@ -229,13 +237,18 @@ class Gate:
         expected: list[int] = []
         try:
             for change in waiting:
-                self._speculate(sender, change)
+                if not self._is_held_back(change):
+                    self._speculate(sender, change)
+                if self._is_held_back(change):
+                    continue
                 if change.refused is None and not self._conflicts(sender, change):
                     expected.append(self._speculative_state.expect(change.changes))
                     free.append(change)
+                    if reassigns(change.numbered.operation):
+                        self._reassigning = change
         except BaseException:  # none of them gets into the log
             for number, change in zip(expected, free, strict=False):
-                self._speculative_state.over(number, change.changes)
+                self._end_speculation(number, change)
             raise
         waiting[:] = [c for c in waiting if c.refused is None and c not in free]
         if not free:
@@ -249,6 +262,19 @@ class Gate:
         waiter.on_done = over
         self._in_flight.update((sender.session, change.numbered.sequence) for change in free)
         sent.append((free, waiter))
+
+    def _is_held_back(self, change: _Change) -> bool:
+        """Whether the operation has to wait for a rename between quotas that is in the log."""
+        if self._reassigning is None:
+            return False
+        moving = self._reassigning.touched
+        return reassigns(change.numbered.operation) or any(i in moving for i in change.looked_at)
+
+    def _end_speculation(self, number: int, change: _Change) -> None:
+        self._speculative_state.over(number, change.changes)
+        if change is self._reassigning:
+            self._reassigning = None
+            self._reassigned.notify_all()
 
     def _submit(self, sender: Sender, free: list[_Change]) -> Waiter:
         return self._raft.submit(self._command(sender, free))
@@ -264,7 +290,7 @@ class Gate:
     def _over(self, session: int, changes: list[_Change], expected: list[int]) -> None:
         """Clean up after changes that are applied, or whose outcome another leader will decide."""
         for change, number in zip(changes, expected, strict=True):
-            self._speculative_state.over(number, change.changes)
+            self._end_speculation(number, change)
             self._leases.release(change.busy)
             self._in_flight.discard((session, change.numbered.sequence))
             self.on_over(change.numbered.operation)

@@ -212,7 +212,7 @@ class Recorder:
         return None
 
     def _copy(self, removal: ops.Unlink | ops.RemoveDirectory) -> Place | None:
-        """Return the new place, if a removal ends a move between quotas or keys."""
+        """Return the new place, if a removal ends a move between volumes or keys."""
         if self._transaction.level < SPEED or not self._has(removal.parent, removal.name):
             return None
         uid = removal.caller.uid if removal.caller.actor is None else removal.caller.actor
@@ -284,7 +284,10 @@ _OF_INODE: dict[type, Callable[[Any], tuple[str, str]]] = {
     ops.SetAttributes: _attributes,
     ops.SetXattr: lambda change: _xattr(change.name, "set"),
     ops.RemoveXattr: lambda change: _xattr(change.name, "remove"),
-    ops.SetQuota: lambda new: ("quota", f"{new.files_max} files, {new.bytes_max} bytes"),
+    ops.SetQuota: lambda new: (
+        "" if new.temporary else "quota",
+        f"{new.files_max} files, {new.bytes_max} bytes",
+    ),
     ops.SetClass: lambda new: ("class" * (not new.first_index), str(new.storage_class)),
 }
 

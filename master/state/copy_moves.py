@@ -1,6 +1,6 @@
 """Recognizes a move that copies, so that identities and versions can follow it.
 
-A rename between two quotas or keys fails with EXDEV. Programs then copy the file or tree, and
+A rename between two volumes or keys fails with EXDEV. Programs then copy the file or tree, and
 remove the source. The client reports such a refusal (`ExpectCopyMove`). When that user later
 removes a file of the source, and one of its type has appeared at its place in the destination,
 that is its copy. This needs the index of names, which a web gateway turns on.

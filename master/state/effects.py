@@ -25,6 +25,7 @@ from itertools import islice
 
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
+from dfs.messages.operations import reassigns
 from dfs.namespace.records import Extent, Inode, key_number
 from dfs.namespace.rows import Changes, Rows, write
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
@@ -93,9 +94,12 @@ def sweep_past(transaction: Transaction, command: SweepPast) -> Done:
 
 def _follow_inodes(transaction: Transaction, changed: Mapping[bytes, bytes | None]) -> None:
     counters = transaction.counters
+    is_counted = reassigns(transaction.operation)
+    if is_counted:
+        quota_use.follow_together(transaction, changed)
     for inode_key, after in changed.items():
         before = transaction.tables.get(INODES, inode_key)
-        if quota_use.concerns(before) or quota_use.concerns(after):
+        if not is_counted and (quota_use.concerns(before) or quota_use.concerns(after)):
             quota_use.follow(transaction, key_number(inode_key), before, after)
         had = None if before is None else Inode.links_of(before)
         has = None if after is None else Inode.links_of(after)

@@ -41,6 +41,7 @@ from dfs.rpc.codec import decode, decode_as
 from dfs.upgrade.levels import AT_REST, SPEED
 from master.history.snapshots import view  # as a module: it imports this package, too
 from master.state import (
+    _quota_moves,
     access_times,
     audit,
     chunk_tails,
@@ -178,7 +179,9 @@ def _perform(
         answer = RULES[type(operation)](rows, operation)
         if transaction.check_rows is not None:
             transaction.check_rows(rows)
-        if not transaction.is_answered:
+        if ops.reassigns(operation):
+            _quota_moves.check(transaction.tables, rows, operation)
+        elif not transaction.is_answered:
             quotas.check(transaction, rows)
     except Failure as failure:
         return _refused(failure)

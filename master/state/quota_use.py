@@ -17,7 +17,7 @@ A quota is removed with the last inode that counts against it, which is the dire
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from msgspec.structs import replace
@@ -133,6 +133,26 @@ def follow(
     for use in quotas.uses(old, new):
         files, size = _spend(transaction, use) if transaction.is_answered else (0, 0)
         add(transaction, use, -files, -size)
+
+
+def follow_together(transaction: Transaction, changed: Mapping[bytes, bytes | None]) -> None:
+    """Like `follow` for all inodes of a rename between quotas, with one update of each quota."""
+    uses = []
+    for inode_key, after in changed.items():
+        for row, sign in ((transaction.tables.get(names.INODES, inode_key), -1), (after, 1)):
+            quota, size_bytes = (0, 0) if row is None else Inode.use_of(row)
+            uses.append(Use(quota, sign, sign * size_bytes))
+    for use in summed(uses):
+        add(transaction, use, 0, 0)
+
+
+def summed(uses: Iterable[Use]) -> list[Use]:
+    """Return one sum for each quota."""
+    sums: dict[int, tuple[int, int]] = {}
+    for use in uses:
+        files, size = sums.get(use.quota, (0, 0))
+        sums[use.quota] = files + use.files, size + use.bytes
+    return [Use(quota, files, size) for quota, (files, size) in sums.items()]
 
 
 def is_deferring(transaction: Transaction) -> bool:

@@ -13,7 +13,7 @@ import errno
 from dfs.errors import Code, Failure
 from dfs.messages.common import Done
 from dfs.messages.metadata import RoomTaken
-from dfs.messages.operations import InheritQuota, QuotaState, SetQuota, TakeRoom
+from dfs.messages.operations import InheritQuota, QuotaState, SetQuota, TakeRoom, TemporaryStep
 from dfs.namespace import quotas
 from dfs.namespace.quotas import Use
 from dfs.namespace.records import NUMBER_END, Inode, key
@@ -21,7 +21,7 @@ from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import INODES
 from master import tables as names
-from master.state import effects, quota_use, volumes
+from master.state import _temporary_quotas, effects, quota_use, volumes
 from master.state.quota_use import Quota
 from master.state.transaction import Transaction
 from master.tables import Tables
@@ -32,18 +32,20 @@ MORE_OF_FREE = 8  # beyond its need, a session gets at most 1/8 of the free quot
 
 def check(transaction: Transaction, rows: Rows) -> None:
     """Raises EDQUOT if the changes of an operation would exceed a quota."""
-    wanted: dict[int, Use] = {}
-    for inode in rows.touched():
-        stored = transaction.tables.get(INODES, key(inode.number))
-        if not inode.quota and not quota_use.concerns(stored):
-            continue
-        before = None if stored is None else Inode.decode(inode.number, stored)
-        for use in quotas.uses(before, inode):
-            sum_ = wanted.get(use.quota, Use(use.quota, 0, 0))
-            wanted[use.quota] = Use(use.quota, sum_.files + use.files, sum_.bytes + use.bytes)
-    for use in wanted.values():
+    for use in uses_of(transaction.tables, rows):
         if use.files > 0 or use.bytes > 0:
             _remaining(transaction.tables, use)
+
+
+def uses_of(tables: Tables, rows: Rows) -> list[Use]:
+    """Return how the changed inodes change the use of each quota."""
+    found: list[Use] = []
+    for inode in rows.touched():
+        stored = tables.get(INODES, key(inode.number))
+        if inode.quota or quota_use.concerns(stored):
+            before = None if stored is None else Inode.decode(inode.number, stored)
+            found += quotas.uses(before, inode)
+    return quota_use.summed(found)
 
 
 def check_answered(transaction: Transaction, use: Use) -> int:
@@ -70,11 +72,17 @@ def _remaining(tables: Tables, use: Use) -> Use:
     """Return what is left of the quota after that use. Raises EDQUOT if the use does not fit."""
     files_left = bytes_left = NUMBER_END
     for quota in quota_use.chain(tables, use.quota):
-        files = quota.files_max, quota.files_used + use.files, quota.promised_files
-        size = quota.bytes_max, quota.bytes_used + use.bytes, quota.promised_bytes
-        files_left = min(files_left, _left(quota.directory, *files, grows=use.files > 0))
-        bytes_left = min(bytes_left, _left(quota.directory, *size, grows=use.bytes > 0))
+        left = left_of(quota, use)
+        files_left, bytes_left = min(files_left, left.files), min(bytes_left, left.bytes)
     return Use(use.quota, files_left, bytes_left)
+
+
+def left_of(quota: Quota, use: Use) -> Use:
+    """Like `_remaining`, without the quotas above it."""
+    files = quota.files_max, quota.files_used + use.files, quota.promised_files
+    size = quota.bytes_max, quota.bytes_used + use.bytes, quota.promised_bytes
+    files_left = _left(quota.directory, *files, grows=use.files > 0)
+    return Use(quota.directory, files_left, _left(quota.directory, *size, grows=use.bytes > 0))
 
 
 def _left(directory: int, most: int, used: int, promised: int, *, grows: bool) -> int:
@@ -119,10 +127,14 @@ def set_quota(transaction: Transaction, rows: Rows, operation: SetQuota) -> Done
     limits = operation.files_max, operation.bytes_max
     if not all(0 <= n < NUMBER_END for n in limits) or operation.state not in list(QuotaState):
         raise refusal(errno.EINVAL, f"quota of inode {operation.inode}")
+    if operation.temporary == TemporaryStep.END:
+        _temporary_quotas.forget(transaction.tables, operation.inode)
+        return Done()
     before = rows.inode(operation.inode).quota
     if operation.state == QuotaState.REMOVING:
         volumes.must_not_be_volume(transaction.tables, operation.inode)
     done = quotas.set_quota(rows, operation)
+    _temporary_quotas.follow(transaction, operation)
     quota = quota_use.find(transaction.tables, operation.inode)
     if quota is None and operation.state == QuotaState.REMOVING:
         return done

@@ -34,6 +34,7 @@ big-endian, `#` is an unsigned integer of 64 bits.
                   "writable from"   see `master.state.recovery`
                   "pack …"       see `master.state.packs`
                   "open end", # inode   two numbers (see `master.state.deferred_sizes`)
+                  "quota t", # inode    see `master.state._temporary_quotas`
 """
 
 from __future__ import annotations

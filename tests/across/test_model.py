@@ -75,11 +75,11 @@ def _play(office, seed):
     office.dfs("fsck")
 
 
-def test_a_mount_keeps_keys_through_saves_and_moves_between_quotas(office):
+def test_a_mount_keeps_keys_through_saves_and_moves_between_volumes(office):
     ann = office.ann
     mount, tree = Mount(office, ann), f"{TEAM}/tree"
     ann.shell('mkdir -p "$1/vault" "$2"', tree, f"{TEAM}/limited")
-    office.dfs("quota", "set", f"{TEAM}/limited", "--files", 1000)
+    office.dfs("volume", "create", f"{TEAM}/limited")
     encrypted = [*Mount.saves, "vault", "vault/inner"]
     for name in (*Mount.saves, "vault/inner", "vault/released", "plain"):
         mount.write(f"{tree}/{name}", b"old")

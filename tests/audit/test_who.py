@@ -14,7 +14,7 @@ from dfs.messages.common import ROOT
 from tests.files.access_methods import S3
 from tests.gateway.web.site import ANN, BOB, EVE, on_site
 from tests.support.audit_trail import records, turn_on
-from tests.support.web_files import with_quota
+from tests.support.web_files import as_volume
 from tests.support.web_shares import share
 
 VERSIONING = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
@@ -102,9 +102,9 @@ def test_records_keep_their_person_when_names_and_uids_are_used_again(tmp_path):
     on_site(tmp_path, work, masters=1)
 
 
-def test_the_trail_names_classes_and_the_source_of_a_move_between_quotas(tmp_path):
+def test_the_trail_names_classes_and_the_source_of_a_move_between_volumes(tmp_path):
     async def work(site):
-        ann, limited = await site.user(ANN), await with_quota(site, "/ann/q")
+        ann, limited = await site.user(ANN), await as_volume(site, "/ann/q")
         moved = [await site.put(ANN, "/ann/a", b"a"), await site.folder(ANN, "/ann/d")]
         await site.put(ANN, "/ann/d/inner", b"inner")
         await turn_on(site.mount)

@@ -11,7 +11,7 @@ from dfs.drive.names import Rules
 from dfs.drive.nodes import IGNORED
 from tests.drive.devices import in_turn, on_drives, reasons, two_devices, with_drives
 from tests.drive.histories import act
-from tests.support.web_files import with_quota
+from tests.support.web_files import as_volume
 
 
 @pytest.mark.parametrize(
@@ -119,8 +119,8 @@ async def test_what_resembles_a_missing_ignored_file_is_held_back(drives):
 
 
 @on_drives
-async def test_choices_and_edits_follow_a_move_between_quotas(drives):
-    await with_quota(drives.site, "/ann/q")
+async def test_choices_and_edits_follow_a_move_between_volumes(drives):
+    await as_volume(drives.site, "/ann/q")
     files = {"big/f": b"1", "d/film": b"22", "ruled/in/f": b"333", "doc": b"4444", "old": b"5"}
     one, two = await two_devices(drives, files | {"twin": b"6666"})
     two.excluded = [b"big", b"d/film", b"old"]
@@ -157,11 +157,11 @@ async def test_a_renamed_ignored_file_is_held_back_when_rewritten_or_its_name_is
     assert (await drives.files()).keys() == uploaded
 
 
-def test_edits_follow_large_files_and_folders_between_quotas(tmp_path, monkeypatch):
+def test_edits_follow_large_files_and_folders_between_volumes(tmp_path, monkeypatch):
     monkeypatch.setattr(copy_moves, "SUMMED_MAX_BYTES", 1)
 
     async def work(drives):
-        await with_quota(drives.site, "/ann/q")
+        await as_volume(drives.site, "/ann/q")
         one, two = await two_devices(drives, {"d/in/f": b"ff", "d/g": b"gg", "large": b"large"})
         act(one, "mv d q/e, mv large q/large")
         act(two, "edit d/in/f, save large")

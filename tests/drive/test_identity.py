@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from dfs.messages.common import ROOT
-from dfs.messages.operations import SetQuota
 from tests.drive.devices import chmod, in_turn, on_drives, two_devices, with_drives
 from tests.drive.histories import FILES, act, link, linked_paths, private_paths
-from tests.gateway.web.site import ANN
+from tests.support.web_files import as_volume, with_quota
 
 # What a user does; where the private file "a" and the private folder "d" are then; what else has to
 # be private, since it may be a copy.
@@ -118,8 +116,17 @@ async def test_a_rename_is_seen_while_the_new_name_is_still_written_to(drives):
 
 @on_drives
 async def test_links_and_modes_follow_a_move_into_a_quota_with_an_edit(drives):
-    limited = int(await drives.site.folder(ANN, "/ann/q"))
-    await drives.site.mount.perform(SetQuota(limited, 100, 0, 0, ROOT))
+    await with_quota(drives.site, "/ann/q")
+    await move_with_an_edit(drives)
+
+
+@on_drives
+async def test_links_and_modes_follow_a_move_into_a_volume_with_an_edit(drives):
+    await as_volume(drives.site, "/ann/q")
+    await move_with_an_edit(drives)
+
+
+async def move_with_an_edit(drives):
     one, two = await two_devices(drives, FILES | {"d/x/g": b"g", "d/x/h": b"h"})
     for path in ("a", "d", "d/f"):
         await chmod(drives, path, 0o700)

@@ -131,9 +131,9 @@ def test_calls_that_would_lose_a_file_change_nothing(fs, here):
     assert tree(fs, here) == before
 
 
-def test_a_move_into_a_quota_keeps_permissions(fs, site, cluster_fs, here):
+def test_a_move_into_a_volume_keeps_permissions(fs, site, cluster_fs, here):
     cluster_fs.mkdir(f"{here}/limited", 0o777)
-    command(site, "quota", "set", f"{here}/limited", "--bytes", "1G")
+    command(site, "volume", "create", f"{here}/limited")
     cluster_fs.mkdir(f"{here}/a", 0o1777)
     make(fs, here, "a/x f limited/f")
     fs.mv([f"{here}/a", f"{here}/f"], f"{here}/limited", recursive=True)

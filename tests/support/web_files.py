@@ -6,6 +6,7 @@ from urllib.parse import quote
 
 from dfs.messages.common import ROOT
 from dfs.messages.operations import QuotaState, SetQuota
+from dfs.messages.volumes import SetVolume, VolumeStep
 from dfs.namespace import acls
 from tests.gateway.web.site import ANN, Site, User
 
@@ -30,6 +31,13 @@ async def refusal(user: User, method: str, target: str, body: object = b"", **to
 async def with_quota(site: Site, path: str) -> str:
     folder = await site.folder(ANN, path)
     await site.mount.perform(SetQuota(int(folder), 1000, 0, int(QuotaState.IN_FORCE), ROOT))
+    return folder
+
+
+async def as_volume(site: Site, path: str) -> str:
+    """A new folder into which a move has to copy."""
+    folder = await with_quota(site, path)
+    await site.mount.cluster_call(SetVolume(int(folder), VolumeStep.BEGIN))
     return folder
 
 

@@ -1,6 +1,6 @@
 """Identities: what stays the same about a file while its inode changes.
 
-Most programs save by creating a new file, and a move between quotas copies. So shares, links,
+Most programs save by creating a new file, and a move between volumes copies. So shares, links,
 comments and editors name a file by an identity. Only files that have one of these get one. The
 masters pass it on in the same step as the operation, since only they see every change in order.
 

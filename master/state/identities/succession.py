@@ -5,7 +5,7 @@ A rename keeps the inode, and so the identity. A new inode gets it in these case
 1. It replaces the holder, and is a new version (`dfs.namespace.saves`) or a restored one.
 2. The holder was deleted, or moved to a backup name, and the same program creates it again.
 3. The same, but the holder has another extension meanwhile. It passes once that is deleted.
-4. It is the copy in a move between quotas (`master.state.copy_moves`).
+4. It is the copy in a move between volumes (`master.state.copy_moves`).
 
 The user must be allowed to write the old file and to read the new one. Otherwise he could change
 what a link shows, or rename a secret into a share. What a person deletes or moves by hand in a

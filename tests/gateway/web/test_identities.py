@@ -28,7 +28,7 @@ from dfs.upgrade import levels
 from master import upgrade
 from tests.files.access_methods import S3, stat
 from tests.gateway.web.site import ANN, BOB, EVE, on_site
-from tests.support.web_files import with_quota
+from tests.support.web_files import as_volume
 from tests.support.web_shares import share
 
 # Steps, and whose contents the link to a.txt sends afterwards. A file has the name under which it
@@ -204,10 +204,10 @@ def test_the_pages_replace_without_saving_and_restores_bring_the_link_back(tmp_p
     on_site(tmp_path, work, masters=1)
 
 
-def test_shares_and_versions_follow_mv_into_another_quota(tmp_path):
+def test_shares_and_versions_follow_mv_into_another_volume(tmp_path):
     async def work(site):
         ann, bob, mount = await site.user(ANN), await site.user(BOB, 1), Mount(site, "/ann")
-        await with_quota(site, "/ann/q")
+        await as_volume(site, "/ann/q")
         await share(ann, await site.folder(ANN, "/ann/d"), users=["bob"])
         link = await link_to(ann, await site.put(ANN, "/ann/d/a", b"first"))
         second = "x" * 20_000  # a mount writes so much behind, after the source's removal
@@ -369,7 +369,7 @@ def test_a_file_that_is_moved_over_is_deleted_and_comes_back_as_itself(tmp_path)
 
 def test_a_snapshot_of_a_file_that_has_moved_on_is_no_version_of_the_next_one(tmp_path):
     async def work(site):
-        ann, limited = await site.user(ANN), await with_quota(site, "/ann/q")
+        ann, limited = await site.user(ANN), await as_volume(site, "/ann/q")
         files = {name: await site.put(ANN, f"/ann/{name}", b"old") for name in "abcd"}
         await snapshots.create(site.mount, b"then")
         for name in "abc":

@@ -19,7 +19,7 @@ from dfs.gateway.web.job_runner import Reported
 from dfs.messages.trash import ListLost
 from tests.conftest import ExpectedLogs
 from tests.gateway.web.site import ANN, BOB, GUEST, Site, User, on_site
-from tests.support.web_files import with_quota
+from tests.support.web_files import as_volume
 from tests.support.web_jobs import Jobs
 from tests.support.web_reading import names, status
 
@@ -92,7 +92,7 @@ def test_a_move_whose_gateway_has_died_cannot_replace_its_own_copy(
 
     async def work(site: Site) -> None:
         ann, jobs, clock = await site.user(ANN), Jobs(site), site.scene.clock
-        top, to = await wide(site, "/ann/top", 12), await with_quota(site, "/ann/to")
+        top, to = await wide(site, "/ann/top", 12), await as_volume(site, "/ann/to")
         order = {"do": "move", "files": [top], "to": to}
         with trio.CancelScope() as life:
             async with site.scene.mount("web-3") as client, trio.open_nursery() as nursery:

@@ -11,7 +11,7 @@ from dfs.messages.operations import MakeLink, SetAttributes, SetXattr
 from dfs.namespace import acls
 from dfs.namespace.permissions import READ, may
 from tests.gateway.web.site import ANN, BOB, EVE, Site, on_site
-from tests.support.web_files import with_quota
+from tests.support.web_files import as_volume
 from tests.support.web_jobs import Jobs
 from tests.support.web_reading import names, read, status
 
@@ -34,9 +34,9 @@ def acl_for(uid: int) -> bytes:
     return acls.pack(tuple(map(acls.AclEntry, tags, (7, 4, 4, 4, 0), [uid] * 5)))
 
 
-def test_a_move_between_quotas_opens_nothing_to_others(tmp_path: Path) -> None:
+def test_a_move_between_volumes_opens_nothing_to_others(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
-        ann, to = await site.user(ANN), await with_quota(site, "/ann/to")
+        ann, to = await site.user(ANN), await as_volume(site, "/ann/to")
         await site.mount.perform(SetXattr(int(to), acls.DEFAULT, acl_for(EVE.uid), 0, ROOT))
         top = await site.folder(ANN, "/ann/top")
         await site.mount.perform(SetAttributes(int(top), ROOT, 0o2770, gid=TEAM))
@@ -56,9 +56,9 @@ def test_a_move_between_quotas_opens_nothing_to_others(tmp_path: Path) -> None:
     on_site(tmp_path, work)
 
 
-def test_shares_and_tokens_follow_a_move_between_quotas(tmp_path: Path) -> None:
+def test_shares_and_tokens_follow_a_move_between_volumes(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
-        ann, bob, to = await site.user(ANN), await site.user(BOB), await with_quota(site, "/ann/to")
+        ann, bob, to = await site.user(ANN), await site.user(BOB), await as_volume(site, "/ann/to")
         top, inner = await site.folder(ANN, "/ann/top"), await site.folder(ANN, "/ann/top/inner")
         for id in (inner, await site.put(ANN, "/ann/top/file")):
             await ann.good("POST", f"files/{id}/share", {"users": ["bob"]})

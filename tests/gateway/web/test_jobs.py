@@ -13,6 +13,7 @@ from dfs.gateway.web.jobs import KEPT, SILENT_NS
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, QuotaState, SetAttributes, SetQuota, SetXattr
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, on_site
+from tests.support.web_files import as_volume
 from tests.support.web_jobs import Jobs
 from tests.support.web_reading import LARGE, names, read, status
 
@@ -65,10 +66,10 @@ def test_jobs_copy_move_and_delete_and_their_results_undo_them(tmp_path: Path) -
     on_site(tmp_path, work)
 
 
-def test_a_move_between_quotas_removes_only_what_has_arrived(tmp_path: Path, monkeypatch) -> None:
+def test_a_move_between_volumes_removes_only_what_has_arrived(tmp_path: Path, monkeypatch) -> None:
     async def work(site: Site) -> None:
         ann, jobs, top = await site.user(ANN), Jobs(site), await tree(site)
-        tight, wide = await site.folder(ANN, "/ann/tight"), await site.folder(ANN, "/ann/wide")
+        tight, wide = await as_volume(site, "/ann/tight"), await as_volume(site, "/ann/wide")
         for folder, most in ((tight, 4), (wide, 100)):
             await site.mount.perform(SetQuota(int(folder), most, 0, int(QuotaState.IN_FORCE), ROOT))
         before = await site.mount.lookup(int(top), b"small")

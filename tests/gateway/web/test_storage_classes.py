@@ -9,7 +9,7 @@ from dfs.messages.classes import StorageClass
 from dfs.messages.common import ROOT
 from tests.files.access_methods import stat
 from tests.gateway.web.site import ANN, Site, on_site
-from tests.support.web_files import id_at, names_in, with_quota
+from tests.support.web_files import as_volume, id_at, names_in
 from tests.support.web_uploads import INITIATE, new
 
 
@@ -44,10 +44,10 @@ def test_files_that_are_downloaded_are_not_idle(tmp_path: Path) -> None:
     on_site(tmp_path, work)
 
 
-def test_a_move_into_another_quota_keeps_the_classes(tmp_path):
+def test_a_move_into_another_volume_keeps_the_classes(tmp_path):
     async def work(site):
         ann, cold = await site.user(ANN), await create(site, "cold")
-        await with_quota(site, "/ann/q")
+        await as_volume(site, "/ann/q")
         folder = await site.folder(ANN, "/ann/d")
         await site.put(ANN, "/ann/d/plain")
         for id in (await site.put(ANN, "/ann/d/cold"), folder):

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import errno
 import os
-import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -94,7 +93,7 @@ def test_df_shows_the_quota_and_agrees_with_du(sides: tuple[Path, Path], quota: 
     assert os.statvfs(a.parent).f_blocks > figures.f_blocks
 
 
-def test_a_tree_is_moved_out_by_copying_and_the_quota_removed(
+def test_a_file_is_renamed_out_and_the_quota_removed(
     sides: tuple[Path, Path], quota: Quota
 ) -> None:
     a, b = sides
@@ -103,9 +102,9 @@ def test_a_tree_is_moved_out_by_copying_and_the_quota_removed(
     outside.mkdir()
     (inside / "file").write_bytes(b"moves")
     quota("set", inside, "--files", "10")
-    with pytest.raises(OSError, match="cross-device"):
-        (inside / "file").rename(a / "outside" / "file")
-    shutil.move(inside / "file", a / "outside" / "file")
+    inode = (inside / "file").stat().st_ino
+    (inside / "file").rename(a / "outside" / "file")
+    assert (outside / "file").stat().st_ino == inode
     assert (outside / "file").read_bytes() == b"moves"
     quota("remove", inside)
     (a / "outside" / "file").rename(inside / "file")

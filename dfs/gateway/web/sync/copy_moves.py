@@ -1,4 +1,4 @@
-"""Moves a file or tree between quotas or keys for a device, so that its shares follow it.
+"""Moves a file or tree between volumes or keys for a device, so that its shares follow it.
 
 The copies have new ids. The answer pairs them with their originals, so the device does not take
 them for a colleague's edits. What is too large for one request is left to the device's upload.

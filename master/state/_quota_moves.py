@@ -1,0 +1,89 @@
+"""Checks a rename between quotas before its rows are written. From level 13 on.
+
+`dfs.namespace._reassigning` has changed the rows. No inode enters or leaves a volume or a hold by
+that. A quota refuses only if its own use grows, so one above both directories never does.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections import Counter
+
+from dfs.messages.operations import QuotaState, Rename
+from dfs.namespace.queries import inode_record
+from dfs.namespace.quotas import Use
+from dfs.namespace.refusals import refusal
+from dfs.namespace.rows import Rows
+from dfs.namespace.tables import Readable
+from master.state import _temporary_quotas, quota_use, quotas, volume_holds, volumes
+from master.state.quota_use import Quota
+from master.tables import Tables
+
+
+def check(tables: Tables, rows: Rows, rename: Rename) -> None:
+    """Raise EXDEV or EDQUOT."""
+    if crosses_border(tables, rename):
+        raise refusal(errno.EXDEV, f"name {rename.name!r}", "would cross the border of a volume")
+    used = quotas.uses_of(tables, rows)
+    promised: list[Use] = []
+    for nested, above in _moved_quotas(tables, rows):
+        _check_nested(tables, nested)
+        for quota, sign in ((nested.above, -1), (above, 1)):
+            used.append(Use(quota, sign * nested.files_used, sign * nested.bytes_used))
+            promised.append(Use(quota, sign * nested.promised_files, sign * nested.promised_bytes))
+    files, size = _by_quota(tables, used)
+    promised_files, promised_bytes = _by_quota(tables, promised)
+    for number in files:
+        record = quota_use.find(tables, number)
+        assert record is not None
+        record.promised_files += promised_files[number]
+        record.promised_bytes += promised_bytes[number]
+        quotas.left_of(record, Use(number, files[number], size[number]))
+
+
+def crosses_border(tables: Readable, rename: Rename) -> bool:
+    """Whether the two directories differ in their volumes or holds."""
+    return _borders(tables, rename.parent) != _borders(tables, rename.new_parent)
+
+
+def _borders(tables: Readable, directory: int) -> list[int]:
+    return [
+        tag
+        for tag in volumes.tags_from(tables, volumes.tag_of(tables, directory))
+        if volumes.find(tables, tag) is not None or volume_holds.of_tag(tables, tag)
+    ]
+
+
+def _moved_quotas(tables: Tables, rows: Rows) -> list[tuple[Quota, int]]:
+    """Return the quotas that get another one above them, each with that one."""
+    found = []
+    for inode in rows.touched():
+        if inode.quota == inode.number != inode.parent and inode.nlink:
+            quota, above = quota_use.find(tables, inode.number), rows.inode(inode.parent).quota
+            if quota is not None and above != volumes.tag_of(tables, _parent(tables, inode.number)):
+                found.append((quota, above))
+    return found
+
+
+def _parent(tables: Readable, directory: int) -> int:
+    return inode_record(tables, directory).parent
+
+
+def _check_nested(tables: Readable, quota: Quota) -> None:
+    about = f"directory {quota.directory}"
+    is_in_force = quota.state == QuotaState.IN_FORCE
+    if not (is_in_force or _temporary_quotas.is_counted(tables, quota.directory)):
+        # Inodes below it may still have the outer tag.
+        raise refusal(errno.EXDEV, about, "a quota is being set just now")
+    if any(volumes.covers(tables, quota.directory, h.inode) for h in volume_holds.listed(tables)):
+        raise refusal(errno.EXDEV, about, "is being moved to another shard")
+
+
+def _by_quota(tables: Tables, uses: list[Use]) -> tuple[Counter[int], Counter[int]]:
+    """Add up files and bytes for each quota, with those of the quotas below it."""
+    files, size = Counter[int](), Counter[int]()
+    for use in quota_use.summed(uses):
+        for quota in quota_use.chain(tables, use.quota):
+            files[quota.directory] += use.files
+            size[quota.directory] += use.bytes
+    return files, size
