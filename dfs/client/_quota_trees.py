@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from dfs.client.paging import PAGE_ENTRIES, entries_of
 from dfs.errors import Failure, ignoring
-from dfs.messages.common import ROOT, Attributes
+from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer
 from dfs.messages.operations import (
     InheritQuota,
@@ -97,10 +97,10 @@ async def rename(client: Client, operation: Rename, session: ClientSession | Non
         if failure.detail != _reassigning.TOO_LARGE or not can_count:
             raise
     top = (await client.lookup(operation.parent, operation.name)).inode
-    await _Survey(client, top).read()
+    await _Survey(client, top, operation.caller).read()
     await _take_step(client, top, TemporaryStep.BEGIN)
     try:
-        await _Survey(client, top).count()
+        await _Survey(client, top, operation.caller).count()
         await _take_step(client, top, TemporaryStep.COUNTED)
         return await shared.quotas.patiently(perform)
     finally:
@@ -127,8 +127,9 @@ async def _take_step(client: Client, top: int, step: TemporaryStep) -> None:
 class _Survey:
     """One walk of a large tree. It raises EXDEV where the masters would for a small one."""
 
-    def __init__(self, client: Client, top: int) -> None:
+    def __init__(self, client: Client, top: int, caller: Credentials) -> None:
         self._client = client
+        self._caller = caller
         self._top = top
         self._names = 1
         self._links: dict[int, int] = {}  # of the files that have several
@@ -159,7 +160,9 @@ class _Survey:
             raise self._refusal("has a volume of another shard, and a quota ends at its shard")
         if entry.quota == entry.inode:
             self._nested_quotas.append(entry.inode)
-        elif entry.nlink > 1 and not stat.S_ISDIR(entry.mode):
+        elif stat.S_ISDIR(entry.mode):
+            _reassigning.check_access(entry, self._caller)
+        elif entry.nlink > 1:
             self._links[entry.inode] = entry.nlink
             self._links_met[entry.inode] += 1
 

@@ -12,7 +12,10 @@ import stat
 from collections import Counter
 
 from dfs.errors import Code, Failure
+from dfs.messages.common import Attributes, Credentials
+from dfs.messages.operations import Rename
 from dfs.namespace import flags, quotas
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, may, owns
 from dfs.namespace.records import Inode, decode_index, range_of
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
@@ -24,12 +27,12 @@ NAMES_MAX = 1024
 TOO_LARGE = "too large"  # detail of EXDEV
 
 
-def reassign(rows: Rows, top: Inode, origin: Inode, directory: Inode, *, names_max: int) -> None:
+def reassign(rows: Rows, top: Inode, origin: Inode, directory: Inode, rename: Rename) -> None:
     """Count `top` and all below it against the quota of `directory`. Raises EXDEV.
 
     No time changes, so that backup programs and git do not read the files again.
     """
-    names = _names_by_inode(rows, top, origin, names_max)
+    names = _names_by_inode(rows, top, origin, rename)
     for number, count in names.items():
         inode = rows.inode(number)
         if inode.quota not in (number, directory.quota):
@@ -39,7 +42,7 @@ def reassign(rows: Rows, top: Inode, origin: Inode, directory: Inode, *, names_m
         rows.changed(inode)  # the record of a nested quota follows its directory's row
 
 
-def _names_by_inode(rows: Rows, top: Inode, origin: Inode, names_max: int) -> Counter[int]:
+def _names_by_inode(rows: Rows, top: Inode, origin: Inode, rename: Rename) -> Counter[int]:
     names = Counter[int]()
     waiting = [top]
     total = 1
@@ -49,14 +52,21 @@ def _names_by_inode(rows: Rows, top: Inode, origin: Inode, names_max: int) -> Co
         if not stat.S_ISDIR(inode.mode) or inode.quota == inode.number:
             continue
         _check_directory(inode, origin)
+        check_access(inode, rename.caller)
         total += inode.entries
-        if total > names_max:
+        if total > rename.reassigns_max:
             text = f"directory {top.number}: has too many names for a rename between quotas"
             raise Failure(Code.ERRNO, text, errno=errno.EXDEV, detail=TOO_LARGE)
         if inode.entries:
             entries = rows.scan(DIRINDEX, *range_of(inode.number))
             waiting += filter(None, (rows.find_inode(decode_index(one)[0]) for _, one in entries))
     return names
+
+
+def check_access(directory: Inode | Attributes, caller: Credentials) -> None:
+    """Raise EXDEV for somebody else's directory that the caller could not copy and empty."""
+    if not (owns(directory, caller) or may(directory, caller, READ | WRITE | EXECUTE)):
+        raise refusal(errno.EXDEV, "a directory in the tree", "is closed to this user")
 
 
 def _check_directory(directory: Inode, origin: Inode) -> None:

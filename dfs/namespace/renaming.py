@@ -60,7 +60,7 @@ def rename(rows: Rows, operation: Rename) -> Done:
     _check_target(move)
     if move.reassigns:
         for inode, origin, directory in _moved(move):
-            _reassigning.reassign(rows, inode, origin, directory, names_max=operation.reassigns_max)
+            _reassigning.reassign(rows, inode, origin, directory, operation)
     if move.exchange:
         _exchange(rows, move)
     else:

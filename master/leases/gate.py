@@ -315,7 +315,10 @@ class Gate:
             )
             dry_run(self._tables, self._command(sender, [change]), now_ns)
         except Failure as failure:
-            self._refuse(change, self._refusal(failure, sender.session))
+            if failure.errno == errno.EXDEV:
+                self._refuse(change, as_answer(failure))
+            else:
+                self._refuse(change, self._refusal(failure, sender.session))
             return
         change.touched = touched(operation, change.changes)
         new = change.touched.keys() - change.busy

@@ -7,10 +7,11 @@ were expected here. Once one is applied, the tables below contain its rows.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Collection, Iterator
 
 from dfs.errors import Code, Failure
-from dfs.messages.operations import Operation, named
+from dfs.messages.operations import Operation, named, reassigns
 from dfs.namespace.cloning import is_from_snapshot
 from dfs.namespace.operations import RULES
 from dfs.namespace.records import key_number
@@ -55,6 +56,9 @@ class SpeculativeState:
         An operation that would be refused changes no rows. For operations on a file's chunks the
         rows are not worked out, since they change only rows of the file. Raises Failure(DISK) if
         this master cannot read a row.
+
+        It also raises EXDEV for a rename between quotas. That answer is always safe, so it needs
+        no recalls. In the log the rename might succeed after all, with nothing recalled.
         """
         rule = RULES.get(type(operation))
         if rule is None:
@@ -64,7 +68,7 @@ class SpeculativeState:
         try:
             rule(rows, operation)
         except Failure as failure:
-            if failure.code is Code.DISK:
+            if failure.code is Code.DISK or (reassigns(operation) and failure.errno == errno.EXDEV):
                 raise
             return {}, looked.at
         return rows.changes(), looked.at

@@ -9,13 +9,14 @@ from __future__ import annotations
 import errno
 from collections import Counter
 
-from dfs.messages.operations import QuotaState, Rename
-from dfs.namespace.queries import inode_record
+from dfs.layout import ROOT_INODE
+from dfs.messages.operations import QuotaState, Rename, RenameFlags
+from dfs.namespace.queries import find_inode, inode_record
 from dfs.namespace.quotas import Use
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import Readable
-from master.state import _temporary_quotas, quota_use, quotas, volume_holds, volumes
+from master.state import _temporary_quotas, quota_use, quotas, trash, volume_holds, volumes
 from master.state.quota_use import Quota
 from master.tables import Tables
 
@@ -23,7 +24,7 @@ from master.tables import Tables
 def check(tables: Tables, rows: Rows, rename: Rename) -> None:
     """Raise EXDEV or EDQUOT."""
     if crosses_border(tables, rename):
-        raise refusal(errno.EXDEV, f"name {rename.name!r}", "would cross the border of a volume")
+        raise refusal(errno.EXDEV, f"name {rename.name!r}", "its volume or retention would change")
     used = quotas.uses_of(tables, rows)
     promised: list[Use] = []
     for nested, above in _moved_quotas(tables, rows):
@@ -42,8 +43,21 @@ def check(tables: Tables, rows: Rows, rename: Rename) -> None:
 
 
 def crosses_border(tables: Readable, rename: Rename) -> bool:
-    """Whether the two directories differ in their volumes or holds."""
-    return _borders(tables, rename.parent) != _borders(tables, rename.new_parent)
+    """Whether the two directories differ in their volumes or holds, or retention would fall."""
+    old, new = rename.parent, rename.new_parent
+    if not (find_inode(tables, old) and find_inode(tables, new)):
+        return False  # the rule refuses it
+    if _borders(tables, old) != _borders(tables, new):
+        return True
+    days = zip(_retention(tables, old), _retention(tables, new), strict=True)
+    is_exchange = rename.flags == RenameFlags.EXCHANGE
+    return any(after < before or (is_exchange and before < after) for before, after in days)
+
+
+def _retention(tables: Readable, directory: int) -> tuple[int, int]:
+    """Return for how many days the trash keeps removed names, and truncated contents."""
+    tag = volumes.tag_of(tables, directory)
+    return trash.days_of(tables, directory), trash.days_of(tables, tag or ROOT_INODE)
 
 
 def _borders(tables: Readable, directory: int) -> list[int]:

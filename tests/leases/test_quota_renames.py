@@ -11,7 +11,7 @@ import trio
 from dfs.client import _quota_trees
 from dfs.errors import Failure
 from dfs.layout import ROOT_INODE
-from dfs.messages.common import ROOT
+from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import (
     Create,
     MakeLink,
@@ -23,6 +23,7 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.shards import Hold, HoldVolume
+from dfs.messages.trash import SetKeep
 from dfs.messages.volumes import SetVolume, VolumeStep
 from dfs.namespace import _reassigning
 from dfs.upgrade.levels import HIGHEST, QUOTA_RENAMES
@@ -31,7 +32,7 @@ from master.check.state import check_state
 from master.clients import operations
 from master.state import _temporary_quotas, quota_use, volumes
 from tests.support.scenarios import simulate
-from tests.support.sim_files import exists, make, mkdir
+from tests.support.sim_files import change_mode, exists, make, mkdir
 from tests.support.sim_snapshots import take
 
 MIB = 1 << 20
@@ -72,8 +73,8 @@ class Scene:
     async def limit(self, directory, files=0, size=0, state=QuotaState.IN_FORCE):
         await self.client.perform(SetQuota(directory, files, size, state, ROOT))
 
-    async def move(self, client=None, flags=0):
-        rename = Rename(self.old, b"tree", self.new, b"tree", flags, ROOT)
+    async def move(self, client=None, flags=0, caller=ROOT):
+        rename = Rename(self.old, b"tree", self.new, b"tree", flags, caller)
         try:
             await (client or self.client).perform(rename)
         except Failure as failure:
@@ -173,6 +174,12 @@ def test_nothing_moves_that_would_weaken_a_border(run, monkeypatch):
                 patch.setattr(operations.Operations, "_limited_rename", lambda _, rename: rename)
                 assert await s.move() == "EXDEV"
             await s.client.cluster_call(SetVolume(volume, VolumeStep.REMOVE))
+        for directory in (s.old, s.new, s.tree):
+            await change_mode(s.client, directory, 0o777)
+        assert await s.move(caller=Credentials(7, 7)) == "EXDEV"
+        await s.client.cluster_call(SetKeep(directory=s.new, days=1, caller=ROOT))
+        assert await s.move() == "EXDEV"
+        await s.client.cluster_call(SetKeep(directory=s.old, days=1, caller=ROOT))
         await s.limit(s.nested, state=QuotaState.SETTING)
         assert await s.move() == "EXDEV"
         await s.limit(s.nested)
