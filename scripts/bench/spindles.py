@@ -8,6 +8,7 @@
     large    a file of 256 MiB on disks of 50 MB/s: written until durable, and read without caches
     server   synced writes of new files 30 s after one of six chunkservers falls ill
     master   the same after the leader of three masters falls ill
+    seeks    those of one disk for each of 400 small replicas, from writing to deleting; only dfs
     start    from the start of a chunkserver with cold caches until five of its files are read
 
 Each figure is one run on a new cluster. Masters have such disks, too, except in `start`. Its
@@ -111,6 +112,43 @@ def falling_ill(role: str, name: str, options: argparse.Namespace) -> Figures:
     }
 
 
+def seeks(name: str, options: argparse.Namespace) -> Figures:
+    if not name.startswith("dfs"):
+        return {}
+
+    def write() -> None:
+        for path in paths:
+            path.write_bytes(os.urandom(FILE_BYTES))
+        system.remount()
+
+    def read() -> None:
+        for path in paths:
+            path.read_bytes()
+
+    def scrub() -> None:
+        system.dfs("scrub", "start")
+        until(lambda: f"is complete: {FILES} replicas" in system.log("c1"), START_PATIENCE_S)
+
+    def pack() -> None:
+        system.dfs("class", "create", "cold")
+        system.dfs("class", "set", "-r", "cold", "/")
+        system.dfs("class", "apply", "/")
+
+    def delete() -> None:
+        until(lambda: len(disk.replicas()) < FILES / 10, START_PATIENCE_S)
+
+    with running(name, mb_per_s=MB_PER_S, chunkservers=1) as system:
+        disk, figures = system.disks["c1"][0], {}
+        paths = [system.mount / f"{number:03}" for number in range(FILES)]
+        for step in (write, read, scrub, pack, delete):
+            disk.evict()
+            before = disk.counters()
+            step()
+            disk.sync()
+            figures[f"seeks to {step.__name__} one"] = disk.counters().since(before).seeks / FILES
+        return figures
+
+
 def start(name: str, options: argparse.Namespace) -> Figures:
     if name in ("ext4", "moosefs+sync"):  # the variants of MooseFS start alike
         return {}
@@ -153,6 +191,7 @@ ROWS = {
     "large": large,
     "server": partial(falling_ill, "server"),
     "master": partial(falling_ill, "master"),
+    "seeks": seeks,
     "start": start,
 }
 
