@@ -24,6 +24,7 @@ from dfs.errors import Code, Failure
 from dfs.messages import chunks, cluster, packs
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.new_chunks import CreateChunks
+from dfs.messages.snapshots import SyncFrozen
 from dfs.rpc import Handlers, Request
 from dfs.rpc.service import Handler
 from dfs.runtime import Env
@@ -52,7 +53,14 @@ _REFUSED = (
     *_UNCHAINED,
 )
 # Reads may be answered from memory, so `data_path` refuses them. Batches go to other disks.
-_TRACKED = (*_REFUSED, chunks.ReadChunk, ReadChunks, CreateChunks, cluster.DeleteReplicas)
+_TRACKED = (
+    *_REFUSED,
+    chunks.ReadChunk,
+    ReadChunks,
+    CreateChunks,
+    SyncFrozen,
+    cluster.DeleteReplicas,
+)
 
 
 @dataclass(slots=True)
@@ -147,6 +155,8 @@ class DiskRequests:
                 self._long_resyncs.pop(request.message.handle, None)
 
     def _disks_of(self, message: Any) -> list[DataDir]:
+        if isinstance(message, SyncFrozen):
+            return [disk for disk in self._store.directories if not disk.health.is_stuck]
         return [disk for disk in map(self._store.disk_of, _handles(message)) if disk is not None]
 
 

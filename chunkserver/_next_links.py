@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from chunkserver.chain import Window
+from chunkserver.chain import Window, blame
 from dfs.config import Rpc
 from dfs.errors import Code, Failure
+
+_NOT_TRIED = "it failed while this request waited"
 
 
 class NextLinks:
@@ -35,9 +37,12 @@ class NextLinks:
     def must_not_have_failed(self, link: str, *, since: float) -> None:
         """Raise Failure, so that requests which have waited for a dead link do not each try it."""
         if self.broken_at.get(link, since) > since:
-            raise Failure(Code.CONNECTION_LOST, "it failed while this request waited")
+            raise Failure(Code.CONNECTION_LOST, _NOT_TRIED)
 
-    def note_failure(self, link: str, blamed: Failure, now: float) -> None:
-        """Take a result of `chain.blame`."""
-        if blamed.code is Code.CHAIN_BROKEN and blamed.detail == link:
+    def blame(self, error: Failure, link: str, now: float) -> Failure:
+        """As `chain.blame`. Only a request that has tried the link counts against it."""
+        blamed = blame(error, link)
+        is_broken = blamed.code is Code.CHAIN_BROKEN and blamed.detail == link
+        if is_broken and error.message != _NOT_TRIED:
             self.broken_at[link] = now
+        return blamed

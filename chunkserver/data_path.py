@@ -321,12 +321,11 @@ class DataPath:
         if here.link_failure is None:
             self._links.broken_at.pop(link, None)
             return
-        here.link_failure = chain.blame(here.link_failure, link)
+        here.link_failure = self._links.blame(here.link_failure, link, self._env.clock.monotonic())
         self._store.meter.broken_links += here.link_failure.code is Code.CHAIN_BROKEN
         log.warning("%s: %s", self._env.name, here.link_failure)
         if here.changes:
             self._store.may_differ(here.entry, here.link_failure.detail)
-        self._links.note_failure(link, here.link_failure, self._env.clock.monotonic())
 
     # -- reading
 

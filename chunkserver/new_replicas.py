@@ -139,16 +139,17 @@ class NewReplicas:
     async def _forward(self, request: Request, directory: DataDir, arrived: float) -> None:
         message: CreateChunks = request.message
         window = self._links.window(message.chain)
+        queued_at = self._env.clock.monotonic()
         await window.enter(len(request.payload))
         try:
             # The fence and snapshots have not waited for a request at a stuck disk.
             directory.must_not_be_stuck(since=arrived)
-            await self._call_next_link(message, request.payload, arrived)
+            await self._call_next_link(message, request.payload, queued_at)
         finally:
             window.leave(len(request.payload))
 
     async def _call_next_link(
-        self, message: CreateChunks, payload: memoryview, arrived: float
+        self, message: CreateChunks, payload: memoryview, queued_at: float
     ) -> None:
         link = message.chain[0]
         forwarded = CreateChunks(message.chunks, message.chain[1:])
@@ -156,15 +157,14 @@ class NewReplicas:
             len(message.chain), self._limits.downstream_timeout_s, self._limits.hop_margin_s
         )
         try:
-            self._links.must_not_have_failed(link, since=arrived)
+            self._links.must_not_have_failed(link, since=queued_at)
             await self._pool.call(
                 link, forwarded, (payload,), timeout_s=silence_s, silence_s=silence_s
             )
         except Failure as error:
-            blamed = chain.blame(error, link)
-            if error.code in (Code.TIMEOUT, Code.CONNECTION_LOST):  # a refusal concerns no other
-                self._links.note_failure(link, blamed, self._env.clock.monotonic())
-            raise blamed from None
+            if error.code is Code.UNAVAILABLE:  # such a refusal may concern only new replicas
+                raise chain.blame(error, link) from None
+            raise self._links.blame(error, link, self._env.clock.monotonic()) from None
         self._links.broken_at.pop(link, None)
 
     def _note_differences(self, message: CreateChunks, address: str) -> None:

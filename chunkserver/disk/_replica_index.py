@@ -16,7 +16,7 @@ from dfs.lru import LruCache
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import DiskState, ReplicaReport
 
-_PLACED_MAX = 4096  # new replicas whose disks are remembered before they are listed
+_PLACED_MAX = 32_768  # new replicas whose disks are remembered before they are listed
 
 
 class ReplicaIndex:

@@ -266,7 +266,13 @@ class BodyAccess:
     ) -> None:
         """Write to the end of a new body or piece on one server."""
         message = WriteBody(handle, offset, piece_checksums(data, offset), sync)
-        await self._pool.call(address, message, (data,), timeout_s=self._limits.pack_timeout_s)
+        await self._pool.call(
+            address,
+            message,
+            (data,),
+            timeout_s=self._limits.pack_timeout_s,
+            silence_s=self._limits.pack_timeout_s,
+        )
 
 
 async def together(calls: Iterable[Callable[[], Awaitable[None]]]) -> None:

@@ -203,7 +203,12 @@ class PackService:
         generation = CUT_GENERATION if order.is_cut else UNPACKED_GENERATION
         digest = checksum(shape.checksums)
         end = EndSettling(order.handle, order.version, generation, shape.length_bytes, digest)
-        await self._pool.call(self._address, end, timeout_s=self._limits.pack_timeout_s)
+        await self._pool.call(
+            self._address,
+            end,
+            timeout_s=self._limits.pack_timeout_s,
+            silence_s=self._limits.pack_timeout_s,
+        )
         # A power cut must not make it a JOINING replica again: there is no other to complete it.
         async with self._store.turns.enter(order.handle):
             entry = self._store.find(order.handle)

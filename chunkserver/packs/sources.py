@@ -77,7 +77,10 @@ class Sources:
             for at in range(0, len(replicas), DESCRIBED_AT_ONCE):
                 message = DescribeReplicas(replicas[at : at + DESCRIBED_AT_ONCE])
                 received = await self._pool.call(
-                    address, message, timeout_s=self._limits.pack_timeout_s
+                    address,
+                    message,
+                    timeout_s=self._limits.pack_timeout_s,
+                    silence_s=self._limits.pack_timeout_s,
                 )
                 keys = ((address, handle) for handle, _ in message.replicas)
                 described.update(zip(keys, received.message.shapes, strict=True))
@@ -155,7 +158,11 @@ class Sources:
             try:
                 message = ReadChunk(chunk.handle, chunk.version, offset=at, length_bytes=len(view))
                 await self._pool.call(
-                    replica.address, message, timeout_s=self._limits.pack_timeout_s, into=view
+                    replica.address,
+                    message,
+                    timeout_s=self._limits.pack_timeout_s,
+                    silence_s=self._limits.pack_timeout_s,
+                    into=view,
                 )
                 verify(view, at, expected, f"{about} from {replica.address}")
                 return

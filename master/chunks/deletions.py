@@ -37,7 +37,6 @@ log = logging.getLogger(__name__)
 NS = 1_000_000_000
 KEPT_AGAIN_S = 30.0  # seconds until a server is asked again to delete a replica that it has kept
 ANY_VERSION = (1 << 63) - 1  # for a chunk that no longer exists
-_STEPS_AT_ONCE = 8  # each reads a page of notes in the event loop
 AHEAD_MAX = 4096  # notes from the future that are remembered; others wait until some expire
 
 
@@ -63,7 +62,7 @@ class Deletions:
         self._limits = shared.limits
         self._walks: dict[int, Walk] = {}
         self._walking: dict[int, None] = {}
-        self._steps = trio.CapacityLimiter(_STEPS_AT_ONCE)
+        self._steps = trio.StrictFIFOLock()
         # (server, handle) of a note from the future -> boottime when it was first seen.
         self._ahead: dict[tuple[int, int], float] = {}
         self._wall_of_boot_ns = self._offset_ns()
@@ -93,8 +92,9 @@ class Deletions:
             has_more = True
             while has_more:
                 async with self._steps:
-                    walk = self._walks[live.id]
-                    has_more = self._may_delete_on(live) and await self._step(live, walk)
+                    await trio.lowlevel.checkpoint()  # one page for each round of the event loop
+                walk = self._walks[live.id]
+                has_more = self._may_delete_on(live) and await self._step(live, walk)
         except Failure as error:
             log.info("%s: deletions postponed: %s", self._env.name, error)
         finally:

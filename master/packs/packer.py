@@ -16,9 +16,12 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 
+import msgspec
+
 from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, StorageClass
 from dfs.messages.common import Done
+from dfs.messages.metadata import ChunkLocation
 from dfs.messages.packs import (
     PACKS_PER_JOB,
     FindSimilar,
@@ -263,12 +266,18 @@ class Packer:
         self._go_on(key)
         self._queue_jobs()
 
+    def _locate(self, chunk: Chunk) -> ChunkLocation:
+        """The worker reads its own replica, or else the first one. So slow servers come last."""
+        location, slow = chunkmap.locate(self._tables, chunk), self._chunkservers.read_last
+        replicas = sorted(location.replicas, key=lambda replica: replica.server in slow)
+        return msgspec.structs.replace(location, replicas=tuple(replicas))
+
     async def _pack_batch(self, job: Job, worker: int, batch: Sequence[Chunk]) -> None:
         jobs, storage_class = self._jobs, job.storage_class
         locations = {}
         for chunk in batch:
             try:
-                locations[chunk.handle] = chunkmap.locate(self._tables, chunk)
+                locations[chunk.handle] = self._locate(chunk)
             except Failure as error:  # one lost chunk must not hold up its class
                 why = LeftOut(chunk.handle, error.code, error.message)
                 self._left_out(storage_class.number, chunk.version, why)

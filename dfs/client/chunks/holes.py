@@ -65,7 +65,9 @@ async def ask_any(shared: Shared, chunk: ChunkLocation, question: Message) -> Re
     timeout_s = shared.limits.read_timeout_s
     for replica in shared.servers.order(chunk.replicas, chunk.handle):
         try:
-            return await shared.pool.call(replica.address, question, timeout_s=timeout_s)
+            return await shared.pool.call(
+                replica.address, question, timeout_s=timeout_s, silence_s=timeout_s
+            )
         except Failure as failure:
             log.debug("chunk %x: %s: %s", chunk.handle, replica.address, failure.message)
             if failure.code in SILENT:

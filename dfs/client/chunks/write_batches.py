@@ -29,7 +29,7 @@ from dfs.messages.metadata import ChunkLocation
 from dfs.messages.new_chunks import CHUNKS_MAX, CreateChunks, FirstData
 from dfs.rpc import Pool
 from dfs.runtime import Env
-from dfs.upgrade.levels import SPEED
+from dfs.upgrade.levels import HARDWARE, SPEED
 
 log = logging.getLogger(__name__)
 
@@ -58,7 +58,7 @@ class _Batch:
     closed: trio.Event = field(default_factory=trio.Event)  # it takes no more
     over: trio.Event = field(default_factory=trio.Event)
     is_held: bool = False  # until another batch to its servers ends
-    follows_failure: bool = False
+    sending: trio.CancelScope = field(default_factory=trio.CancelScope)
     is_durable: bool = False
 
 
@@ -138,12 +138,12 @@ class WriteBatches:
         if is_early and len(batch.writes) == len(self._unfinished) == 1:
             # A program such as rsync waits for each file, and a plain write is answered sooner.
             self._paused_until = max(self._paused_until, self._env.clock.monotonic() + GATHER_S)
-        elif not batch.follows_failure and all(write.is_allowed() for write in batch.writes):
-            batch.is_durable = await self._send(batch.writes)
+        elif not batch.sending.cancel_called and all(write.is_allowed() for write in batch.writes):
+            with batch.sending:
+                batch.is_durable = await self._send(batch.writes)
         self._unfinished.remove(batch)
         following = self._gathering.get(batch.servers)
         if following is not None and following.is_held:
-            following.follows_failure = not batch.is_durable
             self._close(batch.servers)
         batch.over.set()
 
@@ -159,14 +159,28 @@ class WriteBatches:
                 chain[0], message, payload, timeout_s=timeout_s, silence_s=timeout_s
             )
         except Failure as failure:
-            for replica in writes[0].location.replicas:
-                is_named = failure.code is Code.CHAIN_BROKEN and failure.detail == replica.address
-                if is_named or failure.code in (Code.TIMEOUT, Code.CONNECTION_LOST):
-                    self.on_silent(replica.server)
+            for server in self._silent_servers(writes[0].location, failure):
+                self._give_up_on(server)
             self._pause(failure.message)
             return False
         self._pauses_in_a_row = 0
         return True
+
+    def _silent_servers(self, location: ChunkLocation, failure: Failure) -> list[int]:
+        if failure.code is Code.CHAIN_BROKEN:
+            return [one.server for one in location.replicas if one.address == failure.detail]
+        if failure.code not in (Code.TIMEOUT, Code.CONNECTION_LOST):
+            return []
+        servers = [replica.server for replica in location.replicas]
+        # An older server is also silent while it waits for the next one.
+        return servers[:1] if self._sessions.level >= HARDWARE else servers
+
+    def _give_up_on(self, server: int) -> None:
+        """So that a dead server costs one timeout, and not one for each batch and file (C6)."""
+        self.on_silent(server)
+        for batch in self._unfinished:
+            if server in batch.servers:
+                batch.sending.cancel()
 
     def _pause(self, reason: str) -> None:
         now = self._env.clock.monotonic()

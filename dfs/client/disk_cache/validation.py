@@ -85,7 +85,10 @@ class TableFetcher:
         )
         try:
             received = await self._pool.call(
-                replica.address, ReadTables(wanted), timeout_s=self._timeout_s
+                replica.address,
+                ReadTables(wanted),
+                timeout_s=self._timeout_s,
+                silence_s=self._timeout_s,
             )
         except Failure as failure:
             log.debug("no checksum tables from %s: %s", replica.address, failure.message)
