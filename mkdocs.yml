@@ -31,6 +31,7 @@ nav:
       - use/webdav.md
       - use/drive.md
       - use/encrypted-folders.md
+      - use/copies.md
       - use/trash.md
       - use/snapshots.md
       - use/changes.md

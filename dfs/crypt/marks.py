@@ -15,9 +15,14 @@ UNDECRYPTABLE = "undecryptable"  # the `detail` of a failure
 NAME_MAX_BYTES = 175  # longer ones would have more than 255 bytes in the cluster (E5)
 TOO_LONG = f"a name in an encrypted folder can have at most {NAME_MAX_BYTES} bytes"
 FOREIGN_NAME = "its name does not decrypt: it was put there without this folder's key"
+LONG_NAME = (
+    f"gocryptfs has stored a name of over {NAME_MAX_BYTES} bytes here, which dfs does not read:"
+    " mount the folder with gocryptfs itself, and shorten the name"
+)
 DOES_NOT_DECRYPT = "it does not decrypt: it is damaged, or was not written with this folder's key"
 # Base64 without padding of 16, 32, 48, ... bytes. The last letter has unused bits, which are 0.
 _ENCRYPTED = re.compile(rb"(?:[\w-]{64})*(?:[\w-]{21}[AQgw]|[\w-]{42}[AEIMQUYcgkosw048]|[\w-]{64})")
+_LONG = re.compile(rb"gocryptfs\.longname\.[\w-]{43}(?:\.name)?")  # a file, or its whole name
 
 
 def is_meant(path: str) -> bool:
@@ -28,3 +33,13 @@ def is_meant(path: str) -> bool:
 def looks_encrypted(name: bytes) -> bool:
     """Whether some key may have made this name."""
     return _ENCRYPTED.fullmatch(name) is not None
+
+
+def belongs_in_encrypted(name: bytes) -> bool:
+    """Whether dfs or gocryptfs may have stored this name in an encrypted folder."""
+    return looks_encrypted(name) or name == CONFIG_NAME or _LONG.fullmatch(name) is not None
+
+
+def why_unreadable(stored: bytes) -> str:
+    """Return the cause to report for a name that does not decrypt."""
+    return LONG_NAME if _LONG.fullmatch(stored) else FOREIGN_NAME

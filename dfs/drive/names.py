@@ -14,7 +14,7 @@ from datetime import UTC, datetime
 
 from pathspec import GitIgnoreSpec
 
-from dfs.crypt.marks import FOREIGN_NAME
+from dfs.crypt.marks import why_unreadable
 from dfs.drive.ignore_file import rules_in
 from dfs.drive.nodes import IGNORED
 from dfs.drive.seams import OWN
@@ -111,7 +111,7 @@ class Rules:
     def refusal(self, name: bytes) -> str:
         """Return why a name from the cluster cannot be used here, or ""."""
         if name.startswith(FOREIGN):
-            return FOREIGN_NAME
+            return why_unreadable(name.removeprefix(FOREIGN))
         if name in (b"", b".", b"..") or b"/" in name or b"\0" in name:
             return "that is no name"
         return self._refusal(name)

@@ -19,7 +19,7 @@ from collections.abc import Container, Mapping
 from functools import cached_property
 from typing import NamedTuple, TypeVar
 
-from dfs.crypt.marks import FOREIGN_NAME
+from dfs.crypt.marks import FOREIGN_NAME, LONG_NAME
 from dfs.drive import steps
 from dfs.drive.choices import RESERVED
 from dfs.drive.executable_bit import as_synced, lacks_chmod, own_chmod
@@ -159,7 +159,7 @@ class Planner:
         for node in nodes:  # it grows by the contents of new folders
             if node.key and node.key not in self._state.paired[REMOTE]:
                 nodes += self._trees[REMOTE].children(node.key).values()
-        foreign = [node for node in nodes if node.problem == FOREIGN_NAME]
+        foreign = [node for node in nodes if node.problem in (FOREIGN_NAME, LONG_NAME)]
         return {node.id for node in foreign}, any(node.key for node in foreign)
 
     def _for_excluded(self, seen: Seen) -> list[Step]:

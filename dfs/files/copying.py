@@ -1,7 +1,7 @@
 """Copies files and trees inside the cluster. Large files share their chunks, so no data moves.
 
-A copy belongs to whoever makes it, and a file loses its set-id bits. A file gets its name when
-it is whole. So does a tree, which its caller begins under a temporary name.
+`dfs.namespace._copies` says what a copy keeps. A file gets its name when it is whole. So does a
+tree, which its caller begins under a temporary name.
 """
 
 from __future__ import annotations
@@ -13,16 +13,17 @@ from collections.abc import Sequence
 from dfs.client import OpenFile
 from dfs.client.classes import number_in, set_class
 from dfs.errors import os_failure
+from dfs.files._metadata import apply_metadata, read_metadata
 from dfs.files.content import Version
-from dfs.files.inheritance import acl_for_another_group, for_another_group, give_attribute
 from dfs.files.replacing import PRIVATE, FinalName, Namer, NewFile
+from dfs.files.tree_copies import link
 from dfs.files.trees import Item, Progress
 from dfs.files.user_files import Files
 from dfs.files.user_files import attribute_of as attribute_of
 from dfs.messages.common import ROOT, Attributes
-from dfs.messages.operations import MakeSymlink, SetAttributes, SetXattr
+from dfs.messages.operations import MakeSymlink
 from dfs.namespace import acls
-from dfs.namespace.permissions import in_group
+from dfs.namespace._copies import DUPLICATED, MOVED, without_acl
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of, when_restored
 
@@ -31,8 +32,7 @@ class Copier:
     """Reads as one user and writes as another, or the same.
 
     `hide` returns a temporary name in a directory, which a file has until it is whole.
-    `exact`: groups, modes and ACLs stay. If the writer is not in a file's group, the copy's group
-    may do only what both the old group and all others may.
+    `exact`: the policy is `MOVED`, and storage classes stay. Otherwise it is `DUPLICATED`.
     """
 
     def __init__(
@@ -46,6 +46,7 @@ class Copier:
     ) -> None:
         self._reader, self._writer, self._client = reader, writer, writer.client
         self._progress, self._hide, self._exact = progress, hide, exact
+        self._policy = MOVED if exact else DUPLICATED
         self.top: Item | None = None  # the copy of a tree's top, as soon as it exists
         self.made: dict[int, int] = {}  # the copy of each inode of the tree
         self._numbers: dict[tuple[int, int, int], int] = {}
@@ -61,13 +62,19 @@ class Copier:
         for item in items[1:]:
             await self._progress.check()
             if not item.is_hidden:
-                copy = await self._one(item, made[item.directory], item.name)
-                made[item.attributes.inode] = copy.inode
+                await self._add(item, made[item.directory])
             self._progress.done += 1
         for item in reversed(items):
             if item.is_folder and not item.is_hidden:
                 await self._make_like(made[item.attributes.inode], item.attributes)
         await self._writer.commit()
+
+    async def _add(self, item: Item, directory: int) -> None:
+        original = item.attributes.inode
+        if self._policy.permissions and original in self.made and not item.is_folder:
+            await link(self._writer, self.made[original], directory, item.name)
+        else:
+            self.made[original] = (await self._one(item, directory, item.name)).inode
 
     async def file(
         self,
@@ -84,9 +91,9 @@ class Copier:
         """
         files, version = self._writer, await Version.of(self._reader, source)
         like = version.attributes
-        mode = PRIVATE if self._exact else _mode_like(like)  # until it has its permissions
         namer = self._hide if self.top is None else None  # a tree is swept as a whole
         try:
+            mode = await self._first_mode(like, directory)
             new = await NewFile.begin(files, directory, mode, replaces=bool(replaces), namer=namer)
             async with new:
                 await new.take_class(await self._class_of(new.attributes, like))
@@ -124,49 +131,32 @@ class Copier:
     async def _one(self, item: Item, directory: int, name: bytes) -> Attributes:
         found, files = item.attributes, self._writer
         if item.is_folder:
-            mode = 0o700 if self._exact else _mode_like(found) | 0o700
+            mode = await self._first_mode(found, directory) | stat.S_IRWXU
             made = await files.make_directory(directory, name, mode)
             if (storage_class := await self._class_of(made, found)) != made.storage_class:
                 await set_class(self._client, made.inode, storage_class, ROOT)
             return made
         if stat.S_ISLNK(found.mode):
             target = await self._client.read_link(found.inode)
-            link = await files.perform(MakeSymlink(directory, name, target, files.caller))
-            assert isinstance(link, Attributes)
-            return link
+            symlink = await files.perform(MakeSymlink(directory, name, target, files.caller))
+            assert isinstance(symlink, Attributes)
+            await self._make_like(symlink.inode, found)
+            return symlink
         if not stat.S_ISREG(found.mode):
             raise os_failure(errno.EOPNOTSUPP)
         return await self.file(await self._reader.open(found.inode), directory, name)
 
     async def _make_like(self, inode: int, like: Attributes) -> None:
-        files, reader = self._writer, self._reader.caller
-        for name in await self._client.list_xattrs(like.inode, reader):
-            if name.startswith(b"user."):
-                value = await attribute_of(self._client, like.inode, name, reader)
-                if value is not None:
-                    await give_attribute(files, inode, name, value)
-        if self._exact:
-            await self._permit_like(await files.attributes(inode), like)
-        await files.perform(SetAttributes(inode, files.caller, mtime_ns=like.mtime_ns))
+        original = await read_metadata(self._reader, like, self._policy)
+        await apply_metadata(self._writer, inode, original, self._policy)
 
-    async def _permit_like(self, copy: Attributes, like: Attributes) -> None:
-        files, is_folder = self._writer, stat.S_ISDIR(like.mode)
-        keeps_group = copy.gid == like.gid or in_group(files.caller, like.gid)
-        group = like if keeps_group else copy
-        mode = like.mode & 0o1777 | (group.mode & stat.S_ISGID if is_folder else 0)
-        if not keeps_group:
-            mode = for_another_group(mode)
-        await files.perform(SetAttributes(copy.inode, ROOT, gid=group.gid))
-        # An ACL that the new place has handed down goes first. Else the mode would give it effect.
-        for name in acls.NAMES if is_folder else (acls.ACCESS,):
-            acl = await attribute_of(self._client, like.inode, name, ROOT) or b""
-            acl = acl if keeps_group or not acl else acl_for_another_group(acl)
-            await files.perform(SetXattr(copy.inode, name, acl, 0, ROOT))
-            if acl and name == acls.ACCESS:
-                mode = mode & ~0o777 | acls.mode_of(acls.parse(acl))
-        await files.perform(SetAttributes(copy.inode, ROOT, mode))
-
-
-def _mode_like(source: Attributes) -> int:
-    """A group that may read also gets to write, where a default ACL takes the umask's place."""
-    return source.mode & 0o777 | (source.mode & stat.S_IRGRP) >> 1
+    async def _first_mode(self, like: Attributes, directory: int) -> int:
+        """A group that may read also gets to write, where a default ACL takes the umask's place."""
+        if self._policy.permissions:
+            return PRIVATE  # until it has them
+        mode = like.mode & 0o777
+        if like.acl:
+            default = await attribute_of(self._client, directory, acls.DEFAULT, ROOT)
+            if not default or acls.is_a_mode(acls.parse(default)):  # the copy will have no mask
+                mode = without_acl(mode, like.acl)
+        return mode | (mode & stat.S_IRGRP) >> 1

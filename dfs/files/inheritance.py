@@ -15,6 +15,8 @@ from dfs.files.user_files import Files, attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes, SetXattr
 from dfs.namespace import acls
+from dfs.namespace._copies import acl_for_another_group as acl_for_another_group
+from dfs.namespace._copies import for_another_group as for_another_group
 from dfs.namespace.permissions import WRITE, bits_lost_by_change, in_group, may
 
 # Not taken over: S3's record of the old bytes, capabilities (which any write removes), and the ACL
@@ -65,25 +67,6 @@ async def take_after(
                     taken.append(name)
         await files.perform(SetXattr(new.inode, acls.ACCESS, old.acl, 0, ROOT))
     await files.perform(SetAttributes(new.inode, ROOT, mode=mode))
-
-
-def for_another_group(mode: int) -> int:
-    """Return a mode in which the group may do no more than all others."""
-    return mode & (~stat.S_IRWXG | (mode & stat.S_IRWXO) << 3)
-
-
-def acl_for_another_group(acl: bytes) -> bytes:
-    """Return an ACL in which the owning group may do no more than all others."""
-    entries = acls.parse(acl)
-    others = acls.mode_of(entries) & stat.S_IRWXO
-    return acls.pack(
-        tuple(
-            one._replace(permissions=one.permissions & others)
-            if one.tag == acls.GROUP_OWNER
-            else one
-            for one in entries
-        )
-    )
 
 
 async def give_attribute(files: Files, inode: int, name: bytes, value: bytes) -> None:

@@ -14,12 +14,14 @@ import trio
 
 from dfs.client import OpenFile
 from dfs.client.classes import number_in, set_class
+from dfs.files._metadata import apply_metadata, read_metadata
+from dfs.files._walk import Item, Walk
 from dfs.files.content import Version
-from dfs.files.from_snapshot import copy_attributes
-from dfs.files.trees import Item, entries
 from dfs.files.user_files import Files
 from dfs.messages.common import ROOT, Attributes
-from dfs.messages.operations import Create, MakeNode, MakeSymlink, SetAttributes
+from dfs.messages.operations import Create, MakeNode, MakeSymlink
+from dfs.namespace import acls
+from dfs.namespace._copies import PRESERVED
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import is_history
 from dfs.namespace.storage_classes import key_of, when_restored
@@ -34,13 +36,15 @@ class TreeCopier:
     """
 
     def __init__(self, files: Files, xattrs: tuple[bytes, ...]) -> None:
-        self.files, self._xattrs = files, xattrs
+        self.files, self._policy = files, PRESERVED._replace(xattrs=(*xattrs, *acls.NAMES))
 
     async def copy(self, source: Attributes, target: int) -> None:
         """Fill an empty directory, make it like the source, and make all of that durable."""
         files, linked, slots = self.files, dict[int, int](), trio.Semaphore(AT_ONCE)
-        levels: list[tuple[Attributes, int, AsyncIterator[Item]]] = []
-        levels.append((source, target, self._entries(source)))
+        walk = Walk(
+            files, source, hidden="include", vanished="raise", junctions="enter", revisits=True
+        )
+        items, directories = self._wanted(walk), [target]
 
         async def copy_beside(item: Item, directory: int) -> None:
             try:
@@ -48,8 +52,8 @@ class TreeCopier:
             finally:
                 slots.release()
 
-        while levels:
-            folder, directory, items = levels[-1]
+        while directories:
+            directory = directories[-1]
             links = list[tuple[int, bytes]]()
             async with trio.open_nursery() as nursery:
                 while (item := await anext(items, None)) and not item.is_folder:
@@ -63,23 +67,24 @@ class TreeCopier:
                         linked[inode] = await self._copy(item, directory)
             for inode, name in links:  # while no file is made there
                 await link(files, inode, directory, name)
-            if item is None:
-                await self.make_like(directory, folder)
-                levels.pop()
+            if item is None or walk.is_leaving:
+                await self.make_like(directories.pop(), item.attributes if item else source)
             else:
                 made = await files.make_directory(directory, item.name, 0o700)
                 await self.keep_class(item, made)
-                levels.append((item.attributes, made.inode, self._entries(item.attributes)))
+                directories.append(made.inode)
         await files.client.sync_all()
         await files.commit()
 
     def skips(self, item: Item) -> bool:
         return False
 
-    async def _entries(self, folder: Attributes) -> AsyncIterator[Item]:
-        async for item in entries(self.files, folder):
-            if not self.skips(item):
+    async def _wanted(self, walk: Walk) -> AsyncIterator[Item]:
+        async for item in walk:
+            if walk.is_leaving or not self.skips(item):
                 yield item
+            else:
+                walk.prune()
 
     async def _copy(self, item: Item, directory: int) -> int:
         like, files = item.attributes, self.files
@@ -127,15 +132,12 @@ class TreeCopier:
             await set_class(client, made.inode, when_restored(own, made.storage_class), ROOT)
 
     async def make_like(self, inode: int, like: Attributes) -> None:
-        """The owner comes first: its change takes set-id bits and capabilities away."""
-        files = self.files
-        await files.give(inode, like.uid, like.gid)
-        await copy_attributes(files, like.inode, inode, self._xattrs)
-        hidden = like.rdev if stat.S_ISREG(like.mode) and is_history(like.inode) else 0  # set-id
-        mode = None if stat.S_ISLNK(like.mode) else stat.S_IMODE(like.mode) | hidden
-        await files.perform(
-            SetAttributes(inode, ROOT, mode, atime_ns=like.atime_ns, mtime_ns=like.mtime_ns)
-        )
+        """Give an inode the metadata of another, with the set-id bits that a snapshot hides."""
+        root = self.files.as_user(ROOT)
+        original = await read_metadata(root, like, self._policy)
+        if stat.S_ISREG(like.mode) and is_history(like.inode):
+            original = original._replace(mode=like.mode | like.rdev)
+        await apply_metadata(root, inode, original, self._policy)
 
 
 async def link(files: Files, inode: int, directory: int, name: bytes) -> None:

@@ -39,7 +39,6 @@ from dfs.messages.operations import (
     RemoveXattr,
     Rename,
     RenameFlags,
-    SetAttributes,
     SetXattr,
     Unlink,
 )
@@ -122,10 +121,6 @@ class ClusterBackend:
             await trees.must_remove(files, items)
             async with leftovers.tree(new.parent) as temporary:
                 await copier.tree(items, new.parent, temporary)
-                for item in items if self._caller.uid == 0 else ():  # as mv(1) does for root
-                    like = item.attributes
-                    if copy := copier.made.get(like.inode):
-                        await files.perform(SetAttributes(copy, self._caller, uid=like.uid))
                 await trees.must_be_unchanged(files, items)
                 await files.give_name(
                     new.parent, temporary, new.parent, new.name, exclusive=not replace

@@ -16,20 +16,22 @@ from dfs.client.tree import Tree, naming
 from dfs.client.versions import Frozen
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.files import encrypted, from_snapshot
+from dfs.files._metadata import apply_metadata, keep_own_key, read_metadata
 from dfs.files.identities import IdentityFinder
 from dfs.files.user_files import Files
 from dfs.library import records
 from dfs.library.access import Access
-from dfs.library.cluster_side import files_of, node_of, take_over
+from dfs.library.cluster_side import files_of, node_of
 from dfs.library.records import Change, Stat, Version, kind
 from dfs.library.sides import Node
-from dfs.messages.common import Attributes
+from dfs.messages.common import ROOT, Attributes
 from dfs.messages.snapshots import Snapshot
 from dfs.namespace import acls, snapshot_inodes
+from dfs.namespace._copies import PRESERVED
 
 Earlier = LostPath | Frozen
 HOW: tuple[Literal["removed", "replaced", "emptied"], ...] = ("removed", "replaced", "emptied")
-_OF_DIRECTORIES = (b"user.", acls.ACCESS, acls.DEFAULT, encrypted.RECORD)  # extended attributes
+_OF_DIRECTORIES = PRESERVED._replace(xattrs=(*PRESERVED.xattrs, encrypted.RECORD))
 _STAT_FIELDS = attrgetter(*Stat._fields[:-1])
 
 
@@ -122,8 +124,10 @@ async def restore_frozen(
 
     async def as_new(inode: int) -> None:
         warn(like)
-        await take_over(session, inode, like, path)
-        await from_snapshot.copy_attributes(files, frozen.attributes.inode, inode, (acls.ACCESS,))
+        original = await read_metadata(
+            files, frozen.attributes, PRESERVED._replace(xattrs=acls.NAMES)
+        )
+        await apply_metadata(files, inode, original, PRESERVED)
 
     with naming(path):
         where = place.parent, place.name
@@ -138,12 +142,14 @@ async def _make_parents(session: Access, files: Files, snapshot: Snapshot, path:
     if not above or await session.tree.find_or_none(above) is not None:
         return
     await _make_parents(session, files, snapshot, above)
-    then = await Tree(session.client, session.caller, snapshot.root).find(above)
+    past = Tree(session.client, session.caller, snapshot.root)
+    then = await past.find(above)
     place = await session.tree.place(above)
     with naming(above):
         made = await files.make_directory(place.parent, place.name, 0o700)
-        await take_over(session, made.inode, node_of(above, then), above)
-        await from_snapshot.copy_attributes(files, then.inode, made.inode, _OF_DIRECTORIES)
+        await keep_own_key(files.client, then, (await past.end(above)).parent, made)
+        original = await read_metadata(files.as_user(ROOT), then, _OF_DIRECTORIES)
+        await apply_metadata(files, made.inode, original, _OF_DIRECTORIES)
         await IdentityFinder(files.client).revive(then.inode, made.inode, place.parent)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 
 import msgspec
@@ -12,10 +12,12 @@ import msgspec
 from dfs.client.tree import Place, join, naming, require
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.files import encrypted, replacing
+from dfs.files._metadata import apply_metadata, keep_own_key, own_key, read_metadata
 from dfs.files.content import ChangedError, Version
 from dfs.files.leftovers import Leftovers, session_of
 from dfs.files.replacing import NewFile
 from dfs.files.user_files import Files, stamp_of
+from dfs.library._plain_guard import PlainGuard
 from dfs.library.access import Access
 from dfs.library.backend import FileVersion, must_be_regular
 from dfs.library.holes import Holes
@@ -34,9 +36,11 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.namespace import read_only
+from dfs.namespace._copies import PRESERVED, Policy
 from dfs.namespace.acls import ACCESS
 from dfs.namespace.permissions import WRITE, owns
 from dfs.namespace.snapshot_inodes import is_listing
+from dfs.namespace.storage_classes import key_of
 from dfs.runtime import Buffer
 
 LONG_BYTES = 32 << 20  # a longer file has no name while it is written
@@ -51,9 +55,13 @@ class ClusterSide:
     """The cluster's files as a `sides.Side`.
 
     Only a copy within the cluster `takes_ciphertext`: it keeps the record that S3 decrypts it by.
+    The `guard` is asked about every name that is written.
     """
 
-    def __init__(self, session: Access, *, takes_ciphertext: bool = True) -> None:
+    def __init__(
+        self, session: Access, *, takes_ciphertext: bool = True, guard: PlainGuard | None = None
+    ) -> None:
+        self._guard = guard
         self._session, self._takes_ciphertext = session, takes_ciphertext
         self._client, self._tree = session.client, session.tree
         self._leftovers = Leftovers(session.env, session.client, is_gateway=False)
@@ -61,6 +69,11 @@ class ClusterSide:
 
     def _files(self) -> Files:
         return files_of(self._session)
+
+    async def _admitted(self, place: Place) -> Place:
+        if self._guard is not None:
+            await self._guard.admit(place)
+        return place
 
     def temporary_name(self) -> bytes:
         """Return a name that is swept like those of this side, should it be on a mount."""
@@ -95,6 +108,11 @@ class ClusterSide:
             if session_of(entry.name) is None:  # else it is another copy's unfinished work
                 yield node_of(join(directory.path, entry.name), entry.attributes)
 
+    async def xattrs(self, node: Node, policy: Policy) -> Mapping[bytes, bytes]:
+        with naming(node.path):
+            found = await self._client.attributes(node.identity[1])
+            return (await read_metadata(self._files(), found, policy)).xattrs
+
     async def open(self, node: Node) -> ClusterSource:
         must_be_regular(node.mode, node.path)
         files, takes = self._files(), self._takes_ciphertext
@@ -117,6 +135,7 @@ class ClusterSide:
         else:
             must_be_replaceable(old, self._session, path)
             place = await self._tree.end(path)
+        await self._admitted(place)
         is_long = size_bytes is None or size_bytes > LONG_BYTES
         with naming(path):
             if place.parent not in self._swept:
@@ -128,7 +147,7 @@ class ClusterSide:
 
     @asynccontextmanager
     async def new_tree(self, path: bytes) -> AsyncIterator[bytes]:
-        place, files = await self._tree.place(path), self._files()
+        place, files = await self._admitted(await self._tree.place(path)), self._files()
         if await self._tree.at(place) is not None:  # a symlink to nothing
             raise os_failure(errno.EEXIST, quoted(path))
         with naming(path):
@@ -150,13 +169,31 @@ class ClusterSide:
         return place
 
     async def make_directory(self, path: bytes, permissions: int) -> None:
-        place = await self._tree.place(path)
+        place = await self._admitted(await self._tree.place(path))
         with naming(path):
             made = await self._files().make_directory(place.parent, place.name, permissions)
         self._swept.add(made.inode)
+        if self._guard is not None:
+            await self._guard.note_made(made.inode, place.parent)
+
+    async def protect(self, path: bytes, like: Node, *, keeps_key: bool) -> None:
+        copy, client, caller = await self._tree.find(path), self._client, self._session.caller
+        with naming(path):
+            for name, value in like.xattrs.items():
+                await client.perform(SetXattr(copy.inode, name, value, 0, caller))
+            if keeps_key and owns(copy, caller):
+                original = await client.attributes(like.identity[1])
+                if key_of(original.storage_class):
+                    above = await client.lookup(original.inode, b"..")
+                    await keep_own_key(client, original, above.inode, copy)
+
+    async def make_link(self, path: bytes, file: Node) -> None:
+        place = await self._admitted(await self._tree.place(path))
+        with naming(path):
+            await self._files().link(file.identity[1], place.parent, place.name)
 
     async def make_symlink(self, path: bytes, target: bytes) -> None:
-        place = await self._tree.place(path)
+        place = await self._admitted(await self._tree.place(path))
         await self._clear(place)
         with naming(path):
             await self._client.perform(
@@ -164,7 +201,7 @@ class ClusterSide:
             )
 
     async def make_special(self, path: bytes, node: Node) -> None:
-        place = await self._tree.place(path)
+        place = await self._admitted(await self._tree.place(path))
         await self._clear(place)
         caller, umask = self._session.caller, self._session.umask
         with naming(path):
@@ -243,6 +280,15 @@ class ClusterTarget:
         self._offset += length_bytes
         self._hole_bytes += length_bytes
 
+    async def keep_key(self, source: ClusterSource) -> None:
+        """Take over a key of the source's own. It has to precede the data."""
+        original, session = source.version.attributes, self._session
+        if key_of(original.storage_class):
+            directory = (await session.tree.end(source.path)).parent
+            with naming(self._place.path):
+                needed = await own_key(session.client, original, directory, self.new.attributes)
+                await self.new.protect_as(needed)
+
     async def take_from(self, source: ClusterSource, *, shares: bool) -> int:
         """Take over S3's record, and share the chunks. Both files continue after that part."""
         self._record = source.version.record
@@ -257,7 +303,7 @@ class ClusterTarget:
 
         async def preserve(place: replacing.FinalName) -> None:
             if like is not None and (place.old is None or owns(place.old, caller)):
-                if place.old is not None:
+                if place.old is not None and ACCESS not in like.xattrs:
                     await new.files.perform(SetXattr(inode, ACCESS, b"", 0, ROOT))
                 await take_over(self._session, inode, like, path)
             elif like is not None:  # the file keeps its owner and permissions
@@ -297,10 +343,14 @@ class ClusterTarget:
         await self.new.discard()
 
 
-async def clone(source: Source, target: Target, *, shares: bool = True) -> int:
+async def clone(
+    source: Source, target: Target, *, shares: bool = True, keeps_key: bool = False
+) -> int:
     """Let the target share the source's chunks as far as possible: see `OpenFile.clone`."""
     if not isinstance(source, ClusterSource) or not isinstance(target, ClusterTarget):
         return 0
+    if keeps_key:
+        await target.keep_key(source)
     return await target.take_from(source, shares=shares)
 
 
@@ -318,19 +368,9 @@ def reading(path: bytes, source: bytes = b"") -> Iterator[None]:
 
 
 async def take_over(session: Access, inode: int, like: Node, path: bytes) -> None:
-    """Set owner (if allowed), permissions and times to those of `like`."""
-    times = SetAttributes(inode, session.caller, atime_ns=like.atime_ns, mtime_ns=like.mtime_ns)
-    mode = None if stat.S_ISLNK(like.mode) else like.permissions
+    """Set owner (if allowed), permissions, `xattrs` and times to those of `like`."""
     with naming(path):
-        try:
-            whole = msgspec.structs.replace(times, uid=like.uid, gid=like.gid, mode=mode)
-            await session.client.set_attributes(whole)
-        except Failure as error:
-            if error.errno != errno.EPERM:
-                raise
-            # Setuid and setgid must not apply for another owner.
-            mode = None if mode is None else mode & 0o777
-            await session.client.set_attributes(msgspec.structs.replace(times, mode=mode))
+        await apply_metadata(files_of(session), inode, like.metadata, PRESERVED)
 
 
 def must_be_replaceable(old: Attributes, session: Access, path: bytes) -> None:
@@ -351,4 +391,5 @@ def node_of(path: bytes, attributes: Attributes) -> Node:
         atime_ns=attributes.atime_ns,
         mtime_ns=attributes.mtime_ns,
         identity=(CLUSTER, attributes.inode),
+        nlink=attributes.nlink,
     )

@@ -14,7 +14,7 @@ from contextlib import contextmanager
 from dfs.crypt import contents
 from dfs.crypt.contents import undecryptable
 from dfs.crypt.keys import Key
-from dfs.crypt.marks import CONFIG_NAME, FOREIGN_NAME, UNDECRYPTABLE
+from dfs.crypt.marks import CONFIG_NAME, UNDECRYPTABLE, why_unreadable
 from dfs.crypt.names import from_base64
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.library.sides import TEMPORARY_PREFIX
@@ -67,7 +67,7 @@ class EncryptedPaths:
         is_config = name == CONFIG_NAME and not self.names(directory)
         if is_config or name.startswith((HIDDEN, TEMPORARY_PREFIX)):
             return None
-        text = f"{quoted(join(self.stored(directory), name))}: {FOREIGN_NAME}"
+        text = f"{quoted(join(self.stored(directory), name))}: {why_unreadable(name)}"
         return Failure(Code.ERRNO, text, detail=UNDECRYPTABLE)
 
     def readable(self, text: str) -> str:

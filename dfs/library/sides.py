@@ -11,12 +11,13 @@ from __future__ import annotations
 import dataclasses
 import errno
 import stat
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, contextmanager
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from dfs.errors import Failure
+from dfs.namespace._copies import Metadata, Policy
 
 if TYPE_CHECKING:
     from dfs.runtime import Buffer
@@ -40,6 +41,13 @@ class Node:
     atime_ns: int
     mtime_ns: int
     identity: tuple[int, int]  # (device or CLUSTER, inode): equal for the same file
+    nlink: int = 1
+    # Those that its copy shall get: see `Side.xattrs`.
+    xattrs: Mapping[bytes, bytes] = dataclasses.field(default_factory=dict, compare=False)
+
+    @property
+    def metadata(self) -> Metadata:
+        return Metadata(self.mode, self.uid, self.gid, self.atime_ns, self.mtime_ns, self.xattrs)
 
     @property
     def is_directory(self) -> bool:
@@ -103,7 +111,7 @@ class Target(Protocol):
     async def commit(self, like: Node | None, *, sync: bool) -> None:
         """Give the file its final name.
 
-        Before that it gets the owner, permissions and times of `like`.
+        Before that it gets the metadata of `like`.
         """
         ...
 
@@ -130,6 +138,10 @@ class Side(Protocol):
         """Yield the directory's entries. Errors about entries go to `report`."""
         ...
 
+    async def xattrs(self, node: Node, policy: Policy) -> Mapping[bytes, bytes]:
+        """Return the extended attributes that the policy keeps, as `Metadata` has them."""
+        ...
+
     async def open(self, node: Node) -> Source: ...
 
     async def read_link(self, node: Node) -> bytes: ...
@@ -153,6 +165,17 @@ class Side(Protocol):
 
     async def make_directory(self, path: bytes, permissions: int) -> None: ...
 
+    async def protect(self, path: bytes, like: Node, *, keeps_key: bool) -> None:
+        """Give an empty directory the `xattrs` of `like`, which are marks.
+
+        `keeps_key`: `like` is of this side, and a key of its own comes along.
+        """
+        ...
+
+    async def make_link(self, path: bytes, file: Node) -> None:
+        """Give a file of this side another name. It replaces nothing."""
+        ...
+
     async def make_symlink(self, path: bytes, target: bytes) -> None: ...
 
     async def make_special(self, path: bytes, node: Node) -> None:
@@ -160,7 +183,7 @@ class Side(Protocol):
         ...
 
     async def take_over(self, path: bytes, like: Node) -> None:
-        """Set owner (if allowed), permissions and times to those of `like`.
+        """Set owner (if allowed), permissions, `xattrs` and times to those of `like`.
 
         Never follows a symlink.
         """

@@ -12,7 +12,7 @@ import errno
 import struct
 from typing import NamedTuple
 
-from dfs.namespace.refusals import refusal
+from dfs.errors import Failure
 
 ACCESS, DEFAULT = b"system.posix_acl_access", b"system.posix_acl_default"
 NAMES = (ACCESS, DEFAULT)
@@ -44,16 +44,22 @@ def parse(packed: bytes) -> Entries:
     if not packed:
         return ()
     if len(packed) < _HEADER.size or (len(packed) - _HEADER.size) % _ENTRY.size:
-        raise refusal(errno.EINVAL, f"an ACL of {len(packed)} bytes")
+        raise _refusal(errno.EINVAL, f"an ACL of {len(packed)} bytes")
     if _HEADER.unpack_from(packed)[0] != _VERSION:
-        raise refusal(errno.EOPNOTSUPP, f"an ACL of version {_HEADER.unpack_from(packed)[0]}")
+        raise _refusal(errno.EOPNOTSUPP, f"an ACL of version {_HEADER.unpack_from(packed)[0]}")
     entries = tuple(
         AclEntry(tag, permissions, number if tag in _NAMED else _NO_ID)
         for tag, permissions, number in _ENTRY.iter_unpack(packed[_HEADER.size :])
     )
     if any(entry.tag not in _TAGS for entry in entries):
-        raise refusal(errno.EINVAL, f"an ACL with unknown entries: {entries}")
+        raise _refusal(errno.EINVAL, f"an ACL with unknown entries: {entries}")
     return entries
+
+
+def _refusal(number: int, about: str) -> Failure:
+    from dfs.namespace.refusals import refusal  # it needs more than the small installation has
+
+    return refusal(number, about)
 
 
 def is_valid(entries: Entries) -> bool:

@@ -18,7 +18,7 @@ class CopyOptions:
     """The user's options for copying."""
 
     recursive: bool = False
-    preserve: bool = False  # keep owner, permissions and times
+    preserve: bool = False  # keep what `dfs.namespace._copies.PRESERVED` says
     sync: bool = False  # make each file durable before it gets its name
     quiet: bool = False  # show no progress bar
     clone: bool = True  # within the cluster: share data until one file changes
@@ -41,7 +41,12 @@ def copy_options(
     @click.argument("sources", nargs=-1, required=True)
     @click.argument("destination")
     @click.option("-r", "-R", "--recursive", is_flag=True, help="Directories and all below them.")
-    @click.option("-p", "--preserve", is_flag=True, help="Keep owner, permissions and times.")
+    @click.option(
+        "-p",
+        "--preserve",
+        is_flag=True,
+        help="Keep owner, permissions, ACLs, attributes, times and hard links.",
+    )
     @click.option("--sync", is_flag=True, help="Each file durable before it gets its name.")
     @click.option("-q", "--quiet", is_flag=True, help="No progress bar.")
     @functools.wraps(command)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from dfs.cli.files.copy_options import CopyOptions, copy_options
-from dfs.cli.files.ends import ends_of
+from dfs.cli.files.ends import ends_of, warn_of_gateway
 from dfs.cli.files.plain_names import keep_out_plain
 from dfs.cli.files.transfer import Transfer
 from dfs.cli.outcome import Outcome
@@ -36,6 +36,7 @@ async def copy(
 ) -> int:
     """Copy the sources and return the exit code."""
     outcome, ends = Outcome(), ends_of(session, options)
+    warn_of_gateway(session, options)
     with shown_progress(quiet=options.quiet) as progress:
         transfer = Transfer(ends.remote, ends.remote, ends.options, progress, outcome, ends.clone)
         paths = await all_in_cluster(session, sources, "source")

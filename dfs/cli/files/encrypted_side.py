@@ -1,7 +1,7 @@
 """An encrypted folder as one end of a copy, around the cluster's end or a gateway's.
 
-Files are encrypted and decrypted as they stream. Permissions, times, and how a file gets its name
-are those of the inner side.
+Files are encrypted and decrypted as they stream, and so are extended attributes. Permissions, ACLs,
+times, and how a file gets its name are those of the inner side.
 """
 
 from __future__ import annotations
@@ -9,17 +9,24 @@ from __future__ import annotations
 import dataclasses
 import errno
 import os
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
+from dfs.cli.output import remark
 from dfs.crypt import contents
 from dfs.crypt.contents import Decryptor, Encryptor
-from dfs.crypt.marks import FOREIGN_NAME
+from dfs.crypt.keys import Key
+from dfs.crypt.marks import why_unreadable
 from dfs.crypt.names import to_base64
+from dfs.errors import quoted
+from dfs.layout import XATTR_VALUE_MAX_BYTES
 from dfs.library.backend import PIECE_BYTES
+from dfs.library.encrypted import ATTRIBUTE_NAME_MAX_BYTES
 from dfs.library.encrypted_paths import EncryptedPaths, decrypting, plain_size
 from dfs.library.sides import Node, Side, Source, Target
+from dfs.namespace import acls
+from dfs.namespace._copies import BARE, Policy
 from dfs.namespace.paths import base_name, join
 
 if TYPE_CHECKING:
@@ -59,7 +66,21 @@ class EncryptedSide:
                 if name := self._key.names.decrypt(base_name(node.path)):
                     yield _plain(node, join(directory.path, name))
                 elif self._paths.foreign(directory.path, base_name(node.path)):
-                    report(OSError(errno.EIO, FOREIGN_NAME, node.path))
+                    report(OSError(errno.EIO, why_unreadable(base_name(node.path)), node.path))
+
+    async def xattrs(self, node: Node, policy: Policy) -> Mapping[bytes, bytes]:
+        if policy is BARE:  # the folder's mark is not for its decrypted copy
+            return {}
+        with self._paths.naming():
+            stored = await self._inner.xattrs(self._stored_node(node), policy)
+        found = {}
+        for name, value in stored.items():
+            if name in acls.NAMES:
+                found[name] = value
+            elif (plain := self._key.names.decrypt_attribute(name)) and plain.startswith(b"user."):
+                with decrypting(node.path):
+                    found[plain] = self._key.contents.decrypt_value(value)
+        return found
 
     async def open(self, node: Node) -> Source:
         with self._paths.naming():
@@ -92,6 +113,13 @@ class EncryptedSide:
         with self._paths.naming():
             await self._inner.make_directory(self._stored(path), permissions)
 
+    async def protect(self, path: bytes, like: Node, *, keeps_key: bool) -> None:
+        """The folder protects all that is in it already."""
+
+    async def make_link(self, path: bytes, file: Node) -> None:
+        with self._paths.naming():
+            await self._inner.make_link(self._stored(path), self._stored_node(file))
+
     async def make_symlink(self, path: bytes, target: bytes) -> None:
         stored = to_base64(self._key.contents.encrypt_value(target, os.urandom))
         with self._paths.naming():
@@ -103,7 +131,23 @@ class EncryptedSide:
 
     async def take_over(self, path: bytes, like: Node) -> None:
         with self._paths.naming():
-            await self._inner.take_over(self._stored(path), like)
+            await self._inner.take_over(self._stored(path), _encrypted(like, self._key))
+
+
+def _encrypted(like: Node, key: Key) -> Node:
+    """Return the node with its extended attributes as they are stored."""
+    stored = {}
+    for name, value in like.xattrs.items():
+        is_too_long = len(value) + contents.OVERHEAD_BYTES > XATTR_VALUE_MAX_BYTES
+        if name in acls.NAMES:
+            stored[name] = value
+        elif is_too_long or len(name) > ATTRIBUTE_NAME_MAX_BYTES:
+            text = f"the copy of {quoted(like.path)} lacks {quoted(name)}"
+            remark(f"warning: {text}: it is too long to be encrypted")
+        else:
+            encrypted = value and key.contents.encrypt_value(value, os.urandom)
+            stored[key.names.encrypt_attribute(name)] = encrypted
+    return dataclasses.replace(like, xattrs=stored)
 
 
 def _plain(node: Node, path: bytes) -> Node:
@@ -153,7 +197,7 @@ class _EncryptingTarget:
     async def commit(self, like: Node | None, *, sync: bool) -> None:
         await self._write(self._encryptor.add(b"", is_last=True))
         with self._paths.naming():
-            await self._stored.commit(like, sync=sync)
+            await self._stored.commit(like and _encrypted(like, self._paths.key), sync=sync)
 
     async def discard(self) -> None:
         await self._stored.discard()

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from dfs.cli.files.copy_options import CopyOptions
 from dfs.cli.files.local_side import LocalSide
+from dfs.cli.output import remark
 from dfs.cli.target import CommandSession, EncryptedSession, FileSession
 
 if TYPE_CHECKING:
@@ -34,12 +35,21 @@ def ends_of(session: FileSession, options: CopyOptions, *, takes_ciphertext: boo
         return replace(ends, remote=EncryptedSide(ends.remote, session.fs.paths))
     if isinstance(session, CommandSession):
         from dfs.library import cluster_side
+        from dfs.library._plain_guard import PlainGuard
 
-        side = cluster_side.ClusterSide(session, takes_ciphertext=takes_ciphertext)
+        guard = PlainGuard(session.client)
+        side = cluster_side.ClusterSide(session, takes_ciphertext=takes_ciphertext, guard=guard)
         local = LocalSide(session.env, session.settings.cluster, side)
-        clone = partial(cluster_side.clone, shares=options.clone)
+        clone = partial(cluster_side.clone, shares=options.clone, keeps_key=options.preserve)
         return Ends(side, local, options.bounded(session.settings), clone)
     from dfs.cli.files import web_side
 
     clone = partial(web_side.clone, shares=options.clone)
     return Ends(web_side.WebSide(session.fs), LocalSide(session.env), options, clone)
+
+
+def warn_of_gateway(session: FileSession, options: CopyOptions) -> None:
+    """Say beforehand what a copy into the cluster will not keep."""
+    plain = session.plain if isinstance(session, EncryptedSession) else session
+    if options.preserve and not isinstance(plain, CommandSession):
+        remark("warning: through a gateway, -p keeps times, but no owners, permissions or ACLs")

@@ -14,13 +14,19 @@ import posixpath
 import shutil
 import stat
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
 
+from dfs.cli.files._local_metadata import HAS_XATTRS as HAS_XATTRS
+from dfs.cli.files._local_metadata import (
+    apply_permissions,
+    read_xattrs,
+    set_xattr,
+)
 from dfs.cli.files.streams import (
     BINARY,
     NONBLOCK,
@@ -40,12 +46,12 @@ from dfs.library.sides import (
     temporary_name,
     unless_refused,
 )
+from dfs.namespace._copies import Policy
 
 if TYPE_CHECKING:
     from dfs.library.cluster_side import ClusterSide
     from dfs.runtime import Buffer, Env
 
-HAS_XATTRS = hasattr(os, "getxattr")
 TOKEN_BYTES = 8
 STAT_BLOCK_BYTES = 512
 MOUNT = "system.dfs.mount"  # an attribute that only mounts have: see `fuse/xattrs.py`
@@ -110,6 +116,9 @@ class LocalSide:
             found = _cluster_at(path, follow=not is_link)
             self._mounts[device] = bool(found) and found == self._cluster
         return _node(path, status, CLUSTER if self._mounts[device] else device)
+
+    async def xattrs(self, node: Node, policy: Policy) -> Mapping[bytes, bytes]:
+        return await self._env.run_blocking(lambda: read_xattrs(node, policy))
 
     async def open(self, node: Node) -> Source:
         if self._other is not None:
@@ -181,6 +190,13 @@ class LocalSide:
 
     async def make_directory(self, path: bytes, permissions: int) -> None:
         await self._env.run_blocking(lambda: os.mkdir(path, permissions))
+
+    async def protect(self, path: bytes, like: Node, *, keeps_key: bool) -> None:
+        for name, value in like.xattrs.items():
+            await self._env.run_blocking(partial(set_xattr, path, name, value, original=like.path))
+
+    async def make_link(self, path: bytes, file: Node) -> None:
+        await self._env.run_blocking(lambda: os.link(file.path, path))
 
     async def make_symlink(self, path: bytes, target: bytes) -> None:
         def make() -> None:
@@ -319,11 +335,11 @@ def _place(path: bytes, old: Node | None) -> bytes:
 
 
 def take_over(path: bytes, like: Node) -> None:
-    """Set owner, permissions and times to those of `like`.
+    """Set owner, permissions, `xattrs` and times to those of `like`.
 
     Without the right to chown, the owner stays.
     """
-    _own(path, like)
+    apply_permissions(path, like)
     follows = os.utime not in os.supports_follow_symlinks
     if not (follows and stat.S_ISLNK(like.mode)):
         os.utime(path, ns=(like.atime_ns, like.mtime_ns), follow_symlinks=follows)
@@ -339,18 +355,6 @@ def _give(path: bytes, old: Node) -> bool:
     return True
 
 
-def _own(path: bytes, like: Node) -> None:
-    try:
-        if hasattr(os, "chown"):
-            os.chown(path, like.uid, like.gid, follow_symlinks=False)
-        permissions = like.permissions
-    except PermissionError:
-        # Setuid and setgid bits must not apply for another owner.
-        permissions = like.permissions & 0o777
-    if not stat.S_ISLNK(like.mode):
-        os.chmod(path, permissions)
-
-
 def _inherit(path: bytes, old: Node, *, access: bool) -> None:
     """Copy the extended attributes of the replaced file, with `access` also its ACL."""
     names = _xattrs(old.path)
@@ -363,7 +367,7 @@ def _inherit(path: bytes, old: Node, *, access: bool) -> None:
         if ACL not in names and HAS_XATTRS:
             with unless_refused():
                 os.removexattr(path, ACL)
-        _own(path, handed_on(old, os.geteuid() if hasattr(os, "geteuid") else -1))
+        apply_permissions(path, handed_on(old, os.geteuid() if hasattr(os, "geteuid") else -1))
 
 
 def _xattrs(path: bytes) -> list[str]:
@@ -394,6 +398,7 @@ def _node(path: bytes, status: os.stat_result, device: int) -> Node:
         atime_ns=status.st_atime_ns,
         mtime_ns=status.st_mtime_ns,
         identity=(device, status.st_ino),
+        nlink=status.st_nlink,
     )
 
 

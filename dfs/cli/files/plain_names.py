@@ -1,6 +1,7 @@
 """Stops a command that names an encrypted folder by its path in the cluster, by mistake (E6).
 
-A gateway refuses that by itself.
+This check precedes all work. While a tree is copied, `PlainGuard` checks each name. A gateway
+refuses plain names by itself.
 """
 
 from __future__ import annotations
@@ -10,9 +11,9 @@ import posixpath
 from collections.abc import Sequence
 
 from dfs.cli.target import CommandSession, FileSession
-from dfs.crypt.marks import CONFIG_NAME, SCHEME, looks_encrypted
-from dfs.errors import Code, Failure, quoted
-from dfs.namespace.paths import base_name
+from dfs.crypt.marks import SCHEME, belongs_in_encrypted
+from dfs.errors import Code, Failure, ignoring, quoted
+from dfs.namespace.paths import base_name, parent_of
 
 
 async def keep_out_plain(session: FileSession, sources: Sequence[bytes], into: bytes) -> None:
@@ -22,10 +23,22 @@ async def keep_out_plain(session: FileSession, sources: Sequence[bytes], into: b
     from dfs.library.encrypted_folders import marked_above
 
     into = posixpath.normpath(into)
-    if not (top := await marked_above(session.fs, into)):
+    if not (top := await marked_above(session.fs, into) or await _behind_symlink(session, into)):
         return
     names = [*map(base_name, sources), *filter(None, into.removeprefix(top).split(b"/"))]
-    if not all(looks_encrypted(name) or name == CONFIG_NAME for name in names):
+    if not all(map(belongs_in_encrypted, names)):
         text = f"{quoted(top)} is an encrypted folder, and takes no unencrypted files"
         remedy = f"name it as {SCHEME}NAME (`dfs crypt list`)"
         raise Failure(Code.ERRNO, f"{text}: {remedy}", errno=errno.EPERM)
+
+
+async def _behind_symlink(session: CommandSession, path: bytes) -> bytes:
+    """Return the last existing directory of a path if it is in an encrypted folder, or b""."""
+    from dfs.crypt._marked_folders import is_encrypted
+
+    while base_name(path) not in (b"", b".", b".."):
+        with ignoring(Code.ERRNO):
+            found = await session.tree.find(path + b"/")
+            return path if await is_encrypted(session.client, found.inode, {}) else b""
+        path = parent_of(path)
+    return b""

@@ -9,7 +9,7 @@ import click
 
 from dfs import windows
 from dfs.cli.files.copy_options import CopyOptions, copy_options
-from dfs.cli.files.ends import ends_of
+from dfs.cli.files.ends import ends_of, warn_of_gateway
 from dfs.cli.files.plain_names import keep_out_plain
 from dfs.cli.files.streams import STDIN, StreamSource
 from dfs.cli.files.transfer import Transfer
@@ -50,6 +50,7 @@ async def put(
     ends = ends_of(session, options)
     paths = [os.fsencode(one) for source in sources for one in windows.expanded(source)]
     await keep_out_plain(session, paths, into)
+    warn_of_gateway(session, options)
     with shown_progress(quiet=options.quiet) as progress:
         transfer = Transfer(ends.local, ends.remote, ends.options, progress, outcome)
         if sources == (STANDARD,):

@@ -3,6 +3,8 @@
 Several files are copied at a time; the configuration limits their number. If a file fails, this is
 reported to the outcome, and the others are still copied. Directories get their times last, after
 all their entries. A new tree gets its name at the end, so a killed copy leaves no part of one.
+
+`dfs.namespace._copies` says what a copy keeps: `PRESERVED` with -p, and otherwise `BARE`.
 """
 
 from __future__ import annotations
@@ -13,10 +15,12 @@ import posixpath
 import stat
 import unicodedata
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import replace
 
 import trio
 
 from dfs import windows
+from dfs.cli.files._hard_links import HardLinks
 from dfs.cli.files.copy_options import CopyOptions
 from dfs.cli.files.local_side import LocalSide
 from dfs.cli.files.streams import StreamTarget
@@ -24,7 +28,9 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.output import remark
 from dfs.cli.progress import Progress
 from dfs.errors import ChangedError, Code, Failure, quoted, text_of
-from dfs.library.sides import Node, Side, Source, Target
+from dfs.library.sides import Node, Side, Source, Target, unless_refused
+from dfs.namespace import acls
+from dfs.namespace._copies import BARE, MARKS, PRESERVED
 from dfs.namespace.paths import base_name
 from dfs.namespace.snapshot_inodes import is_history, is_link, is_listing
 
@@ -46,6 +52,7 @@ class Transfer:
     ) -> None:
         self._origin, self._goal, self._clone = origin, goal, clone
         self._options, self._progress, self._outcome = options, progress, outcome
+        self._policy = PRESERVED if options.preserve else BARE
 
     async def copy_all(self, sources: list[bytes], destination: bytes) -> None:
         """Copy each source to the destination, or into it if it is a directory."""
@@ -95,14 +102,14 @@ class Transfer:
     async def _fill(self, top: Node, destination: bytes) -> None:
         pending, made = [(top, destination)], []
         similar: list[tuple[Node, bytes, bytes]] = []  # with the path that was there first
+        links = HardLinks()
         slots = trio.Semaphore(self._options.parallel_files)
         async with trio.open_nursery() as nursery:
             while pending:
                 directory, path = pending.pop()
                 spellings: dict[str, bytes] = {}
                 try:
-                    await self._make_directory(directory, path)
-                    made.append((directory, path))
+                    made.append((await self._make_directory(directory, path), path))
                     async for node in self._entries(directory):
                         below = posixpath.join(path, base_name(node.path))
                         first = spellings.setdefault(_folded(below), below)
@@ -110,11 +117,16 @@ class Transfer:
                             similar.append((node, below, first))
                         elif node.is_directory:
                             pending.append((node, below))
-                        else:
+                        elif not (self._policy.permissions and links.defer(node, below)):
                             await slots.acquire()
-                            nursery.start_soon(self._copy_counted, node, below, slots.release)
+                            nursery.start_soon(
+                                self._copy_counted, node, below, links, slots.release
+                            )
                 except (Failure, OSError) as error:
                     self._outcome.fail(error, directory.path)
+        for node, path in links.deferred:
+            if not await links.link(self._goal, node, path):
+                await self._copy_counted(node, path, links)
         for node, path, first in similar:
             try:
                 await self._must_differ(path, first)
@@ -152,15 +164,34 @@ class Transfer:
             text = f"{quoted(top.path)} cannot be copied into itself"
             raise Failure(Code.ERRNO, text, errno=errno.EINVAL)
 
-    async def _make_directory(self, directory: Node, path: bytes) -> None:
-        found = await self._goal.find(path)
+    async def _with_xattrs(self, node: Node) -> Node:
+        return replace(node, xattrs=await self._origin.xattrs(node, self._policy))
+
+    async def _make_directory(self, directory: Node, path: bytes) -> Node:
+        """Returns the original, with the attributes that its copy gets at the end."""
+        directory, found = await self._with_xattrs(directory), await self._goal.find(path)
+        marks = {name: value for name, value in directory.xattrs.items() if name in MARKS}
+        others = {name: value for name, value in directory.xattrs.items() if name not in MARKS}
         # A real `.snapshots` in a tree is copied like any other directory.
         if found is None or (found.is_in_cluster and is_listing(found.identity[1])):
             # The owner can write to it until it is filled. It gets its own permissions last.
-            await self._goal.make_directory(path, directory.permissions & 0o777 | stat.S_IRWXU)
+            permissions = _first_permissions(replace(directory, xattrs=others))
+            await self._goal.make_directory(path, permissions & 0o777 | stat.S_IRWXU)
             self._outcome.succeed()
+            found = None
         elif not found.is_directory:
             raise OSError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), path)
+        else:  # it may be a team folder or a bucket, which must not lose its ACLs
+            others = {name: one for name, one in others.items() if one or name not in acls.NAMES}
+        keeps_key = self._options.preserve and self._origin is self._goal
+        if (marks or keeps_key) and (found is None or await self._is_empty(found)):
+            await self._goal.protect(path, replace(directory, xattrs=marks), keeps_key=keeps_key)
+        return replace(directory, xattrs=others)
+
+    async def _is_empty(self, directory: Node) -> bool:
+        with unless_refused():
+            return await anext(self._goal.entries(directory, lambda _: None), None) is None
+        return False
 
     async def _finish_directories(self, made: list[tuple[Node, bytes]]) -> None:
         if not self._options.preserve:
@@ -171,15 +202,20 @@ class Transfer:
             except (Failure, OSError) as error:
                 self._outcome.fail(error, path)
 
-    async def _copy_counted(self, node: Node, path: bytes, release: Callable[[], None]) -> None:
+    async def _copy_counted(
+        self, node: Node, path: bytes, links: HardLinks, release: Callable[[], None] = lambda: None
+    ) -> None:
         try:
             await self._copy_node(node, path)
+            links.note_copy(node, path)
         except (Failure, OSError) as error:
             self._outcome.fail(error, path)
         finally:
             release()
 
     async def _copy_node(self, node: Node, path: bytes) -> None:
+        if self._options.preserve:
+            node = await self._with_xattrs(node)
         # As in cp, a named pipe is read. A pipe within a tree is created in the copy.
         if stat.S_ISREG(node.mode) or not self._options.recursive:
             await self._copy_file(node, path)
@@ -212,7 +248,7 @@ class Transfer:
     async def _copy_version(self, node: Node, path: bytes) -> None:
         source = await self._origin.open(node)
         try:
-            await self.pour(source, path, node.permissions, like=node)
+            await self.pour(source, path, _first_permissions(node), like=node)
         finally:
             await source.close()
 
@@ -246,6 +282,12 @@ class Transfer:
                 return
             await target.write(data)
             self._progress.advance(len(data))
+
+
+def _first_permissions(node: Node) -> int:
+    """A copy that will get an ACL is private until then. Other attributes need it writable."""
+    gets_any = any(value or name not in acls.NAMES for name, value in node.xattrs.items())
+    return stat.S_IRUSR | stat.S_IWUSR if gets_any else node.permissions
 
 
 def warn_of_set_id_bits(node: Node) -> None:

@@ -1,23 +1,24 @@
 """A web gateway's end of a copy. Files appear whole, but trees file by file.
 
-Of a file's properties a gateway takes only the time of modification.
+Of a file's properties a gateway takes only the time of modification, and a directory's marks.
 """
 
 from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext
 from datetime import timedelta
 from typing import TYPE_CHECKING
 
 from dfs.errors import ChangedError, Failure, quoted
 from dfs.library.records import Stat, kind
-from dfs.library.sides import CLUSTER, Node, Source, Target
+from dfs.library.sides import CLUSTER, Node, Source, Target, unless_refused
 from dfs.library.trees import find_or_none
 from dfs.library.web import EPOCH, WebBackend, unsupported
 from dfs.library.web_handles import RangeReader, Upload
+from dfs.namespace._copies import MARKS, Policy
 from dfs.namespace.paths import join, parent_of
 
 if TYPE_CHECKING:
@@ -50,6 +51,15 @@ class WebSide:
         async for name, found in self._backend.entries(await self._backend.stat(path), path):
             yield _node(join(path, name), found)
 
+    async def xattrs(self, node: Node, policy: Policy) -> Mapping[bytes, bytes]:
+        found = {}
+        if node.is_directory:
+            with unless_refused():
+                for name in await self._backend.list_xattrs(node.path):
+                    if name in MARKS:
+                        found[name] = await self._backend.get_xattr(node.path, name)
+        return found
+
     async def open(self, node: Node) -> WebSource:
         return WebSource(await self._backend.reader(node.path), node.path)
 
@@ -64,6 +74,13 @@ class WebSide:
 
     async def make_directory(self, path: bytes, permissions: int) -> None:
         await self._backend.mkdir(path)
+
+    async def protect(self, path: bytes, like: Node, *, keeps_key: bool) -> None:
+        for name, value in like.xattrs.items():
+            await self._backend.set_xattr(path, name, value)
+
+    async def make_link(self, path: bytes, file: Node) -> None:
+        raise unsupported(f"{quoted(path)}: making a hard link")
 
     async def make_symlink(self, path: bytes, target: bytes) -> None:
         raise unsupported(f"{quoted(path)}: making a {kind(stat.S_IFLNK)}")

@@ -8,7 +8,7 @@ from __future__ import annotations
 import errno
 
 from dfs.client import Client
-from dfs.crypt.marks import CONFIG_NAME, MARK, looks_encrypted
+from dfs.crypt.marks import CONFIG_NAME, MARK, belongs_in_encrypted
 from dfs.errors import ignoring
 from dfs.gateway.common.rights import Node
 from dfs.messages.common import ROOT
@@ -25,7 +25,8 @@ async def is_marked(client: Client, folder: int) -> bool:
 
 
 async def is_plain_in_encrypted(client: Client, folder: Node, name: bytes) -> bool:
-    if looks_encrypted(name) or not await EncryptedFolders(client).cover(folder):
+    is_ciphertext = name != CONFIG_NAME and belongs_in_encrypted(name)
+    if is_ciphertext or not await EncryptedFolders(client).cover(folder):
         return False
     return name != CONFIG_NAME or not await is_marked(client, folder.inode)
 

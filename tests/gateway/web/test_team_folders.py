@@ -12,7 +12,7 @@ from dfs.gateway.accounts.registry import Registry
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.team_folders import make_team_folder
 from dfs.messages.common import ROOT
-from dfs.messages.operations import SetXattr
+from dfs.messages.operations import MakeLink, SetXattr
 from dfs.namespace import acls
 from tests.gateway.web.site import ANN, BOB, EVE, Site, on_site
 from tests.support.web_jobs import Jobs
@@ -60,6 +60,21 @@ def test_members_of_a_team_change_each_others_files(tmp_path: Path) -> None:
             assert await status(ann, f"content/{folder}/b", "PUT", b"hers") == 200
 
     on_site(tmp_path, work)
+
+
+def test_a_team_gets_neither_files_with_a_name_outside_nor_other_teams(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        registry, top = registry_of(site), int(await site.folder(ANN, "/team"))
+        inodes = [int(await site.put(ANN, path, mode=0o600)) for path in ("/ann/diary", "/team/a")]
+        for inode in inodes:
+            await site.mount.perform(MakeLink(inode, top, b"%d" % inode, ROOT))
+        inodes += [one.inode async for _, one in make_team_folder(registry, "/team/board", 2001)]
+        assert [one async for one in make_team_folder(registry, "/team", TEAM, recursive=True)]
+        found = [await site.mount.attributes(inode) for inode in inodes]
+        wanted = [(ANN.gid, 0o600), (TEAM, 0o660), (2001, 0o770)]
+        assert [(one.gid, one.mode & 0o777) for one in found] == wanted
+
+    on_site(tmp_path, work, masters=1)
 
 
 def test_a_newcomer_does_not_get_the_home_of_his_namesake(tmp_path: Path) -> None:

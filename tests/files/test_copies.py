@@ -1,0 +1,323 @@
+"""One awkward tree goes through every way to copy or move, and all that it has is compared."""
+
+from __future__ import annotations
+
+import errno
+import os
+import stat
+
+import pytest
+
+from dfs.cli.files import mv
+from dfs.client import classes
+from dfs.client.tree import Tree
+from dfs.crypt.marks import MARK, MARK_VALUE
+from dfs.errors import Failure
+from dfs.files._walk import Walk, bottom_up
+from dfs.files.user_files import Files
+from dfs.gateway.search.documents import IGNORE
+from dfs.library import cluster_history
+from dfs.library.cluster import ClusterBackend
+from dfs.messages.classes import StorageClass
+from dfs.messages.common import ROOT
+from dfs.messages.operations import MakeLink, MakeSymlink, SetAttributes, SetXattr
+from dfs.moves.copying import Progress, ShardCopier
+from dfs.namespace import acls
+from fuse.csi.copies import copy_tree
+from tests.files.access_methods import command, session_of
+from tests.files.access_methods import stat as find
+from tests.gateway.web.site import ANN, BOB, EVE, on_site
+from tests.simulation.cluster import KEYS_DIR
+from tests.support.sim_snapshots import take
+from tests.support.web_files import with_quota
+from tests.support.web_jobs import Jobs
+
+TEAM, TOP, CIPHERTEXT = 2000, "/ann/tree", "A" * 22
+BARE = {"data", "marks"}
+DUPLICATED = BARE | {"xattrs", "mtime"}
+MOVED = DUPLICATED | {"owner", "mode", "acls", "links", "class"}
+ALL = MOVED | {"set-id"}
+
+
+def acl_for(uid, permissions, group=0):
+    tags = acls.OWNER, acls.USER, acls.GROUP_OWNER, acls.MASK, acls.OTHERS
+    allowed = permissions, permissions, group, permissions, 0
+    entries = tuple(acls.AclEntry(tag, may, uid) for tag, may in zip(tags, allowed, strict=True))
+    return acls.pack(acls.parse(acls.pack(entries)))
+
+
+def files_of(site):
+    return Files(site.mount.shared.env, site.mount, ROOT)
+
+
+async def class_with_key(site):
+    cluster = site.scene.cluster
+    for server in cluster.chunkservers:
+        disk = cluster.world.env(f"chunkserver-{server}").disk
+        disk.make_directory(KEYS_DIR)
+        disk.write_file(f"{KEYS_DIR}/key.key", b"ab" * 32)
+    wanted = StorageClass(0, "secret", 86_400, key="key")
+    made = await classes.define(site.mount, wanted, ROOT, creates=True, force=True)
+    return made.storage_class.number
+
+
+async def make_awkward_tree(site):
+    perform, inodes = site.mount.perform, {"": int(await site.folder(ANN, TOP))}
+    for name in ("team", "team/empty", "encrypted", "keyed", "read-only"):
+        inodes[name] = int(await site.folder(ANN, f"{TOP}/{name}"))
+    secret = await class_with_key(site)
+    await classes.set_class(site.mount, inodes["keyed"], secret, ROOT)
+    for name in ("salaries", "team/plan", f"encrypted/{CIPHERTEXT}", "program", "Bu\u0308ro\n"):
+        inodes[name] = int(await site.put(ANN, f"{TOP}/{name}", name.encode()))
+    inodes["large"] = int(await site.put(ANN, f"{TOP}/large", b"large" * 5000, 0o444))
+    for name in ("keyed/inner", "own key"):
+        inodes[name] = int(await site.put(ANN, f"{TOP}/{name}"))
+    await classes.set_class(site.mount, inodes["own key"], secret, ROOT)
+    await perform(MakeLink(inodes["salaries"], inodes["team"], b"same", ROOT))
+    await perform(MakeSymlink(inodes[""], b"dangling", b"nowhere", ANN.credentials))
+    for name, attribute, value in (
+        ("salaries", acls.ACCESS, acl_for(BOB.uid, 6)),
+        ("team", acls.ACCESS, acl_for(BOB.uid, 7)),
+        ("team", acls.DEFAULT, acl_for(BOB.uid, 7)),
+        ("team", IGNORE, b""),
+        ("encrypted", MARK, MARK_VALUE),
+        ("large", b"user.empty", b""),
+        ("read-only", b"user.note", b"\0\xff"),
+    ):
+        await perform(SetXattr(inodes[name], attribute, value, 0, ROOT))
+    for name, mode in (("team", 0o3770), ("program", 0o6750), ("read-only", 0o550)):
+        await perform(SetAttributes(inodes[name], ROOT, gid=TEAM))
+        await perform(SetAttributes(inodes[name], ROOT, mode=mode))
+    for number, inode in enumerate(inodes.values(), 1):
+        await perform(SetAttributes(inode, ROOT, mtime_ns=number * 1_234_567_891))
+    await site.mount.commit()
+
+
+async def described(site, path):
+    """Return all that a tree has, by aspect and path."""
+    files, client, top = files_of(site), site.mount, await find(site, path)
+    walk = Walk(files, top, hidden="include", vanished="raise", junctions="enter")
+    found, first_names = {}, {}
+    for at, one in [(b"", top), *[(walk.path, item.attributes) async for item in walk]]:
+        names = await client.list_xattrs(one.inode, ROOT)
+        xattrs = {name: await client.get_xattr(one.inode, name, ROOT) for name in names}
+        read = client.read_link if stat.S_ISLNK(one.mode) else files.read_all
+        set_id = one.mode & 0o6000 if stat.S_ISREG(one.mode) else 0
+        aspects = {
+            "data": None if stat.S_ISDIR(one.mode) else await read(one.inode),
+            "marks": [xattrs.pop(name, None) for name in (MARK, IGNORE)],
+            "acls": [xattrs.pop(name, None) for name in acls.NAMES],
+            "xattrs": xattrs,
+            "mtime": one.mtime_ns,
+            "owner": (one.uid, one.gid),
+            "mode": oct(one.mode & ~set_id),
+            "set-id": set_id,
+            "links": first_names.setdefault(one.inode, at),
+            "class": one.storage_class,
+        }
+        found |= {(aspect, at): value for aspect, value in aspects.items()}
+    return found
+
+
+class Ways:
+    """Each takes a tree into a folder, whose default ACL would let Eve in."""
+
+    def __init__(self, site, ann, local):
+        self.site, self.ann, self.local = site, ann, local
+        self.session, self.jobs = session_of(site, ANN), Jobs(site)
+
+    async def _command(self, *words, **how):
+        assert await command(self.session, *words, recursive=True, **how) == 0
+
+    async def _job(self, do, source, into):
+        source, into = [str((await find(self.site, one)).inode) for one in (source, into)]
+        assert await self.jobs.codes(self.ann, do, source, to=into) == []
+
+    async def _as_root(self, source, into):
+        return await find(self.site, source), int(await self.site.folder(ANN, f"{into}/tree"))
+
+    async def _spare(self, into):
+        """Return a tree to move. A hard link ties it to its quota, so no rename works."""
+        await with_quota(self.site, f"{into}-from")
+        await self.csi_clone(TOP, f"{into}-from")
+        above = await find(self.site, f"{into}-from")
+        file = await find(self.site, f"{into}-from/tree/salaries")
+        await self.site.mount.perform(MakeLink(file.inode, above.inode, b"outside", ROOT))
+        return f"{into}-from/tree"
+
+    async def cp(self, source, into):
+        await self._command("cp", source, into)
+
+    async def cp_p(self, source, into):
+        await self._command("cp", source, into, preserve=True)
+
+    async def cp_p_from_snapshot(self, source, into):
+        await take(self.site.mount, b"then")
+        await self._command("cp", f"/.snapshots/then{source}", into, preserve=True)
+
+    async def get_and_put_p(self, source, into):
+        await self._command("get", source, self.local, preserve=True)
+        await self._command("put", self.local / "tree", into, preserve=True)
+
+    async def library_copy(self, source, into):
+        await ClusterBackend(self.session).copy(source.encode(), f"{into}/tree".encode())
+
+    async def browser_copy(self, source, into):
+        await self._job("copy", source, into)
+
+    async def webdav_copy(self, source, into, method="COPY"):
+        source, into = (one.replace("/ann", "/dav") for one in (source, into))
+        await self.ann.good(method, source, destination=f"{into}/tree")
+
+    async def library_move(self, _, into):
+        paths = (await self._spare(into)).encode(), f"{into}/tree".encode()
+        await ClusterBackend(self.session).move_by_copy(*paths, replace=False)
+
+    async def browser_move(self, _, into):
+        await self._job("move", await self._spare(into), into)
+
+    async def webdav_move(self, _, into):
+        await self.webdav_copy(await self._spare(into), into, "MOVE")
+
+    async def csi_clone(self, source, into):
+        await copy_tree(files_of(self.site), *await self._as_root(source, into))
+
+    async def volume_move(self, source, into):
+        numbers = {number: number for number in await classes.names(self.site.mount)}
+        copier = ShardCopier(files_of(self.site), numbers, (), Progress())
+        await copier.copy(*await self._as_root(source, into))
+
+    async def mv(self, source, into):
+        assert await mv.move_all(self.session, (source,), into, no_replace=True) == 0
+
+
+KEPT = {
+    Ways.cp: BARE,
+    Ways.cp_p: ALL,
+    Ways.cp_p_from_snapshot: MOVED,
+    Ways.get_and_put_p: ALL - {"class"},
+    Ways.library_copy: DUPLICATED,
+    Ways.browser_copy: DUPLICATED,
+    Ways.webdav_copy: DUPLICATED,
+    Ways.library_move: MOVED,
+    Ways.browser_move: MOVED,
+    Ways.webdav_move: MOVED,
+    Ways.csi_clone: ALL,
+    Ways.volume_move: ALL,
+    Ways.mv: ALL,
+}
+
+
+def keeps_everything(directory):
+    """Whether this user can store owners, ACLs and extended attributes there."""
+    (probe := directory / "probe").touch()
+    try:
+        os.chown(probe, ANN.uid, TEAM)
+        os.setxattr(probe, acls.ACCESS, acl_for(BOB.uid, 6))
+        os.setxattr(probe, "user.probe", b"")
+    except OSError:
+        return False
+    return True
+
+
+def test_every_way_keeps_exactly_what_its_policy_says(tmp_path):
+    async def work(site):
+        await make_awkward_tree(site)
+        original, ways = await described(site, TOP), Ways(site, await site.user(ANN), tmp_path)
+        for way, kept in KEPT.items():
+            if way is Ways.get_and_put_p and not keeps_everything(tmp_path):
+                continue
+            into = f"/ann/{way.__name__}"
+            folder = int(await site.folder(ANN, into))
+            await site.mount.perform(SetXattr(folder, acls.DEFAULT, acl_for(EVE.uid, 7), 0, ROOT))
+            await way(ways, TOP, into)
+            copy = await described(site, f"{into}/tree")
+            assert copy.keys() == original.keys(), way
+            changed = {key: copy[key] for key in copy if copy[key] != original[key]}
+            assert {key: one for key, one in changed.items() if key[0] in kept} == {}, way
+            assert {aspect for aspect, _ in changed} == ALL - kept, way
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_no_group_gains_by_a_copy(tmp_path, monkeypatch, capsys):
+    def unsupported(*_):
+        raise OSError(errno.ENOTSUP, "no ACLs here")
+
+    async def work(site):
+        ann, bob = session_of(site, ANN), session_of(site, BOB)
+        for name, group in (("/closed", 0), ("/open", 6)):
+            file = int(await site.put(ANN, name))
+            await site.mount.perform(
+                SetXattr(file, acls.ACCESS, acl_for(BOB.uid, 6, group), 0, ROOT)
+            )
+        await ClusterBackend(ann).copy(b"/closed", b"/ann/copy")
+        assert stat.S_IMODE((await find(site, "/ann/copy")).mode) == 0o600
+
+        assert await command(bob, "cp", "/open", "/bob", preserve=True) == 0
+        his = await find(site, "/bob/open")
+        assert (his.gid, his.acl) == (BOB.gid, acl_for(BOB.uid, 6))
+
+        monkeypatch.setattr(os, "setxattr", unsupported)
+        assert await command(ann, "get", "/closed", tmp_path, preserve=True) == 0
+        assert stat.S_IMODE((tmp_path / "closed").stat().st_mode) == 0o600
+        assert "/closed lacks system.posix_acl_access" in capsys.readouterr().err
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_directories_that_a_restore_makes_are_protected_as_they_were(tmp_path):
+    async def work(site):
+        await make_awkward_tree(site)
+        original = await described(site, TOP)
+        await take(site.mount, b"then")
+        await files_of(site).empty((await find(site, "/ann")).inode)
+        for name in ("salaries", "team/plan", "keyed/inner", f"encrypted/{CIPHERTEXT}"):
+            await cluster_history.restore(session_of(site, ANN), f"{TOP}/{name}".encode(), "@then")
+        back = await described(site, TOP)
+        assert {key[0] for key in back if back[key] != original[key]} == {"mtime"}
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_no_plain_name_enters_an_encrypted_folder_by_a_detour(tmp_path, capsys):
+    async def work(site):
+        ann, inner = session_of(site, ANN), f"/ann/hr/{CIPHERTEXT}"
+        await site.mount.perform(
+            SetXattr(int(await site.folder(ANN, "/ann/hr")), MARK, b"", 0, ROOT)
+        )
+        for path in (inner, "/ann/old", "/ann/old/hr", "/ann/old/hr/folder"):
+            await site.folder(ANN, path)
+        for path in ("/ann/old/hr/plain", "/ann/old/beside"):
+            await site.put(ANN, path)
+        await site.mount.perform(MakeSymlink(1, b"link", inner.encode(), ROOT))
+        (tmp_path / "hr" / CIPHERTEXT).mkdir(parents=True)
+        (tmp_path / "hr" / CIPHERTEXT / "plain").touch()
+        assert await command(ann, "put", tmp_path / "hr", "/ann", recursive=True)
+        assert await command(ann, "cp", "/ann/old/.", "/ann", recursive=True)
+        assert capsys.readouterr().err.count("takes no unencrypted files") == 3
+        with pytest.raises(Failure, match="takes no unencrypted files"):
+            await mv.move_all(ann, ("/ann/beside",), "/link", no_replace=False)
+        assert await Tree(site.mount, ROOT).find_or_none(b"/ann/beside")
+        left = [item.name async for item in bottom_up(files_of(site), await find(site, "/ann/hr"))]
+        assert left == [CIPHERTEXT.encode()]
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_a_walk_prunes_revisits_and_passes_over_what_has_vanished(tmp_path):
+    async def work(site):
+        for path in (".dfs-s3-own", "a", "a/b", "gone", "pruned", "pruned/c"):
+            await site.folder(ANN, f"/ann/{path}")
+        files, top, seen = files_of(site), await find(site, "/ann"), []
+        walk = Walk(files, top, hidden="skip", vanished="skip", junctions="skip", revisits=True)
+        async for item in walk:
+            seen.append(walk.path + b"/" * walk.is_leaving)
+            if item.name == b"gone":
+                await files.remove_directory(item.directory, item.name)
+                await files.commit()
+            if item.name == b"pruned":
+                walk.prune()
+        assert seen == b"a a/b a/b/ a/ gone gone/ pruned".split()
+
+    on_site(tmp_path, work, masters=1)
