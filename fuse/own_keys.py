@@ -12,7 +12,6 @@ If the class cannot be set, the call fails and the names stay as they were.
 from __future__ import annotations
 
 import errno
-import re
 import stat
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
@@ -29,20 +28,12 @@ from dfs.messages.operations import (
     RenameFlags,
     Unlink,
 )
+from dfs.namespace._program_names import document_of
 from dfs.namespace.saves import GAP_NS
 from dfs.namespace.storage_classes import key_of
 from fuse.backend import Backend, found_at
 
 NOTES_MAX = 65536  # of each kind
-# The one group that matches is the name of the document.
-_DERIVED = re.compile(
-    rb"""
-      \.(.+)\.(?:sw[a-px]|un~|kate-swp)                 # vim, nano, Kate
-    | \#(.+)\#                                         # Emacs
-    | (.+?)(?:~|\.~\d+~|\.(?:bak|orig|save|tmp)|___jb_tmp___)
-    """,
-    re.VERBOSE | re.DOTALL,
-)
 
 Name = tuple[int, bytes]  # with its directory
 
@@ -104,7 +95,7 @@ class OwnKeys:
         has_notes = not (
             self._vacated.is_empty and self._refused.is_empty and self._originals.is_empty
         )
-        if not has_notes and not _DERIVED.fullmatch(operation.name):
+        if not has_notes and not document_of(operation.name):
             return made
         name = operation.parent, operation.name
         try:
@@ -142,9 +133,7 @@ class OwnKeys:
         return storage_class if storage_class and self._backend.now_ns() < until_ns else 0
 
     async def _class_of_document(self, name: Name) -> int:
-        derived = _DERIVED.fullmatch(name[1])
-        document = b"".join(derived.groups(b"")) if derived else b""
-        if not document.strip(b"."):
+        if not (document := document_of(name[1])):
             return 0
         found = await found_at(self._backend, name[0], document)
         return found.storage_class if found and await self._has_own_key(name, found) else 0

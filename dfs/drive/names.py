@@ -18,7 +18,7 @@ from dfs.crypt.marks import why_unreadable
 from dfs.drive.ignore_file import rules_in
 from dfs.drive.nodes import IGNORED
 from dfs.drive.seams import OWN
-from dfs.namespace import saves
+from dfs.namespace._program_names import Role, role_beside
 
 IGNORE_FILE = b".dfsignore"
 SHARED = b"Shared with me"  # in the top of a synced folder: the directory with accepted shares
@@ -36,8 +36,6 @@ _BY_DEFAULT = re.compile(
 LITTER = b".DS_Store", b"Thumbs.db", b"desktop.ini"  # they go with their folder
 CONFLICT_MARK = b" (conflict, "
 _CONFLICT = re.compile(rb" \(conflict, [^,/]*, \d{4}-\d\d-\d\d(?:, \d+)?\)")
-# Besides those of `dfs.namespace.saves`: the names of mkstemp and sed.
-_TEMPORARY = re.compile(rb".*\.tmp[._-]?\w+|\.?tmp\w{6,8}|sed[0-9A-Za-z]{6}")
 
 
 class Rules:
@@ -175,5 +173,5 @@ def is_scratch_name_of(name: bytes, original: bytes) -> bool:
     """Whether the old or the new version of a file has such a name while the file is saved."""
     if name == original:
         return False
-    is_temporary = saves.is_temporary_for(name, original) or _TEMPORARY.fullmatch(name)
-    return bool(is_temporary) or is_conflict_copy_of(name, original)
+    is_temporary = role_beside(name, original) in (Role.TEMPORARY, Role.RANDOM)
+    return is_temporary or is_conflict_copy_of(name, original)

@@ -3,38 +3,28 @@
 Few programs write a document in place. They write a temporary file and rename it over the old one,
 or they first move the old one to a backup name, or delete it. No system call says that these steps
 are a save, so names and times decide. The masters apply these rules to mounts and the library
-(`master.state.identities`), and the web gateway applies them to WebDAV.
+(`master.state.identities`), and the web gateway applies them to WebDAV. `_program_names` has the
+names.
 """
 
 from __future__ import annotations
 
-import re
 from posixpath import splitext
+
+from dfs.namespace._program_names import Role, role_beside, role_of
 
 GAP_NS = 60 * 10**9  # the longest pause between two steps of a save
 NEW_NS = 3600 * 10**9  # a large file is created when its upload begins
 
-_TEMPORARY = re.compile(
-    rb"""
-      ~.* | .*~                                          # Microsoft Office, vim, Emacs
-    | .*\.(tmp|temp|bak|backup|orig|new|part|partial)
-    | .*\.sb-[0-9a-f]{8}-\w+                             # macOS
-    | .*___jb_(old|tmp)___                               # JetBrains
-    | \.goutputstream-\w+                                # GNOME
-    """,
-    re.VERBOSE | re.IGNORECASE | re.DOTALL,
-)
-
 
 def is_temporary(name: bytes) -> bool:
     """Whether programs give such a name to a temporary file or a backup."""
-    return _TEMPORARY.fullmatch(name) is not None
+    return role_of(name) is Role.TEMPORARY
 
 
 def is_temporary_for(name: bytes, document: bytes) -> bool:
     """Like `is_temporary`. It also accepts the names that rsync and Qt derive from a document's."""
-    derived = rb"\.?%b\.\w{6}" % re.escape(document)
-    return is_temporary(name) or re.fullmatch(derived, name) is not None
+    return role_beside(name, document) is Role.TEMPORARY
 
 
 def may_be_backup(name: bytes, document: bytes) -> bool:

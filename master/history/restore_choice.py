@@ -11,17 +11,15 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from dfs.messages.trash import How
+from dfs.namespace._program_names import COMPANIONS as COMPANIONS
+from dfs.namespace._program_names import JOURNAL as JOURNAL
+from dfs.namespace._program_names import LOCK as LOCK
+from dfs.namespace._program_names import TRANSIENT as TRANSIENT
 from master.state.trash import Found, Lost, Note
 from master.state.trash.records import Origin
 from master.state.trash.trees import RUN_GAP_NS, Restored
 
-# A program removes these when its work is done. One that came back would block the program, or make
-# it roll back its database. So they return only with a directory that had them when it was removed,
-# or with their database.
-JOURNAL = b"-journal"
-COMPANIONS = (b"-wal", b"-shm", JOURNAL)
-TRANSIENT = (*COMPANIONS, b".swp", b".pid")
-LOCK, LOCK_LIFETIME_NS = b".lock", 60 * 10**9  # Cargo.lock and its like stay for longer
+LOCK_LIFETIME_NS = 60 * 10**9  # Cargo.lock and its like stay for longer
 
 
 class Scope(NamedTuple):
@@ -93,7 +91,11 @@ def _covers(scope: Scope, note_id: int, note: Lost, id: int, lost: Lost) -> bool
 
 
 def is_transient(name: bytes, lost: Lost) -> bool:
-    """Whether a program may have removed the file because its work was done."""
+    """Whether a program may have removed the file because its work was done.
+
+    One that came back would block the program, or make it roll back its database. So it returns
+    only with a directory that had it when that was removed, or with its database.
+    """
     is_lock = name.endswith(LOCK) and lost.lost_ns - lost.since_ns < LOCK_LIFETIME_NS
     return is_lock or name.endswith(TRANSIENT)
 

@@ -17,8 +17,9 @@ from tests import marks
 from tests.across.actions import Actions
 from tests.across.model import Model
 from tests.across.office import ENCRYPTED, TEAM, Office
-from tests.across.ways import Device, Mount, Pages
+from tests.across.ways import Dav, Device, Mount, Pages
 from tests.local.driver import Local
+from tests.support.saves import DOCUMENT, SAVES
 
 FIRST, LAST = map(int, os.environ.get("DFS_SEEDS", "1-6").split("-"))
 FRESH = [] if "DFS_SEEDS" in os.environ else marks.fresh_seeds(3)
@@ -107,3 +108,23 @@ def test_a_share_survives_when_a_folders_owner_saves_a_colleagues_file(office):
         office.bob.rest("POST", f"/files/{pages.id_of(path)}/share", users=["cy"])
         getattr(Mount(office, office.ann), save)(path, b"new")
         assert office.cy.try_rest("GET", f"/files/{pages.id_of(path)}/download").data == b"new"
+
+
+@pytest.mark.long
+def test_each_programs_save_keeps_a_share_by_every_way(office):
+    pages, lost = Pages(office, office.ann), []
+    for kind in (Mount, Dav, Device):
+        folders = {f"{TEAM}/{kind.__name__} {name}": save for name, save in SAVES.items()}
+        for folder in folders:
+            office.make_folder(folder)
+            pages.write(f"{folder}/{DOCUMENT}", b"old " + folder.encode())
+            id = pages.id_of(f"{folder}/{DOCUMENT}")
+            office.ann.rest("POST", f"/files/{id}/share", users=["cy"])
+        with kind(office, office.ann).in_use() as way:
+            for folder, save in folders.items():
+                save.replay(way, folder, folder.encode())
+        for folder in folders:
+            id = pages.id_of(f"{folder}/{DOCUMENT}")
+            if office.cy.try_rest("GET", f"/files/{id}/download").data != folder.encode():
+                lost.append(folder)
+    assert lost == []
