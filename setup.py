@@ -3,15 +3,28 @@
 All else is in pyproject.toml.
 """
 
+import os
+import shlex
 import subprocess
 
 from setuptools import Extension, setup
 from setuptools.command.build_py import build_py
 
+
+def directories(package: str, flag: str) -> list[str]:
+    """Return a library's directories for `-I` or `-L`; none if pkg-config does not know it."""
+    command = [os.environ.get("PKG_CONFIG", "pkg-config"), "--cflags", "--libs", package]
+    try:
+        printed = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    except (OSError, subprocess.CalledProcessError):
+        return []
+    return [word.removeprefix(flag) for word in shlex.split(printed) if word.startswith(flag)]
+
+
 CALLS = Extension(
     "fuse._calls",
     ["fuse/_calls.c"],
-    include_dirs=["/usr/include/fuse3"],
+    include_dirs=directories("fuse3", "-I") or ["/usr/include/fuse3"],
     extra_compile_args=["-O2", "-Wall", "-Wextra", "-Wno-unused-parameter"],
     optional=True,  # a mount says what it lacks without it; masters and chunkservers need none
 )
@@ -23,6 +36,8 @@ RUNS = Extension(
 TLS = Extension(
     "dfs.runtime.real._tls",
     ["dfs/runtime/real/_tls.c"],
+    include_dirs=directories("libssl", "-I"),
+    library_dirs=directories("libssl", "-L"),
     libraries=["ssl", "crypto"],
     extra_compile_args=CALLS.extra_compile_args,
     optional=True,  # its twin in Python is slower

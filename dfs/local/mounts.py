@@ -7,6 +7,7 @@ Child processes do, with a time limit.
 
 from __future__ import annotations
 
+import errno
 import os
 import subprocess
 import sys
@@ -52,10 +53,19 @@ async def unmount(env: Env, directory: str, patience_s: float, *, lazy: bool = F
     `lazy` works for mounts that are in use or dead, too. Raises Failure.
     """
     flags = ["-u", "-z"] if lazy else ["-u"]
-    await _run(env, ["fusermount3", *flags, "--", directory], patience_s)
-    if mounted_at(directory) is not None:
+    ended = await _run(env, ["fusermount3", *flags, "--", directory], patience_s)
+    refusal = ended[1].strip() if ended else ""
+    is_busy = not refusal or os.strerror(errno.EBUSY) in refusal
+    if not is_busy and os.geteuid() == 0 and mounted_at(directory) is not None:
+        # AppArmor may confine fusermount3 to a few directories. Root does not need it.
+        await _run(env, ["umount", "-ci", *["-l"] * lazy, "--", directory], patience_s)
+    if mounted_at(directory) is None:
+        return
+    if is_busy:
         text = f"{directory} is in use and stays mounted; close what uses it, or give --force"
-        raise Failure(Code.UNAVAILABLE, text)
+    else:
+        text = f"{directory} stays mounted ({refusal.splitlines()[-1]}); run `umount` on it as root"
+    raise Failure(Code.UNAVAILABLE, text)
 
 
 async def _run(env: Env, command: list[str], patience_s: float) -> tuple[int, str] | None:
