@@ -173,8 +173,7 @@ class KeyCache:
             return False
         left = sorted(entries, key=lambda entry: entry.wrapped.transit_key)
         try:
-            async with open_transit(self._env, self._path) as transit:
-                self._settings = transit.settings
+            async with open_transit(self._env, self._path, on_settings=self._adopt) as transit:
                 while batch := left[:BATCH_KEYS]:
                     results = await transit.unwrap_all([entry.wrapped for entry in batch])
                     for entry, result in zip(batch, results, strict=True):
@@ -188,6 +187,9 @@ class KeyCache:
             entry.due_s = now + (min(RETRY_S, refresh_s) if entry.problem else refresh_s)
         self._log_problems()
         return not left
+
+    def _adopt(self, settings: KmsSettings) -> None:
+        self._settings = settings
 
     def _note(self, entry: _Entry, result: bytes | Failure) -> None:
         if isinstance(result, Failure):

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import base64
 import ssl
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 
@@ -62,12 +62,19 @@ class _Answer(msgspec.Struct):
 
 
 @asynccontextmanager
-async def open_transit(env: Env, path: str, token_file: str = "") -> AsyncIterator[Transit]:
+async def open_transit(
+    env: Env,
+    path: str,
+    token_file: str = "",
+    on_settings: Callable[[KmsSettings], None] = lambda _: None,
+) -> AsyncIterator[Transit]:
     """Read the settings at `path` and the token, which an agent may have replaced. Raises Failure.
 
-    `token_file` is used instead of the one in the settings.
+    `token_file` is used instead of the one in the settings. `on_settings` gets valid settings even
+    if the token cannot be read.
     """
     settings = await env.run_blocking(partial(read_settings, env, path), "kms")
+    on_settings(settings)
     token_file = token_file or settings.token_file
     token = await env.run_blocking(partial(read_token, env, token_file), "kms")
     transit = Transit(env, settings, token)
@@ -208,8 +215,10 @@ class Transit:
         if status == 403 and "invalid token" in text:
             text = "does not accept the token, which may have expired: write a new one to its file"
             return Failure(Code.CONFIG, f"{self._name} {text}")
-        if status == 403:
-            return Failure(Code.CONFIG, f"{self._name} does not allow the token to use {path}")
+        if status == 403:  # OpenBao and older releases of Vault give no reason
+            text = f"does not allow the token to use {path}"
+            causes = "its policy lacks that path, or it has expired or was revoked"
+            return Failure(Code.CONFIG, f"{self._name} {text}: {causes}")
         if 300 <= status < 400:
             text = "redirects: set `address` to its active node, or to its load balancer"
             return Failure(Code.CONFIG, f"{self._name} {text}")

@@ -268,6 +268,17 @@ async def an_operator_can_keep_a_key_longer_or_remove_it_at_once(r: Rig) -> None
 
 
 @scene
+async def a_key_is_kept_longer_although_the_token_is_gone(r: Rig) -> None:
+    await r.with_class()
+    await r.write(b"f", DATA)
+    await r.apply()
+    for node in r.servers:
+        r.configure(node, token="\n", keep_s=10 * KEEP_S)
+    await r.clock.sleep(KEEP_S + 5)
+    assert await read_anew(r, b"f") == DATA
+
+
+@scene
 async def a_read_that_meets_the_expiry_leaves_nothing_cached(r: Rig) -> None:
     await r.with_class()
     await r.write(b"f", DATA)

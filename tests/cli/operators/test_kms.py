@@ -92,7 +92,7 @@ def test_a_refusal_is_one_line_and_leaves_the_files(dfs, operator, service, tmp_
     dfs("class", "key", "plain", "--dir", tmp_path)
     (tmp_path / "junk.key").write_text('{"format": ')
     for name in ("plain", "new"):
-        refused(dfs, Exit.USAGE, "does not allow the token", name, "--kms", "packs")
+        refused(dfs, Exit.USAGE, "lacks that path, or it has expired", name, "--kms", "packs")
         refused(operator, Exit.USAGE, "no transit key pakcs", name, "--kms", "pakcs")
         refused(operator, Exit.USAGE, "cannot be the name", name, "--kms", "")
         service.seal()
