@@ -1,17 +1,20 @@
 """Finds files that an erasure does not take, but that may have its data (X10).
 
-Copies that share nothing with their original and have another history cannot be found.
+Copies that share no data, no history and no modification time with their original cannot be found.
 """
 
 from __future__ import annotations
 
 import stat
+import unicodedata
 from collections import Counter, defaultdict
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
+from itertools import product
 
 from dfs.chunk import item_sets
-from dfs.messages.erasure import Reason
-from dfs.namespace.paths import HIDDEN
+from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
+from dfs.messages.erasure import Reason, names_in
+from dfs.namespace.paths import HIDDEN, base_name
 from dfs.namespace.records import Extent, Inode, decode_blob, is_identity_key, key, key_number
 from dfs.namespace.tables import EXTENTS, INODES, SYMLINKS, Readable
 from master.erasure.names import History, every_value, paced, paged
@@ -42,9 +45,29 @@ async def add_related(history: History, selection: Selection, identities: set[in
         else:
             selection.kept.setdefault(inode, Reason.SHARES_DATA)
     versions = await _predecessors(history, selection) + await _with_identity(tables, identities)
-    for inode in versions:
+    for inode in versions + await _with_same_time(history, selection.taken):
         if inode not in selection.taken:
             selection.kept.setdefault(inode, Reason.VERSION)
+
+
+def add_other_spellings(history: History, selection: Selection, paths: Iterable[bytes]) -> None:
+    """Add what has had a path in another Unicode form. The web gateway takes both for one name."""
+    for names in map(names_in, paths):
+        found = [ROOT_INODE]
+        for name in names:
+            spots = product(found, _spellings(name))
+            found = list({one.inode: None for spot in spots for one in history.names_at(*spot)})
+        exact = set(history.directories_at(names))
+        for inode in found:
+            if inode not in exact and inode not in selection.taken:
+                selection.kept.setdefault(inode, Reason.VERSION)
+
+
+def _spellings(name: bytes) -> list[bytes]:
+    text = name.decode(errors="surrogateescape")
+    forms = text, unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text)
+    encoded = (form.encode(errors="surrogateescape") for form in dict.fromkeys(forms))
+    return [one for one in encoded if len(one) <= NAME_MAX_BYTES]
 
 
 async def add_owned(history: History, selection: Selection, uid: int) -> None:
@@ -76,6 +99,39 @@ async def _predecessors(history: History, selection: Selection) -> list[int]:
             if is_file and other.rank < own.rank and not past.is_named(history.tables, other.inode):
                 found.append(other.inode)
     return found
+
+
+async def _with_same_time(history: History, taken: Collection[int]) -> list[int]:
+    """Return the originals and copies of these files. A move that copies keeps size and mtime.
+
+    Unrelated files from an archive often have the same whole second, so these need the same name.
+    """
+    own = defaultdict[tuple[int, int], dict[int, int]](dict)  # inodes, with their birth times
+    async for inode in paced(taken):
+        async for _, value in every_value(history.tables, INODES, inode):
+            row = Inode.decode(inode, value)
+            if stat.S_ISREG(row.mode) and row.size_bytes:
+                own[row.size_bytes, row.mtime_ns][inode] = row.btime_ns
+    if not own:
+        return []
+    youngest_ns = {state: max(inodes.values()) for state, inodes in own.items()}
+    found, doubtful = dict[int, None](), dict[int, tuple[int, int]]()
+    async for at, value in every_value(history.tables, INODES):
+        row = Inode.decode(key_number(at), value)
+        state = row.size_bytes, row.mtime_ns
+        if state not in own or row.number in taken or not stat.S_ISREG(row.mode):
+            continue
+        is_either_a_copy = row.mtime_ns < max(row.btime_ns, youngest_ns[state])
+        if is_either_a_copy and not _is_only_open(history, row.number):
+            if row.mtime_ns % 10**9:
+                found[row.number] = None
+            else:
+                doubtful[row.number] = state
+    suspects = [(one, state) for state in dict.fromkeys(doubtful.values()) for one in own[state]]
+    paths = await history.paths_of([*doubtful, *(one for one, _ in suspects)])
+    named = {(state, base_name(paths[one])) for one, state in suspects}
+    alike = (one for one, state in doubtful.items() if (state, base_name(paths[one])) in named)
+    return [*found, *alike]
 
 
 async def _with_identity(tables: Readable, identities: set[int]) -> list[int]:

@@ -154,6 +154,7 @@ class Planner:
             scope = replace(scope, spots=(*scope.spots, *more))
         cleanup.spots = dict.fromkeys(scope.spots)
         await copies.add_related(self.history, selection, identities)
+        copies.add_other_spellings(self.history, selection, scope.paths)
         if person is not None:
             await copies.add_owned(self.history, selection, person.uid)
         for inode in selection.taken:

@@ -283,6 +283,22 @@ async def x10_files_with_the_same_data_are_reported(s: Site) -> None:
     assert not s.found(SECRET)
 
 
+async def x10_originals_of_moves_and_other_spellings_are_reported(s: Site) -> None:
+    typed, of_mac = "/M\u00fcller".encode(), "/Mu\u0308ller".encode()
+    times_ns = {b"/scan": 1_234_567_891, b"/unpacked": 10**9, b"/unrelated": 10**9}
+    await s.mkdir(typed, of_mac)
+    for path, mtime_ns in times_ns.items():
+        await s.write(path)
+        await s.change(path, mtime_ns=mtime_ns)
+    await s.snapshot(b"one")
+    for old, new in ((b"/scan", b"/renamed"), (b"/unpacked", b"/unpacked")):
+        await s.write(typed + new)
+        await s.change(typed + new, mtime_ns=times_ns[old])
+        await s.remove(old)
+    wanted = dict.fromkeys((b"/scan", b"/unpacked", of_mac), Reason.VERSION)
+    assert kept(await s.erase(typed)) == wanted
+
+
 async def x11_notes_refusals_and_the_feed_lose_the_names(s: Site) -> None:
     cursor = await s.client.cluster_call(GetChanges(), Changed)
     await s.mkdir(b"/case", b"/case/" + SECRET + b"-dir")
