@@ -51,6 +51,7 @@ from dfs.namespace.flags import check_open
 from dfs.namespace.permissions import EXECUTE, READ, may, owns
 from dfs.runtime import Buffer
 from fuse import callers
+from fuse._decrypting_mounts import before_umask
 from fuse.backend import Backend, BackendFile
 from fuse.calls import fills_pages, inode_of_request, owner_of_locks, times_are_now
 from fuse.directories import Directory
@@ -217,6 +218,8 @@ class Operations(pyfuse3.Operations):
         _must_fit(name)
         caller = await self._creator(ctx, parent_inode, mode)
         permissions = stat.S_IMODE(mode)
+        if not ctx.umask:
+            permissions = await before_umask(self._backend, parent_inode, name, permissions)
         operation = MakeDirectory(parent_inode, name, permissions, caller, ctx.umask)
         return await self._make(operation, ctx)
 
@@ -416,7 +419,10 @@ class Operations(pyfuse3.Operations):
     ) -> tuple[pyfuse3.FileInfo, pyfuse3.EntryAttributes]:
         _must_fit(name)
         caller = await self._creator(ctx, parent_inode, mode)
-        operation = Create(parent_inode, name, stat.S_IMODE(mode), True, caller, ctx.umask)
+        permissions = stat.S_IMODE(mode)
+        if not ctx.umask:
+            permissions = await before_umask(self._backend, parent_inode, name, permissions)
+        operation = Create(parent_inode, name, permissions, True, caller, ctx.umask)
         if name == NAMELESS:
             return await self._create_nameless(
                 replace(operation, name=b"", nameless=True), flags, ctx

@@ -15,13 +15,23 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 import trio
+from msgspec.structs import replace
 
 from dfs.client.shards import places
 from dfs.client.trash import LostPath, TrashCan
 from dfs.client.tree import Place, base_name, join, naming
 from dfs.errors import Code, Failure, first_failure, os_failure, quoted
 from dfs.messages.common import Credentials
-from dfs.messages.trash import LEVEL, Missing, Phase, RestorePage, RestoreStep, StepTaken, Why
+from dfs.messages.trash import (
+    LEVEL,
+    Missing,
+    NameHint,
+    Phase,
+    RestorePage,
+    RestoreStep,
+    StepTaken,
+    Why,
+)
 from dfs.namespace.quotas import PROMISED
 from dfs.namespace.refusals import refusal
 
@@ -50,14 +60,19 @@ class Report:
 
 
 class Restore:
-    """One restore of one user. `on_progress` is called after each step."""
+    """One restore of one user. `on_progress` is called after each step.
+
+    In an encrypted folder, `explain` tells the leader which names are locks and journals.
+    """
 
     def __init__(
         self,
         client: Client,
         caller: Credentials,
         on_progress: Callable[[Report], None] = lambda _: None,
+        explain: Callable[[bytes], NameHint] | None = None,
     ) -> None:
+        self._explain = explain
         self._client, self._caller, self._on_progress = client, caller, on_progress
         self._can = TrashCan(client, caller)
         self._since_ns, self._removed_only = 0, False
@@ -120,7 +135,19 @@ class Restore:
             merge = RestoreStep(place.parent, source=found[-1].directory, only=place.name)
             self._merges[merge.directory, merge.source] = above, merge
         await self._run(above, RestoreStep(place.parent, only=place.name))
+        if self._explain is not None:
+            await self._forget_returned_logs()
         return self.report
+
+    async def _forget_returned_logs(self) -> None:
+        """An encrypted log may be left on one page, and return with its database on a later one."""
+        report = self.report
+        left = [path for path, one in report.missing.items() if one.why == Why.LEFT]
+        for path in (*left, *sorted(report.passed)):
+            place = await self._can.place_of(path)
+            if place is not None and await self._can.at(place) is not None:
+                report.missing.pop(path, None)
+                report.passed.discard(path)
 
     def _has_level(self) -> bool:
         return self._client.shared.sessions.level >= LEVEL
@@ -209,6 +236,8 @@ class Restore:
 
     async def _ask(self, path: bytes, step: RestoreStep, answers: list[StepTaken]) -> None:
         asked = RestorePage(step, self._caller, self._since_ns, self._removed_only)
+        if self._explain is not None:
+            asked = replace(asked, hints=tuple(map(self._explain, step.to_explain)))
         with naming(path or b"/"):
             taken = await self._client.cluster_call(asked, StepTaken, may_last=True)
         answers.append(taken)

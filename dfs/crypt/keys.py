@@ -11,6 +11,7 @@ from __future__ import annotations
 import errno
 import hashlib
 import re
+import unicodedata
 
 import msgspec
 
@@ -99,12 +100,21 @@ def unwrap(data: bytes, passphrase: bytes, about: str) -> Key:
         text = f"{about} has a variant of gocryptfs that dfs does not accept"
         remedy = "it needs `gocryptfs -init -deterministic-names`, with no other option"
         raise Failure(Code.ERRNO, f"{text}: {remedy}", errno=errno.ENOTSUP)
-    with ignoring(Code.ERRNO):
-        master = _wrapper(config.scrypt_object, passphrase).decrypt_value(config.encrypted_key)
-        if len(master) == KEY_BYTES:
-            return Key(master)
+    for spelling in _spellings(passphrase):
+        with ignoring(Code.ERRNO):
+            master = _wrapper(config.scrypt_object, spelling).decrypt_value(config.encrypted_key)
+            if len(master) == KEY_BYTES:
+                return Key(master)
     text = f"that is not the passphrase of {about}; nothing was changed"
     raise Failure(Code.ERRNO, text, errno=errno.EACCES)
+
+
+def _spellings(passphrase: bytes) -> list[bytes]:
+    """Return it as other systems type it, and as gocryptfs reads it from a file of Windows."""
+    text = passphrase.decode(errors="surrogateescape")
+    forms = [text, unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text)]
+    forms += [f"{text}\r", f"\ufeff{text}\r", f"\ufeff{text}"]
+    return [form.encode(errors="surrogateescape") for form in dict.fromkeys(forms)]
 
 
 def digest_of(data: bytes) -> str:

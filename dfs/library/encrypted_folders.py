@@ -49,7 +49,14 @@ async def create(backend: Backend, path: bytes, config: bytes) -> None:
         if await find_or_none(backend, path) is None:
             await backend.mkdir(path)
         await backend.set_xattr(path, MARK, MARK_VALUE)
-    file = await backend.replace(join(path, CONFIG_NAME), exclusive=True)
+    await write_config(backend, path, config, exclusive=True)
+
+
+async def write_config(
+    backend: Backend, path: bytes, config: bytes, *, exclusive: bool = False
+) -> None:
+    """An existing `gocryptfs.conf` keeps its permissions."""
+    file = await backend.replace(join(path, CONFIG_NAME), exclusive=exclusive)
     try:
         await file.write(0, config)
     except BaseException:
@@ -58,9 +65,12 @@ async def create(backend: Backend, path: bytes, config: bytes) -> None:
     await file.close()
 
 
-async def read_config(backend: Backend, path: bytes) -> bytes:
-    """Return a folder's `gocryptfs.conf`; b"" if it has none."""
-    with ignoring(errno.ENOENT):
+async def read_config(backend: Backend, path: bytes, *, is_needed: bool = True) -> bytes:
+    """Return a folder's `gocryptfs.conf`; b"" if it has none.
+
+    Unless it `is_needed`, it may also be unreadable: gocryptfs writes it with mode 0400.
+    """
+    with ignoring(errno.ENOENT, *(() if is_needed else (errno.EACCES,))):
         return await _start_of(backend, join(path, CONFIG_NAME), CONFIG_MAX_BYTES)
     return b""
 
@@ -102,7 +112,7 @@ async def opens_a_file(backend: Backend, path: bytes, key: Key) -> bool:
 
 async def require_same(backend: Backend, folder: Unlocked) -> None:
     """Raise unless the folder is still at its path. It may have lost its `gocryptfs.conf`."""
-    digest = keys.digest_of(await read_config(backend, folder.path))
+    digest = keys.digest_of(await read_config(backend, folder.path, is_needed=False))
     if digest and digest == folder.digest:
         return
     found = await find_or_none(backend, folder.path)

@@ -172,6 +172,7 @@ class RestoreStep(Message, tag=401):
     `tree`: which names the directory had when it was removed, in the leader's terms. `source`: a
     removed directory whose names go to this one, which has taken its place. Such a step has to wait
     until no other one is left. `only`: the step concerns this name alone, and what is below it.
+    `to_explain`: the encrypted names for which its request needs hints.
     """
 
     directory: int
@@ -181,6 +182,19 @@ class RestoreStep(Message, tag=401):
     only: bytes = b""
     phase: Phase = Phase.NAMES
     after: bytes = b""
+    to_explain: tuple[bytes, ...] = ()
+
+
+class NameHint(Message, tag=1720):
+    """What a restore has to know of an encrypted name (`dfs.namespace._program_names`).
+
+    `ending` is empty, unless it is a lock or journal. `companions` are the encrypted names that its
+    `COMPANIONS` would have; b"" for one that would be too long.
+    """
+
+    name: bytes
+    ending: bytes = b""
+    companions: tuple[bytes, ...] = ()
 
 
 class RestorePage(Message, tag=402):
@@ -188,7 +202,8 @@ class RestorePage(Message, tag=402):
 
     It brings back what restored directories still lack. With `since_ns` it also undoes all losses
     from then on; with `removed_only` not those of files that exist. What was lost before
-    `earliest_ns` is left alone in any case.
+    `earliest_ns` is left alone in any case. `hints` is None, unless the client has the key of an
+    encrypted folder. An older leader ignores it, and never asks for any.
     """
 
     step: RestoreStep
@@ -196,6 +211,7 @@ class RestorePage(Message, tag=402):
     since_ns: int = 0
     removed_only: bool = False
     earliest_ns: int = 0
+    hints: tuple[NameHint, ...] | None = None
 
 
 class Why(enum.IntEnum):

@@ -278,11 +278,14 @@ _STEP = _classify(
     only=NAME,
     phase=SMALL,
     after=NAME,
+    to_explain=_many(NAME, 1024),
 )
+_HINT = _classify(trash.NameHint, name=NAME, ending=NAME, companions=_many(NAME, 16))
 _classify(
     trash.RestorePage,
     "removed_only",
     step=_STEP,
+    hints=_many(_HINT, 1024) | None,
     caller=CALLER,
     since_ns=MOMENT,
     earliest_ns=MOMENT,

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import stat
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import islice
 
@@ -30,7 +31,8 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.quotas import PROMISED
 from dfs.namespace.records import FIRST_COOKIE, NUMBER_END, Inode, decode_entry, key, range_of
 from dfs.namespace.tables import DENTRIES
-from master.history.restore_choice import COMPANIONS, Choice, Scope, choose, is_needed, is_transient
+from master.history._restore_names import RestoreNames
+from master.history.restore_choice import Choice, Scope, choose, is_needed
 from master.state import trash
 from master.state.commands import RestoreName
 from master.state.level import level_at_least
@@ -55,6 +57,10 @@ class StepWork:
     following: list[RestoreStep] = field(default_factory=list)
     before_ns: list[int] = field(default_factory=list)  # when names went shortly before the tree
     waits_for_quota: bool = False
+    _meanings: RestoreNames = field(init=False)
+
+    def __post_init__(self) -> None:
+        self._meanings = RestoreNames(self.tables, self.asked)
 
     def taken(self) -> StepTaken:
         return StepTaken(
@@ -85,7 +91,7 @@ class StepWork:
         tree = Restored(*step.tree) if len(step.tree) == len(Restored._fields) else None
         scope = Scope(tree, self.asked.since_ns, self.asked.removed_only)
         plan = self._plan_names if step.phase == Phase.NAMES else self._plan_entries
-        return plan(step, directory, scope)
+        return plan(replace(step, to_explain=()), directory, scope)
 
     # -- the names that a directory has lost
 
@@ -97,12 +103,14 @@ class StepWork:
             page = [(step.only, trash.of_name(self.tables, source.number, step.only, notes=True))]
         else:
             page = trash.page(self.tables, source.number, step.after, AT_ONCE)
+        may_read = may(source, self.asked.caller, READ | EXECUTE)
+        if may_read and (unknown := self._to_explain(scope, page)):
+            return [], replace(step, to_explain=unknown)
         if scope.tree is not None and not step.after:
             self._check_days(source, scope.tree)
-        may_read = may(source, self.asked.caller, READ | EXECUTE)
         wanted, directory_ns = list[Restoring](), _time_before(directory, scope, page)
         names, needed = dict(page), set[bytes]()  # `needed`: logs of databases that come back
-        for name in (todo := list(names)):
+        for name in (todo := self._meanings.databases_first(names)):
             present = find_inode(self.tables, inode_at(self.tables, directory.number, name))
             shown = [one for one in names[name] if self._may_see(one[1])]
             chosen = shown[-1:] if name in needed else self._lasting(scope, name, shown)
@@ -135,11 +143,20 @@ class StepWork:
             return wanted, replace(step, phase=Phase.ENTRIES, after=b"")
         return wanted, replace(step, after=page[-1][0])
 
+    def _to_explain(
+        self, scope: Scope, page: Iterable[tuple[bytes, list[Found]]]
+    ) -> tuple[bytes, ...]:
+        return self._meanings.to_explain(
+            name
+            for name, versions in page
+            if any(scope.is_since(lost) and self._may_see(lost) for _, lost in versions)
+        )
+
     def _lasting(self, scope: Scope, name: bytes, versions: list[Found]) -> list[Found]:
         """Leave out locks and journals, unless a removed directory had them."""
 
         def is_lasting(id: int, lost: Lost) -> bool:
-            if lost.note or scope.in_tree(id, lost) or not is_transient(name, lost):
+            if lost.note or scope.in_tree(id, lost) or not self._meanings.is_transient(name, lost):
                 return True
             inode = find_inode(self.tables, lost.inode)
             return inode is not None and not stat.S_ISREG(inode.mode)
@@ -149,12 +166,12 @@ class StepWork:
     def _logs_of(self, source: Inode, name: bytes, choice: Choice) -> dict[bytes, list[Found]]:
         """Return the names and records of the logs that a database needs."""
         database, found = find_inode(self.tables, choice.lost.inode), {}
-        for log in (name + suffix for suffix in COMPANIONS):
+        for ending, log in self._meanings.companions(name).items():
             versions = trash.of_name(self.tables, source.number, log)[-1:]
             if (
                 database
                 and versions
-                and is_needed(log, versions[0][1], choice.lost, database.mtime_ns)
+                and is_needed(ending, versions[0][1], choice.lost, database.mtime_ns)
             ):
                 found[log] = versions
         return found
@@ -192,7 +209,7 @@ class StepWork:
         lost = versions[-1][1] if versions else None
         if lost is None or lost.how != How.REMOVED or lost.note:
             return
-        if scope.is_since(lost) and is_transient(name, lost):
+        if scope.is_since(lost) and self._meanings.is_transient(name, lost):
             was_there = any(
                 self._born_ns(one.inode) <= scope.since_ns
                 for _, one in versions
@@ -224,6 +241,9 @@ class StepWork:
             page = [] if entry is None else [(step.only, entry)]
         else:
             page = entries(self.tables, directory.number, step.after, AT_ONCE)
+        emptied = ((name, trash.of_name(self.tables, one.number, b"")) for name, one in page)
+        if not scope.removed_only and (unknown := self._to_explain(scope, emptied)):
+            return [], replace(step, to_explain=unknown)
         wanted = dict[int, list[Restoring]]()  # a file may have several of these names
         for name, inode in page:
             if _is_directory(inode):

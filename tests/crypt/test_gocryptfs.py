@@ -143,6 +143,38 @@ def test_the_mount_with_trash_and_lock(ann, desk_of):
         assert not os.listdir(plain)
 
 
+def test_the_team_may_change_what_the_mount_makes(ann):
+    with mounted(ann) as plain:
+        script = "umask 022; mkdir d; touch d/f; umask 077; touch d/private"
+        subprocess.run(["sh", "-ec", script], cwd=plain, check=True)
+    modes = [ann.stored(path).stat().st_mode & 0o777 for path in ("d", "d/f", "d/private")]
+    assert modes == [0o770, 0o660, 0o600]
+
+
+def test_a_long_name_is_reported_with_its_cause(ann):
+    with gocryptfs(ann) as plain:
+        (plain / ("n" * 176)).touch()
+    for words in (("ls", "crypt://hr"), ("get", "-r", "crypt://hr", ann.home / "got")):
+        printed = ann.run(*words, code=4)
+        assert printed.count("shorten the name") == printed.count("\n")
+
+
+def test_preserved_attributes_are_encrypted_and_links_stay(desk_of, clinic):
+    operator = desk_of(None).create()
+    (tree := clinic.on_mount(f"{operator.path}-plain")).mkdir()
+    (tree / "a").write_bytes(b"a")
+    os.link(tree / "a", tree / "b")
+    os.setxattr(tree / "a", "user.note", b"value")
+    operator.run("put", "-rp", tree, "crypt://hr/tree")
+    assert [name[:15] for name in os.listxattr(operator.stored("tree/b"))] == ["user.gocryptfs."]
+    with gocryptfs(operator) as plain:
+        assert os.getxattr(plain / "tree/b", "user.note") == b"value"
+    operator.run("get", "-rp", "crypt://hr", back := tree / "back")
+    assert "user.dfs.encrypted" not in os.listxattr(back)
+    assert os.getxattr(back / "tree/b", "user.note") == b"value"
+    assert (back / "tree/a").samefile(back / "tree/b")
+
+
 def test_a_lock_leaves_the_mount_of_another_keyring_with_the_same_name(ann, desk_of):
     other = desk_of(None).create()
     with mounted(ann) as plain:

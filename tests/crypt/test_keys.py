@@ -10,6 +10,7 @@ import shutil
 import pytest
 
 import dfs
+from dfs.crypt import keys
 from tests.across.office import TEAM
 
 pytestmark = pytest.mark.mount
@@ -159,3 +160,51 @@ def test_a_volume_s_credential_is_enough_until_it_is_revoked(desk_of, clinic):
     assert (desk.get("a"), desk.stored("a").stat().st_uid) == (b"a", 5000)
     desk.run("credential", "revoke", "tenant")
     assert desk.dfs("ls", "crypt://hr", "--timeout", "2").returncode
+
+
+def test_a_new_passphrase_shuts_no_device_out(ann, desk_of, clinic):
+    ann.put("a", b"Ann's")
+    bob, old, config = (
+        desk_of(clinic.bob).unlock(ann),
+        ann.passphrase,
+        ann.stored() / "gocryptfs.conf",
+    )
+    ann.passphrase = ann.home / "new.pass"
+    ann.run("crypt", "passwd", "hr", "--output", ann.passphrase)
+    assert bob.get("a") == b"Ann's"
+    bob.fails("not the passphrase", "crypt", "unlock", "hr", ann.path, "--passphrase-file", old)
+    bob.unlock(ann)
+    config.chmod(0o400)  # as `gocryptfs -passwd` leaves it
+    assert bob.get("a") == b"Ann's"
+    bob.ok("add", bob.folder, "crypt://hr")
+    key = ann.run("crypt", "export-key", "hr")
+    (bob.home / "key").write_text(f"\n    {key[:36]}\n    {key[36:]}")  # as gocryptfs prints it
+    bob.run("crypt", "unlock", "hr", ann.path, "--key-file", bob.home / "key")
+
+
+def test_a_passphrase_opens_a_folder_in_each_of_its_forms(monkeypatch):
+    monkeypatch.setattr(keys, "COST", keys.COST_MIN)
+    key, typed = keys.Key(os.urandom(32)), "Gr\u00fcn"
+    for used in ("Gru\u0308n", f"{typed}\r", f"\ufeff{typed}\r"):
+        config = keys.wrap(key, used.encode(), os.urandom)
+        assert keys.unwrap(config, typed.encode(), "it").master == key.master
+
+
+def test_a_secret_does_not_go_to_the_cluster_without_a_warning(ann, desk_of, clinic):
+    operator, home = desk_of(None), clinic.on_mount(f"{ann.path}-home")
+    home.mkdir()
+    operator.variables["XDG_CONFIG_HOME"] = str(home)
+    done = operator.dfs("crypt", "create", "hr", f"{ann.path}-2", "--output", home / "pass")
+    assert (done.returncode, done.stderr.count("is on a dfs mount")) == (0, 2)
+    ann.ok("add", ann.folder)
+    for place, is_exposed in ((ann.folder, True), (ann.home, False)):
+        done = ann.dfs("crypt", "export-key", "hr", "--output", place / "key")
+        assert ("is in a synced folder" in done.stderr) == is_exposed
+
+
+def test_a_copy_of_an_encrypted_folder_through_a_gateway_has_its_mark(ann, clinic):
+    ann.put("a", b"Ann's")
+    ann.variables |= {"DFS_WEB_URL": ann.url, "DFS_WEB_TOKEN": ann.token}
+    done = ann.dfs("cp", "-rp", ann.path, f"{ann.path}-copy")
+    assert (done.returncode, "-p keeps times, but no" in done.stderr) == (0, True)
+    assert os.getxattr(clinic.on_mount(f"{ann.path}-copy"), "user.dfs.encrypted")

@@ -29,6 +29,18 @@ def read(path: str) -> str:
     return text_file.secret_in(text_file.read(path), path)
 
 
+def read_key(path: str) -> str:
+    """Like `read`. gocryptfs prints a master key on two lines, and ends the first with a dash."""
+    if path == "-":
+        first = read(path)
+        return first + read(path) if first.rstrip().endswith("-") else first
+    data = text_file.read(path)
+    first = text_file.secret_in(data, path)
+    if not first.rstrip().endswith("-"):
+        return first
+    return "".join(text_file.decode(data).split()[:2])
+
+
 def passphrase(path: str | None, *, is_new: bool) -> bytes:
     """Read it from a file, or ask on the terminal."""
     if path is not None:

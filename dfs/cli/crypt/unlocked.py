@@ -6,6 +6,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.crypt import mounting, secret_files
+from dfs.cli.crypt._secret_places import confirm_places
 from dfs.crypt import keyring
 from dfs.crypt.keyring import Unlocked
 from dfs.crypt.marks import SCHEME
@@ -75,6 +76,7 @@ def export_key(name: str, path: str | None) -> None:
     if path is None:
         output.line(text)
     else:
+        confirm_places(path)
         secret_files.write(path, text)
 
 

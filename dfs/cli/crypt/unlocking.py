@@ -1,6 +1,6 @@
-"""`dfs crypt create` and `unlock`: the two ways in which a device gets a folder's key.
+"""`dfs crypt create` and `unlock`, by which a device gets a folder's key, and `passwd`.
 
-Both check everything before they change anything. A new passphrase is on the disk before the folder
+They check everything before they change anything. A new passphrase is on the disk before the folder
 depends on it.
 """
 
@@ -9,15 +9,18 @@ from __future__ import annotations
 import errno
 import os
 import posixpath
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 
 import click
 import trio
+from msgspec.structs import replace
 
 from dfs.cli import output
 from dfs.cli.crypt import secret_files
+from dfs.cli.crypt._secret_places import confirm_places
 from dfs.cli.paths import in_cluster
-from dfs.cli.target import PlainSession, Target, WebSession, cluster_options
+from dfs.cli.target import PATIENCE_S, PlainSession, Target, WebSession, cluster_options
 from dfs.crypt import keyring, keys
 from dfs.crypt.keyring import Unlocked
 from dfs.crypt.keys import KEY_BYTES, Key
@@ -48,32 +51,68 @@ def create(
     PATH must be new or empty. Without an option the passphrase is asked for. Nobody can read the
     files once the passphrase and the unlocked devices are lost.
     """
-    if new_file is not None and passphrase_file is not None:
-        raise click.UsageError("Give --output or --passphrase-file, not both.")
     if known := keyring.find(name):
         raise _taken(known)
     where, key = _chosen(target), Key(os.urandom(KEY_BYTES))
-    if new_file is None:
-        passphrase = secret_files.passphrase(passphrase_file, is_new=True)
-    else:
-        passphrase = secret_files.random_passphrase().encode()
+    passphrase = _new_passphrase(new_file, passphrase_file)
+    confirm_places(new_file, stores_key=True)
     config = keys.wrap(key, passphrase, os.urandom)
 
     async def work(session: PlainSession) -> Unlocked:
         top = await _path(session, path)
         await encrypted_folders.require_usable(session.fs, top)
-        if new_file is not None:
-            secret_files.write(new_file, passphrase.decode())
-        try:
+        with _saved_first(passphrase, new_file):
             await encrypted_folders.create(session.fs, top, config)
-        except Failure as failure:
-            if new_file is not None and failure.code is Code.ERRNO and failure.errno != errno.EIO:
-                os.unlink(new_file)  # it was refused, so no folder has this passphrase
-            raise
         return _unlocked(name, where, top, (await session.fs.stat(top)).inode, config, key)
 
     _keep(target.run_at(where, work))
     output.remark("keep the passphrase safe: nobody can recover the files without it")
+
+
+@click.command()
+@click.argument("name")
+@click.option("--output", "new_file", metavar="FILE", help="Write a random passphrase to it.")
+@_passphrase_option
+def passwd(name: str, new_file: str | None, passphrase_file: str | None) -> None:
+    """Give an unlocked folder a new passphrase.
+
+    The key stays the same, so unlocked devices keep working, and nobody is locked out.
+    """
+    folder = keyring.get(name.removeprefix(SCHEME))
+    where, passphrase = location.locate(folder.label), _new_passphrase(new_file, passphrase_file)
+    confirm_places(new_file)
+    config = keys.wrap(folder.key(), passphrase, os.urandom)
+
+    async def work(session: PlainSession) -> None:
+        await encrypted_folders.require_same(session.fs, folder)
+        with _saved_first(passphrase, new_file):
+            await encrypted_folders.write_config(session.fs, folder.path, config)
+
+    Target(None, PATIENCE_S).run_at(where, work)
+    keyring.store(replace(folder, digest=keys.digest_of(config)))
+    output.line(f"{folder.label} has a new passphrase")
+    output.remark("the old one still opens the gocryptfs.conf in the trash, snapshots and backups")
+
+
+def _new_passphrase(new_file: str | None, passphrase_file: str | None) -> bytes:
+    if new_file is None:
+        return secret_files.passphrase(passphrase_file, is_new=True)
+    if passphrase_file is not None:
+        raise click.UsageError("Give --output or --passphrase-file, not both.")
+    return secret_files.random_passphrase().encode()
+
+
+@contextmanager
+def _saved_first(passphrase: bytes, new_file: str | None) -> Iterator[None]:
+    """A context in which a folder gets the passphrase."""
+    if new_file is not None:
+        secret_files.write(new_file, passphrase.decode())
+    try:
+        yield
+    except Failure as failure:
+        if new_file is not None and failure.code is Code.ERRNO and failure.errno != errno.EIO:
+            os.unlink(new_file)  # it was refused, so no folder has this passphrase
+        raise
 
 
 @click.command()
@@ -100,11 +139,12 @@ def unlock(
     if key_file is not None and (passphrase_file is not None or share is not None):
         raise click.UsageError("--key-file works neither with --passphrase-file nor with --share.")
     known = keyring.find(name)
+    confirm_places(stores_key=True)
     secret: Key | bytes
     if key_file is None:
         secret = secret_files.passphrase(passphrase_file, is_new=False)
     else:
-        secret = Key.parse(secret_files.read(key_file))
+        secret = Key.parse(secret_files.read_key(key_file))
     if share is not None:
         assert isinstance(secret, bytes)
         _keep(trio.run(_unlock_share, name, share, secret, known))
@@ -114,7 +154,7 @@ def unlock(
     async def work(session: PlainSession) -> Unlocked:
         top = await _path(session, path or "")
         inode = (await session.fs.stat(top + b"/")).inode
-        config = await encrypted_folders.read_config(session.fs, top)
+        config = await encrypted_folders.read_config(session.fs, top, is_needed=key_file is None)
         key = await _key_of(session, top, config, secret)
         _require_free(known, key)
         if not await encrypted_folders.is_marked(session.fs, top):  # gocryptfs has made it
@@ -203,4 +243,4 @@ def _keep(folder: Unlocked) -> None:
     output.line(f"{quoted(folder.path)} is unlocked as {SCHEME}{folder.name}")
 
 
-COMMANDS = create, unlock
+COMMANDS = create, unlock, passwd

@@ -7,8 +7,10 @@ import errno
 import os
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -16,17 +18,21 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.files import synced_paths
+from dfs.cli.files.plain_names import keep_out_plain
 from dfs.cli.numbers import COUNT
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
 from dfs.cli.target import CommandSession, FileSession, Target, WebSession, cluster_options
 from dfs.config import units
+from dfs.crypt.marks import NAME_MAX_BYTES
 from dfs.errors import Code, Failure, quoted
+from dfs.namespace._program_names import COMPANIONS, transient_ending
 from dfs.namespace.paths import base_name, join
 
 if TYPE_CHECKING:
     from dfs.client.restore import Report
-    from dfs.messages.trash import Missing
+    from dfs.crypt.names import Names
+    from dfs.messages.trash import Missing, NameHint
 
 _REASONS = {  # by the name of `Why`
     "EVICTED": "left the trash early: it was emptied, or space was short (see `dfs status`)",
@@ -73,6 +79,7 @@ class Options:
     into: str | None = None
     since_ns: int | None = None
     removed_only: bool = False
+    explain: Callable[[bytes], NameHint] | None = None  # in an encrypted folder
 
 
 @click.command("restore")
@@ -122,9 +129,21 @@ async def _restore_any(session: FileSession, paths: tuple[str, ...], options: Op
     def stored(path: str) -> str:
         return os.fsdecode(session.fs.paths.stored(os.fsencode(path)))
 
-    options = replace(options, into=options.into and stored(options.into))
+    explain = partial(_hint_for, session.fs.paths.key.names)
+    options = replace(options, into=options.into and stored(options.into), explain=explain)
     with output.rewording(session.fs.paths.readable):
         return await _restore_any(session.plain, tuple(map(stored, paths)), options)
+
+
+def _hint_for(names: Names, stored: bytes) -> NameHint:
+    from dfs.messages.trash import NameHint
+
+    plain = names.decrypt(stored)
+    if plain is None:
+        return NameHint(stored, transient_ending(stored))
+    logs = (plain + ending for ending in COMPANIONS)
+    companions = tuple(names.encrypt(log) if len(log) <= NAME_MAX_BYTES else b"" for log in logs)
+    return NameHint(stored, transient_ending(plain), companions)
 
 
 def _restore_synced(paths: tuple[str, ...], options: Options) -> int:
@@ -173,13 +192,15 @@ async def restore_paths(session: CommandSession, paths: tuple[str, ...], options
 async def _restore(session: CommandSession, path: bytes, options: Options) -> Report:
     from dfs.client.restore import Restore
 
-    restore = Restore(session.client, session.caller, _show_progress)
+    restore = Restore(session.client, session.caller, _show_progress, options.explain)
     try:
         if options.since_ns is not None:
             return await restore.since(path, options.since_ns, removed_only=options.removed_only)
         if not base_name(path):
             raise Failure(Code.ERRNO, "/ exists", errno=errno.EEXIST)
         into = None if options.into is None else await in_cluster(session, options.into, "setting")
+        if into is not None:
+            await keep_out_plain(session, [path], into)
         to = None if into is None else await session.tree.place(join(into, base_name(path)))
         return await restore.path(path, options.id, to)
     finally:

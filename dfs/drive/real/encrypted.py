@@ -46,7 +46,9 @@ async def config_of(rest: RestClient, top: int) -> bytes:
 async def unlocked_as(rest: RestClient, top: int) -> list[Unlocked]:
     """Return the names under which this device has unlocked the folder with that id."""
     known = keyring.all_unlocked()
-    digest = keys.digest_of(await config_of(rest, top)) if known else ""
+    digest = ""
+    with ignoring(errno.EACCES, errno.ENOENT):  # gocryptfs writes that file with mode 0400
+        digest = keys.digest_of(await config_of(rest, top)) if known else ""
     return [
         one
         for one in known

@@ -1,0 +1,56 @@
+"""`trash restore --since` treats locks and journals in an encrypted folder as in a plain one."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from dfs.cli.files.restore import _hint_for
+from dfs.client.restore import Restore
+from dfs.crypt.keys import Key
+from dfs.crypt.marks import MARK
+from dfs.files.user_files import Files
+from dfs.messages.common import ROOT
+from dfs.messages.operations import Keep, SetAttributes, SetXattr, Unlink
+from master.history import restore_steps
+from tests.gateway.web.site import ANN, on_site
+
+NAMES = Key(bytes(32)).names
+OLD = b"letter", b"x.pid", b"a.db", b"a.db-wal", b"b.db", b"b.db-wal", b"c.db", b"c.db-wal"
+EMPTIED = b"emptied", b"emptied-journal"
+
+
+@pytest.mark.parametrize(("has_key", "page"), [(True, 256), (True, 2), (False, 256)])
+def test_a_stale_journal_stays_in_the_trash(tmp_path, monkeypatch, has_key, page):
+    monkeypatch.setattr(restore_steps, "AT_ONCE", page)
+
+    async def work(site):
+        client, clock = site.mount, site.scene.clock
+        top = int(await site.folder(ANN, "/hr"))
+        await client.perform(SetXattr(top, MARK, b"gocryptfs", 0, ROOT))
+
+        async def put(name):
+            return int(await site.put(ANN, f"/hr/{NAMES.encrypt(name).decode()}", b"data"))
+
+        inodes = {name: await put(name) for name in OLD + EMPTIED}
+        await clock.sleep(5)
+        since_ns = client.now_ns()
+        await clock.sleep(1)
+        await put(b"live-journal")
+        await client.commit()
+        for name in (*OLD, b"live-journal"):
+            await client.perform(Unlink(top, NAMES.encrypt(name), ROOT, keep=int(Keep.ALONE)))
+        for name in EMPTIED:
+            await client.perform(SetAttributes(inodes[name], ROOT, size_bytes=0))
+        await client.commit()
+
+        explain = partial(_hint_for, NAMES) if has_key else None
+        report = await Restore(client, ROOT, explain=explain).since(b"/hr", since_ns)
+        entries = Files(client.shared.env, client, ROOT).listed(top)
+        back = {NAMES.decrypt(one.name) async for one in entries if one.attributes.size_bytes}
+        assert back == {*OLD, *EMPTIED} - ({b"x.pid", b"emptied-journal"} if has_key else set())
+        assert report.passed == {b"/hr/" + NAMES.encrypt(b"live-journal")}
+        assert list(report.missing) == [b"/hr/" + NAMES.encrypt(b"x.pid")] * has_key
+
+    on_site(tmp_path, work, masters=1)
