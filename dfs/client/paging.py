@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Generic, Self, TypeVar
+from typing import Generic, Protocol, Self, TypeVar
 
 from dfs.messages.metadata import DirectoryEntry, DirectoryPage
-
-if TYPE_CHECKING:
-    from dfs.client.client import Client
 
 R = TypeVar("R")
 P = TypeVar("P")
@@ -36,8 +33,14 @@ class Pages(Generic[R, P]):
         return page
 
 
+class _Lister(Protocol):
+    """A part of `Client`."""
+
+    async def read_directory(self, inode: int, cookie: int, /, limit: int) -> DirectoryPage: ...
+
+
 async def entries_of(
-    client: Client, directory: int, after_cookie: int = 0
+    client: _Lister, directory: int, after_cookie: int = 0
 ) -> AsyncGenerator[DirectoryEntry, None]:
     """Yield a directory's entries but `.` and `..`, in its own order. No permission is checked."""
     read = partial(client.read_directory, directory, limit=PAGE_ENTRIES)
