@@ -30,6 +30,7 @@ from dfs.messages.trash import (
     Why,
 )
 from dfs.rpc import Handlers, Request
+from dfs.rpc.service import at_work
 from master.history.restore_choice import Scope
 from master.history.restore_steps import Restoring, StepWork, inode_at
 from master.leases.leases import Leases
@@ -47,6 +48,7 @@ class Restores:
 
     def __init__(self, shared: Shared, leases: Leases) -> None:
         self._tables, self._retention_ns, self._leases = shared.tables, shared.retention_ns, leases
+        self._clock = shared.env.clock
         self._is_limited = False
 
     def handlers(self) -> Handlers:
@@ -118,7 +120,8 @@ class Restores:
     async def _restore_page(self, request: Request) -> StepTaken:
         if not level_at_least(self._tables, TREES_LEVEL):
             raise os_failure(errno.EBUSY, "the upgrade is not finished")
-        return await self._take(request.message)
+        # A repeated request would find the work done, and count nothing.
+        return await at_work(self._clock, request, self._take(request.message))
 
     async def _take(self, asked: RestorePage) -> StepTaken:
         """Take a step. A record that has gone meanwhile may have been restored by another step."""

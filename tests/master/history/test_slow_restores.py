@@ -1,0 +1,27 @@
+"""A restore reports what it has done, however long a page takes."""
+
+from __future__ import annotations
+
+from dfs.client.restore import Restore
+from dfs.messages.common import ROOT
+from dfs.messages.operations import Keep, Unlink
+from master.history.restores import Restores
+from tests.gateway.web.site import ANN, on_site
+
+
+def test_a_page_that_outlasts_a_request_keeps_its_counts(tmp_path, monkeypatch):
+    async def work(site):
+        async def slowly(self, wanted, commit=Restores.commit):
+            answers = await commit(self, wanted)
+            await site.scene.clock.sleep(5 * len(wanted))
+            return answers
+
+        folder = int(await site.folder(ANN, "/ann/d"))
+        await site.put(ANN, "/ann/d/f", b"text")
+        await site.scene.clock.sleep(5)
+        since_ns = site.mount.now_ns() - 10**9
+        await site.mount.perform(Unlink(folder, b"f", ROOT, keep=Keep.ALONE))
+        monkeypatch.setattr(Restores, "commit", slowly)
+        assert (await Restore(site.mount, ROOT).since(b"/ann/d", since_ns)).names == 1
+
+    on_site(tmp_path, work, masters=1)
