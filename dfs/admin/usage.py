@@ -68,6 +68,7 @@ async def summed(client: Client, counts: Mapping[Client, UsageCount]) -> UsageCo
         began_ns=min(count.began_ns for count in each),
         volumes=_added(volumes),
         owners=_added(one for count in each for one in count.owners),
+        groups=_added(one for count in each for one in count.groups),
         classes=_added((one for count in each for one in count.classes), by_name=True),
         ages=tuple(
             sorted(_added(one for count in each for one in count.ages), key=lambda g: g.key)

@@ -39,6 +39,7 @@ class UsageCount(Message, tag=1272):
     owners: tuple[UsageGroup, ...]
     classes: tuple[UsageGroup, ...]
     ages: tuple[UsageGroup, ...]
+    groups: tuple[UsageGroup, ...] = ()  # by gid, like `owners`; from 0.14.0 on
 
 
 class SpaceSample(Message, tag=1273):

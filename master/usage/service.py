@@ -109,6 +109,7 @@ class UsageService:
     async def _count(self) -> UsageCount:
         began_ns = self._shared.raft.clock.now_ns()
         by_volume, by_owner, by_class, by_age = _Tally(), _Tally(), _Tally(), _Tally()
+        by_group = _Tally()
         volume_of = cache(partial(volumes.nearest, self._tables))
 
         def visit(at: bytes, value: bytes) -> None:
@@ -118,6 +119,7 @@ class UsageService:
                 size_bytes = inode.allocated_bytes
                 by_volume.add(volume_of(inode.quota), size_bytes)
                 by_owner.add(inode.uid, size_bytes)
+                by_group.add(inode.gid, size_bytes)
                 by_class.add(inode.storage_class, size_bytes)
                 by_age.add(bisect_left(AGES_DAYS, (began_ns - inode.mtime_ns) / DAY_NS), size_bytes)
 
@@ -129,6 +131,7 @@ class UsageService:
             began_ns,
             volumes=self._volumes(by_volume, retained),
             owners=_largest(by_owner.groups({})),
+            groups=_largest(by_group.groups({})),
             classes=by_class.groups({key: one.name.encode() for key, one in classes.items()}),
             ages=tuple(sorted(by_age.groups({}), key=lambda group: group.key)),
         )

@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 import dfs
 from tests.across.model import Document, Grant
-from tests.across.office import ENCRYPTED, TEAM
+from tests.across.office import ENCRYPTED, OTHER_TEAM, TEAM
 from tests.across.ways import WAYS, Dav, Device, Editor, Mount, Pages
 from tests.waiting import until
 
@@ -47,10 +47,11 @@ class Actions:
         cards.insert(len(cards) * 3 // 4, self.save_in_accepted_share)
         cards.insert(len(cards) // 3, self.erase_and_reuse_name)
         cards.insert(len(cards) * 2 // 3, self.pass_through_encrypted_folder)
-        return cards
+        cards += [partial(self.move_between_teams, way) for way in (Pages, Dav)]
+        return [*cards, self.hand_over]
 
     def begin(self):
-        """Each folder gets a document of the same name. One has a quota, so moves there copy."""
+        """Each folder gets a document of the same name. One has a quota."""
         ann = self._office.ann
         for folder in self._model.folders:
             self._office.make_folder(folder)
@@ -273,6 +274,43 @@ class Actions:
         way.person.shell('chmod 600 "$1"', document.path)
         document.private_to = way.person
         return ["root", way.person.name]
+
+    # -- teams
+
+    def _of_whole_team(self):
+        """Return a document that all members may change, with shares and a comment."""
+        ann, present = self._office.ann, self._model.present
+        shared = [one for one in present if one.path.startswith(TEAM) and not one.private_to]
+        path = f"{self._model.folders[0]}/for all {next(self._numbers)}.txt"
+        document = self._chance.choice(shared or [self._create(Pages(self._office, ann), path)])
+        self._attach_all(document, ann)
+        return document
+
+    def move_between_teams(self, kind):
+        """Ann takes a document to her team with Dee, who edits it. Then it comes back."""
+        office, document, dee = self._office, self._of_whole_team(), self._office.dee
+        way, path = kind(office, office.ann), f"{OTHER_TEAM}/{basename(document.path)}"
+        way.move(document.path, path)
+        assert office.bob.try_rest("GET", f"/files/{way.id_of(path)}").status == 404
+        document.contents.append(self._text())
+        Pages(office, dee).write(path, document.contents[-1])
+        way.move(path, document.path)
+        return ["ann"]
+
+    def hand_over(self):
+        """Dee takes a document home, deletes its folder, and leaves. Her heir brings it back."""
+        office, document, dee = self._office, self._of_whole_team(), self._office.dee
+        heir, name = self._chance.choice(office.members), basename(document.path)
+        Pages(office, office.ann).move(document.path, f"{OTHER_TEAM}/{name}")
+        hers = Pages(office, dee)
+        made = dee.rest("POST", f"/files/{hers.id_of('/home/dee')}/children", file_name="work")
+        hers.move(f"{OTHER_TEAM}/{name}", f"/home/dee/work/{name}")
+        deleted = dee.rest("DELETE", f"/files/{made['file_id']}")
+        office.dfs("user", "hand-over", "dee", "--to", heir.name)
+        heir.rest("POST", f"/kept/{deleted['kept_id']}/restore")
+        Pages(office, heir).move(f"/home/Files of dee/work/{name}", document.path)
+        Pages(office, heir).write(document.path, document.contents[-1])
+        return ["ann", heir.name]
 
     # -- quotas, classes and history
 

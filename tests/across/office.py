@@ -24,6 +24,7 @@ from tests.drive.laptops import Laptop, QuickLaptop
 
 PASSWORD = "a long enough password"
 TEAM, BUCKET, ENCRYPTED = "/teams/sales", "sales", "secret"
+OTHER_TEAM = "/teams/legal"
 OWN_PAGE = {"Sec-Fetch-Site": "same-origin"}
 
 
@@ -76,6 +77,15 @@ class Office:
         )
         assert done.returncode == code, (words, done.stderr)
         return done.stdout
+
+    @cached_property
+    def dee(self):
+        """She and Ann are a second team, whose folder has a quota."""
+        dee = Person(self, "dee", "--groups", "legal")
+        self.dfs("user", "set", "ann", "--groups", "sales,legal")
+        self.dfs("user", "folder", OTHER_TEAM, "--group", "legal")
+        self.dfs("quota", "set", OTHER_TEAM, "--bytes", "1G")
+        return dee
 
     def on_mount(self, path):
         return self.mount / path.lstrip("/")

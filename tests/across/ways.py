@@ -81,7 +81,7 @@ class Dav(Way):
     takes_team_permissions = True
 
     def address(self, path):
-        shared = path.replace(TEAM, f"Shared with me/{basename(TEAM)}")
+        shared = path.replace(f"{dirname(TEAM)}/", "Shared with me/")
         return shared.removeprefix(f"/home/{self.person.name}/")
 
     def write(self, path, data):

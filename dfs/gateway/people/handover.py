@@ -17,6 +17,7 @@ from typing import NamedTuple
 from dfs.client.tree import Tree
 from dfs.files.user_files import listed
 from dfs.gateway.accounts._team_trees import TeamGrant
+from dfs.gateway.accounts._trashed_files import change_trash
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.registry import Registry, refusal
 from dfs.gateway.accounts.team_folders import open_to_group
@@ -144,7 +145,15 @@ async def _give_contents(
         if found.uid == old_uid:
             await files.give(found.inode, new_uid, found.gid)
 
-    await TeamGrant(files, teams, gid, give=give, spare=change_owner).contents(home)
+    async def give_lost(lost: Attributes) -> None:
+        is_plain = stat.S_ISDIR(lost.mode) or stat.S_ISREG(lost.mode)
+        is_of_other_team = lost.gid != gid and lost.gid in teams.values()
+        await (give if is_plain and not is_of_other_team else change_owner)(lost)
+
+    await change_trash(files.client, home.inode, give_lost, recursive=True)
+    async for item in TeamGrant(files, teams, gid, give=give, spare=change_owner).each_below(home):
+        if item.is_folder:
+            await change_trash(files.client, item.attributes.inode, give_lost, recursive=True)
 
 
 async def _rename(registry: Registry, leaver: Leaver) -> str:

@@ -21,6 +21,7 @@ from dfs.files.encrypted import RECORD, record_if_encrypted
 from dfs.files.user_files import Files, attribute_of, is_errno
 from dfs.gateway.common.media_types import kinds_of, type_of
 from dfs.gateway.search import words
+from dfs.gateway.search._recency import arrived_ns
 from dfs.gateway.search.engine import Document
 from dfs.gateway.search.folders import Folder, inside
 from dfs.gateway.workers import extraction
@@ -106,7 +107,7 @@ class Reader:
             _labels(file, names),
             " ".join(gram for form in forms for gram in words.trigrams(form)),
             await self._tokens("\n".join(parts)),
-            file.mtime_ns,
+            arrived_ns(file),
             long_text=text if len(text) > STORED_LETTERS else "",
         )
 

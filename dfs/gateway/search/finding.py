@@ -33,6 +33,7 @@ from dfs.gateway.common.encrypted_folders import EncryptedFolders
 from dfs.gateway.common.media_types import kinds_of
 from dfs.gateway.common.rights import Finder, Node
 from dfs.gateway.search import words
+from dfs.gateway.search._recency import arrived_ns
 from dfs.messages.common import Credentials
 from dfs.messages.search import GetSearch, Hit, Hits, Reach, Search, SearchStatus
 from dfs.namespace.permissions import EXECUTE, READ
@@ -45,6 +46,7 @@ KINDS = ("file", "folder", "link", "image", "video", "audio", "text", "pdf")
 FOLDERS_MAX, QUESTION_MAX = 50_000, 1000
 TIME_S, ANSWER_S = 10.0, 3.0
 AT_ONCE = 32
+_OF_DESKTOPS = b"Thumbs.db", b"desktop.ini"
 RECENT_INDEX_S, RECENT_WALK_S = 2.0, 1.0
 
 
@@ -101,7 +103,7 @@ class Searcher:
         return self._found
 
     def _rank(self, hit: tuple[Node, str]) -> tuple[bool, int]:
-        return not self._has_name(hit[0]), -hit[0].attributes.mtime_ns
+        return not self._has_name(hit[0]), -arrived_ns(hit[0].attributes)
 
     async def _in_all_shards(self, time_s: float) -> list[Found]:
         """Return what each shard has. The first one has the volumes whose own names fit."""
@@ -323,7 +325,7 @@ class RecentSearcher(Searcher):
 
     def _by_time(self) -> list[Node]:
         nodes = (node for node, _ in self._found.files.values())
-        return sorted(nodes, key=lambda node: -node.attributes.mtime_ns)
+        return sorted(nodes, key=lambda node: -arrived_ns(node.attributes))
 
     def _add(self, node: Node, snippet: str = "") -> bool:
         if not self._is_walking:
@@ -336,4 +338,4 @@ class RecentSearcher(Searcher):
 
     def _has_name(self, node: Node) -> bool:
         is_hidden = any(step.name.startswith((b".", b"~$")) for step in node.ancestry)
-        return not is_hidden and self._fits(node)
+        return not is_hidden and node.name not in _OF_DESKTOPS and self._fits(node)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import logging
 
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Code, Failure
@@ -11,6 +12,8 @@ from dfs.gateway.common.mirror import MirrorError
 from dfs.gateway.workers.pool import MissingLibraryError
 from dfs.http.connection import Refusal
 from dfs.http.server import OVERLOADED
+
+log = logging.getLogger(__name__)
 
 RETRY = {"Retry-After": "2"}
 
@@ -88,6 +91,15 @@ def of_failure(failure: Failure) -> WebError:
         text = "The cluster does not answer just now."
         return WebError(503, "unavailable", text, "Try again in a moment.", headers=RETRY)
     return internal()
+
+
+def logged(failure: Failure, during: str) -> WebError:
+    """Like `of_failure`, for one that ends no request. An error that cites the log is in it."""
+    error = of_failure(failure)
+    if is_for_the_log(failure):
+        level = logging.WARNING if error.code == "internal" else logging.INFO
+        log.log(level, "%s: %s", during, failure.message)
+    return error
 
 
 def is_for_the_log(failure: Failure) -> bool:

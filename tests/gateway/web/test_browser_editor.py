@@ -117,3 +117,17 @@ def test_the_plain_editor_works_together_with_the_other(office: Office) -> None:
     expect(plain.page.get_by_role("article", name="Preview")).to_contain_text("twéo")
     plain.judge("editor-plain")
     assert plain.errors + full.errors == []
+
+
+def test_a_second_escape_drops_no_typing(office: Office) -> None:
+    file = text_of(office, "traveller", "train.txt", "")
+    tab = office.tab("traveller")
+    field = tab.edit(file.name)
+    tab.page.context.set_offline(True)
+    tab.page.keyboard.type("typed")
+    with tab.page.expect_event("dialog") as question:
+        tab.keys("Escape", "Escape")
+    question.value.dismiss()
+    expect(field).to_be_visible()
+    tab.page.context.set_offline(False)
+    office.local.until(lambda: file.read_text() == "typed")

@@ -376,3 +376,17 @@ def test_cursors_follow_the_text_and_end_with_the_page_or_the_right(tmp_path: Pa
         assert await ann.cursors() == {}
 
     on_site(tmp_path, work, masters=1)
+
+
+def test_each_line_of_a_spreadsheet_keeps_its_own_end(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        await site.put(ANN, "/ann/list.csv", b'a,b\r\nc,"d\ne"\r\nf\rg\n')
+        page = await Page(await site.user(ANN), "a").join("/ann/list.csv")
+        await page.type("new\n", 8, "D")
+        await site.scene.clock.sleep(5)
+        assert await stored(site, "/ann/list.csv") == b'new\r\na,b\r\nc,"dD\ne"\r\nf\rg\n'
+        await page.type(len(page.text) - 2, -1)  # CR and LF meet, and are still two ends
+        await site.scene.clock.sleep(5)
+        assert (await stored(site, "/ann/list.csv")).endswith(b'D\ne"\r\nf\r\n\n')
+
+    with_saver(tmp_path, work)

@@ -86,7 +86,8 @@ def test_favourites_and_marks_follow_a_file_and_end_with_the_right(
         file = (await ann.good("PUT", "content/ann/b", b"new"))["file_id"]
         await ann.ask("LOCK", "/dav/b", LOCK)
         await site.put(BOB, "/bob/.git/index")
-        await site.put(BOB, "/bob/young")
+        await bob.good("PUT", "content/bob/young?modified_at=2001-01-01T00:00:00Z", b"x")
+        await site.put(BOB, "/bob/Thumbs.db")
         assert await names(bob, "favourites") == ["b", ".git"]
         assert await names(await site.user(BOB, directory=int(folder)), "favourites") == [".git"]
         assert await names(bob, "recent?limit=2") == ["young", "b"]

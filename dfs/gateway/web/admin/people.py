@@ -16,6 +16,7 @@ from dfs.gateway.accounts.team_folders import make_team_folder
 from dfs.gateway.people import handover
 from dfs.gateway.people.claims import name_stem
 from dfs.gateway.people.management import ENABLED, NO_SECOND_FACTOR
+from dfs.gateway.search.words import folded
 from dfs.gateway.web import authentication
 from dfs.gateway.web.admin.frame import Action, Page, Root, Values, number, parsed
 from dfs.gateway.web.call import Call
@@ -231,7 +232,7 @@ async def _revoke(call: Call, form: Form) -> None:
 # -- team folders
 
 
-async def _team_paths(call: Call) -> dict[int, tuple[str, int]]:
+async def team_paths(call: Call) -> dict[int, tuple[str, int]]:
     """Return path and gid of each team folder, by inode."""
     found = [(int(name), gid) async for name, gid in call.parts.teams.each()]
     client, path_of = call.parts.client, call.parts.ancestries.path_of
@@ -257,14 +258,36 @@ async def _teams(call: Call) -> Values:
             "guests": [one.name for one in accounts if gid in one.groups and one.role == "guest"],
             "quota": quotas.get(path),
         }
-        for inode, (path, gid) in (await _team_paths(call)).items()
+        for inode, (path, gid) in (await team_paths(call)).items()
     ]
     return {"teams": sorted(teams, key=lambda team: str(team["path"])), "top": TEAMS}
 
 
 async def _members(call: Call, form: Form) -> list[Account]:
-    names = filter(None, re.split(r"[\s,]+", form["members"]))
-    return [await call.parts.people.registry.named(name) for name in names]
+    """Commas separate people. Spaces do so only between login names."""
+    members = []
+    for entry in re.split(r"[,;\n]", form["members"]):
+        names = entry.split()
+        are_logins = all([await call.parts.accounts.by_name(name) for name in names])
+        if len(names) > 1 and not are_logins and (found := await _by_full_name(call, entry)):
+            members.append(found)
+        else:
+            members += [await call.parts.people.registry.named(name) for name in names]
+    return members
+
+
+async def _by_full_name(call: Call, name: str) -> Account | None:
+    """Anybody can take any full name, so an exact match does not beat a longer one."""
+    accounts, words = call.parts.accounts, set(folded(name).split())
+    found = [
+        one
+        for one in await accounts.all()
+        if words.issubset(folded(await accounts.full_names.of(one.uid)).split())
+    ]
+    if len(found) > 1:
+        logins = " or ".join(sorted(one.name for one in found))
+        raise invalid(f"Several people are called {name.strip()}.", f"Write {logins}.")
+    return found[0] if found else None
 
 
 async def _set_members(call: Call, gid: int, members: list[Account], *, only: bool) -> None:
@@ -312,7 +335,7 @@ async def _make_team(call: Call, form: Form) -> None:
 
 
 async def _team(call: Call, form: Form) -> tuple[str, int]:
-    if (team := (await _team_paths(call)).get(number(form, "inode"))) is None:
+    if (team := (await team_paths(call)).get(number(form, "inode"))) is None:
         raise WebError(404, "not_found", "There is no such team folder.", "It may be deleted.")
     return team
 

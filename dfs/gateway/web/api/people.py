@@ -16,6 +16,7 @@ from dfs.gateway.search.words import folded
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 
 FOUND_MAX = 20
+WORDS_MAX = 10
 
 
 class Space(Struct):
@@ -48,7 +49,7 @@ class Named(Struct, omit_defaults=True):
 
 
 class People(Struct):
-    """Those whose names contain the text; twenty of each at most."""
+    """Those whose names contain all words of the text, or whose address it is; twenty at most."""
 
     users: list[Named]
     groups: list[Named]
@@ -92,11 +93,19 @@ async def people(call: Call) -> People:
     groups = [Named(await accounts.groups.name_of(gid)) for gid in sorted(gids)]
     users = [Named(one.name, await accounts.full_names.of(one.uid)) for one in everybody]
     text = folded(call.request.query.get("q", ""))
-    return People(_with(text, users), _with(text, groups))
+    # Only a whole address counts, so that none can be found out letter by letter.
+    addressed = [
+        user
+        for user, account in zip(users, everybody, strict=True)
+        if account.email and folded(account.email) == text.strip()
+    ]
+    return People(addressed[:FOUND_MAX] or _with(text, users), _with(text, groups))
 
 
 def _with(text: str, named: list[Named]) -> list[Named]:
-    found = [one for one in named if text in folded(one.name) or text in folded(one.full_name)]
+    words = text.replace(",", " ").split()[:WORDS_MAX]
+    spelled = ((one, folded(f"{one.name} {one.full_name}")) for one in named)
+    found = [one for one, names in spelled if all(word in names for word in words)]
     found.sort(key=lambda one: (not folded(one.name).startswith(text), one.name))
     return found[:FOUND_MAX]
 

@@ -1,7 +1,8 @@
 """The calls that create, list, change and end shares, and that edit a shared file.
 
 A share cannot be shared on. Whoever may read a file may share it, so its owner sees and ends the
-shares that others have made. An administrator sees and ends all.
+shares that others have made. So does a team with those of a disabled member. An administrator sees
+and ends all.
 """
 
 from __future__ import annotations
@@ -398,6 +399,10 @@ async def _of_own_file(
     `of_any`: `node` may belong to anybody.
     """
     account, top = call.principal.account, await call.parts.share_rights.top_of(share)
+    if node is None or node.inode == top:
+        left = await _left_to_team(call, share, top)
+        if left is not None:
+            return left
     if node is None:
         is_owner = await _owner_of(call, top) == account.uid and account.role != "guest"
         return await reached(call.finder.by_id(top)) if is_owner else None
@@ -409,6 +414,19 @@ async def _of_own_file(
         if shared is None or shared.right_to(EXECUTE if shared.is_folder else READ) is None:
             return None
     return await reached(call.finder.by_id(top))
+
+
+async def _left_to_team(call: Call, share: stored.Share, top: int) -> Node | None:
+    """Return the file of a leaver's share, if it belongs to one of the principal's teams."""
+    account = call.principal.account
+    if account.role == "guest" or await call.parts.accounts.active(share.maker) is not None:
+        return None
+    node = await reached(call.finder.by_id(top))
+    if node is None or node.right_to(WRITE) is None:
+        return None
+    teams = await call.parts.teams.all()
+    gids = (teams.get(str(step.attributes.inode)) for step in node.ancestry)
+    return node if any(gid in (account.gid, *account.groups) for gid in gids) else None
 
 
 async def _shared_with(call: Call, share: stored.Share, node: Node) -> Node:

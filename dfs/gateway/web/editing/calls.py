@@ -46,7 +46,7 @@ from dfs.gateway.web.parts import Parts
 from dfs.messages.common import Attributes
 from dfs.namespace import saves
 from dfs.namespace.permissions import READ, WRITE
-from dfs.upgrade.levels import EVERY_DAY
+from dfs.upgrade.levels import EVERY_DAY, MIXED_LINE_ENDS
 
 LOOK_S, WAIT_S = 0.1, 20
 PRESENT_NS = 20 * 10**9  # how often a page is noted as open
@@ -199,7 +199,7 @@ async def _begin(call: Call, key: str, node: Node, identity: int) -> None:
     if found is None:
         text = f"Only text of up to {TEXT_MAX_BYTES >> 20} MiB in one encoding can be edited here."
         raise WebError(415, "no_text", text, "Download it instead.")
-    if found[1].is_mixed:
+    if found[1].is_mixed and parts.client.level < MIXED_LINE_ENDS:
         text = "The file has several kinds of line ends, which the editor would not keep."
         raise WebError(415, "no_text", text, "Download it instead.")
     head = Head(

@@ -13,7 +13,7 @@ from __future__ import annotations
 import errno
 import re
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import reduce
 from typing import Literal, NamedTuple
 
@@ -36,6 +36,7 @@ WATCHED_NS = 60 * 10**9
 FOLLOWED_MAX = 100
 CURSORS_MAX = 30  # of one log; those that have rested longest are dropped
 LOGS = "edit-logs"
+_CRLF = "\ud800"  # stands for CR and LF as one letter; no text has a surrogate
 
 Permissions = tuple[int, int, int, bytes]
 
@@ -72,8 +73,21 @@ class Style(NamedTuple):
         return text.encode(self.encoding, "replace").decode(self.encoding, "replace") == text
 
     def written(self, text: str) -> bytes:
+        return self._encoded(text.replace("\n", self.line_end))
+
+    def changed(self, data: bytes, changes: Iterable[Operation]) -> bytes:
+        """Apply changes to a file's bytes, so that each line that stays keeps its own end."""
+        text = data.decode(self.encoding).removeprefix("\ufeff").replace("\r\n", _CRLF)
+        new_end = self.line_end.replace("\r\n", _CRLF)
+        for change in changes:
+            steps = [one.replace("\n", new_end) if isinstance(one, str) else one for one in change]
+            text = applied(text, steps)
+        text = text.replace("\r\n", _CRLF + "\n")  # two ends that have met must not become one
+        return self._encoded(text.replace(_CRLF, "\r\n"))
+
+    def _encoded(self, text: str) -> bytes:
         """A letter that the encoding lacks makes it UTF-8."""
-        text = "\ufeff" * self.has_mark + text.replace("\n", self.line_end)
+        text = "\ufeff" * self.has_mark + text
         try:
             return text.encode(self.encoding)
         except UnicodeEncodeError:

@@ -39,7 +39,15 @@ from dfs.gateway.web.editing.calls import (
     read_text,
     writable,
 )
-from dfs.gateway.web.editing.log import TEXT_MAX_BYTES, Entry, Log, State, permissions_of, plain
+from dfs.gateway.web.editing.log import (
+    TEXT_MAX_BYTES,
+    Entry,
+    Log,
+    State,
+    Style,
+    permissions_of,
+    plain,
+)
 from dfs.gateway.web.editing.operations import difference
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.parts import Parts
@@ -252,7 +260,7 @@ class Saver:
                 if failure.errno == errno.ESTALE:  # the next look merges the change
                     return ""
                 if failure.errno not in (errno.EACCES, errno.ENOENT):
-                    return errors.of_failure(failure).message
+                    return errors.logged(failure, "saving an edited text").message
         return problem
 
     async def _save_for_typists(self, task: _Task, node: Node) -> None:
@@ -272,6 +280,8 @@ class Saver:
     async def _save(self, task: _Task, node: Node) -> None:
         state, old, folder = task.log.state, node.attributes, Node(node.ancestry[:-1], node.rights)
         seen, upto, data = state.savers_number, state.number, state.style.written(state.text)
+        if state.style.is_mixed:
+            data = await self._with_own_line_ends(task, old) or data
         await self._parts.locks.require_free(folder.ancestry, node.name)
         to = self._destination(folder, SaveOptions(node.name))
 
@@ -294,6 +304,14 @@ class Saver:
             await to.files.commit()
         step = node.ancestry[-1]._replace(attributes=written)
         await self._parts.share_rights.follow(node, Node((*folder.ancestry, step), node.rights))
+
+    async def _with_own_line_ends(self, task: _Task, old: Attributes) -> bytes | None:
+        """Return the present text with the file's line ends; None if that is not its base."""
+        state = task.log.state
+        base, changes = state.base, [one.steps for one in state.unsaved]
+        data = bytes(await (await self._watch(task, old.inode)).read(0, old.size_bytes))
+        found = Style.read(data)
+        return found[1].changed(data, changes) if found and found[0] == base else None
 
     async def _end(self, task: _Task, why: str) -> None:
         """End a log whose file cannot be saved. What is not saved goes into a copy first.

@@ -98,7 +98,7 @@ async def _posted(action: Action, call: Call) -> Response:
     except Failure as failure:
         if failure.code is not Code.ERRNO:
             raise
-        error = errors.of_failure(failure)
+        error = errors.logged(failure, "changing an account")
     return await _page(call, error.status, problem=f"{error.message} {error.help}")
 
 

@@ -28,7 +28,8 @@ export class Refusal extends Error {
   /** @param {number} status @param {{code?: string, message?: string, help?: string, file_id?: string}|null} [body] */
   constructor(status, body) {
     const plain = DEFAULT_MESSAGES[status] ?? `The server answered with status ${status}.`;
-    super(body?.message ? `${body.message} ${body.help ?? ""}` : plain);
+    const help = body?.code === "unauthenticated" ? "Log in again in another tab, and go on here." : body?.help;
+    super(body?.message ? `${body.message} ${help ?? ""}` : plain);
     this.status = status;
     this.code = body?.code;
     this.fileId = body?.file_id; // of the file that has replaced the one that was named
@@ -36,16 +37,28 @@ export class Refusal extends Error {
   }
 }
 
-/** @param {string} method @param {string} path @param {object} [body] @param {AbortSignal} [signal] @returns {Promise<any>} */
+/** Whether leaving the page would end uploads, or drop what somebody has typed. */
+function isAtWork() {
+  const fields = /** @type {NodeListOf<HTMLInputElement>} */ (document.querySelectorAll("dialog[open] textarea"));
+  return session.uploads || session.editors || [...fields].some((field) => field.value);
+}
+
+const FILE_ID = /(^\/files\/|[?&]file_id=)\d+/;
+
+/** A save gives a file another id, so a request that names the old one is repeated with the new one.
+ * @param {string} method @param {string} path @param {object} [body] @param {AbortSignal} [signal] @returns {Promise<any>} */
 export async function call(method, path, body, signal) {
   const headers = body && { "Content-Type": "application/json" };
   const lost = () => Promise.reject(signal?.aborted ? signal.reason : new Refusal(0));
   const response = await fetch(API + path, { method, headers, body: JSON.stringify(body), signal }).catch(lost);
   const text = await response.text().catch(lost);
   signal?.throwIfAborted();
-  if (response.status === 401 && !session.uploads && !session.editors) location.assign(`${BASE}/login${location.hash}`);
-  if (!response.ok) throw new Refusal(response.status, parsed(text));
-  return parsed(text);
+  if (response.status === 401 && !isAtWork()) location.assign(`${BASE}/login${location.hash}`);
+  if (response.ok) return parsed(text);
+  const refusal = new Refusal(response.status, parsed(text));
+  const renewed = refusal.code === "replaced" ? path.replace(FILE_ID, (_, start) => start + refusal.fileId) : path;
+  if (renewed === path) throw refusal;
+  return call(method, renewed, body, signal);
 }
 
 /** @param {string} text */
@@ -101,7 +114,7 @@ export async function trail(id, signal) {
 }
 
 /** Return a file as it is now. A save gives it another id. @type {(id: string, signal?: AbortSignal) => Promise<Entry>} */
-export const present = (id, signal) => get(`/files/${id}`, signal).catch((error) => (error.fileId ? get(`/files/${error.fileId}`, signal) : Promise.reject(error)));
+export const present = (id, signal) => get(`/files/${id}`, signal);
 
 /** Return the id of the folder in which the user begins. @returns {Promise<string>} */
 export const homeId = async () => session.me.home_folder_id ?? (await get("/files?path=/")).file_id;

@@ -83,7 +83,9 @@ export class CodeField {
   /** The name decides the highlighting and the tools. @param {string} name */
   setFileName(name) {
     const formats = isMarkdown(name) ? FORMATS : [];
-    this.#view.dispatch({ effects: this.#byName.reconfigure([languageOf(name), cm.keymap.of(formats)]) });
+    const isProse = isMarkdown(name) || /\.txt$/i.test(name);
+    const spelling = cm.EditorView.contentAttributes.of({ spellcheck: String(isProse) });
+    this.#view.dispatch({ effects: this.#byName.reconfigure([languageOf(name), cm.keymap.of(formats), spelling]) });
     const buttons = [...TOOLS, ...formats].map(({ icon, label, run }) =>
       iconButton(icon, label, () => {
         this.focus();

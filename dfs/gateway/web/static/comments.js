@@ -4,12 +4,13 @@ import { call } from "./api.js";
 import { button, closer, dialog, fill, footer, h, timeText } from "./dom.js";
 import { avatar } from "./icons.js";
 
+/** Unsent comments by their file's path, for when the dialog is opened again. @type {Map<string, string>} */
+const drafts = new Map();
+
 /** @param {import("./api.js").Entry} file */
 export async function showComments(file) {
-  let id = file.file_id;
-  /** A file that is saved meanwhile gets another id. @type {(method: string, more?: string, body?: object) => Promise<any>} */
-  const ask = (method, more = "", body = undefined) =>
-    call(method, `/files/${id}/comments${more}`, body).catch((error) => (error.fileId ? ((id = error.fileId), ask(method, more, body)) : Promise.reject(error)));
+  /** @type {(method: string, more?: string, body?: object) => Promise<any>} */
+  const ask = (method, more = "", body = undefined) => call(method, `/files/${file.file_id}/comments${more}`, body);
   const [thread, input] = [h("div", { class: "thread" }), h("textarea", { rows: 3, maxlength: 2000, required: true, autofocus: true })];
   const line = (/** @type {any} */ one) => h("li", { class: "line" },
     avatar(one.author_full_name || one.author),
@@ -25,10 +26,14 @@ export async function showComments(file) {
   };
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
-    await ask("POST", "", { text: input.value });
-    input.value = "";
+    const text = input.value;
+    await ask("POST", "", { text });
+    if (input.value.startsWith(text)) input.value = input.value.slice(text.length); // more may have been typed
+    drafts.set(file.path, input.value);
     await refresh();
   };
+  input.value = drafts.get(file.path) ?? "";
+  input.addEventListener("input", () => drafts.set(file.path, input.value));
   const { comments } = await ask("GET");
   dialog(`Comments on “${file.file_name}”`, thread, h("form", { onsubmit }, h("label", {}, "Your comment", input), footer(closer("Close"), h("button", { class: "primary" }, "Comment"))));
   show(comments);

@@ -71,7 +71,7 @@ class Editor {
   }
 
   async #join() {
-    const joined = await this.#patiently(() => this.#joinById(this.file.file_id));
+    const joined = await this.#patiently(() => call("POST", `/files/${this.file.file_id}/edit`, undefined, this.#closed.signal));
     const letters = lettersOf(joined.text);
     const pending = composed(this.#sent ?? [], this.#waiting);
     if (this.#log && joined.text !== this.#agreed.join("") && (pending.length || !this.#news.is_saved)) {
@@ -84,11 +84,6 @@ class Editor {
     this.field.setReadOnly(false);
     this.#send();
     return true;
-  }
-
-  /** @param {string} id @returns {Promise<any>} */
-  #joinById(id) {
-    return call("POST", `/files/${id}/edit`, undefined, this.#closed.signal).catch((error) => (error.fileId ? this.#joinById(error.fileId) : Promise.reject(error)));
   }
 
   async #follow() {
@@ -251,15 +246,29 @@ export async function showEditor(file) {
   if (session.editors) return; // a second click while that was loaded
   const editor = new Editor({ ...file }, Field, (name) => (box.ariaLabel = box.children[0].textContent = printable(name)));
   const { field, preview } = editor;
+  let [isLeaving, mayClose] = [false, false];
   const leave = async () => {
+    if (isLeaving) return;
+    isLeaving = true;
     for (let waited = 0; editor.hasUnsent && waited < 20; waited++) await sleep(100);
-    if (!editor.hasUnsent || confirm("Your last typing has not reached the server. Close anyway?")) box.close();
+    mayClose = !editor.hasUnsent || confirm("Your last typing has not reached the server. Close anyway?");
+    isLeaving = false;
+    if (mayClose) box.close();
+  };
+  // A page cannot prevent a second Escape, or a phone's Back, from closing a dialog.
+  const stayOpen = (/** @type {Event} */ event) => {
+    if (mayClose || !editor.hasUnsent) return;
+    event.stopImmediatePropagation();
+    box.showModal();
+    field.focus();
+    leave();
   };
   const guard = (/** @type {Event} */ event) => editor.hasUnsent && event.preventDefault();
   const box = dialog(file.file_name, editor.status, h("div", { class: "line" }, editor.faces, preview.toggle, button("Close", leave)),
     editor.rescue, field.tools, h("div", { class: "panes" }, field.element, preview.element));
   box.classList.add("editor");
   box.addEventListener("cancel", (event) => (event.preventDefault(), leave()));
+  box.addEventListener("close", stayOpen, { capture: true });
   box.addEventListener("keydown", (event) => event.key === "s" && (event.ctrlKey || event.metaKey) && event.preventDefault());
   box.addEventListener("close", () => (editor.close(), field.destroy(), removeEventListener("beforeunload", guard), session.editors--, byId("list").focus()));
   addEventListener("beforeunload", guard);

@@ -55,7 +55,10 @@ function whoField() {
   const options = h("datalist", { id: "people" });
   const oninput = async () => {
     const { users, groups } = await get(`/people?${query({ q: input.value.replace(GROUP, "") })}`).catch(() => ({ users: [], groups: [] }));
-    fill(options, users.map((/** @type {any} */ user) => h("option", { value: user.name }, user.full_name)),
+    // Browsers hide a suggestion unless it contains what was typed.
+    const label = (/** @type {any} */ { name, full_name = "" }) =>
+      [name, full_name].some((one) => one.toLowerCase().includes(input.value.toLowerCase())) ? full_name : `${full_name} (${input.value})`;
+    fill(options, users.map((/** @type {any} */ user) => h("option", { value: user.name }, label(user))),
       groups.map((/** @type {any} */ group) => h("option", { value: GROUP + group.name })));
   };
   const input = h("input", { list: "people", required: true, autocomplete: "off", autocapitalize: "none", oninput });
@@ -116,13 +119,15 @@ export async function showShare(file) {
   const [[who, suggestions], permission] = [whoField(), permissionField(file)];
   const [lastDay, password] = [h("input", { type: "date" }), h("input", { type: "password", autocomplete: "new-password" })];
   const [message, given] = [h("input", { autocomplete: "off" }), h("ul", { class: "entries", "aria-label": "Shared with" })];
+  // A save gives a file another id. All other shares here are those of folders above it.
+  const isOwn = (/** @type {Share} */ share) => share.file.kind !== "folder" || share.file.file_id === file.file_id;
   const stop = async (/** @type {Share} */ share, /** @type {Element} */ line) => {
-    await end(share, share.file.file_id === file.file_id ? undefined : file.file_id);
-    line.remove(); // a file that was saved meanwhile has another id, so the shares are not read again
+    await end(share, isOwn(share) ? undefined : file.file_id);
+    line.remove();
     who.focus();
   };
   const line = (/** @type {Share} */ share, /** @type {boolean} */ isMine) => {
-    const by = isMine ? "" : `, shared by ${maker(share)}${share.file.file_id === file.file_id ? "" : ` with the folder “${share.file.file_name}”`}`;
+    const by = isMine ? "" : `, shared by ${maker(share)}${isOwn(share) ? "" : ` with the folder “${share.file.file_name}”`}`;
     return h("li", { "data-id": share.share_id },
       h("div", { class: "line" }, h("span", {}, receiver(share), h("small", { class: "quiet" }, terms(share), by, share.message && ` · ${share.message}`)),
         isMine && button("Change", () => change(share, async () => (await refresh(), who.focus()))),

@@ -1,7 +1,7 @@
 // The panels above the home folder: recent files, favourites and team folders. Their height is fixed, so no row moves.
 
 import { get, PARTIAL, present } from "./api.js";
-import { byId, fill, h } from "./dom.js";
+import { byId, fill, h, timeText } from "./dom.js";
 import { fileIcon, icon } from "./icons.js";
 import { showFile } from "./viewer.js";
 
@@ -27,7 +27,8 @@ function line(file) {
   };
   const href = `#/${isFolder ? "folder" : "file"}/${file.file_id}`;
   const name = h("bdi", { dir: "ltr" }, file.file_name); // as in the list: the extension stays on the right
-  return h("li", {}, h("a", { href, onclick }, fileIcon(file.file_name, file.kind, file.type), name));
+  const title = [file.path, file.owner_full_name || file.owner, timeText(file.modified_at)].join(" · ");
+  return h("li", {}, h("a", { href, onclick, title }, fileIcon(file.file_name, file.kind, file.type), name));
 }
 
 /** @param {string} name @param {AbortSignal} signal */
