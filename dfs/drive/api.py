@@ -49,7 +49,13 @@ def remote_of(node: messages.Node, problem: str = "") -> Remote:
     problem = problem or (AWAY if node.is_away else "")
     problem = problem or ("" if node.is_readable else "you may not read it")
     facts = node.id, node.version, node.size_bytes, node.mtime_ns, node.permissions
-    return Remote(node.id if node.kind == "folder" else 0, *facts, problem, node.has_usual_acl)
+    return Remote(
+        node.id if node.kind == "folder" else 0,
+        *facts,
+        problem,
+        node.has_usual_acl,
+        node.is_of_team,
+    )
 
 
 def nonsense(what: object) -> Failure:

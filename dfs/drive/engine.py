@@ -21,6 +21,8 @@ from dfs import backoff
 from dfs.crypt import marks
 from dfs.crypt.keys import Key
 from dfs.drive import follower, planner
+from dfs.drive._crossings import Crossings, Finder
+from dfs.drive._team_modes import TeamModes
 from dfs.drive.activity import Event
 from dfs.drive.api import REPAIRS, STAMP, TOP_GONE, Api
 from dfs.drive.choices import Choices, Followed
@@ -35,7 +37,7 @@ from dfs.drive.jobs import Jobs
 from dfs.drive.local_steps import LocalSteps
 from dfs.drive.mass_removals import MassRemovals
 from dfs.drive.names import NAME_MAX_BYTES, Rules
-from dfs.drive.nodes import LOCAL, TOP, Pair, Place, Remote, Spot
+from dfs.drive.nodes import LOCAL, REMOTE, TOP, Pair, Place, Remote, Spot
 from dfs.drive.outcomes import Outcomes
 from dfs.drive.progress import Progress
 from dfs.drive.remote_steps import RemoteSteps
@@ -72,7 +74,7 @@ class Setup:
     `find` returns the ids of the folders that a path of the cluster means now. `remember` stores
     the top's id and path outside of the database. So does `keep_followed` for `followed`.
     `is_share`: it is an accepted share. `neighbours` is as in `Choices`, and `record` in `State`.
-    With a `key`, the cluster's folder is encrypted.
+    With a `key`, the cluster's folder is encrypted. `find_moved` is as in `Crossings`.
     """
 
     env: Env
@@ -92,6 +94,7 @@ class Setup:
     neighbours: Callable[[], list[Followed]] = list
     record: Callable[[list[Event]], None] | None = None
     key: Key | None = None
+    find_moved: Finder | None = None
 
 
 def _connected(setup: Setup, state: State, advance: Advance) -> tuple[Api, Transfers]:
@@ -143,6 +146,9 @@ class Engine:
         self._removals = MassRemovals(env.clock, state)
         self._confirmations = Confirmations(env.clock, api, self._removals)
         self._delay = RemovalDelay()
+        self._crossings = Crossings(env.clock, state, setup.find_moved)
+        self._remote.destination_of = lambda step: self._crossings.of(step).destination
+        self._team_modes = TeamModes(state, folder, self._scanner)
         self._saves = DoubtfulSaves(state, folder, api)
         self._unexplained_files = Unexplained()
         self._possible_copies: list[tuple[Seen, Arrival]] = []
@@ -277,6 +283,7 @@ class Engine:
         if not self._is_undoing and await self._confirmations.ask():
             due = self._plan()
         await self._confirmations.tell(due)
+        due = await self._crossings.admit(due)
         self._progress.follow(due, began_s)
         is_looking = any(tree.incomplete or tree.detached for tree in state.trees)
         self._is_exhaustive = not (is_looking or self._orders or self._local.trash.is_busy)
@@ -290,9 +297,7 @@ class Engine:
         is_settled = not (self._scanner.is_busy or self._follower.is_due or self._is_undoing)
         if is_settled:
             await self._executor.tidy(self._planned)
-        tried = await self._executor.run(due, max(ROUND_S, 20 * planning_s))
-        self._local.make_private()
-        self._removals.count(tried)
+        tried = await self._carry_out(due, max(ROUND_S, 20 * planning_s))
         await self._remote.open_as_here()
         outdated = (
             one for one in tried if isinstance(one, Upload) and self._restless.needs_copy(one)
@@ -315,12 +320,26 @@ class Engine:
         self._restless.forget_all()
         return "synced", sleep_s
 
+    async def _carry_out(self, due: list[Step], seconds: float) -> list[Step]:
+        """Returns the steps that were tried. Folders get their modes before they may move."""
+        self._follow_modes()
+        self._team_modes.prepare(due)
+        tried = await self._executor.run(due, seconds)
+        self._follow_modes()
+        self._removals.count(tried)
+        return tried
+
+    def _follow_modes(self) -> None:
+        self._team_modes.follow()
+        self._local.make_private()
+
     def _seconds_until_due(self) -> float:
         due_s = min(
             self._scanner.next_due(),
             self._outcomes.next_due(),
             self._confirmations.due_s,
             self._delay.due_s,
+            self._crossings.due_s,
         )
         left_s = min(due_s - self._clock.monotonic(), self._local.trash.seconds_until_due())
         return max(SLEEP_MIN_S, left_s)
@@ -345,14 +364,20 @@ class Engine:
         outcomes = self._outcomes
         self._planned = steps
         if not self._follower.may_change:
-            self._planned = [undone(s) if changes_cluster(s) else s for s in steps]
-            steps = [step for step in self._planned if not changes_cluster(step)]
+            self._planned = [undone(s) if self._is_view_only(s) else s for s in steps]
+            steps = [step for step in self._planned if not self._is_view_only(step)]
         outcomes.keep_only(self._planned)
         steps = self._removals.admit(steps)
         if self._setup.is_share:
             steps = self._delay.admit(steps, self._clock.monotonic())
         self._held = {step for held in self._removals.held for step in held}
         return [step for step in steps if not isinstance(step, Wait) and outcomes.is_due(step)]
+
+    def _is_view_only(self, step: Step) -> bool:
+        if self._follower.may_change or not changes_cluster(step):
+            return False
+        places = step.at, getattr(step, "to", step.at)
+        return not all(self._follower.may_change_in(at.keys[REMOTE]) for at in places)
 
     def _rest(self) -> None:
         """Forget what was needed only while there was work."""
@@ -444,11 +469,12 @@ class Engine:
     def _problem(self, step: Step) -> str:
         if isinstance(step, Wait):
             return step.reason
-        if changes_cluster(step) and not self._follower.may_change:
+        if self._is_view_only(step):
             return VIEW_ONLY
         if step in self._held:
             return HELD
-        return self._outcomes.reason(step) or self._restless.reason(step)
+        reason = self._crossings.of(step).problem
+        return reason or self._outcomes.reason(step) or self._restless.reason(step)
 
     def status(self) -> Status:
         """Describe the last plan."""

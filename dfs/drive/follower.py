@@ -21,7 +21,7 @@ from dfs.drive.copy_moves import CopyMoves
 from dfs.drive.long_poll import WAIT_S as WAIT_S
 from dfs.drive.long_poll import LongPoll
 from dfs.drive.names import FOREIGN, Rules
-from dfs.drive.nodes import EXCLUDED, IGNORED, REMOTE, Place, Spot
+from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, REMOTE, Place, Remote, Spot
 from dfs.drive.seams import Env
 from dfs.drive.state import State
 from dfs.errors import Failure
@@ -44,6 +44,7 @@ class Follower:
         self._api, self._rules = api, rules
         self._long_poll = LongPoll(env.clock, api)
         self.is_due, self.may_change = True, True
+        self._editable: list[int] = []
         self._reads = 0
         self._left: dict[int, Place] = {}  # in this catch-up: the ids of files that lost a name
         self._arrived: dict[Place, messages.Node] = {}  # and the files that got one
@@ -64,6 +65,10 @@ class Follower:
     def lacks_own_changes(self) -> bool:
         """Whether the tree may make it seem that others have undone the last batch."""
         return self._state.setting(SENT, bool, False)
+
+    def may_change_in(self, folder: int) -> bool:
+        """Whether the top, or another share at or above that folder, allows changes."""
+        return self.may_change or any(one in self._editable for one in self._tree.above(folder))
 
     async def wait(self) -> None:
         """Return when there may be changes. Raises Failure."""
@@ -116,6 +121,7 @@ class Follower:
             self._state.set_setting(CURSOR, answer.cursor)
             self._state.set_setting(PATH, answer.path)
             has_more, self.may_change = answer.has_more, answer.may_change
+            self._editable = answer.editable
         if not tree.incomplete:
             tree.unsure = {at: read for at, read in tree.unsure.items() if read == self._reads}
             for key in [key for key, read in tree.detached.items() if read != self._reads]:
@@ -179,9 +185,17 @@ class Follower:
         remote = remote_of(node, self._problem(place, node))
         is_news = is_renamed or tree.where.get(remote.key) != place
         was_unknown = remote.key in tree.folders and tree.folders[remote.key].problem
+        if remote.key in tree.folders and tree.folders[remote.key].is_of_team != remote.is_of_team:
+            self._note_team(remote)
         tree.put(place, remote, self._reads)
         if remote.key and (is_news or was_unknown):
             tree.set_incomplete(remote.key, True)
+
+    def _note_team(self, folder: Remote) -> None:
+        state = self._state
+        pair = state.pairs.get(state.paired[REMOTE].get(folder.key, 0))
+        if pair is not None and pair.keys[LOCAL] in state.local.where:
+            state.note_team(state.local.where[pair.keys[LOCAL]], folder)
 
     def _note_other_file(self, place: Place, node: messages.Node | None) -> None:
         old = self._tree.get(place)

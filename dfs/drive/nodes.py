@@ -81,6 +81,7 @@ class Remote(Record, frozen=True):
     permissions: Permissions = (0o644, 0)
     problem: str = ""
     has_usual_acl: bool = False
+    is_of_team: bool = False  # see `dfs.drive._team_modes`
 
     @property
     def version(self) -> tuple[int, int]:
@@ -93,7 +94,11 @@ class Remote(Record, frozen=True):
     @property
     def local_mask(self) -> int:
         """The most that a local copy may allow. Its group is not the cluster's (D11)."""
-        return 0o777 if self.permissions[0] & 0o044 == 0o044 else 0o700
+        return 0o777 if self.is_public or self.is_of_team else 0o700
+
+    @property
+    def is_public(self) -> bool:
+        return self.permissions[0] & 0o044 == 0o044
 
 
 class Synced(Record, frozen=True):

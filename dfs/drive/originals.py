@@ -50,14 +50,14 @@ class Originals:
     ) -> Permissions | None:
         """Return those for a new file or folder; None for the usual ones. Raises OSError.
 
-        The client itself makes the download of a group's file private. So the local mode says
+        The client itself chooses the mode for the download of a group's file. So that says
         nothing about a copy of such a file.
         """
         remote = self._state.remote
         if known is not None and known[0] & 0o044 != 0o044:
             return known
         model = remote.get(Place((at.keys[REMOTE], original)))
-        if model is not None and model.local_mask == OWNER_ONLY:
+        if model is not None and not model.is_public:
             return known if model.has_usual_acl else _within(known, model.permissions)
         directory, name = self._state.name(at.local)
         (found,) = self._folder.stats(directory, [name])

@@ -6,7 +6,7 @@ recognizes the client's own changes by these notes (D4).
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
@@ -39,6 +39,7 @@ class RemoteSteps:
         self._state, self._api, self._follower = state, api, follower
         self._transfers, self._outcomes = transfers, outcomes
         self.unmovable: set[int] = set()
+        self.destination_of: Callable[[Step], messages.Destination | None] = lambda _: None
         self._batch_max_bytes = messages.BODY_MAX_BYTES  # less once a proxy has refused a batch
 
     def prepare_upload(self, step: steps.Upload, data: bytes, upload: str) -> Request:
@@ -79,10 +80,11 @@ class RemoteSteps:
     def _prepare(self, step: Step) -> messages.Change:
         state, at = self._state, step.at
         with_folder = at.keys[LOCAL] not in state.local.folders
+        moved_to = self.destination_of(step)
         match step:
             case steps.RemoveFile(synced=synced):
                 state.set_synced(at.spot, replace(synced, removing=REMOTE))
-                return messages.Remove(*at.remote, synced.remote.version, with_folder)
+                return messages.Remove(*at.remote, synced.remote.version, with_folder, moved_to)
             case steps.MoveFile():
                 self._note_sent(step.to.local, step.synced.local)
                 return messages.Move(*at.remote, step.inode, *step.to.remote, may_copy=True)
@@ -103,7 +105,7 @@ class RemoteSteps:
                 return messages.Remove(*place, litter.version, with_folder=True)
             case steps.RemoveFolder():
                 id = state.pairs[step.key].keys[REMOTE]
-                return messages.Remove(*at.remote, (id, 0), with_folder)
+                return messages.Remove(*at.remote, (id, 0), with_folder, moved_to)
         assert isinstance(step, steps.MakeFolder), step
         known = state.pairs[step.key].permissions if step.key else state.permissions(at.local)
         if not step.key:

@@ -105,6 +105,7 @@ class State:
         self.needs_sync = False
         self.in_the_way: set[Place] = set()  # local names that were taken for another spelling
         self.newly_private: dict[Place, None] = {}  # local names, after a chmod at the cluster
+        self.newly_of_team: dict[Place, None] = {}
         # What saved files have become since the last rest: ids at the cluster, and identities here.
         self.saved_there: dict[int, int] = {}
         self.saved_here: dict[tuple[int, int], tuple[int, int]] = {}
@@ -188,11 +189,21 @@ class State:
         before = self._synced.get(spot)
         if before and synced and _has_lost_readers(before.remote.permissions, synced.remote):
             self.newly_private[Place((self.pairs[spot[0]].keys[LOCAL], spot[1]))] = None
+        if before and synced and before.remote.is_of_team != synced.remote.is_of_team:
+            self.note_team(Place((self.pairs[spot[0]].keys[LOCAL], spot[1])), synced.remote)
         (old,) = _base_of(spot[1], before)
         self._synced.put(spot, synced)
         if old and not self._query("SELECT 1 FROM synced WHERE base=?", old).fetchone():
             self.run("DELETE FROM bases WHERE sum=?", (old,))
         self.set_dirty(spot)
+
+    def note_team(self, place: Place, now: Remote) -> None:
+        """A local name has begun or ceased to be a team's."""
+        self.newly_of_team.pop(place, None)
+        if now.is_of_team:
+            self.newly_of_team[place] = None
+        elif not now.is_public:
+            self.newly_private[place] = None
 
     def base(self, sum: bytes) -> bytes | None:
         row = self.run("SELECT data FROM bases WHERE sum=?", (sum,)).fetchone()
@@ -376,7 +387,9 @@ class State:
 
 
 def _has_lost_readers(before: Permissions | None, now: Remote) -> bool:
-    return before is not None and bool(before[0] & ~now.permissions[0] & 0o044)
+    if before is None or now.is_of_team:
+        return False
+    return bool(before[0] & ~now.permissions[0] & 0o044)
 
 
 def _base_of(name: bytes, synced: Synced | None) -> tuple[bytes | None]:

@@ -54,6 +54,7 @@ class Node(Struct, frozen=True, array_like=True, gc=False):
     `has_usual_acl`: it has an ACL as its folder has, and no chmod has taken that out of effect.
     `is_encrypted`: the top of an encrypted folder, which is given as unreadable.
     `is_away`: a volume whose shard does not answer. It is given as unreadable, too.
+    `is_of_team`: its folder is for one group only, and all who may read that may read this.
     """
 
     kind: Literal["file", "folder", "link", "special"]
@@ -66,6 +67,7 @@ class Node(Struct, frozen=True, array_like=True, gc=False):
     has_usual_acl: bool = False
     is_encrypted: bool = False
     is_away: bool = False
+    is_of_team: bool = False
 
 
 class Entry(Struct, frozen=True, array_like=True, gc=False):
@@ -105,6 +107,7 @@ class Changes(Struct):
     repairs: Number
     made: list[Number]  # the folders that a batch after the stamp's `seen` has made
     is_encrypted: bool = False  # the top is an encrypted folder, or lies in one
+    editable: list[Number] = []  # without `may_change`: folders that other shares let one change
 
 
 class Wait(Struct):
@@ -316,16 +319,25 @@ class MakeFolder(Struct, tag="mkdir"):
     renews: Number = 0
 
 
+class Destination(Struct, frozen=True, array_like=True):
+    """A path below another synced top."""
+
+    top: Number
+    path: Annotated[bytes, Meta(max_length=1 << 16)]
+
+
 class Remove(Struct, tag="remove"):
     """Remove that version of a file, or the empty folder with that id.
 
     `with_folder`: its folder is removed next, and the trash shall restore both together.
+    `moved_to`: the device has uploaded it there. Gateways before 0.14.0 ignore that.
     """
 
     folder: Number
     name: bytes
     version: Version
     with_folder: bool = False
+    moved_to: Destination | None = None
 
 
 Change = Save | Touch | Move | MakeFolder | Remove

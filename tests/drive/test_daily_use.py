@@ -84,7 +84,7 @@ def test_a_file_moved_into_a_view_only_share_stays_and_is_reported(laptop, plans
     (here / "a").unlink()
     assert "viewing only" in reasons(laptop.sync()["plans"])["mine"]
     assert (sorted(laptop.files().values()), plans.names()) == ([b"Ann's", b"mine"], ["a"])
-    assert [one["path"] for one in laptop.json("trash")] == [str(laptop.folder / "mine")]
+    assert laptop.json("trash") == []
 
 
 @pytest.mark.long

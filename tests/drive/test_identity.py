@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from dfs.client.tree import Tree
+from dfs.gateway.accounts.team_folders import make_team_folder
+from dfs.messages.common import ROOT
 from tests.drive.devices import chmod, in_turn, on_drives, two_devices, with_drives
 from tests.drive.histories import FILES, act, link, linked_paths, private_paths
+from tests.gateway.web.site import ANN
 from tests.support.web_files import as_volume, with_quota
 
 # What a user does; where the private file "a" and the private folder "d" are then; what else has to
@@ -193,3 +197,17 @@ async def test_a_running_client_follows_a_rename_and_a_save_in_one_moment(drives
     await drives.clock.sleep(5)
     assert await drives.files() == device.files()
     assert await linked_paths(drives) == {"x", "new/y", "z"}
+
+
+@on_drives
+async def test_what_moves_into_a_team_folder_is_the_teams_unless_it_is_private(drives):
+    site = drives.site
+    async for _ in make_team_folder(site.gateways[0].parts.people.registry, "/ann/team", 2000):
+        pass
+    one, two = await two_devices(drives, {"a": b"a", "d/f": b"f"})
+    await chmod(drives, "a", 0o600)
+    act(one, "mv a team/a, mv d team/d")
+    await in_turn(one, two)
+    assert two.files() == {"team/a": b"a", "team/d/f": b"f"}
+    found = [await Tree(site.mount, ROOT).find(b"/ann/team/" + name) for name in (b"a", b"d/f")]
+    assert [(file.mode & 0o777, file.gid) for file in found] == [(0o600, ANN.gid), (0o660, 2000)]

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from dfs.drive.long_poll import WAIT_S
 from dfs.drive.real.machine import Connection, Limit
+from dfs.errors import Code, Failure
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.gateway.web.sync import waits
 from dfs.sync import messages
@@ -270,3 +271,16 @@ def test_a_real_stream_ends_with_a_change_and_its_connection_is_used_again(offic
     with closing(connection.rest), patch.object(connector, "connect", wraps=connector.connect) as c:
         trio.run(work)
     assert c.call_count == 1
+
+
+@pytest.mark.parametrize("error", [Failure(Code.DISK, "broken"), KeyError("broken")])
+def test_what_ends_a_stream_is_in_the_log(tmp_path, expected_logs, error) -> None:
+    async def work(drives: Drives) -> None:
+        ann = await drives.site.user(ANN)
+        asked = messages.Wait(drives.home, await cursor_of(ann, drives.home))
+        with patch.object(waits._Poll, "period", side_effect=error):
+            [(_, line)] = await watched(drives, ann, asked)
+        assert line.error == "internal"
+
+    expected_logs("a sync stream", required=True)
+    with_drives(tmp_path, work)

@@ -22,6 +22,7 @@ from msgspec.structs import replace
 from dfs.drive.choices import Followed
 from dfs.drive.engine import Engine, Setup
 from dfs.drive.real import encrypted, memory, settings, shares, watcher
+from dfs.drive.real._neighbours import Neighbours
 from dfs.drive.real.folder import RealFolder
 from dfs.drive.real.journal import Journal
 from dfs.drive.real.machine import Connection, Limit, RealEnv
@@ -57,6 +58,7 @@ class Syncer:
         self._published: Report | None = None
         self._login: tuple[object, object] = None, None
         self._key_path: Path | None = None
+        self._waiting: tuple[str, ...] = ()  # the neighbours that have started this one
         self.failure: Failure | None = None
 
     async def run(self) -> NoReturn:
@@ -108,6 +110,7 @@ class Syncer:
             self._own.remember_name()
             find = partial(shares.offered_tops, connection.rest, accepted)
         rules, status = self._own.rules(wanted.excluded, folder.refusal), None
+        neighbours = Neighbours(self._own, self._sync_neighbour if once else None, self._waiting)
         with closing(_connect(self._own.database)) as database, closing(connection.rest):
             connection.is_current = lambda: self._marks() == marks
             setup = Setup(
@@ -128,6 +131,7 @@ class Syncer:
                 neighbours=self._neighbours,
                 record=Journal(self._own).add,
                 key=key,
+                find_moved=neighbours.find,
             )
             async with trio.open_nursery() as nursery:
                 engine = Engine(setup, nursery)
@@ -146,6 +150,14 @@ class Syncer:
                 self.failure = engine.failure
                 nursery.cancel_scope.cancel()
         return status
+
+    async def _sync_neighbour(self, neighbour: Own) -> None:
+        """Sync the folder into which something has moved, unless a running client does that."""
+        other = Syncer(neighbour.folder, self._limits, self._show)
+        other._waiting = (*self._waiting, self._own.folder)
+        with suppress(Timeout):
+            while await other.attempt(once=True) is None:
+                pass
 
     def _neighbours(self) -> list[Followed]:
         outer = self._outer or self._own

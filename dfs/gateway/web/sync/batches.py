@@ -22,6 +22,7 @@ from dfs.files.replacing import PRIVATE, FinalName, NewFile
 from dfs.files.user_files import CHANGE, HIDDEN, attribute_of, stamp_of
 from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.rights import Node, check_name
+from dfs.gateway.web import team_moves
 from dfs.gateway.web.api import uploads
 from dfs.gateway.web.api.files import mover
 from dfs.gateway.web.call import API, Call, Route
@@ -29,7 +30,7 @@ from dfs.gateway.web.conditions import SaveOptions
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.job_steps import item_of, must_have_no_volume
 from dfs.gateway.web.saving import MODE, Destination
-from dfs.gateway.web.sync import originals
+from dfs.gateway.web.sync import _crossings, originals
 from dfs.gateway.web.sync.contents import outline_of
 from dfs.gateway.web.sync.copy_moves import move_by_copy
 from dfs.gateway.web.sync.scope import Scope, answer, body_of, described, refusal_of
@@ -276,6 +277,7 @@ async def _move(scope: Scope, move: Move) -> messages.Node:
         with ignoring(errno.EEXIST, errno.ENOENT):
             await files.rename(target.inode, move.new_name, move.folder, move.name, exclusive=True)
         raise os_failure(errno.ESTALE)
+    await team_moves.adopt(scope.call, source, target, move.new_name, spares_private=True)
     return _entry(scope, target, move.new_name, node.attributes)
 
 
@@ -326,6 +328,8 @@ async def _remove(scope: Scope, remove: Remove) -> None:
         )
     else:
         await scope.root.perform(Unlink(remove.folder, remove.name, remover, remove.version, keep))
+    if remove.moved_to is not None:
+        await _crossings.follow(scope, node, remove.moved_to)
 
 
 async def _clear_hidden(scope: Scope, folder: int) -> None:

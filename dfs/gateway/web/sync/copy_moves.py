@@ -14,6 +14,7 @@ from dfs.errors import ignoring, os_failure
 from dfs.files import trees
 from dfs.files.user_files import stamp_of
 from dfs.gateway.common.rights import Node
+from dfs.gateway.web import team_moves
 from dfs.gateway.web.job_steps import Work, item_of
 from dfs.gateway.web.sync.scope import Scope, described
 from dfs.messages.common import Attributes
@@ -30,9 +31,9 @@ async def move_by_copy(scope: Scope, move: Move) -> Result:
         raise os_failure(errno.ESTALE)
     originals = await _by_path(scope, node)
     with ignoring(errno.EACCES, errno.EPERM), Work(scope.call) as work:
-        await work.move(
-            node, await scope.folder(move.new_folder), move.new_name, keeps_permissions=True
-        )
+        source, target = await scope.folder(move.folder), await scope.folder(move.new_folder)
+        await work.move(node, target, move.new_name, keeps_permissions=True)
+        await team_moves.adopt(scope.call, source, target, move.new_name, spares_private=True)
         moved = await scope.child(move.new_folder, move.new_name)
         copies = [
             (stamp_of(originals[path]), stamp_of(copy))

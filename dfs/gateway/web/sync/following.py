@@ -96,6 +96,7 @@ async def changes(call: Call) -> Response:
             repairs=repairs,
             made=made,
             is_encrypted=await EncryptedFolders(call.parts.client).cover(scope.top),
+            editable=await scope.editable(),
         )
     )
 

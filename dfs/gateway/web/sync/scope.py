@@ -14,7 +14,7 @@ import msgspec
 from dfs.client import OpenFile, origin
 from dfs.client.shards.isolation import or_unavailable
 from dfs.client.shards.volume_index import may_have_junctions
-from dfs.errors import Code, Failure, os_failure
+from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.files import encrypted
 from dfs.files.user_files import stamp_of
 from dfs.gateway.common.mirror import must_be_source
@@ -28,6 +28,7 @@ from dfs.gateway.web.share_rights import reached
 from dfs.gateway.web.sync.stamps import Stamped, maker_of, stamped
 from dfs.http.connection import Response
 from dfs.messages.common import ROOT, Attributes
+from dfs.namespace import acls
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.namespace.shard_inodes import shard_of
 from dfs.sync import messages
@@ -76,14 +77,25 @@ def described(node: Node) -> messages.Node:
         node.right_to(LIST if is_folder else READ) is not None and not node.is_away,
         has_usual_acl=bool(found.acl and folder_has_acl and found.mode & stat.S_IRGRP),
         is_away=node.is_away,
+        is_of_team=len(node.ancestry) > 1 and _is_of_team(found, node.ancestry[-2].attributes),
     )
+
+
+def _is_of_team(found: Attributes, folder: Attributes) -> bool:
+    if not folder.mode & stat.S_ISGID or folder.mode & stat.S_IRWXO or found.gid != folder.gid:
+        return False
+    return bool(found.mode & stat.S_IRGRP) and _readers(found) == _readers(folder)
+
+
+def _readers(found: Attributes) -> list[tuple[int, int, int]]:
+    return [(one.tag, one.id, one.permissions & READ) for one in acls.parse(found.acl)]
 
 
 def refusal_of(error: Failure | WebError) -> WebError:
     """Return the refusal of one item of a request. Raises what concerns the whole request."""
     if isinstance(error, Failure) and (error.retryable or error.code is Code.NO_SESSION):
         raise error
-    return error if isinstance(error, WebError) else errors.of_failure(error)
+    return error if isinstance(error, WebError) else errors.logged(error, "a sync request")
 
 
 class Scope:
@@ -120,6 +132,22 @@ class Scope:
     def may_change(self) -> bool:
         """Whether any right on the top allows changes, there or further down."""
         return any(right.may_change for right in self.top.rights)
+
+    async def editable(self) -> list[int]:
+        """If the top is only for viewing, return the folders that are shared for editing."""
+        parts, principal = self.call.parts, self.call.principal
+        if self.may_change or not principal.may_change:
+            return []
+        found = []
+        for share in await parts.shares.received(principal.account):
+            if (
+                share.may_change
+                and not share.folder
+                and shard_of(share.inode) == shard_of(self.top.inode)
+            ):
+                with ignoring(errno.ENOENT, errno.ENOTDIR):
+                    found.append((await self.folder(await parts.share_rights.top_of(share))).inode)
+        return found
 
     async def confirm(self) -> None:
         """Raise 401 or 404 if the login or a share has ended since the request began."""

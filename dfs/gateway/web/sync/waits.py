@@ -11,6 +11,7 @@ every few periods, because a hint can be missed. The status is sent first, so an
 from __future__ import annotations
 
 import errno
+import logging
 from collections.abc import AsyncGenerator
 from itertools import pairwise
 
@@ -23,11 +24,13 @@ from dfs.files.documents import noting_reads
 from dfs.gateway.common.mirror import is_mirror, must_be_source
 from dfs.gateway.web.api.sync import as_too_old, grounds_of, must_be_known
 from dfs.gateway.web.call import Call
-from dfs.gateway.web.errors import WebError, invalid, of_failure
+from dfs.gateway.web.errors import WebError, internal, invalid, logged
 from dfs.gateway.web.sync.scope import Scope, answer, body_of
 from dfs.http.connection import Response
 from dfs.namespace.shard_inodes import shard_of
 from dfs.sync import messages
+
+log = logging.getLogger(__name__)
 
 TOGETHER_S = 0.5  # periods end in groups, which costs less than waking the process for each
 PERIODS_PER_LOOKUP = 6
@@ -67,8 +70,11 @@ async def _next_line(poll: _Poll, *, is_first: bool, looks_up: bool) -> messages
                 await poll.renew(looks_up=True)  # a hint may have been missed
             return waited
     except (Failure, WebError) as error:
-        refusal = error if isinstance(error, WebError) else of_failure(error)
-        return messages.Waited(poll.wanted.cursor, has_changes=False, error=refusal.code)
+        refusal = error if isinstance(error, WebError) else logged(error, "a sync stream")
+    except Exception:  # the status is sent, so nobody else would report a bug
+        log.exception("answering a sync stream")
+        refusal = internal()
+    return messages.Waited(poll.wanted.cursor, has_changes=False, error=refusal.code)
 
 
 class _Poll:

@@ -1,0 +1,72 @@
+"""Holds back the removal of what has moved to another engine's folder, until it is synced (D17).
+
+To its user, a synced folder and its accepted shares are one tree. Each has an engine of its own,
+so a move across their border is a removal for one, and something new for the other.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import NamedTuple
+
+from dfs.drive.nodes import REMOTE
+from dfs.drive.seams import Clock
+from dfs.drive.state import State
+from dfs.drive.steps import RemoveFile, RemoveFolder, Step
+from dfs.sync.messages import Destination
+
+UNDER_WAY_S, BLOCKED_S = 0.5, 5.0  # until the other engine's status is read again
+
+Identity = tuple[int, int]  # inode and birth time
+
+
+class Crossing(NamedTuple):
+    """What has become of a move. With a `problem`, waiting does not help.
+
+    `destination` is None if the gateway must not learn it, or it may be another file.
+    """
+
+    has_arrived: bool = False
+    problem: str = ""
+    destination: Destination | None = None
+
+
+Finder = Callable[[Collection[Identity]], Awaitable[Mapping[Identity, Crossing]]]
+
+
+class Crossings:
+    """`find` returns those of the missing files and folders that another engine has now."""
+
+    def __init__(self, clock: Clock, state: State, find: Finder | None) -> None:
+        self._clock = clock
+        self._state = state
+        self._find = find
+        self._known: dict[Step, Crossing] = {}
+        self.due_s = math.inf
+
+    async def admit(self, due: list[Step]) -> list[Step]:
+        """Return the steps without the removals that have to wait."""
+        if self._find is None:
+            return due
+        removals = {step: identity for step in due if (identity := self._removed_by(step))}
+        found = await self._find(removals.values())
+        self._known = {step: found[one] for step, one in removals.items() if one in found}
+        waiting = {step: one for step, one in self._known.items() if not one.has_arrived}
+        delays_s = (BLOCKED_S if one.problem else UNDER_WAY_S for one in waiting.values())
+        self.due_s = self._clock.monotonic() + min(delays_s, default=math.inf)
+        return [step for step in due if step not in waiting] if waiting else due
+
+    def of(self, step: Step) -> Crossing:
+        return self._known.get(step, _NONE) if self._known else _NONE
+
+    def _removed_by(self, step: Step) -> Identity | None:
+        match step:
+            case RemoveFile() if step.side == REMOTE:
+                return step.synced.local.identity
+            case RemoveFolder(litter=b"") if step.side == REMOTE:
+                return self._state.pairs[step.key].identity
+        return None
+
+
+_NONE = Crossing()

@@ -1,0 +1,51 @@
+"""Lets links, comments and favourites follow a file that a device has moved to another synced top.
+
+The device has uploaded it there, and now removes the original. Its word counts only where the same
+person could have done the move in the browser. What a share's receiver takes out stays behind.
+"""
+
+from __future__ import annotations
+
+from dfs.errors import Code, ignoring
+from dfs.files.user_files import CHANGE
+from dfs.gateway.common.rights import Node
+from dfs.gateway.web import move_by_copy
+from dfs.gateway.web.job_steps import item_of
+from dfs.gateway.web.sync.scope import Scope
+from dfs.namespace.permissions import READ, WRITE
+from dfs.namespace.shard_inodes import shard_of
+from dfs.sync.messages import Destination
+
+
+async def follow(scope: Scope, removed: Node, to: Destination) -> None:
+    """Pass on the identity of a file or folder that has just been removed, if it has one."""
+    parts = scope.call.parts
+    identity = await parts.share_rights.identities.held_by(removed.inode)
+    with ignoring(Code.ERRNO):
+        new = await _at(scope, to) if identity.number else None
+        if new is None or not _may_succeed(removed, new):
+            return
+        if shard_of(new.inode) == shard_of(removed.inode):
+            await parts.share_rights.identities.pass_if_deleted(identity, new.inode, new.directory)
+        else:
+            made = {removed.inode: new.inode}
+            await move_by_copy.follow_into_shard(parts, [item_of(removed)], item_of(new), made)
+
+
+async def _at(scope: Scope, to: Destination) -> Node | None:
+    node: Node | None = await scope.finder.by_id(to.top)
+    for name in to.path.split(b"/"):
+        node = None if node is None else await scope.finder.child(node, name)
+    # Only a lookup by id finds the rights of shares below the top.
+    return None if node is None else await scope.finder.by_id(node.inode)
+
+
+def _may_succeed(old: Node, new: Node) -> bool:
+    """Raises EACCES and EPERM unless the person could take the new one from its place."""
+    new.remover()
+    mover = old.remover()
+    if new.parent is None:
+        return False
+    stays_same = mover.actor is None or mover in new.parent.callers_for(CHANGE)
+    may_change = all(one.right_to(READ | WRITE) for one in (old, new))
+    return stays_same and may_change and old.is_folder == new.is_folder
