@@ -21,6 +21,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import random
 import re
 import shutil
 import signal
@@ -122,7 +123,7 @@ def seeks(name: str, options: argparse.Namespace) -> Figures:
         system.remount()
 
     def read() -> None:
-        for path in paths:
+        for path in random.sample(paths, FILES):
             path.read_bytes()
 
     def scrub() -> None:
