@@ -15,7 +15,7 @@ from urllib.parse import quote
 import dfs
 from tests.across.model import Document, Grant
 from tests.across.office import ENCRYPTED, OTHER_TEAM, TEAM
-from tests.across.ways import WAYS, Dav, Device, Editor, Mount, Pages
+from tests.across.ways import COPYING_WAYS, WAYS, Dav, Device, Editor, Mount, Pages
 from tests.waiting import until
 
 DOCUMENTS_MAX = 7
@@ -58,6 +58,13 @@ class Actions:
             self._attach_all(self._create(Pages(self._office, ann), f"{folder}/notes.txt"), ann)
         self._office.dfs("quota", "set", self._model.folders[1], "--bytes", "1G")
         return [ann.name]
+
+    def deck_of_copies(self):
+        """Return a copy by every way in, among other actions that may then meet the copies."""
+        cards = [partial(self.copy_file_and_tree, way) for way in COPYING_WAYS]
+        cards += self._chance.sample(self.deck()[:20], len(cards))
+        self._chance.shuffle(cards)
+        return cards
 
     # -- drawing
 
@@ -186,6 +193,25 @@ class Actions:
         with way.in_use():
             self._create(way, path)
         return [way.person.name]
+
+    def copy_file_and_tree(self, kind):
+        """The copies are the whole team's, and have none of the original's shares and comments."""
+        office, model = self._office, self._model
+        shared = [one for one in model.present if len(model.users_of(one)) > 1]
+        original = self._chance.choice(shared)
+        maker, colleague = self._chance.sample(office.members, 2)
+        first, second = (f"{TEAM}/copies {next(self._numbers)}" for _ in range(2))
+        office.make_folder(first)
+        with kind(office, maker).in_use() as way:
+            way.copy(original.path, f"{first}/copy.txt")
+            way.copy(first, second)
+        for folder in (first, second):
+            copy = Document(f"{folder}/copy.txt", original.contents[-1:])
+            assert office.on_mount(copy.path).read_bytes() == original.contents[-1]
+            model.folders.append(folder)
+            model.documents.append(copy)
+            self._save(copy, Pages(office, colleague))
+        return [maker.name, colleague.name]
 
     def rename_folder(self, kind):
         way = kind(self._office, self._chance.choice(self._office.members))

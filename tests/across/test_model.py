@@ -59,11 +59,17 @@ def test_files_stay_what_people_expect_on_three_shards(office, seed):
     _play(office, seed)
 
 
-def _play(office, seed):
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [FIRST, marks.FRESH_SEED] if FRESH else range(FIRST, LAST + 1))
+def test_copies_are_files_of_their_own(office, seed):
+    _play(office, seed, Actions.deck_of_copies)
+
+
+def _play(office, seed, deck=Actions.deck):
     model = Model(office)
     actions = Actions(model, Random(seed))
     model.check(actions.begin())
-    for action in actions.deck():
+    for action in deck(actions):
         print(getattr(action, "func", action).__name__, *getattr(action, "args", ()))
         model.check(actions.tidy() + action())
     for person in office.members:

@@ -1,4 +1,4 @@
-"""The ways in. Each writes, saves, moves or deletes a file as its usual programs do.
+"""The ways in. Each writes, saves, copies, moves or deletes a file as its usual programs do.
 
 Paths are the cluster's. `saves` names the methods that replace a file's contents.
 """
@@ -6,6 +6,7 @@ Paths are the cluster's. `saves` names the methods that replace a file's content
 from __future__ import annotations
 
 import secrets
+import subprocess
 from contextlib import contextmanager
 from posixpath import basename, dirname
 from urllib.parse import quote
@@ -56,6 +57,10 @@ class Mount(Way):
     def move(self, old, new):
         self.person.shell('mv "$1" "$2"', old, new)
 
+    def copy(self, old, new):
+        """Without -p, GNU cp applies the umask to directories, even under a default ACL."""
+        self.person.shell('cp -rp "$1" "$2"', old, new)
+
 
 class Pages(Way):
     """The REST calls of the file browser."""
@@ -71,6 +76,15 @@ class Pages(Way):
         job = f"/jobs/{uuid4()}"
         self.person.rest("PUT", job, do="move", files=[id], to=self.id_of(dirname(new)))
         until(lambda: self.person.rest("GET", job)["state"] == "done", 60)
+
+    def copy(self, old, new):
+        job, into = f"/jobs/{uuid4()}", self.office.on_mount(dirname(new))
+        before, files = set(into.iterdir()), [self.id_of(old)]
+        to = self.id_of(dirname(new))
+        self.person.rest("PUT", job, do="copy", files=files, to=to, on_conflict="keep_both")
+        until(lambda: self.person.rest("GET", job)["state"] == "done", 60)
+        (made,) = set(into.iterdir()) - before
+        self.person.rest("PATCH", f"/files/{made.stat().st_ino}", file_name=basename(new))
 
     def delete(self, path):
         self.person.rest("DELETE", f"/content{quote(path)}")
@@ -106,6 +120,9 @@ class Dav(Way):
     def move(self, old, new):
         self.person.dav("MOVE", self.address(old), to=self.address(new))
 
+    def copy(self, old, new):
+        self.person.dav("COPY", self.address(old), to=self.address(new))
+
 
 class S3(Way):
     reaches_homes = False
@@ -115,6 +132,18 @@ class S3(Way):
 
     def delete(self, path):
         self.person.s3.delete_object(Bucket=BUCKET, Key=path.removeprefix(f"{TEAM}/"))
+
+    def copy(self, old, new):
+        if self.office.on_mount(old).is_dir():
+            for file in self.office.on_mount(old).iterdir():
+                self.copy(f"{old}/{file.name}", f"{new}/{file.name}")
+            return
+        source = {"Bucket": BUCKET, "Key": old.removeprefix(f"{TEAM}/")}
+        # Without an object of its own, the folder would go with its last file.
+        self.write(f"{dirname(new)}/", b"")
+        self.person.s3.copy_object(
+            Bucket=BUCKET, Key=new.removeprefix(f"{TEAM}/"), CopySource=source
+        )
 
 
 class Editor(Way):
@@ -170,6 +199,14 @@ class Fsspec(Way):
     def delete(self, path):
         self.person.fsspec.rm(path)
 
+    def copy(self, old, new):
+        self.person.fsspec.cp(old, new, recursive=True)
+
+
+class Command(Way):
+    def copy(self, old, new):
+        self.person.dfs("cp", "-r", old, new)
+
 
 class Device(Way):
     """All that is done in one use happens between two syncs."""
@@ -202,5 +239,9 @@ class Device(Way):
     def delete(self, path):
         self.local(path).unlink()
 
+    def copy(self, old, new):
+        subprocess.run(["cp", "-r", self.local(old), self.local(new)], check=True)
+
 
 WAYS = (Mount, Pages, Dav, S3, Editor, Fsspec, Device)
+COPYING_WAYS = (Mount, Pages, Dav, S3, Fsspec, Command, Device)
