@@ -14,6 +14,7 @@ import msgspec
 
 from dfs.daemon.setup_report import setup_of
 from dfs.errors import Code, Failure, ignoring
+from dfs.layout import CHUNK_BYTES
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import (
@@ -408,7 +409,8 @@ class Maintenance:
 
     def _class(self, kind: Kind, fleet: Fleet) -> RepairClass:
         running = self._resync.queue.running(WorkKind(kind))
-        mean = self._repair.mean_size_bytes()
+        unseen_bytes = CHUNK_BYTES if kind == Kind.REBALANCING else self._mean_replica_bytes()
+        mean = self._repair.mean_size_bytes(default=unseen_bytes)
         chunks = self._repair.assessment.counts.get(kind, 0) + self._repair.pieces[WorkKind(kind)]
         if kind == Kind.REBALANCING:
             chunks = max(running, excess_bytes(fleet, self._limits.rebalance_band) // mean)
@@ -416,6 +418,12 @@ class Maintenance:
             chunks += self._repair.leaving()
         size = 0 if kind == Kind.SURPLUS else chunks * mean
         return RepairClass(kind.label, chunks, running, size)
+
+    def _mean_replica_bytes(self) -> int:
+        disks = [d for live in self._chunkservers.alive() for d in live.disks if d.held_bytes]
+        replicas = sum(disk.replicas for disk in disks)
+        held_bytes = sum(disk.held_bytes or 0 for disk in disks)
+        return max(1, min(CHUNK_BYTES, held_bytes // replicas)) if replicas else CHUNK_BYTES
 
     def _servers(self) -> tuple[ServerRepair, ...]:
         modes, found = self._chunkservers.modes(), []

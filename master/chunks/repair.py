@@ -171,10 +171,10 @@ class Repair:
         needs = replace(needs, leaving=servers, avoid=(*needs.avoid, *recent))
         return choose_target(needs, (), fleet, UNBOUNDED) is not None
 
-    def mean_size_bytes(self) -> int:
+    def mean_size_bytes(self, default: int = CHUNK_BYTES) -> int:
         """The mean size of the chunks seen so far."""
         chunks, total = self._sizes
-        return total // chunks if chunks else CHUNK_BYTES
+        return total // chunks if chunks else default
 
     def leaving(self) -> int:
         """The number of chunks that have to leave a server."""

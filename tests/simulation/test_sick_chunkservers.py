@@ -374,7 +374,7 @@ async def test_one_overloaded_server_loses_no_copy_and_is_not_blamed(w):
 
 @scenario(chunkservers=3)
 async def test_a_writer_waits_for_a_resync_on_busy_disks(w):
-    overload(w.site, NODE, 8.0)
+    overload(w.site, f"chunkserver-{w.servers(b'0')[-1]}", 8.0)  # not the source
     await w.site.leadership().resync.retire_version(w.chunk(b"0").handle)
     await w.site.wait(0.1)
     await w.rewrite(b"0")
