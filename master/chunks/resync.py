@@ -72,12 +72,12 @@ class PendingResync:
     full: dict[int, None] = field(
         default_factory=dict
     )  # servers without space for the source's data
-    # Members that had the version that was served last, whatever their notes say by now.
-    up_to_date: dict[int, None] = field(default_factory=dict)
     rounds: int = 0  # attempts in a row that left a member out
     urgent: bool = False  # a client waits for it
     scope: trio.CancelScope | None = None  # cancels the present attempt, if that is possible
     resynced: trio.Event = field(default_factory=trio.Event)
+    # Members that had the version that was served last, whatever their notes say by now.
+    up_to_date: dict[int, None] = field(default_factory=dict)
 
 
 class Resync:
