@@ -33,7 +33,7 @@ from chunkserver.epochs import DiskEpochs
 from chunkserver.masters import RememberedMasters
 from dfs.config import Chunkserver
 from dfs.daemon.setup_report import loopback_address, setup_of
-from dfs.errors import Code, Failure, ignoring
+from dfs.errors import OTHER_SHARD, Code, Failure, ignoring
 from dfs.messages.classes import Storage
 from dfs.messages.cluster import (
     AcceptDisk,
@@ -113,6 +113,8 @@ class ControlConnection:
         self._asked = ""  # the last address that was tried
         self._refusal = ""  # why a leader has refused this server; until one accepts it
         self._unregistered_since: float | None = None  # unregistered; inf: that was logged
+        # The masters that are of another shard or region; None once this server was registered.
+        self._foreign: set[str] | None = set()
         self._unknown: dict[int, float] = {}  # handle -> when its `unknown_grace_s` begins
         self._note_level(0)
 
@@ -146,6 +148,8 @@ class ControlConnection:
                 if await self._serve_leader(nursery) or self._hint not in ("", followed):
                     backoff.reset()
                 followed = self._hint or followed
+                if self._foreign and self._foreign.issuperset((await self._known_masters()).all):
+                    raise Failure(Code.CONFIG, self._refusal)  # no further attempt can help
                 await backoff.wait()
 
     # -- the control connection
@@ -176,7 +180,7 @@ class ControlConnection:
                 await self._register(connection)
                 self._log_missing_disks()
                 self._connection, registered, self._refusal = connection, True, ""
-                self._unregistered_since = None
+                self._unregistered_since = self._foreign = None
                 await nursery.start(self._report_all, connection, address)
                 nursery.start_soon(self._keep_tidy, connection)
                 nursery.start_soon(self._report_damage, connection)
@@ -276,6 +280,8 @@ class ControlConnection:
         log.log(level, "%s: master at %s: %s", self._env.name, address, error.message)
         if for_operators:
             self._refusal = error.message
+            if error.detail == OTHER_SHARD and self._foreign is not None:
+                self._foreign.add(address)
 
     def _log_if_unregistered(self, error: Failure, address: str) -> None:
         """Log once why no master accepts this server, after longer than an election takes."""

@@ -203,6 +203,22 @@ def test_mypy_catches_a_bad_module(tmp_path: object) -> None:
     assert "no-untyped-def" in result.stdout
 
 
+# The modules of gateways that tell shards apart. New code leaves that to dfs/client/shards.
+KNOW_SHARDS = """
+common/history s3/store/buckets s3/store/objects s3/store/sections search/exclusions
+search/finding web/admin/storage web/api/shares web/api/sync web/api/trash web/call
+web/dav/single_shares web/editing/calls web/editing/log web/editing/saver web/feed_reader
+web/job_steps web/share_rights web/staged_backups web/sync/_crossings web/sync/batches
+web/sync/following web/sync/originals web/sync/scope web/sync/stamps web/sync/waits web/uploads
+"""
+
+
+def test_no_further_module_of_a_gateway_tells_shards_apart() -> None:
+    top = ROOT / "dfs/gateway"
+    using = (path for path in top.rglob("*.py") if re.search(r"\bshard_of\b", path.read_text()))
+    assert {str(path.relative_to(top).with_suffix("")) for path in using} <= {*KNOW_SHARDS.split()}
+
+
 DOCUMENTS = ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md")
 
 

@@ -16,9 +16,12 @@ from dfs.admin.formatting import counted, human_bytes
 from dfs.admin.operator import Operator
 from dfs.admin.quota_trees import all_quotas
 from dfs.client import Client
+from dfs.client.shards import moves
 from dfs.client.shards.clients import with_each
+from dfs.client.tree import Tree
 from dfs.config.key_file import credential_line
 from dfs.errors import Code, Failure, ignoring
+from dfs.messages.common import ROOT
 from dfs.messages.credentials import (
     Credential,
     CredentialList,
@@ -141,6 +144,21 @@ async def in_use(client: Client, name: str) -> list[Client]:
     clients = await client.clients()
     found = await holders(clients, name) if len(clients) > 1 else {}
     return [shard for shard, record in found.items() if _is_valid(record)] or clients[:1]
+
+
+async def is_of_old_copy(router: Client, shard: Client, name: str) -> bool:
+    """Whether a move has replaced that shard's credential, which an older dump has brought back."""
+    record = (await holders([shard], name)).get(shard)
+    if record is None or record.state is not CredentialState.SUSPENDED:
+        return False
+    volume, tree = record.credential.volume, Tree(shard, ROOT)
+    for move in await moves.listed(router) if volume else ():
+        is_finished = move.is_decided and not move.is_unfinished
+        if is_finished and shard_of(move.source) == shard.shard:
+            with ignoring(errno.ENOENT):
+                if await tree.is_within(volume, move.source):
+                    return True
+    return False
 
 
 def _is_valid(record: CredentialRecord) -> bool:

@@ -27,6 +27,7 @@ from dfs.library.records import kind as kind
 
 STANDARD = "standard output"  # its name in error messages
 _REWORD = ContextVar[Callable[[str], str]]("reword", default=str)
+_COLLECTED = ContextVar[list[Any] | None]("collected_json", default=None)
 
 
 def open_missing() -> None:
@@ -76,7 +77,21 @@ def emit_json(value: object) -> None:
 
     Messages become objects with the names of their fields, and bytes hexadecimal digits.
     """
-    line(json.dumps(value, indent=2, ensure_ascii=True, default=_fields))
+    if (collected := _COLLECTED.get()) is not None:
+        collected.append(value)
+    else:
+        line(json.dumps(value, indent=2, ensure_ascii=True, default=_fields))
+
+
+@contextmanager
+def collecting_json() -> Iterator[list[Any]]:
+    """A context in which results for programs go into a list, so that they can be combined."""
+    collected: list[Any] = []
+    token = _COLLECTED.set(collected)
+    try:
+        yield collected
+    finally:
+        _COLLECTED.reset(token)
 
 
 def result(value: object, texts: Sequence[str], as_json: bool) -> None:

@@ -20,7 +20,7 @@ import functools
 import os
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
 import click
 
@@ -28,7 +28,7 @@ from dfs import config
 from dfs.cli import audited
 from dfs.cli.exits import Exit, exit_for_answers
 from dfs.cli.numbers import Seconds
-from dfs.cli.output import complain, line, remark
+from dfs.cli.output import collecting_json, complain, emit_json, line, remark
 from dfs.crypt import marks
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import LAST_SHARD
@@ -267,10 +267,12 @@ def shard_options(command: Command[P], *, repeats: bool = False) -> Callable[P, 
     @functools.wraps(command)
     def directly(target: Target, /, *args: P.args, **kwargs: P.kwargs) -> int:
         target = dataclasses.replace(target, is_direct=True)
+        if repeats and kwargs.get("as_json") and target.shard is None:
+            return _json_of_each_shard(target, lambda one: command(one, *args, **kwargs))
         exit_code = command(target, *args, **kwargs) or Exit.OK
         others = target.other_shards() if target.shard is None and not kwargs.get("offline") else []
-        if others and (not repeats or kwargs.get("as_json")):
-            remark(f"note: this was shard 0 of {len(others) + 1}; --shard names another")
+        if others and not repeats:
+            _note_other_shards(others)
             return exit_code
         for shard in others:
             line(f"\nshard {shard}:")
@@ -283,6 +285,42 @@ def shard_options(command: Command[P], *, repeats: bool = False) -> Callable[P, 
         return exit_code
 
     return shard_filter(cluster_options(directly))
+
+
+def _note_other_shards(others: list[int]) -> None:
+    remark(f"note: this was shard 0 of {len(others) + 1}; --shard names another")
+
+
+def _json_of_each_shard(target: Target, command: Callable[[Target], int | None]) -> int:
+    """Shard 0's object gets the others as `other_shards`, and the exit code covers all.
+
+    An array stays that of shard 0: programs act on its ids, which repeat between shards.
+    """
+    results: list[Any] = []
+    try:
+        with collecting_json() as results:
+            exit_code = command(target) or Exit.OK
+        others = target.other_shards()
+        if others and results and isinstance(results[0], dict):
+            answers = [_json_of(dataclasses.replace(target, shard=one), command) for one in others]
+            results[0]["other_shards"] = [fields for _, fields in answers]
+            exit_code = exit_code or next((code for code, _ in answers if code), Exit.OK)
+        elif others:
+            _note_other_shards(others)
+        return exit_code
+    finally:
+        for result in results:
+            emit_json(result)
+
+
+def _json_of(target: Target, command: Callable[[Target], int | None]) -> tuple[int, object]:
+    try:
+        with collecting_json() as results:
+            exit_code = command(target) or Exit.OK
+    except Failure as failure:
+        complain(failure.message)
+        return Exit.PARTIAL, {"shard": target.shard, "error": failure.message}
+    return exit_code, {"shard": target.shard, **results[0]}
 
 
 def each_shard_options(command: Command[P]) -> Callable[P, int]:

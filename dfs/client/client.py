@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import errno
+import logging
 import stat
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
@@ -61,6 +62,8 @@ from dfs.rpc import Endpoint, Identity
 from dfs.rpc.codec import Message
 from dfs.runtime import Env
 from dfs.upgrade.levels import IDENTITY, SPEED
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -686,6 +689,25 @@ def _for_credential(config: configuration.Client, key: bytes) -> configuration.C
     return dataclasses.replace(config, shard=shard, masters=masters)
 
 
+async def _begin(client: Client, given: configuration.Client, after_s: float | None) -> None:
+    """If the masters of a credential's file are gone or read-only, say how to name others."""
+    shared = client.shared
+    if client.shard == given.shard:
+        await shared.leader.begin(after_s)
+        return
+    remedy = f"to use the configuration's `masters`, add `shard = {client.shard}` there"
+    try:
+        await shared.leader.begin(after_s)
+    except Failure as failure:
+        if failure.code is Code.UNAUTHENTICATED:
+            raise
+        text = f"{failure.message}; the key file names these masters: {remedy}"
+        raise Failure(failure.code, text, errno=failure.errno, detail=failure.detail) from None
+    if shared.sessions.serves_until_ns:
+        shared.sessions.other_cluster = f"the key file names a read-only mirror: {remedy}"
+        log.warning("%s: %s", shared.env.name, shared.sessions.other_cluster)
+
+
 @asynccontextmanager
 async def open_client(
     env: Env,
@@ -721,7 +743,7 @@ async def open_client(
     `limits.close_timeout_s`, but their errors are only logged: close files before.
     """
     keyring = Keyring.load(config.key_file)
-    config = _for_credential(config, keyring.first)
+    given, config = config, _for_credential(config, keyring.first)
     identity = Identity("client", 0, "", config.shard)
     endpoint = Endpoint(env, keyring, identity, config.rpc, config.encrypt, description)
     try:
@@ -738,7 +760,7 @@ async def open_client(
                 limits = config.limits
                 shared.sessions.patience_s = max(limits.retry_for_s, limits.metadata_timeout_s)
             try:
-                await shared.leader.begin(begin_after_s)
+                await _begin(client, given, begin_after_s)
                 client.start()
                 yield client
             finally:

@@ -98,6 +98,20 @@ async def listed(client: Client) -> Snapshots:
     return found
 
 
+async def missing_shards(
+    client: Client, found: Snapshots, on_failure: Callable[[Failure], None]
+) -> dict[bytes, list[int]]:
+    """Return, by name, the shards that lack a snapshot of shard 0 although they are older."""
+    missing = {one.name: list[int]() for one in found.snapshots}
+    for shard in await client.clients(on_failure) if len(client.shards) > 1 else ():
+        if known := client.shared.sessions.shards.find(shard.shard):
+            own = {one.name for one in (await listed(shard)).snapshots}
+            for one in found.snapshots:
+                if one.name not in own and known.born_ns < one.taken_ns:
+                    missing[one.name].append(shard.shard)
+    return missing
+
+
 def named(found: Snapshots, name: bytes) -> Snapshot:
     """Return the snapshot with that name. Raises ENOENT."""
     for snapshot in found.snapshots:

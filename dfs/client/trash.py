@@ -182,8 +182,8 @@ class TrashCan:
             answer: BroughtBack = await self._client.shared.quotas.patiently(ask)
             return answer
 
-    async def empty(self, path: bytes | None) -> BroughtBack:
-        """Purge what was lost in a directory; None: the whole trash."""
+    async def empty(self, path: bytes | None, *, recursive: bool = False) -> BroughtBack:
+        """Purge what was lost in a directory, or also below it; None: the whole trash."""
         purged = 0
         if path is None:
             for shard in await self._client.clients():
@@ -192,10 +192,13 @@ class TrashCan:
                     purged += (await shard.cluster_call(asked, may_last=True)).names
             return BroughtBack(purged)
         directories = [d.inode for d in await self._directories_at(path)]
-        for directory in directories:
+        for directory in directories:  # it grows meanwhile
             with naming(path), nullcontext() if directory == directories[0] else _unless_closed():
                 asked = EmptyTrash(directory, self._caller)
                 purged += (await self._client.cluster_call(asked, may_last=True)).names
+            if recursive:
+                with _unless_closed():
+                    directories += [one async for _, one in self._directories(directory, path)]
         return BroughtBack(purged)
 
     async def keep(self, path: bytes, days: int | None = None) -> Kept:

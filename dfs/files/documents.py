@@ -88,7 +88,7 @@ class Documents(Generic[T]):
         decoded: int = DECODED,
         shard: int = 0,
     ) -> None:
-        self._shard = shard
+        self._kind, self._shard = kind, shard
         self._kept_bytes, self._decoded = kept_bytes, decoded
         self._files = Files(env, client, ROOT, lasts=True)
         self._decoder = msgspec.json.Decoder(kind)
@@ -107,7 +107,7 @@ class Documents(Generic[T]):
             self._in_other_shards[shard] = type(self)(
                 self._files.env,
                 self._files.client,
-                self._decoder.type,
+                self._kind,
                 "/".join(self._folder),
                 self._leaf,
                 kept_bytes=self._kept_bytes,

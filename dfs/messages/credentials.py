@@ -129,7 +129,8 @@ class CredentialList(Message, tag=1209):
 
     records: tuple[CredentialRecord, ...]
     sessions: dict[str, int]
-    retained: RetainedLimits = ()
+    retained: RetainedLimits = ()  # of their volumes; since 0.14.0 also of other ready ones
+    has_all_volumes: bool = False  # `retained` lacks none that is ready
 
 
 class GetAdmissions(Message, tag=1210):
@@ -160,6 +161,7 @@ class CopyCredentials(Message, tag=1213):
 
     records: tuple[CredentialRecord, ...]
     retained: RetainedLimits = ()
+    has_all_volumes: bool = False  # as in `CredentialList`
 
 
 class FollowCredential(Message, tag=1214):

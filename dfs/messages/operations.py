@@ -1,4 +1,4 @@
-"""The commands of a session: every change of the namespace. Wire ids 20 to 59, 1510, 1511.
+"""The commands of a session: every change of the namespace. Wire ids 20 to 59, 1510, 1511, 1740.
 
 A client sends them numbered, in a `Submit` (C3); the master applies each number once and keeps its
 answer. Each operation names the credentials under which it runs; the master enforces ownership,
@@ -467,6 +467,17 @@ class RemoveJunction(Message, tag=1511):
     caller: Credentials
 
 
+class SetBirthTimes(Message, tag=1740):
+    """Give copies the birth times of their originals. From level 13 on; not for credentials.
+
+    `times` are inodes with their new times. All must count against the quota of the directory
+    `inode` (EINVAL). No other time changes.
+    """
+
+    inode: int
+    times: tuple[tuple[int, int], ...]
+
+
 Operation = (
     Create
     | MakeNode
@@ -492,6 +503,7 @@ Operation = (
     | CreateSmallFile
     | MakeJunction
     | RemoveJunction
+    | SetBirthTimes
 )
 
 
@@ -547,6 +559,7 @@ _OF_INODE = (
     SetQuota,
     InheritQuota,
     SetClass,
+    SetBirthTimes,
 )
 _OF_NAME = (
     *CREATING,

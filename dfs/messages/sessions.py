@@ -1,5 +1,6 @@
-"""Requests of operators to the leader about sessions and leases. Wire ids 98, 99 and 250 to 254.
+"""Requests of operators to the leader about sessions and leases.
 
+Wire ids 98, 99, 250 to 254, 1741 and 1742.
 Answers have a bounded size: sessions come in pages, and only the most important inodes are listed.
 """
 
@@ -96,3 +97,20 @@ class DropSession(Message, tag=254):
     """
 
     session: int
+
+
+class GetOpenFiles(Message, tag=1741):
+    """Which files of that volume do other sessions have open? From level 13 on.
+
+    Answers `OpenFiles`, as of the clients' last heartbeats.
+    """
+
+    inode: int
+    own_session: int
+
+
+class OpenFiles(Message, tag=1742):
+    """The first of `count`: inode, path or b"" if finding it would take long, and the client."""
+
+    files: tuple[tuple[int, bytes, str], ...]
+    count: int

@@ -1,4 +1,4 @@
-"""Volumes: directories that credentials open. From level 11 on. Wire ids 1250 to 1259."""
+"""Volumes: directories that credentials open. From level 11 on. Wire ids 1250 to 1259, 1743."""
 
 from __future__ import annotations
 
@@ -71,3 +71,10 @@ class VolumeStatus(Message, tag=1253):
 class Volumes(Message, tag=1254):
     volumes: tuple[VolumeStatus, ...]
     ends: bool
+
+
+class FollowVolume(Message, tag=1743):
+    """A command of a mirror's log: take a step that the source has taken. From level 13 on."""
+
+    inode: int
+    step: VolumeStep

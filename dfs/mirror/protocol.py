@@ -51,6 +51,7 @@ class Greeting(Message, tag=652):
     lost_chunks: int = 0
     credentials: tuple[CredentialRecord, ...] = ()  # those of volumes, if they were asked for
     retained: RetainedLimits = ()  # with `credentials`
+    has_all_volumes: bool = False  # as in `CredentialList`
 
 
 class GetHashes(Message, tag=653):

@@ -125,7 +125,7 @@ class Puller:
             return
         source = await self._link.ask(Hello(OURS, credentials=True), Greeting)
         if source.site == (await self._leader.call(GetMirror(), MirrorStatus)).site.other:
-            copy = CopyCredentials(source.credentials, source.retained)
+            copy = CopyCredentials(source.credentials, source.retained, source.has_all_volumes)
             await self._leader.ask(lambda: copy, Done, may_last=True)
         self._copied_at = self._clock.monotonic()
 

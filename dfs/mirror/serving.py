@@ -86,7 +86,12 @@ class Serving:
         if hello.credentials and await snapshots.has_level(self._client, TENANTS):
             listed = await self._leader.call(ListCredentials(), CredentialList)
             of_volumes = tuple(record for record in listed.records if record.credential.volume)
-            greeting = replace(greeting, credentials=of_volumes, retained=listed.retained)
+            greeting = replace(
+                greeting,
+                credentials=of_volumes,
+                retained=listed.retained,
+                has_all_volumes=listed.has_all_volumes,
+            )
         return await self._with_lists(greeting) if hello.lists else greeting
 
     async def _with_lists(self, greeting: Greeting) -> Greeting:

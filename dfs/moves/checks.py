@@ -129,9 +129,16 @@ async def _must_be_at_rest(source: Side, root: int) -> None:
         if report.is_pending:
             remedy = f"`dfs erasure {report.id} --now --wait` finishes it"
             raise refusal(f"erasure {report.id} is not finished: {remedy}")
-    async for _, head in Documents(shard.shared.env, shard, Head, "edits").each():
+    if name := await edited_file(shard, root):
+        raise refusal(f"{quoted(name)} is open in the editor: wait until it is closed")
+
+
+async def edited_file(shard: Client, root: int) -> bytes:
+    """Return the name of a file of the volume that is open in the editor; b"" for none."""
+    async for _, head in Documents(shard.env, shard, Head, "edits").each():
         if await path_below(shard, root, head.folder) is not None:
-            raise refusal(f"{quoted(head.name)} is open in the editor: wait until it is closed")
+            return head.name
+    return b""
 
 
 async def class_numbers(source: Client, target: Client) -> dict[int, int]:

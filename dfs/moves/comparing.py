@@ -44,6 +44,15 @@ class Pair(NamedTuple):
     directory: int
 
 
+class Successor(NamedTuple):
+    """The numbers of a `Pair`."""
+
+    old: int
+    new: int
+    directory: int
+    is_directory: bool
+
+
 @dataclass
 class Successors:
     """The copies of all directories, and of all files that have an identity, by their originals."""
@@ -72,21 +81,29 @@ async def pairs(files: Files, top: Pair) -> AsyncIterator[Pair]:
 
 
 async def successors(files: Files, top: Pair) -> Successors:
+    found = (
+        Successor(one.old.inode, one.new.inode, one.directory, stat.S_ISDIR(one.old.mode))
+        async for one in pairs(files, top)
+    )
+    return await with_identities(files.client, found)
+
+
+async def with_identities(client: Client, copies: AsyncIterator[Successor]) -> Successors:
     """A copy gets an identity if its original has one. That needs a writable copy, once."""
-    found, finder, some = Successors(), IdentityFinder(files.client), list[Pair]()
+    found, finder, some = Successors(), IdentityFinder(client), list[Successor]()
 
     async def take_identities() -> None:
-        known = await finder.of_versions([pair.old.inode for pair in some])
-        for pair, old in zip(some, known, strict=True):
-            if old.holder == pair.old.inode:
-                number = await finder.assign(pair.new.inode, pair.directory)
-                found.identities[old.number] = FileIdentity(number, pair.new.inode, pair.directory)
+        known = await finder.of_versions([one.old for one in some])
+        for one, identity in zip(some, known, strict=True):
+            if identity.holder == one.old:
+                number = await finder.assign(one.new, one.directory)
+                found.identities[identity.number] = FileIdentity(number, one.new, one.directory)
         some.clear()
 
-    async for pair in pairs(files, top):
-        some.append(pair)
-        if stat.S_ISDIR(pair.old.mode):
-            found.directories[pair.old.inode] = pair.new.inode
+    async for one in copies:
+        some.append(one)
+        if one.is_directory:
+            found.directories[one.old] = one.new
         if len(some) == ASKED_AT_ONCE:
             await take_identities()
     await take_identities()
@@ -99,7 +116,7 @@ async def compare(copier: ShardCopier, top: Pair) -> None:
 
     async def compare_beside(pair: Pair) -> None:
         try:
-            await _compare(copier, pair)
+            await compare_one(copier, pair)
         finally:
             slots.release()
 
@@ -110,7 +127,7 @@ async def compare(copier: ShardCopier, top: Pair) -> None:
                 nursery.start_soon(compare_beside, pair)
 
 
-async def _compare(copier: ShardCopier, pair: Pair) -> None:
+async def compare_one(copier: ShardCopier, pair: Pair) -> None:
     client, (path, old, new, _) = copier.files.client, pair
     if _shown(old) != _shown(new):
         raise _differs(path, "attributes")

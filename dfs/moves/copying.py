@@ -1,4 +1,4 @@
-"""Copies a read-only tree into another shard, with all that its inodes have.
+"""Copies single files, or a read-only tree, into another shard, with all that their inodes have.
 
 Storage classes go by name, and a file has its class before it gets any data. Holes stay holes.
 S3's records are stamped anew, since they name an inode. Only the times of the last change and of
@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from dfs.client import OpenFile
 from dfs.client.classes import set_class
-from dfs.errors import Failure, first_failure, ignoring
+from dfs.errors import Code, Failure, first_failure, ignoring
 from dfs.files.encrypted import RECORD
 from dfs.files.leftovers import session_of
 from dfs.files.tree_copies import TreeCopier
@@ -24,9 +24,10 @@ from dfs.files.trees import Item
 from dfs.files.user_files import Files, attribute_of, pieces
 from dfs.gateway.s3.store import record as records
 from dfs.messages.common import ROOT, Attributes
-from dfs.messages.operations import SetAttributes, SetXattr
+from dfs.messages.operations import RemoveXattr, SetAttributes, SetXattr
 from dfs.messages.trash import GetKeep, Kept, SetKeep
 from dfs.namespace import flags
+from dfs.namespace.junctions import UNUSABLE
 
 ALL_XATTRS = (b"",)
 
@@ -40,6 +41,8 @@ class Progress:
     size_bytes: int = 0
     all_files: int = 0
     all_bytes: int = 0
+    read_only_s: float = 0.0  # for how long this run has kept the volume read-only, once it is over
+    left_open: tuple[str, ...] = ()  # lines about the files that stay open in the old copy
 
     def begin(self, step: str) -> None:
         self.step, self.files, self.size_bytes = step, 0, 0
@@ -75,6 +78,9 @@ class ShardCopier(TreeCopier):
         self._flags_of_linked: dict[int, int] = {}
         self._without = 0
 
+    def skip_uploads(self, inodes: Container[int]) -> None:
+        self._skipped = inodes
+
     async def copy(self, source: Attributes, target: int, *, without: int = 0) -> None:
         """`without` is an inode that is left out."""
         self._without = without
@@ -86,8 +92,21 @@ class ShardCopier(TreeCopier):
             await self.files.perform(SetAttributes(inode, ROOT, flags=own))
         await self.files.commit()
 
+    async def copy_one(self, item: Item, directory: int) -> int:
+        """Copy anything but a directory. Returns the new inode."""
+        return await self._copy(item, directory)
+
+    async def reset_directory(self, inode: int, like: Attributes) -> None:
+        """Prepare a directory for new entries: they inherit its class, and must inherit no ACL."""
+        files, wanted = self.files, self._class_for(like)
+        for name in await files.client.list_xattrs(inode, ROOT):
+            if name != UNUSABLE:
+                await files.perform(RemoveXattr(inode, name, ROOT))
+        if (await files.attributes(inode)).storage_class != wanted:
+            await set_class(files.client, inode, wanted, ROOT)
+
     def skips(self, item: Item) -> bool:
-        """A temporary name could never become a file's name: the volume is read-only."""
+        """A temporary name cannot become a file's name once the volume is read-only."""
         if item.attributes.inode == self._without:
             return True
         is_upload = item.is_hidden and item.attributes.inode in self._skipped
@@ -95,6 +114,8 @@ class ShardCopier(TreeCopier):
         return is_unwanted and not item.is_folder and item.attributes.nlink == 1
 
     def _class_for(self, like: Attributes) -> int:
+        if like.storage_class not in self._numbers:
+            raise Failure(Code.CONFIG, "a storage class was created meanwhile: repeat the command")
         return self._numbers[like.storage_class]
 
     async def keep_class(self, item: Item, made: Attributes) -> None:

@@ -146,7 +146,7 @@ async def _was_never_used(router: Client, target: Side, move: Move, root: int) -
 
 
 async def discard(session: Operator, root: int) -> None:
-    """Remove the old copy that a finished move has left. Raises Failure.
+    """Remove the old copy that a finished move has left, with its trash. Raises Failure.
 
     In shard 0 its empty root stays, by which erasures find what snapshots still have of it. In any
     shard the root stays held, since a program or a mount may still be in it.
@@ -159,6 +159,7 @@ async def discard(session: Operator, root: int) -> None:
     source, attempt = await Side.of(router, shard_of(root)), max(began_ns, move.attempt)
     if (old := await source.tree.find_or_none(move.old_path)) is not None:
         await source.hold(root, attempt, Hold.DISCARDED)
+        await source.end_trash(old)
         await source.empty(old)
     await source.remove(path_in(root, VERSIONS))
     for part in move.buckets:

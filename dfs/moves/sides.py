@@ -17,6 +17,7 @@ from dfs.files.user_files import Files
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import RemoveDirectory, RemoveXattr, SetAttributes, SetXattr
 from dfs.messages.shards import Hold, HoldVolume
+from dfs.messages.trash import EmptyTrash, GetKeep, Kept, SetKeep
 from dfs.namespace import flags
 from dfs.namespace.junctions import UNUSABLE
 from dfs.namespace.paths import base_name, parent_of
@@ -73,6 +74,20 @@ class Side(InShard):
             expects = found.inode, (await files.attributes(found.inode)).ctime_ns
             await files.perform(RemoveDirectory(parent.inode, base_name(path), ROOT, expects))
             await files.commit()
+
+    async def end_trash(self, top: Attributes) -> None:
+        """Purge a tree's trash, and have it keep nothing more, which would evict others' names."""
+
+        async def end_in(directory: int) -> None:
+            if (await self.client.cluster_call(GetKeep(directory), Kept)).days:
+                await self.client.cluster_call(SetKeep(directory, 0, ROOT))
+            await self.client.cluster_call(EmptyTrash(directory, ROOT), may_last=True)
+
+        await end_in(top.inode)
+        walk = Walk(self.files(), top, hidden="include", vanished="raise", junctions="skip")
+        async for item in walk:
+            if item.is_folder:
+                await end_in(item.attributes.inode)
 
     async def empty(self, top: Attributes) -> None:
         """Remove all that is in a directory, also what is immutable."""

@@ -1,6 +1,6 @@
 """The order of a move, its abort, and the removal of the old copy.
 
-    COPYING     hold the source -> copy into a new root -> hold that -> compare
+    COPYING     copy and compare -> hold the source -> the same for what changed -> hold the copy
     SWITCHING   exchange the names in shard 0 -> mark the source as moved -> records follow
     SWITCHED    release the copy -> credentials
     DONE        the source stays read-only until it is discarded
@@ -13,6 +13,7 @@ next. A repeated command begins the copy anew, or finishes a move that is decide
 from __future__ import annotations
 
 import errno
+import math
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
@@ -33,11 +34,13 @@ from dfs.messages.audit import Event, RecordEvents
 from dfs.messages.common import ROOT
 from dfs.messages.shards import Hold
 from dfs.messages.trash import SetKeep
-from dfs.messages.volumes import RETAINED_PER_QUOTA
+from dfs.messages.volumes import RETAINED_PER_QUOTA, SetVolume, VolumeStep
 from dfs.moves import buckets, checks, comparing, credentials, leftovers, switching
+from dfs.moves._incremental import IncrementalCopy
+from dfs.moves._preview import Review, open_files, preview
 from dfs.moves.buckets import BucketMover
 from dfs.moves.checks import refusal
-from dfs.moves.comparing import Pair
+from dfs.moves.comparing import Pair, Successors
 from dfs.moves.copying import Progress, ShardCopier, days_of
 from dfs.moves.credentials import KeepSecret
 from dfs.moves.records import RecordMover
@@ -46,6 +49,10 @@ from dfs.namespace.junctions import COMPARED, INCOMPLETE, MOVED
 from dfs.namespace.paths import base_name
 from dfs.namespace.shard_inodes import shard_of
 
+PASSES_MAX = 4  # while the volume is writable
+SHORT_PASS_S = 1.0  # after such a one, too little has changed for another
+EDITOR_LOOKS, EDITOR_LOOK_S = 120, 5.0
+
 
 async def move(
     session: Operator,
@@ -53,6 +60,7 @@ async def move(
     shard: int,
     progress: Progress | None = None,
     keep_secret: KeepSecret | None = None,
+    review: Review | None = None,
 ) -> Move:
     """Move the volume at that path, or finish its move. Raises Failure."""
     router, root = session.client, await checks.root_at(session, path)
@@ -70,6 +78,8 @@ async def move(
         raise crossings.unusable(root, MOVED)
     mover = await Mover.of(router, await checks.next_attempt(router, root, shard, before), progress)
     await mover.check(keep_secret)
+    if review is not None:
+        await review(await preview(router, mover.record))
     if before is not None:
         before = await leftovers.give_up(router, before)
     await mover.check_space()
@@ -119,6 +129,12 @@ async def _abort(router: Client, record: Move) -> str:
     return outcome
 
 
+async def _uploads_in(shard: Client) -> set[int]:
+    """Return the hidden files of the browser's unfinished uploads."""
+    unfinished = Documents(shard.env, shard, uploads.Upload, uploads.OPEN, "meta")
+    return {upload.inode async for _, upload in unfinished.each()}
+
+
 def _lost_copy(record: Move) -> Failure:
     return refusal(f"shard {record.shard} has lost the copy: add --abort instead of --shard")
 
@@ -132,14 +148,17 @@ class Mover:
         self._router, self.record, self._source, self._target = router, record, source, target
         self._copier, self._files, self._progress = copier, copier.files, copier.progress
         self._buckets = BucketMover(router, source, target, copier)
+        self._clock = router.env.clock
+        # Only a run that has made the copy knows these.
+        self._successors: Successors | None = None
+        self._held_at: float | None = None
 
     @classmethod
     async def of(cls, router: Client, record: Move, progress: Progress | None) -> Mover:
         source = await Side.of(router, shard_of(record.source))
         target, env = await Side.of(router, record.shard), router.shared.env
         numbers = await checks.class_numbers(source.client, target.client)
-        unfinished = Documents(env, source.client, uploads.Upload, uploads.OPEN, "meta")
-        skipped = {upload.inode async for _, upload in unfinished.each()}
+        skipped = await _uploads_in(source.client)
         files = Files(env, router, ROOT, umask=0)
         copier = ShardCopier(files, numbers, skipped, progress or Progress())
         return cls(router, record, source, target, copier)
@@ -182,25 +201,44 @@ class Mover:
     async def copy(self) -> None:
         """Return when the copy is durable, equal to the source, and read-only like it."""
         source, target = self._source, self._target
-        self._progress.begin("waiting for writers")
-        await source.hold(self.record.source, self.record.attempt, Hold.READ_ONLY)
-        await self._buckets.hold(self.record)
-        self._progress.begin("copying")
         with _filling(self.record.shard):
             await self._make_root()
             record = self.record
-            await self._copier.copy(await self._files.attributes(record.source), record.target)
+            copy = IncrementalCopy(self._copier, record.path, record.source, record.target)
+            await self._copy_ahead(copy)
+        self._progress.begin("waiting for writers")
+        self._held_at = self._clock.monotonic()
+        await source.hold(record.source, record.attempt, Hold.READ_ONLY)
+        await self._buckets.hold(record)
+        self._copier.skip_uploads(await _uploads_in(source.client))
+        with _filling(record.shard):
+            await copy.finish()
             await self._set_limits()
-            successors = await comparing.successors(self._files, await self._tops())
-            await self._buckets.copy(record, successors)
+            self._successors = await comparing.with_identities(self._router, copy.successors())
+            await self._buckets.copy(record, self._successors)
         await target.hold(record.target, record.attempt, Hold.READ_ONLY)
-        self._progress.begin("comparing")
-        await comparing.compare(self._copier, await self._tops())
+        self._progress.left_open = tuple(await open_files(self._router, record.source))
         await checks.must_be_movable(self._router, source, record.source)
         await self._must_have_same_buckets()
         await source.hold(record.source, record.attempt, Hold.READ_ONLY, confirms=True)
         await target.hold(record.target, record.attempt, Hold.READ_ONLY, confirms=True)
         await target.mark(record.target, COMPARED)
+
+    async def _copy_ahead(self, copy: IncrementalCopy) -> None:
+        """Make passes while they get much shorter. An open editor would abort the move later."""
+        last_s = math.inf
+        for _ in range(PASSES_MAX):
+            began_at = self._clock.monotonic()
+            copied = await copy.update()
+            took_s = self._clock.monotonic() - began_at
+            if not copied or not SHORT_PASS_S < took_s < last_s / 2:
+                break
+            last_s = took_s
+        for _ in range(EDITOR_LOOKS):
+            if not (name := await checks.edited_file(self._source.client, self.record.source)):
+                return
+            self._progress.begin(f"waiting until {quoted(name)} is closed in the editor")
+            await self._clock.sleep(EDITOR_LOOK_S)
 
     async def _must_have_same_buckets(self) -> None:
         """Otherwise old versions would stay behind, or arrive under the keys of another path."""
@@ -227,6 +265,8 @@ class Mover:
             if (path := await path_below(source.client, root, quota.inode)) is not None:
                 limits = quota.bytes_max, quota.files_max
                 await quota_trees.set_quota(self._target, own_path + path, *limits)
+        for step in (VolumeStep.BEGIN, VolumeStep.FINISH):  # no link leads out, so it needs no walk
+            await self._router.cluster_call(SetVolume(self.record.target, step))
         for path, one in (await checks.volumes_in(source.client, root)).items():
             is_default = one.retained_max == RETAINED_PER_QUOTA * one.bytes_max
             retained = None if is_default else one.retained_max
@@ -253,6 +293,8 @@ class Mover:
             await self._switch()
             await self.advance(Stage.SWITCHED)
         await self._target.hold(record.target, record.attempt, Hold.NONE)
+        if self._held_at is not None:
+            self._progress.read_only_s = self._clock.monotonic() - self._held_at
         await self._reissue(keep_secret)
         await self._source.hold(record.source, record.attempt, Hold.OLD_COPY)
         await self.advance(Stage.DONE)
@@ -262,7 +304,7 @@ class Mover:
         record, router = self.record, self._router
         self._progress.begin("switching")
         await self._must_have_unchanged_copy()
-        successors = await comparing.successors(self._files, await self._tops())
+        successors = self._successors or await comparing.successors(self._files, await self._tops())
         records = RecordMover(router, successors)
         await self._buckets.put_in_place(record, successors)
         if not await switching.is_in_use(router, record, record.target):

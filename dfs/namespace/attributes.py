@@ -1,4 +1,4 @@
-"""Operations on an inode's attributes: SetAttributes and CommitWrite.
+"""Operations on an inode's attributes: SetAttributes, SetBirthTimes and CommitWrite.
 
 A new size may take several steps. The answer has the present size. If that is not the requested
 one, the caller repeats the operation. Its other changes are made in the last step (`extents` has
@@ -12,9 +12,9 @@ import errno
 import stat
 
 from dfs.chunk.checksums import checksum
-from dfs.layout import FILE_MAX_BYTES
+from dfs.layout import FILE_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Attributes, Credentials, Done
-from dfs.messages.operations import CommitWrite, SetAttributes
+from dfs.messages.operations import CommitWrite, SetAttributes, SetBirthTimes
 from dfs.namespace import acls, extents, flags, records
 from dfs.namespace.permissions import WRITE, bits_lost_by_change, in_group, may, owns
 from dfs.namespace.records import ID_END, TIME_MAX_NS, TIME_MIN_NS, Inode, key
@@ -43,6 +43,18 @@ def set_attributes(rows: Rows, operation: SetAttributes) -> Attributes:
         inode.ctime_ns = rows.now_ns
         rows.changed(inode)
     return inode.attributes()
+
+
+def set_birth_times(rows: Rows, operation: SetBirthTimes) -> Done:
+    """See `SetBirthTimes`. That of the root identifies the cluster, and never changes."""
+    top = rows.inode(operation.inode)
+    for number, btime_ns in operation.times:
+        inode = rows.inode(number)
+        if number == ROOT_INODE or inode.quota != top.number or not 0 <= btime_ns <= inode.btime_ns:
+            raise refusal(errno.EINVAL, f"birth time of inode {number}")
+        inode.btime_ns = btime_ns
+        rows.changed(inode)
+    return Done()
 
 
 def commit_write(rows: Rows, operation: CommitWrite) -> Done:

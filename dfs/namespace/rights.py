@@ -19,6 +19,7 @@ from dfs.messages.operations import (
     Operation,
     RemoveJunction,
     RemoveXattr,
+    SetBirthTimes,
     SetClass,
     SetQuota,
     SetXattr,
@@ -104,6 +105,8 @@ def check_operation(credential: Credential, operation: Operation) -> None:
     check_writable(credential)
     if isinstance(operation, (SetQuota, InheritQuota, SetClass)):
         raise insufficient(credential, "change quotas or storage classes")
+    if isinstance(operation, SetBirthTimes):
+        raise insufficient(credential, "change birth times")
     if isinstance(operation, (MakeJunction, RemoveJunction)):
         raise insufficient(credential, "attach or detach volumes")
     if isinstance(operation, (SetXattr, RemoveXattr)) and operation.name.startswith(SERVICE_XATTRS):

@@ -83,6 +83,9 @@ EARLY_REPORTS = 12  # the level of `ReportChunk`, and of pauses in full reports
 HARDWARE = 13  # the level of the chunkservers' index of headers, and all else of 0.14.0
 QUOTA_RENAMES = 13  # the level from which a rename between quotas keeps its inodes
 MIXED_LINE_ENDS = 13  # the level from which the editor opens a file with several kinds of them
+BIRTH_TIMES = 13  # the level of `SetBirthTimes`
+OPEN_FILES = 13  # the level of `GetOpenFiles`
+MIRRORED_VOLUMES = 13  # the level from which a mirror gets volumes without credentials, too
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -8,6 +8,7 @@ its predecessor gave one at the last moment, and drops the sessions that are lef
 from __future__ import annotations
 
 from collections import Counter, defaultdict
+from itertools import islice
 
 from dfs.messages.common import Done
 from dfs.messages.credentials import (
@@ -32,8 +33,11 @@ from master.leases.leases import Leases
 from master.shared import Shared
 from master.state import credential_commands, credentials, founding, snapshots, volumes
 from master.state.level import level_of
+from master.state.mirror._volumes import VolumeFollower
 
 MARGIN_S = 0.5  # for clocks that run at different rates, and for requests in progress
+# Volumes without credentials that a mirror gets. It asks for all of them every few seconds.
+MIRRORED_VOLUMES_MAX = 10_000
 
 
 class CredentialService:
@@ -48,6 +52,7 @@ class CredentialService:
         self._began_at = self._clock.boottime()
         self._used_at: dict[str, float] = {}  # when a server or a session last got a lease
         self._shares = defaultdict[str, ByteShares](ByteShares)
+        self._volumes = VolumeFollower(shared.tables)
 
     def handlers(self) -> Handlers:
         return {
@@ -69,7 +74,10 @@ class CredentialService:
         records = tuple(credentials.records(self._tables))
         found = (volumes.find(self._tables, record.credential.volume) for record in records)
         retained = {volume.inode: volume.retained_max for volume in found if volume}
-        return CredentialList(records, dict(sessions), tuple(retained.items()))
+        first = list(islice(volumes.listed(self._tables), MIRRORED_VOLUMES_MAX))
+        retained |= {volume.inode: volume.retained_max for volume in first if volume.is_ready}
+        has_all = len(first) < MIRRORED_VOLUMES_MAX
+        return CredentialList(records, dict(sessions), tuple(retained.items()), has_all)
 
     async def _revoke(self, request: Request) -> Done:
         await self._commit(request)
@@ -95,6 +103,9 @@ class CredentialService:
             await commit(self._leases, command)
             request.is_at_work()
         self.end_revoked()
+        for step in self._volumes.commands(request.message, self._now_ns()):
+            await commit(self._leases, step)
+            request.is_at_work()
         for limit in credential_commands.limits_to_follow(self._tables, request.message.retained):
             await commit(self._leases, limit)
             request.is_at_work()

@@ -9,31 +9,36 @@ from __future__ import annotations
 
 import heapq
 import logging
+import stat
 from collections.abc import Iterable, Mapping
 
 from dfs.messages.common import Done
 from dfs.messages.sessions import (
     DropSession,
     GetLeases,
+    GetOpenFiles,
     GetSessions,
     LeasedInode,
     LeaseOverview,
+    OpenFiles,
     Sessions,
     SessionState,
     SessionStatus,
 )
+from dfs.namespace.queries import find_inode
 from dfs.rpc import Handlers, Request
 from master.check.paths import Paths
 from master.clients.sessions import LiveSession, LiveSessions
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import queries
+from master.state import queries, volumes
 from master.tables import Tables
 
 log = logging.getLogger(__name__)
 
 PAGE_SESSIONS = 1000
 INODES_MAX = 100  # in each list
+OPEN_FILES_LISTED = 20
 HOLDERS_LISTED = 8  # sessions listed for each inode
 # Directory entries read in search of the names of files; takes some hundredths of a second.
 ENTRIES_FOR_FILES = 5_000
@@ -52,6 +57,7 @@ class Overview:
             GetSessions: self._list_sessions,
             GetLeases: self._list_leases,
             DropSession: self._drop,
+            GetOpenFiles: self._list_open_files,
         }
 
     # -- sessions
@@ -98,6 +104,27 @@ class Overview:
             text, extra = "%s: session %#x is dropped by an operator", f"{message.session:x}"
             log.info(text, self._env.name, message.session, extra={"session": extra})
         return Done()
+
+    def _list_open_files(self, request: Request) -> OpenFiles:
+        message: GetOpenFiles = request.message
+        found = list[tuple[int, int]]()
+        for session in queries.sessions(self._tables):
+            live = self._sessions.find(session)
+            if live is not None and session != message.own_session:
+                inside = (one for one in live.opens if self._is_file_in(message.inode, one))
+                found += ((inode, session) for inode in inside if live.may_be_using(inode))
+        first = found[:OPEN_FILES_LISTED]
+        paths, listed = paths_found_soon(self._tables, (inode for inode, _ in first)), []
+        for inode, session in first:
+            (known,) = queries.sessions_after(self._tables, session - 1, 1)
+            listed.append((inode, paths.of_inode(inode), known.client))
+        return OpenFiles(tuple(listed), len(found))
+
+    def _is_file_in(self, volume: int, inode: int) -> bool:
+        if not volumes.covers(self._tables, volume, volumes.tag_of(self._tables, inode)):
+            return False
+        row = find_inode(self._tables, inode)
+        return row is not None and stat.S_ISREG(row.mode)
 
     # -- leases
 

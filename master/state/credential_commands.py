@@ -135,7 +135,7 @@ def _is_taken(tables: Tables, theirs: CredentialRecord) -> bool:
     if own == theirs or theirs.state is CredentialState.REVOKED:
         return False
     site = mirror.site_of(tables)
-    if not _has_numbers_of_source(tables):
+    if not has_numbers_of_source(tables):
         return False
     if not volumes.is_ready(tables, credential.volume) and site.current_ns < theirs.changed_ns:
         return False  # the directory may still have files from before it became a volume
@@ -144,7 +144,7 @@ def _is_taken(tables: Tables, theirs: CredentialRecord) -> bool:
     return own is None or own.credential.role is Role.VOLUME
 
 
-def _has_numbers_of_source(tables: Tables) -> bool:
+def has_numbers_of_source(tables: Tables) -> bool:
     """Otherwise a volume's number may still mean another directory here."""
     site = mirror.site_of(tables)
     return mirror.is_mirror(tables) and site.landed is not None and not site.is_demoted
@@ -152,7 +152,7 @@ def _has_numbers_of_source(tables: Tables) -> bool:
 
 def limits_to_follow(tables: Tables, at_source: RetainedLimits) -> list[FollowRetained]:
     """Return the commands that give a mirror's volumes the source's limits of history."""
-    if not level_at_least(tables, EVERY_DAY) or not _has_numbers_of_source(tables):
+    if not level_at_least(tables, EVERY_DAY) or not has_numbers_of_source(tables):
         return []
     return [
         FollowRetained(inode, limit)
@@ -163,6 +163,6 @@ def limits_to_follow(tables: Tables, at_source: RetainedLimits) -> list[FollowRe
 
 def follow_retained(transaction: Transaction, command: FollowRetained) -> Done:
     volume = volumes.find(transaction.tables, command.volume)
-    if volume is not None and _has_numbers_of_source(transaction.tables):
+    if volume is not None and has_numbers_of_source(transaction.tables):
         volumes.put(transaction.tables, replace(volume, retained_max=command.retained_max))
     return Done()

@@ -31,7 +31,7 @@ from dfs.messages.search import ExpectSearch
 from dfs.messages.shards import BindVolume, HoldVolume, PutShard
 from dfs.messages.snapshots import SetAccess, SetSchedule
 from dfs.messages.usage import SpaceSample
-from dfs.messages.volumes import SetVolume
+from dfs.messages.volumes import FollowVolume, SetVolume
 from dfs.namespace.cloning import is_from_snapshot
 from dfs.namespace.operations import RULES
 from dfs.namespace.records import TIME_MAX_NS
@@ -129,6 +129,7 @@ from master.state.identities.commands import assign_identity, pass_identity
 from master.state.mirror import commands as mirror_commands
 from master.state.mirror import landing, pins, staging
 from master.state.mirror import records as mirror
+from master.state.mirror._volumes import follow_volume
 from master.state.transaction import Transaction
 from master.tables import Tables
 
@@ -331,6 +332,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     LimitCredential: credential_commands.limit_credential,
     FollowCredential: credential_commands.follow_credential,
     FollowRetained: credential_commands.follow_retained,
+    FollowVolume: follow_volume,
     PinVersion: pins.pin_version,
     erasing.PutErasure: erasing.put_erasure,
     erasing.MarkInodes: erasing.mark_inodes,

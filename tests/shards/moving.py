@@ -12,15 +12,57 @@ from dfs.client import Client, classes
 from dfs.client.paging import entries_of
 from dfs.client.shards.router import Router
 from dfs.errors import Code, Failure
+from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
-from dfs.messages.trash import GetKeep
+from dfs.messages.trash import GetKeep, SetKeep
 from dfs.moves import leftovers, steps
 from dfs.moves.sides import Side
 from dfs.moves.steps import Mover
+from dfs.namespace import acls, flags
 from tests.gateway.s3.simulated import VERSIONED
 from tests.shards.gateways import listed, s3_on
 from tests.shards.rig import Rig, refusal
-from tests.volumes.rig import get
+from tests.support.scenarios import content
+from tests.volumes.rig import get, mkdir, put
+
+LARGE = content(1, 70_000)
+ACL = bytes.fromhex(
+    "0200000001000700ffffffff02000500e803000004000500ffffffff10000500ffffffff20000000ffffffff"
+)
+
+
+async def fill(rig: Rig, root: int, path: bytes) -> None:
+    """Make one of everything."""
+    client, perform = rig.client, rig.client.perform
+    d, inner = await mkdir(client, root, b"d", 0o750), await mkdir(client, root, b"inner")
+    cold = await mkdir(client, root, b"cold")
+    await classes.set_class(
+        client, cold, await classes.number_of(await client.client_of(root), "cold"), ROOT
+    )
+    await put(client, cold, b"small")
+    large, locked = await put(client, d, b"large", LARGE), await put(client, root, b"locked")
+    await put(client, inner, b"\xff\n", b"")
+    await perform(ops.SetAttributes(large, ROOT, uid=7, gid=8))
+    await perform(ops.SetAttributes(large, ROOT, mode=0o6755, mtime_ns=12345))
+    for inode, name in ((large, b"same"), (locked, b"locked too")):
+        await perform(ops.MakeLink(inode, inner, name, ROOT))
+    sparse = await client.create_file(ops.Create(root, b"sparse", 0o600, True, ROOT))
+    await sparse.write(3_000_000, LARGE)
+    await sparse.close()
+    await client.set_attributes(ops.SetAttributes(sparse.inode, ROOT, size_bytes=9_000_000))
+    await perform(ops.MakeSymlink(root, b"link", b"d/large", ROOT))
+    await perform(ops.MakeNode(root, b"device", stat.S_IFCHR | 0o600, 259, ROOT))
+    for name in (b"user.a", b"trusted.b", b"security.capability"):
+        await perform(ops.SetXattr(large, name, b"value", 0, ROOT))
+    for inode, name in ((d, acls.ACCESS), (d, acls.DEFAULT), (root, acls.DEFAULT)):
+        await perform(ops.SetXattr(inode, name, ACL, 0, ROOT))
+    await perform(ops.SetAttributes(locked, ROOT, flags=flags.IMMUTABLE))
+    await perform(ops.SetAttributes(d, ROOT, flags=flags.APPEND))
+    await client.commit()
+    await client.cluster_call(SetKeep(d, 3, ROOT))
+    await quota_trees.set_quota(rig, path + b"/inner", None, 1)  # it is exceeded
+    await volumes.create(rig, path + b"/nested", size=1 << 30, retained=5)
+    await volumes.create(rig, path, size=1 << 32, files=100)
 
 
 async def everything(rig: Rig, top: bytes) -> dict[bytes, object]:
@@ -32,7 +74,7 @@ async def everything(rig: Rig, top: bytes) -> dict[bytes, object]:
         xattrs = await client.list_xattrs(one.inode, ROOT)
         known = [one.mode, one.uid, one.gid, one.nlink, one.rdev, one.mtime_ns, one.flags, one.acl]
         known += [{name: await client.get_xattr(one.inode, name, ROOT) for name in xattrs}]
-        known += [first_names.setdefault(one.inode, path), await class_names.of(one)]
+        known += [one.btime_ns, first_names.setdefault(one.inode, path), await class_names.of(one)]
         if stat.S_ISDIR(one.mode):
             inside = [
                 (path + b"/" + e.name, e.attributes) async for e in entries_of(client, one.inode)

@@ -13,6 +13,7 @@ import trio
 from dfs.admin import credentials, volumes
 from dfs.admin.findings import Health
 from dfs.admin.shard_health import ask_shards, judge_shards
+from dfs.cli.target import CommandSession
 from dfs.client import Client
 from dfs.client.masters.direct_queries import ask_all
 from dfs.client.paging import entries_of
@@ -82,6 +83,12 @@ class Rig:
 
     async def problems(self) -> list[str]:
         return [finding.code for finding in (await self.health()).problems]
+
+
+async def session_of(rig: Rig) -> CommandSession:
+    command = await rig.command()
+    client, settings = command.client, rig.home.client_config()
+    return CommandSession(client.shared.env, client, command.tree, ROOT, 0o022, settings)
 
 
 async def names(client: Client, path: bytes) -> list[bytes]:

@@ -82,3 +82,15 @@ def test_reports_and_settings(shards: Sharded, tmp_path):
     shards.run("status", "--check")
     shards.kill_shard(0)
     assert shards.dfs("--config", config, "ls", "/").stdout == "file\n"
+
+
+@pytest.mark.long
+def test_a_status_as_json_covers_all_shards(cluster: Sharded):
+    cluster.ok("up", "--shards", 2, "--masters", 1, "--chunkservers", 1)
+    (other,) = cluster.json("mirror", "status")["other_shards"]
+    assert (other["shard"], other["findings"]) == (1, [])
+    assert len(cluster.json("node", "list")) == 1
+    cluster.kill_shard(1)
+    done = cluster.attempt("mirror", "status", "--json", "--timeout", 2)
+    assert done.returncode == 4
+    assert json.loads(done.stdout)["other_shards"][0]["error"]

@@ -1,12 +1,13 @@
 """A second site with the same shards, and a link for each."""
 
+from dataclasses import replace
 from urllib.parse import urlsplit
 
 import msgspec
 import pytest
 
-from dfs.admin import shards
-from dfs.client.shards.router import Router
+from dfs.admin import shards, volumes
+from dfs.client.shards.router import Router, open_router
 from dfs.client.tree import Tree
 from dfs.gateway.common.mirror import unless_behind
 from dfs.gateway.s3.gateway import Gateway as S3Gateway
@@ -14,6 +15,7 @@ from dfs.gateway.web.call import Call
 from dfs.gateway.web.gateway import Gateway
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import Demote, Promote, Role
+from dfs.messages.shards import Hold
 from dfs.mirror import link
 from dfs.moves import steps
 from dfs.namespace.shard_inodes import shard_of
@@ -24,7 +26,7 @@ from tests.gateway.s3.inside import Inside
 from tests.gateway.web.site import ANN, BOB, User
 from tests.mirror.sites import SimSite
 from tests.shards.gateways import s3_on, site_on
-from tests.shards.rig import Rig, case, names, refusal
+from tests.shards.rig import Rig, case, names, refusal, tenant
 from tests.simulation.cluster import SimCluster
 from tests.support import sim_shards
 from tests.support.scenarios import content
@@ -204,3 +206,36 @@ async def test_gateways_refuse_only_the_shard_whose_mirror_is_too_far_behind(rig
     rig.world.crash(mirrors[0].link)
     await rig.clock.sleep(90)
     assert (await bob.ask("GET", "files?path=/bob")).status == 503  # his account is in shard 0
+
+
+@case(logs=".")
+async def test_volumes_and_old_copies_survive_a_switch_over(rig: Rig):
+    for path in (b"/limited", b"/removed"):
+        await volumes.create(rig, path, shard=0, retained=5)
+    mirror = await mirror_of(rig, 0, 0)
+    await mirror.follow()
+    await until_current(rig, [mirror])
+    await volumes.remove(rig, b"/removed")
+    done = await steps.move(await rig.command(), b"/v/0", 1)
+    await until_current(rig, [mirror])
+    await rig.clock.sleep(7)  # the link asks for the volumes every five seconds
+    await mirror.ask(Promote(force=True))
+    session = Root(await rig.enter(sim_shards.router(mirror.cluster, "b-admin")))
+    found = await volumes.listed(session.client)
+    assert [(one.path, one.is_ready, one.hold, one.retained_max) for one in found] == [
+        (done.old_path, True, Hold.OLD_COPY, 0),
+        (b"/limited", True, Hold.NONE, 5),
+    ]
+    mirror.cluster.check_invariants()
+
+
+@case(logs=".")
+async def test_a_tenant_whose_key_names_the_demoted_site_is_told_to_add_its_shard(rig: Rig):
+    await tenant(rig, 1)
+    mirror = await mirror_of(rig, 1, 1)
+    await mirror.follow()
+    await until_current(rig, [mirror])
+    await (await rig.client.client_in(1)).cluster_call(Demote(), may_last=True)
+    config = replace(rig.home.client_config(), key_file=str(rig.directory / "tenant-1"))
+    client = await rig.enter(open_router(rig.world.env("later"), config, "later"))
+    assert "add `shard = 1`" in client.shared.sessions.other_cluster

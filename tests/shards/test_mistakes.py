@@ -8,22 +8,14 @@ import trio
 from dfs.admin import junctions, volumes
 from dfs.cli.files import mv
 from dfs.cli.operators import volume_moves
-from dfs.cli.target import CommandSession
 from dfs.client.shards import places
 from dfs.client.shards.erasures import Erasing
-from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure
 from dfs.moves import leftovers, steps
 from dfs.moves.sides import Side
 from tests.shards.moving import after_hold, before, fail
-from tests.shards.rig import Rig, case, refusal
+from tests.shards.rig import Rig, case, refusal, session_of
 from tests.volumes.rig import put
-
-
-async def session_of(rig: Rig) -> CommandSession:
-    command = await rig.command()
-    client, settings = command.client, rig.home.client_config()
-    return CommandSession(client.shared.env, client, command.tree, ROOT, 0o022, settings)
 
 
 @case()

@@ -1,12 +1,11 @@
 """A volume moves to another shard with all that it has, and no acknowledged byte is lost (S11)."""
 
-import stat
 from functools import partial
 
 import pytest
 import trio
 
-from dfs.admin import audit_settings, junctions, quota_trees, shard_settings, volumes
+from dfs.admin import audit_settings, junctions, shard_settings, volumes
 from dfs.cli.operators import fsck_shards
 from dfs.client import Client, classes
 from dfs.client.paging import entries_of
@@ -25,60 +24,19 @@ from dfs.messages.erasure import PlanErasure
 from dfs.messages.trash import SetKeep
 from dfs.moves import comparing, leftovers, steps
 from dfs.moves.copying import ShardCopier
-from dfs.namespace import acls, flags
 from dfs.namespace.shard_inodes import shard_of
 from master.shards.holds import HoldService
 from master.state import volume_holds
 from tests.shards.gateways import restore
-from tests.shards.moving import after_hold, everything
+from tests.shards.moving import LARGE, after_hold, before_hold, everything, fill
 from tests.shards.rig import AWAY, Rig, case, erase, names, refusal
 from tests.simulation.cluster import KEYS_DIR
 from tests.support import audit_trail, sim_recovery, sim_shards
-from tests.support.scenarios import content
 from tests.support.sim_snapshots import take
 from tests.volumes.rig import discard, get, mkdir, outcome, put
 
-LARGE = content(1, 70_000)
-ACL = bytes.fromhex(
-    "0200000001000700ffffffff02000500e803000004000500ffffffff10000500ffffffff20000000ffffffff"
-)
 
-
-async def fill(rig: Rig, root: int, path: bytes) -> None:
-    """Make one of everything."""
-    client, perform = rig.client, rig.client.perform
-    d, inner = await mkdir(client, root, b"d", 0o750), await mkdir(client, root, b"inner")
-    cold = await mkdir(client, root, b"cold")
-    await classes.set_class(
-        client, cold, await classes.number_of(await client.client_of(root), "cold"), ROOT
-    )
-    await put(client, cold, b"small")
-    large, locked = await put(client, d, b"large", LARGE), await put(client, root, b"locked")
-    await put(client, inner, b"\xff\n", b"")
-    await perform(ops.SetAttributes(large, ROOT, uid=7, gid=8))
-    await perform(ops.SetAttributes(large, ROOT, mode=0o6755, mtime_ns=12345))
-    for inode, name in ((large, b"same"), (locked, b"locked too")):
-        await perform(ops.MakeLink(inode, inner, name, ROOT))
-    sparse = await client.create_file(ops.Create(root, b"sparse", 0o600, True, ROOT))
-    await sparse.write(3_000_000, LARGE)
-    await sparse.close()
-    await client.set_attributes(ops.SetAttributes(sparse.inode, ROOT, size_bytes=9_000_000))
-    await perform(ops.MakeSymlink(root, b"link", b"d/large", ROOT))
-    await perform(ops.MakeNode(root, b"device", stat.S_IFCHR | 0o600, 259, ROOT))
-    for name in (b"user.a", b"trusted.b", b"security.capability"):
-        await perform(ops.SetXattr(large, name, b"value", 0, ROOT))
-    for inode, name in ((d, acls.ACCESS), (d, acls.DEFAULT), (root, acls.DEFAULT)):
-        await perform(ops.SetXattr(inode, name, ACL, 0, ROOT))
-    await perform(ops.SetAttributes(locked, ROOT, flags=flags.IMMUTABLE))
-    await perform(ops.SetAttributes(d, ROOT, flags=flags.APPEND))
-    await client.commit()
-    await client.cluster_call(SetKeep(d, 3, ROOT))
-    await quota_trees.set_quota(rig, path + b"/inner", None, 1)  # it is exceeded
-    await volumes.create(rig, path + b"/nested", size=1 << 30, retained=5)
-    await volumes.create(rig, path, size=1 << 32, files=100)
-
-
-@case((ShardCopier.keep_class, "self._class_for(item.attributes)", "0"), logs=AWAY)
+@case((ShardCopier.reset_directory, "self._class_for(like)", "0"), logs=AWAY)
 async def test_a_volume_moves_through_all_shards_and_stays_the_same(rig: Rig):
     for shard in rig.shards:
         shard.files[f"{KEYS_DIR}/key.key"] = b"ab" * 32
@@ -94,10 +52,14 @@ async def test_a_volume_moves_through_all_shards_and_stays_the_same(rig: Rig):
     await audit_settings.change(rig.client, AuditSettings(True, (rig.roots[0],)))
     expected, mount, old = await everything(rig, b"/v/0"), await rig.mount(), []
     taken = await take(rig.client, b"before")
+
+    async def review(found) -> None:
+        assert "`dfs class apply /v/0`" in found.warnings[-1]
+
     for shard in (1, 2, 0):
         assert await get(mount, b"/v/0/d/large") == LARGE
         old.append((await Tree(mount, ROOT).find(b"/v/0")).inode)
-        assert await outcome(steps.move(await rig.command(), b"/v/0", shard)) == "ok"
+        assert await outcome(steps.move(await rig.command(), b"/v/0", shard, review=review)) == "ok"
         root = await Tree(mount, ROOT).find(b"/v/0")
         assert (shard_of(root.inode), await everything(rig, b"/v/0")) == (shard, expected)
         await discard(mount, root.inode, await written(mount, root.inode))
@@ -163,7 +125,7 @@ async def test_an_erasure_reaches_what_an_aborted_move_has_left_in_shard_0(rig: 
     await erase(rig, rig.client, PlanErasure((b"/v/1/secret",), "one"))
     (move,) = await moves.listed(rig.client)
     then = await Tree(rig.client, ROOT, taken[0].root).find(move.new_path)
-    assert [one.name async for one in entries_of(rig.client, then.inode)] == [b"later", b"stays"]
+    assert {one.name async for one in entries_of(rig.client, then.inode)} == {b"later", b"stays"}
     await steps.move(await rig.command(), b"/v/1", 0)
     report = await erase(rig, rig.client, PlanErasure((b"/v/1/later",), "two"))
     assert [one.name async for one in entries_of(rig.client, then.inode)] == [b"stays"]
@@ -266,7 +228,7 @@ async def test_what_writers_were_told_arrives_and_the_rest_is_refused(rig: Rig):
 
 
 @pytest.mark.long
-@case((comparing._compare, "elif old.size_bytes and", "elif False and"))
+@case((comparing.compare_one, "elif old.size_bytes and", "elif False and"))
 async def test_a_copy_that_differs_aborts_the_move(rig: Rig):
     await put(rig.client, rig.roots[1], b"file", LARGE)
 
@@ -353,7 +315,7 @@ async def test_the_old_copy_comes_back_if_the_target_has_lost_the_new_one(rig: R
         async def dump(dumps=dumps) -> None:
             dumps.append(await sim_recovery.make_dump(rig.shards[2]))
 
-        with after_hold(1 + source, dump):
+        with after_hold(2, dump) if source else before_hold(dump):
             done = await steps.move(await rig.command(), path, 2)
         await restore(rig, 2, dumps[0])
         session = await rig.command()

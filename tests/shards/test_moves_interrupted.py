@@ -9,7 +9,6 @@ from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.moves import buckets, leftovers, steps, switching
 from dfs.moves.buckets import BucketMover
-from dfs.moves.copying import ShardCopier
 from dfs.moves.records import RecordMover
 from dfs.moves.sides import Side
 from dfs.moves.steps import Mover
@@ -153,7 +152,7 @@ async def test_an_old_dump_does_not_make_an_abort_remove_a_copy_that_moves_on(ri
     with before(Mover, "_must_have_same_buckets", dump):
         new = (await steps.move(await rig.command(), b"/v/1", 2)).target
     await put(rig.client, new, b"new", b"only here")
-    with before(ShardCopier, "copy", fail), before(leftovers, "release_source", fail):
+    with before(BucketMover, "hold", fail), before(leftovers, "release_source", fail):
         await refusal(steps.move(await rig.command(), b"/v/1", 0))
     await restore(rig, 0, dumps[0])
     session = await rig.command()

@@ -14,8 +14,8 @@ from dfs.client.shards.moves import Stage
 from dfs.files.user_files import Files
 from dfs.messages.operations import RemoveDirectory
 from dfs.moves import leftovers, steps, switching
+from dfs.moves._incremental import IncrementalCopy
 from dfs.moves.buckets import BucketMover
-from dfs.moves.copying import ShardCopier
 from dfs.moves.sides import Side
 from dfs.namespace.junctions import INCOMPLETE, MOVED
 from dfs.namespace.shard_inodes import shard_of
@@ -78,7 +78,7 @@ async def test_a_stalled_abort_leaves_the_empty_root_of_a_later_move(rig: Rig):
     await interrupt(rig, 0)
 
     async def begin_again() -> None:
-        with before(ShardCopier, "copy", fail), before(steps, "_abort", fail):
+        with before(IncrementalCopy, "update", fail), before(steps, "_abort", fail):
             await refusal(steps.move(rig, PATH, 0))
 
     with before_rmdir(begin_again):

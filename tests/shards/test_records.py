@@ -2,6 +2,7 @@
 
 import pytest
 
+from dfs.admin import volumes
 from dfs.files._records.catalogue import KINDS
 from dfs.files._records.schema import DOCUMENT_NAME, WHOLE
 from dfs.files._records.upkeep import Records
@@ -9,10 +10,10 @@ from dfs.files.identities import IdentityFinder
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure
-from dfs.moves import steps
+from dfs.moves import _retiring, steps
 from dfs.namespace.shard_inodes import shard_of
 from master.erasure.documents import Finder
-from tests.shards.rig import AWAY, Rig, case, erase
+from tests.shards.rig import AWAY, Rig, case, erase, refusal
 from tests.volumes.rig import discard, mkdir, put
 
 UID = 1234
@@ -91,3 +92,15 @@ async def test_an_erasure_spares_the_share_of_a_file_that_was_deleted_elsewhere(
     await share_new_file("erased")
     await erase(rig, rig.client, PlanErasure((b"/v/1/report",), "one"))
     assert await shares.names() == ["other"]
+
+
+@case(logs=AWAY)
+async def test_records_end_with_their_shard(rig: Rig):
+    records = await add_samples(rig, rig.roots[1])
+    assert "has volumes" in await refusal(_retiring.remove(rig.client, 1))
+    assert "no shard 7" in await refusal(_retiring.remove(rig.client, 7))
+    await assert_gone(records, lambda _: False)
+    await volumes.detach(rig, b"/v/1")
+    assert "1 detached volume" in (await _retiring.warnings(rig.client, 1))[-1]
+    await _retiring.remove(rig.client, 1)
+    await assert_gone(records, lambda _: True)

@@ -47,8 +47,15 @@ async def test_peers_of_another_shard_or_region_are_refused(rig: Rig):
         stranger = SimCluster(rig.world, rig.directory, shard=shard, region=region)
         stranger.masters = rig.shards[1].masters
         stranger.chunkservers[number] = f"s{shard}-chunkserver-{number}:7000"
-        await stranger.start_chunkserver(number)
-    await rig.clock.sleep(5)
+        stranger.configure(number)
+        env = rig.world.env(f"s{shard}-chunkserver-{number}")
+        server = ChunkServer(env, stranger._chunkserver_config(number), KEY)
+        ended = pytest.RaisesExc(Failure, match="in the configuration")
+        with (
+            pytest.RaisesGroup(ended, flatten_subgroups=True, allow_unwrapped=True),
+            rig.clock.fail_after(5),
+        ):
+            await server.run(trio.Event())
     status = await (await rig.client.client_in(1)).cluster_call(GetClusterStatus())
     assert [server.id for server in status.servers] == [1, 2, 3]
 

@@ -84,6 +84,7 @@ async def test_root_of_a_volume_changes_no_limits_and_no_records_of_gateways(rig
         ops.RemoveXattr(rig.ours, b"trusted.dfs.volume", ROOT),
         ops.SetQuota(rig.ours, 0, 0, 0, ROOT),
         ops.InheritQuota(rig.ours, 0, 9),
+        ops.SetBirthTimes(rig.ours, ((rig.ours, 0),)),
         ops.SetClass(rig.ours, 0, ROOT),
     ):
         assert await outcome(raw.submit(operation)) == "EPERM"

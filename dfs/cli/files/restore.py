@@ -181,7 +181,7 @@ async def restore_paths(session: CommandSession, paths: tuple[str, ...], options
         try:
             report = await _restore(session, path, options)
         except Failure as error:
-            outcome.fail(_explained(error, path))
+            outcome.fail(await _with_old_copy(session, _explained(error, path), path))
         else:
             outcome.succeed()
             _print_report(path, report, options)
@@ -221,6 +221,19 @@ def _explained(error: Failure, path: bytes) -> Failure:
     text = f"{quoted(path)}: File exists (--since TIME undoes what it has lost since then"
     text += "; --to DIR brings an earlier one back elsewhere)"
     return Failure(Code.ERRNO, text, errno=errno.EEXIST)
+
+
+async def _with_old_copy(session: CommandSession, error: Failure, path: bytes) -> Failure:
+    from dfs.client.shards.old_copies import OldCopies
+    from dfs.client.shards.places import Places
+
+    client = session.client
+    if len(client.shards) > 1 and error.errno in (errno.ENOENT, errno.EROFS, errno.EXDEV):
+        with suppress(Failure):
+            copies = await OldCopies.of(client, await Places.of(client))
+            if hint := copies.restore_hint(b"/" + path.lstrip(b"/")):
+                return Failure(error.code, f"{error.message}; {hint}", errno=error.errno)
+    return error
 
 
 def _print_report(path: bytes, report: Report, options: Options) -> None:

@@ -69,9 +69,15 @@ command.add_command(restore_command)
 @command.command("empty")
 @cluster_options
 @click.argument("path", required=False)
+@click.option("-R", "--recursive", is_flag=True, help="Directories below PATH, too.")
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
-def empty_command(target: Target, path: str | None, yes: bool) -> int:
-    """Purge what a directory has lost, or, as root and without PATH, all there is."""
+def empty_command(target: Target, path: str | None, yes: bool, recursive: bool = False) -> int:
+    """Purge what a directory has lost, or, as root and without PATH, all there is.
+
+    Without PATH that is everybody's trash, wherever you are. For a volume, say -R and its path.
+    """
+    if recursive and path is None:
+        raise click.UsageError("-R needs a PATH.")
     if not yes and sys.stdin.isatty():
         where = "the whole trash" if path is None else f"the trash of {path}"
         click.confirm(
@@ -82,7 +88,8 @@ def empty_command(target: Target, path: str | None, yes: bool) -> int:
         from dfs.client.trash import TrashCan
 
         can = TrashCan(session.client, session.caller)
-        done = await can.empty(None if path is None else await in_cluster(session, path, "setting"))
+        top = None if path is None else await in_cluster(session, path, "setting")
+        done = await can.empty(top, recursive=recursive)
         output.remark(f"{output.counted(done.names, 'name')} forgotten")
         return Exit.OK
 

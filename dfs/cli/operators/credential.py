@@ -45,6 +45,7 @@ from dfs.messages.credentials import (
     LimitCredential,
     RateLimits,
     ResumeCredential,
+    RevokeCredential,
     Role,
 )
 from dfs.upgrade.levels import TENANTS
@@ -308,6 +309,17 @@ async def resume_command(session: CommandSession, names: tuple[str, ...], every:
         found = await credentials.listed(session)
         names = tuple(one.name for one in found if one.record.state is CredentialState.SUSPENDED)
     for name in names:
-        for shard in await credentials.in_use(session.client, name):
+        await resume(session, name)
+
+
+async def resume(session: CommandSession, name: str) -> None:
+    is_active = False
+    for shard in await credentials.in_use(session.client, name):
+        if await credentials.is_of_old_copy(session.client, shard, name):
+            await shard.cluster_call(RevokeCredential(name), may_last=True)
+            output.line(f"the old key of {name} is revoked: its volume left shard {shard.shard}")
+        else:
             await ask(InShard(shard, session.caller), ResumeCredential(printable(name)))
+            is_active = True
+    if is_active:
         output.line(f"credential {name} is active")

@@ -13,6 +13,7 @@ from dfs import config
 from dfs.admin import shard_settings, shards
 from dfs.admin.shard_health import ByShard, ask_shards, judge_shard
 from dfs.cli import output
+from dfs.cli._warnings import warn_and_ask, yes_option
 from dfs.cli.exits import exit_for_answers
 from dfs.cli.outcome import Outcome
 from dfs.cli.target import CommandSession, SilentShards, Target, cluster_options, in_session
@@ -23,9 +24,11 @@ from dfs.client.masters.direct_queries import (
     leader_among,
     no_master_answers,
 )
+from dfs.client.shards import places
 from dfs.errors import printable
 from dfs.layout import LAST_SHARD
 from dfs.messages.shards import ShardStatus
+from dfs.namespace.shard_inodes import shard_of
 from dfs.runtime.real import RealEnv
 
 ASK_TIMEOUT_S = 3.0
@@ -53,16 +56,31 @@ async def add_command(session: CommandSession, number: int, addresses: tuple[str
     """
     for address in addresses:
         config.check_address(address, "ADDRESS")
+    former = session.client.shared.sessions.shards.find(number)
     added = await shards.add(session.client, number, addresses)
+    if former is not None and former.born_ns != added.born_ns:
+        from dfs.moves import _retiring
+
+        await _retiring.forget_files(session.client, number)
     output.line(f"shard {number} has its masters at {printable(', '.join(added.masters))}")
 
 
 @command.command("remove")
 @in_session
 @click.argument("number", type=_NUMBER)
-async def remove_command(session: CommandSession, number: int) -> None:
-    """Take a shard without attached volumes out of the cluster. Its servers keep their data."""
-    await shards.remove(session.client, number)
+@yes_option
+async def remove_command(session: CommandSession, number: int, yes: bool = False) -> None:
+    """Take a shard without attached volumes out of the cluster. Its servers keep their data.
+
+    Snapshots lose the volumes that they have there. Shares and comments of its files end.
+    """
+    from dfs.moves import _retiring
+
+    attached = await places.junctions(session.client)
+    if all(shard_of(one.root) != number for one in attached):  # otherwise the masters refuse
+        warnings = await _retiring.warnings(session.client, number)
+        await warn_and_ask(warnings, f"Remove shard {number}?", yes=yes)
+    await _retiring.remove(session.client, number)
     output.line(f"shard {number} is removed: stop its servers")
 
 

@@ -77,14 +77,20 @@ async def create_command(session: CommandSession, name: bytes, as_json: bool) ->
 @in_session
 @json_option
 async def list_command(session: CommandSession, as_json: bool) -> None:
-    """List the snapshots, the oldest first."""
+    """List the snapshots, the oldest first. Those that a shard lacks are marked as incomplete."""
     found = await snapshots.listed(session.client)
+    missing = await snapshots.missing_shards(
+        session.client, found, lambda failure: output.remark(f"warning: {failure.message}")
+    )
     if as_json:
         cursors = await _cursors(session.client)
-        listed = (_as_dict(one) | {"cursor": cursors.get(one.name)} for one in found.snapshots)
-        output.emit_json(list(listed)[::-1])
+        listed = [_as_dict(one) | {"cursor": cursors.get(one.name)} for one in found.snapshots]
+        if len(session.client.shards) > 1:
+            for fields, one in zip(listed, found.snapshots, strict=True):
+                fields["missing_shards"] = missing[one.name]
+        output.emit_json(listed[::-1])
     elif found.snapshots:
-        rows = [_as_row(one) for one in reversed(found.snapshots)]
+        rows = [_as_row(one, missing[one.name]) for one in reversed(found.snapshots)]
         output.lines(output.table([["name", "taken", "by"], *rows]))
     else:
         output.remark("there are no snapshots")
@@ -102,8 +108,10 @@ async def _cursors(client: Client) -> dict[bytes, str]:
     return {name: positions_text(at) for name, at in positions.items()}
 
 
-def _as_row(one: Snapshot) -> list[str]:
+def _as_row(one: Snapshot, missing_shards: list[int]) -> list[str]:
     by = f"schedule {_interval(one.every_s)}" if one.every_s else "command"
+    if missing_shards:
+        by += f"; incomplete: not in shard {', '.join(map(str, missing_shards))}"
     if one.erased_ns:
         by += f"; changed by an erasure on {output.timestamp(one.erased_ns)}"
     return [output.shown(one.name), output.timestamp(one.taken_ns), by]

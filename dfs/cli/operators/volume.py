@@ -15,6 +15,7 @@ from dfs.cli.operators.volume_moves import discard_command, move_command
 from dfs.cli.paths import in_cluster
 from dfs.cli.sizes import size
 from dfs.cli.target import SHARD, CommandSession, SilentShards, in_session, shard_filter
+from dfs.client.shards import moves
 from dfs.config.loader import REGION, REGION_RULE
 from dfs.messages.shards import Hold
 from dfs.messages.volumes import RETAINED_PER_QUOTA, VolumeStatus
@@ -173,6 +174,10 @@ async def list_command(session: CommandSession, as_json: bool) -> int:
         rows = [[*row[:-1], *place, row[-1]] for row, place in zip(rows, places, strict=True)]
     lines = output.table(rows, right=frozenset(range(1, 6)))
     output.result(list(map(_as_dict, found)), lines if found else ["there is no volume"], as_json)
+    for move in await moves.listed(session.client) if len(session.client.shards) > 1 else ():
+        if move.stage is moves.Stage.COPYING:
+            text = f"{output.shown(move.path)} is being copied to shard {move.shard}"
+            output.remark(f"{text}; if that `dfs volume move` has ended, repeat or --abort it")
     return silent.exit_code()
 
 

@@ -11,14 +11,17 @@ import click
 import trio
 
 from dfs.cli import output
+from dfs.cli._warnings import warn_and_ask, yes_option
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import SHARD, CommandSession, in_session
-from dfs.errors import Code, Failure, printable
+from dfs.config.key_file import credential_name, read_keys
+from dfs.errors import Code, Failure, ignoring, printable
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import INODE_END
 
 if TYPE_CHECKING:
     from dfs.client.shards.moves import Move
+    from dfs.moves._preview import Preview
     from dfs.moves.copying import Progress
 
 LOOK_S, REPORT_S = 0.5, 10.0
@@ -35,10 +38,18 @@ LOOK_S, REPORT_S = 0.5, 10.0
     help="Write a new NAME.key here for each of its credentials. The old ones are revoked.",
 )
 @click.option("--abort", is_flag=True, help="Give up an unfinished move, and allow changes again.")
+@yes_option
 async def move_command(
-    session: CommandSession, path: str, shard: int | None, keys: str | None, abort: bool
+    session: CommandSession,
+    path: str,
+    shard: int | None,
+    keys: str | None,
+    abort: bool,
+    yes: bool = False,
 ) -> None:
-    """Move a volume to another shard. It is read-only while it is copied and compared.
+    """Move a volume to another shard. It is read-only only for the last changes.
+
+    It first names open files, and what the move cannot keep. On a terminal it then asks.
 
     If this command is interrupted, repeat it, or add --abort. The old copy stays, with its trash,
     until `dfs volume discard`.
@@ -54,29 +65,40 @@ async def move_command(
         source = shard_of((await leftovers.abort(session, volume)).source)
         output.line(f"the move is aborted: {output.shown(volume)} is writable in shard {source}")
         return
-    done = await move(session, volume, shard, keys)
+    done = await move(session, volume, shard, keys, yes=yes)
     output.line(f"volume {output.shown(volume)} is in shard {shard}")
-    old = f"shard {shard_of(done.source)} keeps the old copy"
+    old = f"shard {shard_of(done.source)} keeps the old copy and its trash"
     output.line(f"{old} until you run `dfs volume discard {done.source}`")
 
 
-async def move(session: CommandSession, volume: bytes, shard: int, keys: str | None) -> Move:
+async def move(
+    session: CommandSession, volume: bytes, shard: int, keys: str | None, *, yes: bool = True
+) -> Move:
     """Move a volume and report the progress. If that is interrupted, say how to go on."""
     from dfs.moves import steps
     from dfs.moves.copying import Progress, one_failure
+
+    async def review(found: Preview) -> None:
+        for name in found.credentials:
+            _key_path(keys or "", name)
+        await warn_and_ask(found.warnings, f"Move {output.shown(volume)}?", yes=yes)
 
     progress, keep = Progress(), partial(_write_key, keys) if keys else None
     try:
         with one_failure():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_report, session, progress)
-                done = await steps.move(session, volume, shard, progress, keep)
+                done = await steps.move(session, volume, shard, progress, keep, review)
                 nursery.cancel_scope.cancel()
     except BaseException as error:
         if progress.step and not isinstance(error, Failure):  # a failure has its own remedy
             remedy = "repeat the command, or run it with --abort instead of --shard"
             output.remark(f"{output.shown(volume)} may be read-only now: {remedy}")
         raise
+    if progress.read_only_s:
+        output.remark(f"it was read-only for {progress.read_only_s:.1f} s")
+    for text in progress.left_open:
+        output.remark(f"warning: still in the old copy: {text}")
     return done
 
 
@@ -91,9 +113,18 @@ async def _report(session: CommandSession, progress: Progress) -> None:
         await clock.sleep(LOOK_S)
 
 
-def _write_key(directory: str, name: str, secret: bytes) -> None:
-    """A file of that name has the old secret, or one of an interrupted move, and is replaced."""
+def _key_path(directory: str, name: str) -> str:
+    """Only an earlier secret of that credential may be replaced. Raises Failure for other files."""
     path = os.path.join(directory, f"{name}.key")
+    with ignoring(Code.CONFIG):
+        if not os.path.lexists(path) or set(map(credential_name, read_keys(path))) == {name}:
+            return path
+    text = f"{printable(path)} exists, and is no key of the credential {name}"
+    raise Failure(Code.CONFIG, f"{text}: repeat the command with other --keys")
+
+
+def _write_key(directory: str, name: str, secret: bytes) -> None:
+    path = _key_path(directory, name)
     try:
         descriptor, temporary = tempfile.mkstemp(dir=directory, prefix=f".{name}.key-")
         with open(descriptor, "wb") as file:
@@ -111,7 +142,7 @@ def _write_key(directory: str, name: str, secret: bytes) -> None:
 @in_session
 @click.argument("root", metavar="INODE", type=click.IntRange(1, INODE_END - 1))
 async def discard_command(session: CommandSession, root: int) -> None:
-    """Remove the old copy of a volume that has moved. `dfs volume list` shows its INODE."""
+    """Remove a moved volume's old copy and its trash. `dfs volume list` shows its INODE."""
     from dfs.moves import leftovers
 
     await leftovers.discard(session, root)

@@ -37,6 +37,7 @@ from dfs.messages.operations import (
     RemoveJunction,
     Rename,
     SetAttributes,
+    SetBirthTimes,
     SetClass,
     SetContents,
     SetQuota,
@@ -55,7 +56,15 @@ OF_FILE = (CommitWrite, SetContents, AllocateChunks, SetAttributes)  # recalls m
 OF_WRITES = (CommitWrite, SetContents, AllocateChunks)  # a pause waits for these
 REMOVING = (Unlink, RemoveDirectory)
 # These need more than rows.
-_FOR_THE_LEADER = (CloneChunks, SetQuota, InheritQuota, SetClass, MakeJunction, RemoveJunction)
+_FOR_THE_LEADER = (
+    SetBirthTimes,
+    CloneChunks,
+    SetQuota,
+    InheritQuota,
+    SetClass,
+    MakeJunction,
+    RemoveJunction,
+)
 ROUNDS = 4  # of asking for rows, before the leader carries out the operation
 SERIES_NS = 10**9  # the longest time between two removals of one series
 REMOVED_NEXT = 128  # the most files to ask for along with one that is being removed

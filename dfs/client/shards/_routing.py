@@ -16,7 +16,7 @@ BY_FIELD = MappingProxyType(
         **dict.fromkeys(("GetChunks", "GetNames", "StatFs", "StartCheck"), "inode"),
         **dict.fromkeys(("OpenInode", "CloseInode", "ChangeLocks"), "inode"),
         **dict.fromkeys(("PinVersion", "LocateChunk", "AssignIdentity"), "inode"),
-        **dict.fromkeys(("SetVolume", "BindVolume", "HoldVolume"), "inode"),
+        **dict.fromkeys(("SetVolume", "BindVolume", "HoldVolume", "GetOpenFiles"), "inode"),
         **dict.fromkeys(("ListLost", "ListEmptied", "ShowLost", "BringBack"), "directory"),
         **dict.fromkeys(("EmptyTrash", "PurgeLost", "SetKeep", "GetKeep"), "directory"),
         **dict.fromkeys(("ExpectCopyMove", "ReadEntries"), "directory"),

@@ -60,6 +60,20 @@ class OldCopies:
                 return f"{text}. Finish that, or abort it, with `dfs volume move`"
         return ""
 
+    def restore_hint(self, path: bytes) -> str:
+        """Say how to restore what a path has lost before its volume moved; "" if none has."""
+        for move, top in sorted(self._found, key=lambda one: -one[0].attempt):
+            shard = shard_of(move.source)
+            for above in (top,) if shard else (top, move.old_path):
+                if move.stage is Stage.DONE and path.startswith(above + b"/"):
+                    old = quoted(move.old_path + path.removeprefix(above))
+                    how = "its client.toml and a directory" if shard else "a directory"
+                    return (
+                        f"what was removed before the volume moved is in shard {shard}: run"
+                        f" `dfs trash restore {old} --to DIR` with {how} there, then `dfs cp -p`"
+                    )
+        return ""
+
     def twins(self, paths: Sequence[bytes]) -> Iterator[Twin]:
         for (move, top), path in product(self._found, paths):
             if (rest := _rest(top, path)) is None:

@@ -26,7 +26,7 @@ from dfs.client.file.open_file import OpenFile
 from dfs.client.locks import FileLocking
 from dfs.client.masters.session import ShardSteps, Steps, cut_off
 from dfs.client.rows.dependent_caches import Caches
-from dfs.client.shards import copy_moves, crossings, isolation
+from dfs.client.shards import _discarded, copy_moves, crossings, isolation
 from dfs.client.shards._routing import subject_of as subject_of
 from dfs.client.shards.clients import ShardClients, with_each
 from dfs.client.shards.parts import ShardAccessTimes, ShardCaches, ShardLocking
@@ -242,19 +242,27 @@ class Router(Client):
     async def read_directory(self, inode: int, after_cookie: int, limit: int) -> DirectoryPage:
         client = await self.client_of(inode)
         self._removals.note_read(inode)
+        is_mount = self.shared.kernel_caches
         try:
+            if is_mount:
+                await _discarded.must_be_listable(client, inode, self._crossings.by_root.get)
             page = await client.read_directory(inode, after_cookie, limit)
         except Failure as failure:
             raise self._unless_volume(inode, failure) from None
         if client is not self._home:
             return page if after_cookie > 1 else self._with_parent(client, inode, page)
-        if not (junctions := _junctions(page.entries)):
+        junctions = _junctions(page.entries)
+        hidden = _discarded.possible_root(page.entries) if is_mount else 0
+        if not junctions and not hidden:
             return page
+        if hidden and not await _discarded.is_discarded(client, hidden):
+            hidden = 0
         roots = await self._crossings.cross_all(inode, junctions)
         page = await client.read_directory(inode, after_cookie, limit)  # as it is after that wait
         entries = (
             replace(entry, attributes=self._shown_in(inode, entry.attributes, roots))
             for entry in page.entries
+            if entry.attributes.inode != hidden
         )
         return replace(page, entries=tuple(entries))
 

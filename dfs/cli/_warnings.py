@@ -1,0 +1,26 @@
+"""Shows the drawbacks of a command before it acts. Only a person at a terminal is asked."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+
+import click
+import trio
+
+from dfs.cli import output
+from dfs.errors import Code, Failure
+
+yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask after a warning.")
+
+
+async def warn_and_ask(warnings: Sequence[str], question: str, *, yes: bool) -> None:
+    """Raises Failure if the answer is no. The session stays alive meanwhile."""
+    for warning in warnings:
+        output.remark(f"warning: {warning}")
+    if not warnings or yes or not sys.stdin.isatty():
+        return
+    click.echo(f"{question} [y/N]: ", nl=False, err=True)
+    await trio.lowlevel.wait_readable(sys.stdin)
+    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        raise Failure(Code.CONFIG, "nothing was changed")
