@@ -6,6 +6,7 @@ import errno
 import json
 import os
 import shutil
+from types import SimpleNamespace
 
 import pytest
 
@@ -200,6 +201,19 @@ def test_a_secret_does_not_go_to_the_cluster_without_a_warning(ann, desk_of, cli
     for place, is_exposed in ((ann.folder, True), (ann.home, False)):
         done = ann.dfs("crypt", "export-key", "hr", "--output", place / "key")
         assert ("is in a synced folder" in done.stderr) == is_exposed
+
+
+def test_only_who_types_the_passphrase_is_asked_about_its_place(ann, desk_of, clinic, monkeypatch):
+    operator, home = desk_of(None), clinic.on_mount(f"{ann.path}-home")
+    home.mkdir()
+    operator.variables["XDG_CONFIG_HOME"] = str(home)
+    on_terminal = SimpleNamespace(platform="linux", stdin=SimpleNamespace(isatty=lambda: True))
+    monkeypatch.setattr("dfs.cli.crypt._secret_places.sys", on_terminal)
+    operator.unlock(ann)
+    operator.run("crypt", "export-key", "hr", "--output", home / "key")
+    done = operator.dfs("crypt", "unlock", "hr", ann.path)
+    assert done.returncode
+    assert "Store it there anyway?" in done.stderr
 
 
 def test_a_copy_of_an_encrypted_folder_through_a_gateway_has_its_mark(ann, clinic):

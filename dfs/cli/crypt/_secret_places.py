@@ -16,8 +16,13 @@ from dfs.drive.real import settings
 from dfs.errors import Code, ignoring, printable
 
 
-def confirm_places(new_file: str | None = None, *, stores_key: bool = False) -> None:
-    """On a terminal it asks whether to go on. Raises click.Abort."""
+def confirm_places(
+    new_file: str | None = None, *, stores_key: bool = False, may_ask: bool = False
+) -> None:
+    """With `may_ask` it asks on a terminal whether to go on. Raises click.Abort.
+
+    Scripts run on terminals, too. So only a command that prompts for a passphrase may ask.
+    """
     remedies = {}
     if stores_key:
         remedies[str(keyring.directory())] = "set XDG_CONFIG_HOME to a directory on a local disk"
@@ -27,7 +32,7 @@ def confirm_places(new_file: str | None = None, *, stores_key: bool = False) -> 
     for path, where in exposed.items():
         text = f"{path} is {where}, so the cluster's operators and snapshots get the secret"
         output.remark(printable(f"warning: {text}: {remedies[path]}"))
-    if exposed and sys.stdin.isatty():
+    if exposed and may_ask and sys.stdin.isatty():
         click.confirm("Store it there anyway?", abort=True, err=True)
 
 

@@ -55,7 +55,7 @@ def create(
         raise _taken(known)
     where, key = _chosen(target), Key(os.urandom(KEY_BYTES))
     passphrase = _new_passphrase(new_file, passphrase_file)
-    confirm_places(new_file, stores_key=True)
+    confirm_places(new_file, stores_key=True, may_ask=new_file is None and passphrase_file is None)
     config = keys.wrap(key, passphrase, os.urandom)
 
     async def work(session: PlainSession) -> Unlocked:
@@ -139,7 +139,7 @@ def unlock(
     if key_file is not None and (passphrase_file is not None or share is not None):
         raise click.UsageError("--key-file works neither with --passphrase-file nor with --share.")
     known = keyring.find(name)
-    confirm_places(stores_key=True)
+    confirm_places(stores_key=True, may_ask=key_file is None and passphrase_file is None)
     secret: Key | bytes
     if key_file is None:
         secret = secret_files.passphrase(passphrase_file, is_new=False)
