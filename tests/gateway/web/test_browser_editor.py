@@ -125,9 +125,9 @@ def test_a_second_escape_drops_no_typing(office: Office) -> None:
     field = tab.edit(file.name)
     tab.page.context.set_offline(True)
     tab.page.keyboard.type("typed")
-    with tab.page.expect_event("dialog") as question:
-        tab.keys("Escape", "Escape")
-    question.value.dismiss()
+    tab.page.evaluate("() => { window.confirm = () => !(window.wasAsked = true); }")  # Cancel
+    tab.keys("Escape", "Escape")
+    office.local.until(lambda: tab.page.evaluate("window.wasAsked"))
     expect(field).to_be_visible()
     tab.page.context.set_offline(False)
     office.local.until(lambda: file.read_text() == "typed")
