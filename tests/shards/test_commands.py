@@ -84,7 +84,6 @@ def test_reports_and_settings(shards: Sharded, tmp_path):
     assert shards.dfs("--config", config, "ls", "/").stdout == "file\n"
 
 
-@pytest.mark.long
 def test_a_status_as_json_covers_all_shards(cluster: Sharded):
     cluster.ok("up", "--shards", 2, "--masters", 1, "--chunkservers", 1)
     (other,) = cluster.json("mirror", "status")["other_shards"]
