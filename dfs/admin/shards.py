@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 
 from dfs import config
@@ -41,10 +41,17 @@ async def find(env: Env, settings: config.Client, number: int, timeout_s: float)
     return settings_of(settings, shard)
 
 
-async def add(client: Client, number: int, addresses: Sequence[str]) -> Shard:
+async def add(
+    client: Client,
+    number: int,
+    addresses: Sequence[str],
+    *,
+    before_replacing: Callable[[], Awaitable[None]] | None = None,
+) -> Shard:
     """Add the shard whose masters run at some of these addresses, or store their new ones.
 
     It gets the settings of shard 0 first. So a shard that cannot take them is not added.
+    `before_replacing` is called if a shard with another state has that number.
     """
     home = await client.client_in(0)
     await must_have_level(home)
@@ -57,6 +64,9 @@ async def add(client: Client, number: int, addresses: Sequence[str]) -> Shard:
             raise Failure(Code.CONFIG, f"{text}, and this is {settings.cluster!r}")
         shard = Shard(number, await _masters_of(new), status.born_ns)
         await shard_settings.copy(home, new)
+    former = home.shared.sessions.shards.find(number)
+    if before_replacing and former is not None and former.born_ns != shard.born_ns:
+        await before_replacing()
     await home.cluster_call(PutShard(shard), may_last=True)
     return shard
 

@@ -15,6 +15,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+import trio
 from msgspec.structs import replace
 
 from dfs.client.paging import PAGE_ENTRIES, entries_of
@@ -98,13 +99,18 @@ async def rename(client: Client, operation: Rename, session: ClientSession | Non
             raise
     top = (await client.lookup(operation.parent, operation.name)).inode
     await _Survey(client, top, operation.caller).read()
-    await _take_step(client, top, TemporaryStep.BEGIN)
+    clean_up = partial(run_shielded, shared.nursery, partial(remove_temporary, client, top))
+    try:
+        await _take_step(client, top, TemporaryStep.BEGIN)
+    except trio.Cancelled:  # it may be in the log already; after a refusal the quota is another's
+        await clean_up()
+        raise
     try:
         await _Survey(client, top, operation.caller).count()
         await _take_step(client, top, TemporaryStep.COUNTED)
         return await shared.quotas.patiently(perform)
     finally:
-        await run_shielded(shared.nursery, partial(remove_temporary, client, top))
+        await clean_up()
 
 
 async def remove_temporary(client: Client, top: int) -> None:
@@ -158,11 +164,10 @@ class _Survey:
             raise self._refusal("has too many names for a rename between quotas")
         if entry.flags & flags.JUNCTION:
             raise self._refusal("has a volume of another shard, and a quota ends at its shard")
+        _reassigning.check_access(entry, self._caller)
         if entry.quota == entry.inode:
             self._nested_quotas.append(entry.inode)
-        elif stat.S_ISDIR(entry.mode):
-            _reassigning.check_access(entry, self._caller)
-        elif entry.nlink > 1:
+        elif entry.nlink > 1 and not stat.S_ISDIR(entry.mode):
             self._links[entry.inode] = entry.nlink
             self._links_met[entry.inode] += 1
 

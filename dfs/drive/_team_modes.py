@@ -3,6 +3,7 @@
 Programs pass a file's mode on to its copies, and a private mode makes an upload private. So what a
 whole team may read has the usual local mode, and the folder in which the team's files begin is
 closed before anything is put there. Earlier releases made each file private; those are opened.
+While such a folder cannot be closed, the team's files stay private.
 """
 
 from __future__ import annotations
@@ -11,11 +12,18 @@ import stat
 from collections.abc import Iterable
 from contextlib import closing, suppress
 
-from dfs.drive.nodes import LOCAL, REMOTE, TOP, Place
+from msgspec.structs import replace
+
+from dfs.drive.nodes import LOCAL, REMOTE, TOP, Place, Remote
 from dfs.drive.scanner import Scanner
 from dfs.drive.seams import Folder, Name
 from dfs.drive.state import State
 from dfs.drive.steps import Download, MakeFolder, Merge, Step
+
+
+def for_local_mode(state: State, remote: Remote) -> Remote:
+    """Return the node from which a new local copy takes its mode."""
+    return replace(remote, is_of_team=False) if state.exposed_pairs else remote
 
 
 class TeamModes:
@@ -35,7 +43,7 @@ class TeamModes:
         state = self._state
         places, state.newly_of_team = state.newly_of_team, {}
         self._close_above(state.paired[LOCAL].get(folder, 0) for folder, _ in places)
-        for place in places:
+        for place in () if state.exposed_pairs else places:
             with suppress(OSError):
                 self._open(place)
 
@@ -46,11 +54,17 @@ class TeamModes:
 
     def _close_above(self, pairs: Iterable[int]) -> None:
         state = self._state
-        for key in dict.fromkeys(map(self._start_of_team, dict.fromkeys(pairs))):
-            itself = Name(state.directory(state.pairs[key].keys[LOCAL]), b".")
-            with suppress(OSError), closing(self._folder.open(itself)) as directory:
-                if (mode := directory.stat().mode) & 0o077:
-                    directory.set(None, mode & 0o7700)
+        starts = dict.fromkeys(map(self._start_of_team, dict.fromkeys(pairs)))
+        others = [key for key in state.exposed_pairs if key in state.pairs and key not in starts]
+        state.exposed_pairs = others + [key for key in starts if not self._close(key)]
+
+    def _close(self, pair: int) -> bool:
+        itself = Name(self._state.directory(self._state.pairs[pair].keys[LOCAL]), b".")
+        with suppress(OSError), closing(self._folder.open(itself)) as directory:
+            if (mode := directory.stat().mode) & 0o077:
+                directory.set(None, mode & 0o7700)
+            return True
+        return False
 
     def _start_of_team(self, pair: int) -> int:
         """Return the nearest pair, from this one upwards, that its own folder does not protect."""

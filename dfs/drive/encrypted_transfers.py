@@ -27,6 +27,7 @@ from dfs.crypt.contents import (
 from dfs.crypt.keys import Key
 from dfs.crypt.marks import NAME_MAX_BYTES, TOO_LONG
 from dfs.drive import reading
+from dfs.drive._team_modes import for_local_mode
 from dfs.drive.encrypted_api import EncryptedApi
 from dfs.drive.executable_bit import to_download
 from dfs.drive.seams import Env, File, Folder, Name
@@ -64,7 +65,7 @@ class EncryptedTransfers(Transfers):
                 with closing(self._folder.open(name)) as present:
                     old = present.stat()
             remote = to_download(step.remote, step.replaces, self._state.synced(step.at.spot))
-            return Staged(staged, finish(file, sum, remote, old))
+            return Staged(staged, finish(file, sum, for_local_mode(self._state, remote), old))
 
     async def _receive(self, step: Download, file: File, checks: File) -> bytes:
         """Decrypt into the file what it lacks, and return its sum."""

@@ -17,6 +17,7 @@ from functools import partial, reduce
 from msgspec.structs import replace
 
 from dfs.drive import reading, steps
+from dfs.drive._team_modes import for_local_mode
 from dfs.drive.executable_bit import after_chmod, as_synced, to_download
 from dfs.drive.jobs import Jobs
 from dfs.drive.merging import is_text_name, merged
@@ -344,7 +345,7 @@ class LocalSteps:
 
     def _make_folder(self, step: steps.MakeFolder) -> None:
         self._scanner.doubt(step.at.local)
-        mode = self._state.remote.folders[step.other].local_mask
+        mode = for_local_mode(self._state, self._state.remote.folders[step.other]).local_mask
         try:
             self._folder.make_directory(self._state.name(step.at.local), mode)
         except OSError:

@@ -106,6 +106,7 @@ class State:
         self.in_the_way: set[Place] = set()  # local names that were taken for another spelling
         self.newly_private: dict[Place, None] = {}  # local names, after a chmod at the cluster
         self.newly_of_team: dict[Place, None] = {}
+        self.exposed_pairs: list[int] = []  # folders above a team's files that could not be closed
         # What saved files have become since the last rest: ids at the cluster, and identities here.
         self.saved_there: dict[int, int] = {}
         self.saved_here: dict[tuple[int, int], tuple[int, int]] = {}

@@ -17,6 +17,7 @@ from typing import NamedTuple, TypeVar
 
 from dfs import backoff
 from dfs.drive import reading
+from dfs.drive._team_modes import for_local_mode
 from dfs.drive.api import Api
 from dfs.drive.executable_bit import to_download
 from dfs.drive.nodes import Local, Remote
@@ -91,7 +92,7 @@ class Transfers:
         """Write a small file, with the time of the remote one and the permissions of the old."""
         with self.staging.new_file() as (name, file):
             file.write(0, data)
-            return Staged(name, finish(file, sum, remote, old))
+            return Staged(name, finish(file, sum, for_local_mode(self._state, remote), old))
 
     async def download(self, step: Download, name: Name) -> Staged:
         """Fetch a large file, or its rest. The local one, `name`, may have some of its bytes."""
@@ -109,7 +110,7 @@ class Transfers:
             if sum != outline.sum:
                 raise OSError(errno.EIO, "its download has another SHA-256 than the cluster's file")
             remote = to_download(step.remote, step.replaces, self._state.synced(step.at.spot))
-            return Staged(staged, finish(file, sum, remote, old))
+            return Staged(staged, finish(file, sum, for_local_mode(self._state, remote), old))
 
     async def _spans(self, step: Download, base: File, outline: messages.Outlined) -> list[Span]:
         found, old = [], Local.of(base.stat())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 
 from dfs.admin import junctions, shards
@@ -9,13 +10,14 @@ from dfs.admin.formatting import counted
 from dfs.client import Client, snapshots
 from dfs.client.client import no_shard
 from dfs.client.paging import entries_of
-from dfs.client.shards import moves
+from dfs.client.shards import moves, places
 from dfs.client.shards.isolation import unless_away
 from dfs.client.shards.places import OF_SERVICES
 from dfs.errors import quoted
 from dfs.files._records.schema import FileReference
 from dfs.files._records.upkeep import Records
 from dfs.gateway.common.mirror import is_mirror
+from dfs.messages.shards import Shard
 from dfs.namespace.shard_inodes import numbers, shard_of
 
 
@@ -24,6 +26,7 @@ async def warnings(router: Client, number: int) -> list[str]:
     if number not in router.shards:
         return []
     silent = f"shard {number} does not answer: snapshots lose the volumes that they have there"
+    silent += ", and the shares and comments of its detached volumes end for good"
     asking = partial(_losses, router, number)
     found = await unless_away(router, numbers(number).start, asking, instead=[silent])
     for move in await moves.listed(router):
@@ -60,6 +63,17 @@ async def remove(router: Client, number: int) -> None:
         await shards.remove(router, number)
     if not await forget_files(router, number) and not is_known:
         raise no_shard(number)
+
+
+async def add(router: Client, number: int, addresses: Sequence[str]) -> Shard:
+    """Add a shard. The records of one that it replaces go first: later nothing tells them apart."""
+
+    async def forget_former() -> None:
+        attached = await places.junctions(router)
+        if all(shard_of(one.root) != number for one in attached):  # otherwise the masters refuse
+            await forget_files(router, number)
+
+    return await shards.add(router, number, addresses, before_replacing=forget_former)
 
 
 async def forget_files(router: Client, number: int) -> int:

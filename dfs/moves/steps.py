@@ -32,6 +32,7 @@ from dfs.gateway.web import uploads
 from dfs.layout import ROOT_INODE
 from dfs.messages.audit import Event, RecordEvents
 from dfs.messages.common import ROOT
+from dfs.messages.operations import QuotaState
 from dfs.messages.shards import Hold
 from dfs.messages.trash import SetKeep
 from dfs.messages.volumes import RETAINED_PER_QUOTA, SetVolume, VolumeStep
@@ -262,6 +263,8 @@ class Mover:
         """Quotas come after the files, which may exceed them or have links across their borders."""
         source, root, own_path = self._source, self.record.source, self.record.new_path
         for quota in await quota_trees.all_quotas(source):
+            if quota.state != QuotaState.IN_FORCE and not (quota.bytes_max or quota.files_max):
+                continue  # it is being removed, or is the temporary one of a rename
             if (path := await path_below(source.client, root, quota.inode)) is not None:
                 limits = quota.bytes_max, quota.files_max
                 await quota_trees.set_quota(self._target, own_path + path, *limits)

@@ -49,10 +49,10 @@ def _names_by_inode(rows: Rows, top: Inode, origin: Inode, rename: Rename) -> Co
     while waiting:
         inode = waiting.pop()
         names[inode.number] += 1
+        check_access(inode, rename.caller)
         if not stat.S_ISDIR(inode.mode) or inode.quota == inode.number:
             continue
         _check_directory(inode, origin)
-        check_access(inode, rename.caller)
         total += inode.entries
         if total > rename.reassigns_max:
             text = f"directory {top.number}: has too many names for a rename between quotas"
@@ -63,9 +63,13 @@ def _names_by_inode(rows: Rows, top: Inode, origin: Inode, rename: Rename) -> Co
     return names
 
 
-def check_access(directory: Inode | Attributes, caller: Credentials) -> None:
-    """Raise EXDEV for somebody else's directory that the caller could not copy and empty."""
-    if not (owns(directory, caller) or may(directory, caller, READ | WRITE | EXECUTE)):
+def check_access(entry: Inode | Attributes, caller: Credentials) -> None:
+    """Raise EXDEV if the caller could not remove the entry, or copy and empty such a directory."""
+    if entry.flags & flags.FIXED:
+        raise refusal(errno.EXDEV, "an entry of the tree", f"is {flags.describe(entry.flags)}")
+    if not stat.S_ISDIR(entry.mode) or owns(entry, caller):
+        return
+    if entry.mode & stat.S_ISVTX or not may(entry, caller, READ | WRITE | EXECUTE):
         raise refusal(errno.EXDEV, "a directory in the tree", "is closed to this user")
 
 

@@ -13,7 +13,7 @@ from dfs.client._quota_trees import remove_temporary
 from dfs.errors import Code, Failure, ignoring
 from master.own_client import open_own_client
 from master.shared import Shared
-from master.state import _temporary_quotas, queries
+from master.state import _temporary_quotas, queries, volume_holds, volumes
 
 log = logging.getLogger(__name__)
 
@@ -43,6 +43,7 @@ class AbandonedQuotas:
             for directory, quota in list(_temporary_quotas.listed(tables))
             if quota.session not in queries.sessions(tables)
             or self._shared.raft.clock.now_ns() > quota.began_ns + LASTS_MAX_NS
+            if not volume_holds.of_tag(tables, volumes.tag_of(tables, directory))  # read-only
         ]
 
     async def _remove(self) -> None:

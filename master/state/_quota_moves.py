@@ -21,14 +21,14 @@ from master.state.quota_use import Quota
 from master.tables import Tables
 
 
-def check(tables: Tables, rows: Rows, rename: Rename) -> None:
+def check(tables: Tables, rows: Rows, rename: Rename, session: int) -> None:
     """Raise EXDEV or EDQUOT."""
     if crosses_border(tables, rename):
         raise refusal(errno.EXDEV, f"name {rename.name!r}", "its volume or retention would change")
     used = quotas.uses_of(tables, rows)
     promised: list[Use] = []
     for nested, above in _moved_quotas(tables, rows):
-        _check_nested(tables, nested)
+        _check_nested(tables, nested, session)
         for quota, sign in ((nested.above, -1), (above, 1)):
             used.append(Use(quota, sign * nested.files_used, sign * nested.bytes_used))
             promised.append(Use(quota, sign * nested.promised_files, sign * nested.promised_bytes))
@@ -83,10 +83,10 @@ def _parent(tables: Readable, directory: int) -> int:
     return inode_record(tables, directory).parent
 
 
-def _check_nested(tables: Readable, quota: Quota) -> None:
+def _check_nested(tables: Readable, quota: Quota, session: int) -> None:
     about = f"directory {quota.directory}"
     is_in_force = quota.state == QuotaState.IN_FORCE
-    if not (is_in_force or _temporary_quotas.is_counted(tables, quota.directory)):
+    if not (is_in_force or _temporary_quotas.is_counted(tables, quota.directory, session)):
         # Inodes below it may still have the outer tag.
         raise refusal(errno.EXDEV, about, "a quota is being set just now")
     if any(volumes.covers(tables, quota.directory, h.inode) for h in volume_holds.listed(tables)):

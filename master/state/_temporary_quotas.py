@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from dfs.messages.operations import SetQuota, TemporaryStep
+from dfs.namespace.queries import find_inode
 from dfs.namespace.records import FORMAT, NUMBER_END, fields_of, key, key_number
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import Readable
@@ -42,10 +43,22 @@ def listed(tables: Readable) -> Iterator[tuple[int, Temporary]]:
         yield key_number(at, len(PREFIX)), Temporary(*fields_of(_VALUE, stored, SETTINGS))
 
 
-def is_counted(tables: Readable, directory: int) -> bool:
-    """Whether the directory has a temporary quota that has reached its whole tree."""
+def is_counted(tables: Readable, directory: int, session: int) -> bool:
+    """Whether the session has checked the whole tree, and counted it against a temporary quota."""
     known = find(tables, directory)
-    return known is not None and known.step == TemporaryStep.COUNTED
+    return known is not None and known.step == TemporaryStep.COUNTED and known.session == session
+
+
+def end(tables: Tables, directory: int) -> None:
+    """Both the client and the leader may send this step, so a later rename may have begun."""
+    known = find(tables, directory)
+    if known and (known.step == TemporaryStep.REMOVE or not _has_name(tables, directory)):
+        forget(tables, directory)
+
+
+def _has_name(tables: Readable, directory: int) -> bool:
+    inode = find_inode(tables, directory)
+    return inode is not None and inode.nlink > 0
 
 
 def forget(tables: Tables, directory: int) -> None:

@@ -181,7 +181,7 @@ def _perform(
         if transaction.check_rows is not None:
             transaction.check_rows(rows)
         if ops.reassigns(operation):
-            _quota_moves.check(transaction.tables, rows, operation)
+            _quota_moves.check(transaction.tables, rows, operation, transaction.sender)
         elif not transaction.is_answered:
             quotas.check(transaction, rows)
     except Failure as failure:

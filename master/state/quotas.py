@@ -128,7 +128,7 @@ def set_quota(transaction: Transaction, rows: Rows, operation: SetQuota) -> Done
     if not all(0 <= n < NUMBER_END for n in limits) or operation.state not in list(QuotaState):
         raise refusal(errno.EINVAL, f"quota of inode {operation.inode}")
     if operation.temporary == TemporaryStep.END:
-        _temporary_quotas.forget(transaction.tables, operation.inode)
+        _temporary_quotas.end(transaction.tables, operation.inode)
         return Done()
     before = rows.inode(operation.inode).quota
     if operation.state == QuotaState.REMOVING:

@@ -23,10 +23,12 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import NUMBER_END, Inode, decode_blob, encode_blob, key
 from dfs.namespace.tables import INODES, Readable
 from dfs.rpc.codec import decode_as, encode
-from dfs.upgrade.levels import TENANTS
+from dfs.upgrade.levels import QUOTA_RENAMES, TENANTS
+from master.state.level import level_at_least
+from master.state.quota_use import Quota
 from master.state.records import decode_number, encode_number
 from master.state.transaction import Transaction
-from master.tables import SETTINGS, Tables
+from master.tables import QUOTAS, SETTINGS, Tables
 
 VOLUMES = b"volume v"
 KEPT = b"volume k"
@@ -103,13 +105,23 @@ def tag_of(tables: Readable, inode: int) -> int:
 
 
 def tags_from(tables: Readable, tag: int) -> Iterator[int]:
-    """Yield the tag and those above it. It needs no quota records, so it works in snapshots."""
+    """Yield the tag and those above it. It follows directories, so it works in snapshots."""
     passed: set[int] = set()
     while tag and tag not in passed:
         yield tag
         passed.add(tag)
         directory = None if tag == ROOT_INODE else find_inode(tables, tag)
-        tag = 0 if directory is None else tag_of(tables, directory.parent)
+        tag = (
+            _recorded_above(tables, tag) if directory is None else tag_of(tables, directory.parent)
+        )
+
+
+def _recorded_above(tables: Readable, tag: int) -> int:
+    """A quota's record outlives its directory while a file elsewhere has its tag."""
+    stored = None if tag == ROOT_INODE else tables.get(QUOTAS, key(tag))
+    if stored is None or not level_at_least(tables, QUOTA_RENAMES):
+        return 0
+    return Quota.decode(tag, stored).above
 
 
 def covers(tables: Readable, volume: int, tag: int) -> bool:

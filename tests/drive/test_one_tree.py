@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from dfs.drive import follower
+from dfs.drive._team_modes import TeamModes
 from dfs.drive.api import Remote
 from tests.across.office import TEAM
 from tests.drive.colleagues import Folder
@@ -95,3 +96,26 @@ def test_files_cross_in_both_directions_at_once(office, laptop, home, plans, is_
     laptop.ok("status", "--wait")
     assert (home.names(), plans.names()) == (["a"], ["mine"])
     assert office.ask("GET", link["url"]).status == 404
+
+
+def test_a_refused_move_is_remembered_after_a_save_has_replaced_the_inode(laptop, home, plans):
+    plans.end_share()
+    plans.share("view")
+    home.write("mine", b"mine")
+    here = accepted(laptop, "plans")
+    (laptop.folder / "mine").rename(here / "mine")
+    laptop.sync()
+    (here / "saved").write_bytes(b"edited")
+    (here / "saved").replace(here / "mine")
+    laptop.sync()
+    assert home.names() == ["mine"]
+    (here / "mine").unlink()
+    laptop.sync()
+    assert home.names() == []
+
+
+def test_a_teams_files_stay_private_in_a_folder_that_cannot_be_closed(office, laptop):
+    team_folder(office, "exposed")
+    with patch.object(TeamModes, "_close", return_value=False):
+        team = accepted(laptop, "sales")
+    assert [(team / one).stat().st_mode & 0o077 for one in ("exposed", "exposed/offer")] == [0, 0]

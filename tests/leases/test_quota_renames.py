@@ -16,16 +16,20 @@ from dfs.messages.operations import (
     Create,
     MakeLink,
     QuotaState,
+    RemoveDirectory,
     Rename,
     RenameFlags,
+    SetAttributes,
     SetQuota,
     TemporaryStep,
     Unlink,
 )
 from dfs.messages.shards import Hold, HoldVolume
-from dfs.messages.trash import SetKeep
+from dfs.messages.trash import ListLost, LostNames, SetKeep
 from dfs.messages.volumes import SetVolume, VolumeStep
 from dfs.namespace import _reassigning
+from dfs.namespace.flags import IMMUTABLE
+from dfs.namespace.queries import find_inode
 from dfs.upgrade.levels import HIGHEST, QUOTA_RENAMES
 from master.check.findings import Found
 from master.check.state import check_state
@@ -34,6 +38,7 @@ from master.state import _temporary_quotas, quota_use, volumes
 from tests.support.scenarios import simulate
 from tests.support.sim_files import change_mode, exists, make, mkdir
 from tests.support.sim_snapshots import take
+from tests.volumes.rig import discard, put
 
 MIB = 1 << 20
 NAMES = 6  # of the tree
@@ -287,5 +292,86 @@ def test_a_quota_that_an_operator_sets_meanwhile_stays(run, monkeypatch):
         assert await s.move() == "ok"
         assert (s.quota(s.tree).files_max, s.quota(s.tree).files_used) == (50, NAMES)
         s.check_state()
+
+    run(case)
+
+
+def test_nothing_moves_that_the_caller_could_not_remove(run):
+    async def case(s):
+        user = Credentials(7, 7)
+        for directory in (s.old, s.new, s.tree, s.sub, s.nested):
+            await change_mode(s.client, directory, 0o777)
+        for directory, mode in ((s.nested, 0o700), (s.sub, 0o1777)):
+            await change_mode(s.client, directory, mode)
+            assert await s.move(caller=user) == "EXDEV"
+            await change_mode(s.client, directory, 0o777)
+        for flags, outcome in ((IMMUTABLE, "EXDEV"), (0, "ok")):
+            await s.client.perform(SetAttributes(s.file, ROOT, flags=flags))
+            assert await s.move(caller=user) == outcome
+
+    run(case)
+
+
+def test_a_share_of_the_new_place_does_not_show_what_the_tree_had_lost(run):
+    async def case(s):
+        await put(s.client, s.sub, b"secret")
+        await s.cluster.world.clock.sleep(61)
+        await discard(s.client, s.sub, b"secret")
+        assert await s.move() == "ok"
+        for shared, count in ((s.tree, 1), (s.new, 0)):
+            asked = ListLost(s.sub, ROOT, below=shared, place=s.sub)
+            assert len((await s.client.cluster_call(asked, LostNames)).lost) == count
+
+    run(case)
+
+
+@small
+def test_a_file_stays_in_its_volume_when_the_directory_of_its_tag_is_gone(run):
+    async def case(s):
+        await s.client.cluster_call(SetKeep(directory=ROOT_INODE, days=0, caller=ROOT))
+        await s.limit(s.sub)  # without the walk, so its file keeps the outer tag
+        await s.client.perform(Unlink(s.tree, b"link", ROOT))
+        assert await s.move() == "ok"
+        await s.client.perform(RemoveDirectory(s.all, b"old", ROOT))
+        await s.until(lambda: find_inode(s.tables, s.old) is None)
+        assert list(volumes.tags_from(s.tables, volumes.tag_of(s.tables, s.file))) == [s.old, s.all]
+
+    run(case)
+
+
+@large
+def test_others_neither_use_nor_end_a_temporary_quota(run, monkeypatch):
+    take_step = _quota_trees._take_step
+
+    async def case(s):
+        async def disturbed(client, top, step):
+            await take_step(client, top, step)
+            if step == TemporaryStep.COUNTED:
+                async with s.cluster.client("b") as other:
+                    assert await s.move(other) == "EXDEV"
+                    await take_step(other, top, TemporaryStep.END)
+
+        monkeypatch.setattr(_quota_trees, "_take_step", disturbed)
+        assert await s.move() == "ok"
+        await s.must_be_in(s.new)
+
+    run(case)
+
+
+@large
+def test_a_rename_that_is_cancelled_in_its_first_step_leaves_no_quota(run, monkeypatch):
+    take_step = _quota_trees._take_step
+
+    async def case(s):
+        async def cancelled(client, top, step):
+            await take_step(client, top, step)
+            scope.cancel()
+            await trio.lowlevel.checkpoint()
+
+        monkeypatch.setattr(_quota_trees, "_take_step", cancelled)
+        with trio.CancelScope() as scope:
+            await s.move()
+        await s.until(lambda: not list(_temporary_quotas.listed(s.tables)))
+        await s.must_be_in(s.old)
 
     run(case)

@@ -13,7 +13,7 @@ from dfs.admin import credentials
 from dfs.cli._warnings import warn_and_ask
 from dfs.cli.files.restore import Options, restore_paths
 from dfs.cli.operators import credential, volume_moves
-from dfs.client import snapshots
+from dfs.client import _quota_trees, snapshots
 from dfs.client.paging import entries_of
 from dfs.client.shards import moves
 from dfs.client.trash import TrashCan
@@ -21,6 +21,7 @@ from dfs.client.tree import Tree
 from dfs.errors import Failure
 from dfs.files.user_files import Files
 from dfs.messages.common import ROOT
+from dfs.messages.operations import TemporaryStep
 from dfs.messages.trash import GetKeep, SetKeep
 from dfs.moves import _retiring, leftovers, steps
 from dfs.namespace.shard_inodes import shard_of
@@ -130,3 +131,11 @@ async def test_a_key_that_a_move_has_revoked_is_not_resumed_after_a_recovery(rig
     found = [one.record for one in await credentials.listed(session)]
     states = {shard_of(one.credential.volume): one.state for one in found}
     assert states == {0: "active", 1: "revoked"}
+
+
+@case(logs=AWAY)
+async def test_a_move_leaves_the_temporary_quota_of_a_rename_behind(rig: Rig):
+    tree = await mkdir(rig.client, rig.roots[1], b"tree")
+    await _quota_trees._take_step(rig.client, tree, TemporaryStep.BEGIN)
+    moved = await steps.move(await rig.command(), b"/v/1", 2)
+    assert (await rig.client.lookup(moved.target, b"tree")).quota == moved.target

@@ -1,8 +1,11 @@
 """A sample of each kind of record follows its file, and goes with its file or person."""
 
+from unittest.mock import patch
+
 import pytest
 
-from dfs.admin import volumes
+from dfs.admin import shards, volumes
+from dfs.errors import Code, Failure
 from dfs.files._records.catalogue import KINDS
 from dfs.files._records.schema import DOCUMENT_NAME, WHOLE
 from dfs.files._records.upkeep import Records
@@ -10,6 +13,7 @@ from dfs.files.identities import IdentityFinder
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure
+from dfs.messages.shards import Shard
 from dfs.moves import _retiring, steps
 from dfs.namespace.shard_inodes import shard_of
 from master.erasure.documents import Finder
@@ -103,4 +107,20 @@ async def test_records_end_with_their_shard(rig: Rig):
     await volumes.detach(rig, b"/v/1")
     assert "1 detached volume" in (await _retiring.warnings(rig.client, 1))[-1]
     await _retiring.remove(rig.client, 1)
+    await assert_gone(records, lambda _: True)
+
+
+@case(logs=AWAY)
+async def test_records_end_before_another_shard_takes_the_number_unless_it_is_refused(rig: Rig):
+    def born_later(number, masters, born_ns):
+        return Shard(number, masters, born_ns + 1)
+
+    records = await add_samples(rig, rig.roots[1])
+    addresses = tuple(rig.shards[1].masters.values())
+    with patch.object(shards, "Shard", born_later):
+        assert "lack the state" in await refusal(_retiring.add(rig.client, 1, addresses))
+        await assert_gone(records, lambda _: False)
+        await volumes.detach(rig, b"/v/1")
+        with patch.object(shards, "PutShard", side_effect=Failure(Code.UNAVAILABLE, "cut off")):
+            assert "cut off" in await refusal(_retiring.add(rig.client, 1, addresses))
     await assert_gone(records, lambda _: True)

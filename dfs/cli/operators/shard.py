@@ -54,14 +54,11 @@ async def add_command(session: CommandSession, number: int, addresses: tuple[str
     Its servers need `shard = NUMBER`, and this cluster's name and key. It gets the storage classes,
     snapshot schedules and roles of shard 0. For a known shard this stores its masters' addresses.
     """
+    from dfs.moves import _retiring
+
     for address in addresses:
         config.check_address(address, "ADDRESS")
-    former = session.client.shared.sessions.shards.find(number)
-    added = await shards.add(session.client, number, addresses)
-    if former is not None and former.born_ns != added.born_ns:
-        from dfs.moves import _retiring
-
-        await _retiring.forget_files(session.client, number)
+    added = await _retiring.add(session.client, number, addresses)
     output.line(f"shard {number} has its masters at {printable(', '.join(added.masters))}")
 
 

@@ -1,7 +1,8 @@
 """Finds what has moved into a neighbouring engine's folder, and whether that has synced it (D17).
 
 It asks as `dfs drive status --wait PATH` does: it orders a check, and believes only a status that
-was made after it. So the neighbour may run in another process, and nothing has to be stored.
+was made after it. So the neighbour may run in another process. The places of moves that have not
+arrived are stored, because an editor's save replaces the inode by which they were found.
 """
 
 from __future__ import annotations
@@ -82,18 +83,43 @@ class Neighbours:
         self._waiting = waiting
         self._places: dict[Identity, _Place | None] = {}  # None: it was searched in vain
         self._checks: dict[str, _Check] = {}
+        self._pending = {
+            (inode, born): _Place(str(Path(self._outer.folder, os.fsdecode(folder))), path)
+            for inode, born, folder, path in own.pending_moves()
+        }
 
     async def find(self, missing: Collection[Identity]) -> dict[Identity, Crossing]:
         """See `Crossings`."""
         if not missing or not self._outer.shares():
             self._places.clear()
+            await self._remember({})
             return {}
         for folder in await trio.to_thread.run_sync(self._locate, missing):
             self._checks[folder] = _Check(Own(folder))
         found: dict[Identity, Crossing] = {}
         for folder in dict.fromkeys(place.folder for place in self._places.values() if place):
             found |= await self._crossings_into(folder)
+        await self._remember(found)
         return found
+
+    async def _remember(self, found: dict[Identity, Crossing]) -> None:
+        if found or self._pending:
+            with suppress(OSError):  # the next round tries again
+                await trio.to_thread.run_sync(self._store, found)
+
+    def _store(self, found: dict[Identity, Crossing]) -> None:
+        """Moves that were not asked for stay: after a start their removals are not due at once."""
+        pending = {one: at for one, at in self._pending.items() if one not in found and at.exists()}
+        for identity, crossing in found.items():
+            if not crossing.has_arrived and (place := self._places[identity]):
+                pending[identity] = place
+        if pending != self._pending:
+            moves = [
+                (*identity, os.fsencode(os.path.relpath(at.folder, self._outer.folder)), at.path)
+                for identity, at in pending.items()
+            ]
+            self._own.keep_pending_moves(moves)
+            self._pending = pending
 
     async def _crossings_into(self, folder: str) -> dict[Identity, Crossing]:
         status, top = Status("stopped"), 0
@@ -133,6 +159,10 @@ class Neighbours:
                     path = Path(entry.path).relative_to(folder).as_posix()
                     self._places[identity] = _Place(folder, os.fsencode(path))
                     folders[folder] = None
+        for one, place in self._pending.items():
+            if one in self._places and self._places[one] is None and place.exists():
+                self._places[one] = place
+                folders[place.folder] = None
         return list(folders)
 
     def _entries(self) -> Iterator[tuple[str, os.DirEntry[str]]]:

@@ -5,6 +5,7 @@
     FOLDER/.dfs/orders/NAME     an `Order`, which the client removes when it has taken it
     FOLDER/.dfs/status.json     the client's `Report`
     FOLDER/.dfs/followed.json   `Followed`: where excluded and ignored paths are now
+    FOLDER/.dfs/moves.json      `_Moves`: what lies in a neighbour's folder, and is not synced there
     FOLDER/.dfs/share.json      `Accepted`, if the folder is an accepted share
     FOLDER/.dfs/encrypted       is empty, and keeps another synced folder from uploading this one
     FOLDER/.dfs/lock            is locked by the client that syncs the folder
@@ -153,6 +154,13 @@ def changing_machine() -> Iterator[Machine]:
         _write(path, msgspec.json.format(msgspec.json.encode(machine)), sync=True)
 
 
+_Move = tuple[int, int, bytes, bytes]  # inode, birth time, folder from the outer one, path in it
+
+
+class _Moves(msgspec.Struct, tag_field="format", tag="dfs moves 1"):
+    moves: list[_Move]
+
+
 class Own:
     """The client's directory in one folder."""
 
@@ -225,6 +233,15 @@ class Own:
 
     def keep_accepted(self, accepted: Accepted) -> None:
         _write(self.mark_path, msgspec.json.encode(accepted), sync=True)
+
+    def pending_moves(self) -> list[_Move]:
+        try:
+            return msgspec.json.decode((self.path / "moves.json").read_bytes(), type=_Moves).moves
+        except (OSError, msgspec.DecodeError):
+            return []
+
+    def keep_pending_moves(self, moves: list[_Move]) -> None:
+        _write(self.path / "moves.json", msgspec.json.encode(_Moves(moves)), sync=True)
 
     def remember_name(self) -> None:
         """The outer folder's rules may name a share as it was called earlier (D12)."""

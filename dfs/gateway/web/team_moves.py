@@ -70,6 +70,8 @@ async def _take_out(call: Call, teams: Mapping[str, int], gid: int, to: Node, na
     has_own_group = mover.gid == mover.uid  # any other might have more members than the team
 
     def is_allowed(found: Attributes) -> bool:
+        if stat.S_ISDIR(found.mode) and found.mode & stat.S_ISVTX and not owns(found, mover):
+            return False  # as its owner he could delete his colleagues' files
         return str(found.inode) not in teams and _may_give_away(found, mover)
 
     async def give(found: Attributes) -> None:

@@ -7,6 +7,7 @@ from dfs.gateway.accounts.team_folders import make_team_folder
 from dfs.gateway.people import handover
 from dfs.gateway.web.admin.frame import Root
 from tests.gateway.web.site import ANN, BOB, EVE, Site, on_site
+from tests.support.sim_files import change_mode
 from tests.support.web_files import id_at
 from tests.support.web_login import PASSWORD, logged_in, with_passwords
 from tests.support.web_shares import share, status
@@ -78,14 +79,28 @@ def test_people_are_found_and_shown_as_colleagues_write_their_names(tmp_path):
         assert (await ann.good("GET", "people?q=amw@"))["users"] == []
 
         form = {"do": "make", "members": "Anna Weber, ann bob", "sure": "yes", "proof": PASSWORD}
+        refused = await ann.post("/admin/teams", name="Sales", **form)
+        assert (refused.status, b"Write eve" in refused.data) == (400, True)
+        form["members"] = "eve, ann bob"
         assert (await ann.post("/admin/teams", name="Sales", **form)).status == 303
         await (await site.user(EVE)).good("PUT", "content/teams/Sales/a", b"text")
-        await accounts.full_names.set(BOB.uid, "Anna Weber")
-        assert (await ann.post("/admin/teams", name="Other", **form)).status == 400
 
         usage = (await ann.ask("GET", "/admin/usage")).data
         assert b"/teams/Sales" in usage
         assert b"Anna Maria Weber (eve)" in usage
         assert b"outside of volumes" not in usage
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_a_colleagues_drop_box_does_not_become_the_movers(tmp_path):
+    async def work(site):
+        await site.user(ANN)
+        bob = await site.user(BOB)
+        await team_of_ann_and_bob(site)
+        box = await site.folder(ANN, "/team/box")
+        await change_mode(site.mount, int(box), 0o1777)
+        await bob.good("PATCH", f"files/{box}", {"parent_folder_id": await id_at(bob, "/bob")})
+        assert (await bob.good("GET", "files?path=/bob/box"))["owner"] == "ann"
 
     on_site(tmp_path, work, masters=1)

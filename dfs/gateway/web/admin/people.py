@@ -269,25 +269,24 @@ async def _members(call: Call, form: Form) -> list[Account]:
     for entry in re.split(r"[,;\n]", form["members"]):
         names = entry.split()
         are_logins = all([await call.parts.accounts.by_name(name) for name in names])
-        if len(names) > 1 and not are_logins and (found := await _by_full_name(call, entry)):
-            members.append(found)
-        else:
-            members += [await call.parts.people.registry.named(name) for name in names]
+        if len(names) > 1 and not are_logins:
+            await _refuse_full_name(call, entry)
+        members += [await call.parts.people.registry.named(name) for name in names]
     return members
 
 
-async def _by_full_name(call: Call, name: str) -> Account | None:
-    """Anybody can take any full name, so an exact match does not beat a longer one."""
+async def _refuse_full_name(call: Call, name: str) -> None:
+    """Anybody can take any full name, so even a single match may be the wrong person."""
     accounts, words = call.parts.accounts, set(folded(name).split())
     found = [
         one
         for one in await accounts.all()
         if words.issubset(folded(await accounts.full_names.of(one.uid)).split())
     ]
-    if len(found) > 1:
+    if found:
         logins = " or ".join(sorted(one.name for one in found))
-        raise invalid(f"Several people are called {name.strip()}.", f"Write {logins}.")
-    return found[0] if found else None
+        text = f"{name.strip()} is a full name, which anybody can take."
+        raise invalid(text, f"Write {logins}, if that is whom you mean.")
 
 
 async def _set_members(call: Call, gid: int, members: list[Account], *, only: bool) -> None:
