@@ -29,6 +29,8 @@ _REQUEST_BYTES = 1 << 20  # moving so much counts as one more request
 _SAMPLES = 3  # the best of so many counts, so that one hiccup does not
 _SAMPLE_S, _SAMPLE_REQUESTS = 0.9, 2  # a sample has at least so much of both
 _RESOLUTION_S = 0.0001  # the counters may show no time at all
+_SEEKING_S = 0.002  # a service time that even a busy SSD stays below
+_SEEKING_COUNTS_S = 60.0  # sequential work is fast on a spinning disk, too
 _BUSY_SHARE = 0.5
 # The device may work for others while this file system is frozen, or one disk of an array hangs.
 _DEVICE_COUNTS_S = 120.0
@@ -63,6 +65,7 @@ class DiskHealth:
         self.unwanted: dict[int, None] = {}  # replicas that were deleted while it hung
         self.unwanted_in_use: dict[int, int] = {}  # the same, still listed: handles and versions
         self._of_device, self._of_probes = _ServiceTime(limits), _ServiceTime(limits)
+        self._sought_at = -math.inf
         self._last: tuple[float, DeviceActivity] | None = None
         self._sample_start: tuple[float, DeviceActivity] | None = None
 
@@ -81,6 +84,12 @@ class DiskHealth:
         return max(self._of_device.seconds, self._of_probes.seconds)
 
     @property
+    def may_seek(self) -> bool:
+        """False if the device's counters show that slow syncs only wait for other work."""
+        is_recent = self._env.clock.monotonic() - self._sought_at < _SEEKING_COUNTS_S
+        return is_recent or self._last is None
+
+    @property
     def needs_probes(self) -> bool:
         """Whether its state seems to be changing."""
         return self.is_hung or self._of_device.is_rising or self._of_probes.is_rising
@@ -91,6 +100,8 @@ class DiskHealth:
         if activity is not None:
             self._note_progress(now, activity)
             self._sample(now, activity)
+            if self._of_device.seconds >= _SEEKING_S:
+                self._sought_at = now
         self._last = None if activity is None else (now, activity)
         self.is_stuck = self.is_hung or self.stalled_s >= STUCK_S
         if self.is_stuck:
