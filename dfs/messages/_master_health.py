@@ -23,3 +23,4 @@ class MasterReport(Message, tag=1622):
     probes: tuple[tuple[int, ServiceTime], ...] = ()  # by the id of the master that has answered
     has_doubts: bool = False  # something was too slow, so all masters should measure more often
     is_busy: bool = False  # its own work delays its event loop
+    doubts_answers: bool = False  # not only its own flushes are the reason for `has_doubts`

@@ -4,12 +4,13 @@ A probe is larger than a jumbo frame in both directions. It has a connection of 
 gets stuck delays no message of Raft. A master that takes no connection is not measured: it is down,
 or out of reach (`master.raft.reachability`).
 
-An ordinary round sends one probe to each master, and only observes the disk. A thorough round sends
-enough to notice lost packets, and gives an idle disk something to flush.
+An ordinary round sends one probe to each master, and only observes the disk. A thorough round gives
+an idle disk something to flush. If any answer was late, it sends enough to notice lost packets.
 """
 
 from __future__ import annotations
 
+import math
 from collections import defaultdict, deque
 from statistics import fmean
 
@@ -49,14 +50,16 @@ class MasterProbes:
         self._flush_count = 0  # of the store, at the end of the last round
         self._flush_sum_s = 0.0
 
-    async def measure(self, pool: Pool, *, is_thorough: bool) -> MasterReport:
+    async def measure(self, pool: Pool, *, is_thorough: bool, doubts_answers: bool) -> MasterReport:
         """Run one round, and return the report on the latest rounds."""
         until = self._env.clock.monotonic() + (THOROUGH_S if is_thorough else 0.0)
         peers = {id: at for id, at in self._raft.members().items() if self._knows_probes(id)}
         measured: list[int] = []
 
         async def measure_peer(id: int) -> None:
-            if times_s := await self._probe(pool, peers[id], until):
+            if times_s := await self._probe(
+                pool, peers[id], until if doubts_answers else -math.inf
+            ):
                 self._note_answers(id, times_s)
                 measured.append(id)
 
@@ -80,6 +83,7 @@ class MasterProbes:
             probes=tuple((id, time) for id in peers if (time := answers[id].summary())),
             has_doubts=any(rounds.has_doubts for rounds in (self._flushes, *answers.values())),
             is_busy=any(self._was_busy),
+            doubts_answers=any(rounds.has_doubts for rounds in answers.values()),
         )
 
     async def _probe(self, pool: Pool, address: str, until: float) -> list[float]:

@@ -78,7 +78,10 @@ class MasterWatch:
             self._is_thorough = False
             self._publish({})
             return
-        own = await self._probes.measure(pool, is_thorough=self._is_thorough)
+        doubts_answers = any(report.doubts_answers for report in self._reports.values())
+        own = await self._probes.measure(
+            pool, is_thorough=self._is_thorough, doubts_answers=doubts_answers
+        )
         self._reports[raft.id] = own
         raft.health.report = codec.encode(own)
         if own.has_doubts:
