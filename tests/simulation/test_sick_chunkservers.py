@@ -382,6 +382,20 @@ async def test_a_writer_waits_for_a_resync_on_busy_disks(w):
     assert not w.client.shared.meter.dropped_replicas
 
 
+@long
+@scenario(chunkservers=3)
+async def test_a_busy_ssd_does_not_count_as_spinning(w):
+    disk = w.store.directories[0]
+    await w.until(lambda: disk.seems_to_spin)
+    spin(w.site, NODE, 0.0001)
+    overload(w.site, NODE, 0.1)
+    for _ in range(80):
+        overload(w.site, NODE, 1.0)
+        await w.site.wait(1.0)
+    assert min(disk.sync_times_s) > 0.01
+    assert not disk.seems_to_spin
+
+
 @scenario(chunkservers=3)
 async def test_batches_grow_while_a_disk_is_busy(w):
     meter = w.client.shared.endpoint.meter

@@ -192,6 +192,12 @@ def relay_no_progress(taps: Taps) -> None:
     taps.edit(NewReplicas._create_on_chain, "at_work(self._env.clock, request, ", "(")
 
 
+@directed("a_busy_ssd_does_not_count_as_spinning")
+def take_any_slow_sync_for_a_seek(taps: Taps) -> None:
+    """An SSD whose probes wait for other work is treated like a spinning disk."""
+    taps.replace(DiskHealth, "may_seek", True)
+
+
 @directed("equally_slow_disks_are_not_blamed")
 def judge_disks_without_comparing(taps: Taps) -> None:
     """A disk is suspect although all others are as slow."""
