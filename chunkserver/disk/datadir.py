@@ -141,7 +141,7 @@ class DataDir:
 
     @property
     def seems_to_spin(self) -> bool:
-        """Whether its last probes all took as long as a seek. Virtual disks misstate their kind."""
+        """Whether its probes and counters suggest seeks. Virtual disks misstate their kind."""
         return min(self.sync_times_s, default=0.0) >= _SEEK_S and self.health.may_seek
 
     @property

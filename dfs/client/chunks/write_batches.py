@@ -117,7 +117,7 @@ class WriteBatches:
         return batch.is_durable
 
     def send_now(self) -> None:
-        """Send all batches without waiting for more files."""
+        """End the wait for more files. A batch may still wait for earlier ones to its servers."""
         for batch in self._gathering.values():
             batch.due.set()
 
