@@ -173,6 +173,17 @@ class _Collector(logging.Handler):
         self.records.append(record)
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _apart_from_the_users_clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    """Commands would otherwise find the cluster of the quick start, and the user's logins."""
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME"):
+            patch.setenv(name, str(tmp_path_factory.mktemp(name.lower())))
+        for name in ("DFS_CONFIG", "DFS_WEB_URL", "DFS_WEB_TOKEN"):
+            patch.delenv(name, raising=False)
+        yield
+
+
 @pytest.fixture(autouse=True)
 def expected_logs() -> Iterator[ExpectedLogs]:
     """Call it with a regular expression of a log line that the test provokes."""
