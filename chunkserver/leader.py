@@ -102,8 +102,7 @@ class ControlConnection:
         self._board = Board(config.limits.heartbeat_s)
         self._connection: Connection | None = None
         self._hint = ""  # the leader's address, as a master has reported it
-        answering = tuple(disk.path for disk in store.directories if not disk.scan_hangs)
-        self._remembered = RememberedMasters(env, answering)
+        self._remembered = RememberedMasters(env, ())  # see `_on_working_disks`
         self._epochs = DiskEpochs(env, store, config.limits.epoch_s)
         self._disks = DiskMonitor(env, config.limits, store, self._register_again)
         self._disks_changed = trio.Event()  # since the last registration began
@@ -214,7 +213,7 @@ class ControlConnection:
     async def _known_masters(self) -> KnownMasters:
         if self._masters is None:
             self._masters = KnownMasters(self._config)
-            addresses = await self._env.run_blocking(self._remembered.addresses, "masters")
+            addresses = await self._on_working_disks(self._remembered.addresses)
             self._masters.learn(addresses)
         return self._masters
 

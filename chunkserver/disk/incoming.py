@@ -32,6 +32,8 @@ from dfs.runtime import Env
 
 log = logging.getLogger(__name__)
 
+_SEEKS_TO_ADMIT = 5  # a read, and two syncs with the journal
+
 
 class IncomingReplicas:
     """The arriving replicas of one data directory."""
@@ -84,6 +86,7 @@ class IncomingReplicas:
             listed = self._env.disk.list_directory(self._path)
             names = [name for name in listed if name != INDEX_NAME]
             for name in names:
+                self._directory.scan_steps += _SEEKS_TO_ADMIT
                 header = self._directory.scan_file(f"{self._path}/{name}", name, {})
                 if header is None or not _counts(header, version_of(header.handle)):
                     self._env.disk.unlink(f"{self._path}/{name}")

@@ -4,9 +4,11 @@ A write into the page cache takes some hundred microseconds, and passing it to a
 much again (`scripts/bench/chain.py` measures this). So work runs in the event loop as long as the
 disk is fast. After a piece of work has taken longer than `inline_below_s`, and while any work is in
 a thread, all work for this disk goes to threads, until the disk has been fast for `slow_memory_s`.
-Work that is expected to wait always goes to a thread. So does all work of a server with several
-disks: any call may hang, and would stop the others. And all work on a spinning disk, where a write
-may wait seconds for the journal. Heartbeats have their own event loop.
+Work that is expected to wait always goes to a thread. So does all work on a spinning disk, where a
+write may wait seconds for the journal. Heartbeats have their own event loop.
+
+A server with several disks runs nothing inline: any call may hang, and would stop the others.
+Instead its event loop waits for the thread, but only for `inline_below_s` (`Env.run_short`).
 
 A sync of little data takes a good disk less time than passing it to a thread. So such syncs run in
 the event loop while their moving average is below `inline_sync_below_s`. They are timed in threads
@@ -52,7 +54,8 @@ class Lane:
         self._waiting: list[float] = []  # when each piece of work in threads began
         self._large_syncs = 0
         self._ended_at = 0.0  # like `busy_since`, by the work of this lane alone
-        self.needs_threads = False  # the server has other disks, or this one spins
+        self.needs_threads = False  # the disk spins
+        self.is_one_of_several = False
         self.progress_at = -math.inf
         self._in_threads = 0
         # Since when the disk has made no progress. The thread with the heartbeats reads this.
@@ -63,6 +66,9 @@ class Lane:
     @property
     def is_fast(self) -> bool:
         """Whether short work may run in the event loop now."""
+        return not self.is_one_of_several and self._is_quick()
+
+    def _is_quick(self) -> bool:
         return (
             not (self._in_threads or self.needs_threads)
             and self._inline_below_s > 0
@@ -71,13 +77,16 @@ class Lane:
 
     async def run(self, work: Callable[[], T], *, waits: bool = False) -> T:
         """Do work on this disk. `waits`: it will probably have to wait for the disk."""
-        if not waits and self.is_fast:
+        is_short = not waits and self._is_quick()
+        if is_short and not self.is_one_of_several:
             return self.run_inline(work)
         started = self._begin()
         self._in_threads += not waits
         self._waiting.append(started)
         has_run = True
         try:
+            if is_short:
+                return await self._env.run_short(work, self._path, block_s=self._inline_below_s)
             return await self._env.run_blocking(work, self._path)
         except trio.Cancelled:  # while it waited for a thread
             has_run = False
@@ -97,11 +106,10 @@ class Lane:
 
     async def sync(self, work: Callable[[], object], *, is_small: bool) -> float:
         """Make data durable. `is_small`: there is little of it. Returns the seconds it took."""
-        if is_small and self.syncs_fast():
-            return self.sync_inline(work)
+        is_short = is_small and self._recent_sync_s < self._inline_sync_below_s and self._is_quick()
         self._large_syncs += not is_small
         try:
-            took_s = await self.run(partial(self._timed, work), waits=True)
+            took_s = await self.run(partial(self._timed, work), waits=not is_short)
         finally:
             self._large_syncs -= not is_small
         return self._averaged(took_s) if is_small else took_s

@@ -151,7 +151,8 @@ class DiskMonitor:
         devices = dict.fromkeys(directory.file_system for directory in present)
         activities = {device: self._env.disk.activity(device) for device in devices}
         for directory in present:
-            directory.lane.needs_threads = len(devices) > 1 or directory.seems_to_spin
+            directory.lane.needs_threads = directory.seems_to_spin
+            directory.lane.is_one_of_several = len(devices) > 1
             was_stuck = directory.health.is_stuck
             self._carry_out(verdict, directory)
             directory.health.look(activities[directory.file_system])

@@ -40,7 +40,6 @@ from chunkserver.disk.deferred_size import NO_END, End
 from chunkserver.disk.entries import ReplicaEntry as ReplicaEntry
 from chunkserver.disk.entries import together
 from chunkserver.disk.format import Header, block_bits, block_count
-from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.open_replicas import OpenReplicas
 from chunkserver.disk.replica import Replica
 from chunkserver.meter import StoreMeter
@@ -104,12 +103,9 @@ class Store(ReplicaIndex):
 
     async def load(self, directories: Sequence[DataDir], *, if_empty: bool) -> None:
         """Claim these directories (`DataDir.claim`), and read their replicas. Raises as `start`."""
-        claimed = await self._scans.scan(directories, if_empty=if_empty)
+        claimed = await self._scans.scan(directories, self.version_of, if_empty=if_empty)
         for directory, headers in claimed.items():
             await self._add_all(headers, directory)
-        for directory in claimed:
-            take_in = partial(IncomingReplicas(self._env, directory).take_in, self.version_of)
-            await self._add_all(await self._env.run_blocking(take_in, directory.path), directory)
         for directory in claimed:
             for handle in directory.unreadable:
                 if not self.has(handle):

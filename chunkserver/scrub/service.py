@@ -20,6 +20,7 @@ from chunkserver.scrub.walk import Walk, verify
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
+from dfs.messages._health import STUCK_S
 from dfs.messages.chunks import CheckBlocks
 from dfs.messages.scrubbing import (
     ClearQuarantine,
@@ -59,8 +60,10 @@ class Scrub:
 
     async def load(self) -> None:
         """Load the state that the last run of this server has stored. Call it before any order."""
-        for walk in self.walks:
-            await walk.load()
+        with self._env.clock.move_on_after(STUCK_S):  # a late disk is read when its walk begins
+            async with trio.open_nursery() as nursery:
+                for walk in self.walks:
+                    nursery.start_soon(walk.load)
 
     async def run(self) -> None:
         """Walk through every disk, and check complaints, until cancelled."""

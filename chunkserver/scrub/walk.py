@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
@@ -244,14 +245,15 @@ class Walk:
         """Load the state that the last run of this server has stored."""
         if self._directory.is_missing:
             return  # `run` does it when the disk is there
-        self._is_loaded = True
-        disk, path = self._env.disk, self._path()
+        path = self._path()
+        read = partial(self._env.disk.read_file, path)
         try:
-            if disk.exists(path):
-                content = await self._env.run_blocking(partial(disk.read_file, path))
+            with suppress(FileNotFoundError):
+                content = await self._env.run_abandonable(read, self._directory.path)
                 self.state = scrub_state.decode(content)
         except (OSError, ValueError) as error:
             log.error("%s: %s is not used, the scrub begins anew: %s", self._env.name, path, error)
+        self._is_loaded = True
         self._recheck = dict(self.state.damaged)
         if self.state.current is not None:
             self._ahead()
@@ -267,7 +269,7 @@ class Walk:
         """Store the state. If that fails, only a part of a pass is lost."""
         async with self._saving:
             self._saved_at = self._env.clock.monotonic()
-            if not self._directory.writable or self._directory.is_missing:
+            if not (self._directory.writable and self._is_loaded):
                 return
             self.state.damaged = self._recheck | self._damaged()
             work = partial(self._env.disk.write_file, self._path(), scrub_state.encode(self.state))

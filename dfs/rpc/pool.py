@@ -103,7 +103,8 @@ class Pool:
             begun = self._endpoint.env.clock.monotonic()
             patience_s = timeout_s if silence_s is None else min(timeout_s, silence_s)
             connection = await self.get_within(address, patience_s)
-            timeout_s -= self._endpoint.env.clock.monotonic() - begun
+            if silence_s is None:  # otherwise it counts from the last progress, which this is
+                timeout_s -= self._endpoint.env.clock.monotonic() - begun
         patience: Backoff | None = None
         while True:
             heard = connection.heard

@@ -79,6 +79,14 @@ class Env(Protocol):
         """
         ...
 
+    async def run_short(self, work: Callable[[], T], lane: str, *, block_s: float) -> T:
+        """Like `run_blocking`, for work that is usually quick, but may hang.
+
+        The event loop may wait up to `block_s` for it, which is cheaper than being woken. So this
+        is not always a checkpoint. The work may begin at once, even if its lane is full.
+        """
+        ...
+
     async def run_abandonable(self, work: Callable[[], T], lane: str = "") -> T:
         """Like `run_blocking`, but a cancelled caller goes on at once, while the work may not end.
 

@@ -30,8 +30,7 @@ import trio
 from dfs.chunk.checksums import piece_checksums
 from dfs.config import Rpc
 from dfs.layout import CHUNK_BYTES
-from dfs.messages.chunks import WriteChunk
-from dfs.messages.common import Done
+from dfs.messages.chunks import ChunkChanged, WriteChunk
 from dfs.rpc import Endpoint, Identity, Pool
 from dfs.runtime.real import RealEnv
 
@@ -79,7 +78,7 @@ def _start(root: Path, number: int, address: str, inline_below_s: float) -> subp
     config.write_text(
         f'cluster = "bench"\nid = {number}\nlisten = "{address}"\ndata_dirs = ["cs{number}"]\n'
         f'key_file = "key"\nmasters = ["127.0.0.1:29100"]\n'
-        f"[limits]\ninline_below_s = {inline_below_s}\n"
+        f"accept_empty_disks = true\n[limits]\ninline_below_s = {inline_below_s}\n"
     )
     run = "from chunkserver.command import chunkserver; chunkserver()"
     command = [sys.executable, "-c", run, "run", "--config", str(config)]
@@ -132,7 +131,7 @@ async def _send(
     sums = piece_checksums(data, offset)
     message = WriteChunk(handle, 1, 0, offset, sums, tuple(chain[1:]), create=True)
     answer = await pool.call(chain[0], message, (data,), timeout_s=60)
-    assert answer.message == Done()
+    assert isinstance(answer.message, ChunkChanged)
     window.release_on_behalf_of(slot)
 
 

@@ -10,9 +10,13 @@ import trio
 
 from dfs.config import Rpc
 from dfs.errors import Code, Failure
-from dfs.rpc import Connection, Request
+from dfs.rpc import Connection, Pool, Request
 from tests.conftest import ExpectedLogs
 from tests.rpc.stage import Ask, Stage, Told, meeting
+from tests.simulation.mutants.directed_runs import names_in
+from tests.simulation.mutants.kinds import DIRECTED
+from tests.simulation.run import innermost
+from tests.simulation.taps import Taps
 from tests.simulation.world import World
 
 SILENCE_S, TIMEOUT_S = 2.0, 10.0
@@ -145,3 +149,49 @@ def test_a_call_waits_for_a_slot_while_the_peer_works_on_others() -> None:
             assert (await call(Ask(0))).message == Told(0)
 
     run(works_for_long, main)
+
+
+def test_a_caller_that_was_paused_first_reads_what_has_arrived() -> None:
+    world, answers = World(1), []
+
+    async def call(address: str, env) -> None:
+        async with trio.open_nursery() as nursery:
+            pool = Pool(Stage(env, env, world.run).client_endpoint(), nursery)
+            while True:
+                await pool.call(address, Ask(1), timeout_s=SILENCE_S, silence_s=SILENCE_S)
+                answers.append(world.clock.monotonic())
+
+    async def play(stage: Stage) -> None:
+        async with meeting(stage, {Ask: partial(works_for_long, world)}) as met:
+            world.spawn("caller", partial(call, met.address))
+            for _ in range(8):  # tasks wake in any order
+                await world.clock.sleep(0.5)
+                world.pause("caller")
+                await world.clock.sleep(SILENCE_S)
+                world.resume("caller")
+            await world.clock.sleep(0.5)
+
+    Stage(world.env("master-1"), world.env("client-7"), world.run).run(play)
+    assert len(answers) == 8
+
+
+def test_a_slow_connect_does_not_shorten_the_tolerated_silence() -> None:
+    world = World(1)
+
+    async def play(stage: Stage) -> None:
+        async with meeting(stage, {Ask: partial(works_for_long, world)}) as met:
+            world.delay_link("master-1", "client-7", 0.4)
+            pool = Pool(stage.client_endpoint(), met.nursery)
+            answer = await pool.call(met.address, Ask(3), timeout_s=SILENCE_S, silence_s=SILENCE_S)
+            assert answer.message == Told(3)
+
+    Stage(world.env("master-1"), world.env("client-7"), world.run).run(play)
+
+
+@pytest.mark.parametrize("name", names_in("busy_peers"))
+def test_a_mutant_is_found(name: str) -> None:
+    with Taps() as taps:
+        DIRECTED[name].plant(taps)
+        with pytest.raises((Failure, BaseExceptionGroup)) as raised:
+            globals()[DIRECTED[name].test]()
+    assert innermost(raised.value).code is Code.TIMEOUT

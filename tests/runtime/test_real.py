@@ -16,6 +16,7 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from dfs.errors import Code, Failure
 from dfs.runtime import WriteBatch
@@ -418,3 +419,23 @@ def test_a_store_reads_ahead_only_if_it_fits_in_memory(
     store = RealKeyValue(path, ["table"], 1 << 20, lambda: None)
     assert store._environment.flags()["readahead"] == reads_ahead
     store.close()
+
+
+def test_short_work_that_hangs_stops_no_other_task_and_is_not_cancelled(env: RealEnv) -> None:
+    may_end, results = threading.Event(), []
+
+    async def hang() -> None:
+        results.append(await env.run_short(lambda: may_end.wait(PATIENCE_S), "a", block_s=0.001))
+
+    async def main() -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(hang)
+            await trio.testing.wait_all_tasks_blocked()
+            assert await env.run_short(lambda: 6 * 7, "b", block_s=PATIENCE_S) == 42
+            with pytest.raises(ZeroDivisionError):
+                await env.run_short(lambda: 1 // 0, "b", block_s=PATIENCE_S)
+            nursery.cancel_scope.cancel()
+            may_end.set()
+
+    trio.run(main)
+    assert results == [True]

@@ -9,22 +9,31 @@ from contextlib import asynccontextmanager
 
 import pytest
 import trio
+from msgspec.structs import replace
 
+from chunkserver._next_links import NextLinks
+from dfs.client.chunks import holes
 from dfs.client.chunks.write_batches import _IN_FLIGHT
+from dfs.config import Rpc
+from dfs.errors import Code, Failure
 from dfs.messages._health import LINK_TEST_S, LinkTime
-from dfs.messages.chunks import ReplicaState, WriteChunk
+from dfs.messages.chunks import ReadChunk, ReplicaState, WriteChunk
 from dfs.messages.cluster import DiskState
 from dfs.messages.common import ROOT
 from dfs.messages.new_chunks import CreateChunks
-from master._health.links import Fault, locate
+from dfs.messages.packs import DescribeReplicas
+from dfs.messages.snapshots import SyncFrozen
+from master._health.links import Fault, LinkTests, locate
 from master._health.verdicts import HOLD_MIN_S, Verdicts, outliers
 from master.chunks.resync_plan import Member, Patience, Wait, decide
-from master.state import queries
+from master.state import chunkmap, queries
 from tests.chunkserver.cluster import cluster, simulated_site
 from tests.client.small_files import write_like_tar
 from tests.mistakes.site import at_site
 from tests.simulation.faults.sick_chunkservers import SLOW_SEEK_S, ill, overload, spin
 from tests.simulation.mutants.directed_runs import check_found, names_in
+from tests.simulation.taps import Taps
+from tests.simulation.world.env import SimEnv
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_snapshots import take
 
@@ -196,6 +205,9 @@ async def test_a_slow_server_keeps_copies_that_have_no_other_place(w):
         await w.site.wait(5.0)
         await w.create(2)
         assert {(w.chunk(name).version, len(w.servers(name))) for name in w.files} == {(1, 3)}
+        packer, tables = w.site.leadership().packs.packer, w.site.leading().tables
+        chunks = [chunkmap.find_chunk(tables, w.chunk(name).handle) for name in w.files]
+        assert {packer._locate(chunk).replicas[-1].server for chunk in chunks} == {SICK}
 
 
 @scenario()
@@ -284,6 +296,63 @@ def test_an_old_copy_does_not_replace_one_on_a_hung_disk(tmp_path, expected_logs
     hung = Member(2, alive=True, reported=True, version=0, may_return=True)
     decision = decide([old, hung], fresh=False, least=2, waited_s=1e6, patience=Patience(1, 60))
     assert isinstance(decision, Wait)
+
+
+async def restart_with_a_hang(w, at_access):
+    """The first disk hangs from that access of a thread on. Returns whether the start got there."""
+    media, accesses = w.world.disk(NODE), itertools.count()
+    hung = []
+
+    async def access(original, env, work, lane=""):
+        paths = [lane]
+        if lane == "masters" and env.name == NODE:
+            paths = w.site.storing[NODE].metrics.control._remembered._directories
+        if env.name == NODE and "/disk-a" in paths:
+            if next(accesses) == at_access:
+                media.hang("/disk-a")
+                hung.append(work)
+            if lane == "masters":
+                with trio.CancelScope(shield=True):
+                    await media.until_it_works("/disk-a")
+        return await original(env, work, lane)
+
+    w.world.crash(NODE, power_loss=False)
+    with Taps() as taps:
+        taps.around(SimEnv, "run_blocking", access)
+        taps.around(SimEnv, "run_abandonable", access)
+        before = w.store
+        w.site.restart(NODE)
+        await w.until(lambda: w.store is not before and w.store.directories[1].vouched, 20)
+        await w.until(lambda: w.site.leadership().chunkservers.ready(SICK), 10)
+    media.go_on()
+    await w.until(lambda: w.store.directories[0].vouched)
+    return bool(hung)
+
+
+@scenario(chunkservers=3)
+async def test_a_disk_may_hang_at_any_step_of_a_start(w):
+    steps = 0
+    while await restart_with_a_hang(w, steps):
+        steps += 1
+    assert steps > 5
+    await w.site.until_redundant(60)
+    async with w.site.client("reader") as reader:
+        for name, inode in w.files.items():
+            assert await read_file(reader, name) == DATA
+            await w.site.check_replicas(reader, inode, 1)
+
+
+@scenario(chunkservers=3)
+async def test_a_dead_server_costs_all_batches_one_timeout(w):
+    """A batch that was held back would otherwise wait for it again."""
+    meter = w.client.shared.endpoint.meter
+    w.world.pause(NODE)
+    for number in range(12):
+        await write_like_tar(w.client, b"new %d" % number, DATA)
+        await w.site.wait(0.01 if number < 2 else 0.1)
+    await w.client.sync_all()
+    w.world.resume(NODE)
+    assert 0 < meter.calls[CreateChunks].count <= _IN_FLIGHT
 
 
 @scenario(masters=3)
@@ -415,17 +484,72 @@ async def test_batches_grow_while_a_disk_is_busy(w):
 
 @scenario(chunkservers=3)
 async def test_the_leader_waits_for_deletions_on_a_busy_disk(w):
-    overload(w.site, NODE, 8.0)
-    chunk = w.chunk(b"0")
+    async def delete(chunk):
+        chunkservers = w.site.leadership().chunkservers
+        left = await chunkservers.delete_replicas(SICK, ((chunk.handle, chunk.version),))
+        assert left == ()
+        return left
+
+    await is_answered_by_a_busy_disk(w, delete)
+
+
+async def is_answered_by_a_busy_disk(w, ask):
+    """The request waits 8 s behind other work on its chunk."""
+    chunk, failures = w.chunk(b"0"), []
     disk = w.store.disk_of(chunk.handle)
+
+    async def asking():
+        try:
+            assert await ask(chunk) is not None
+        except Failure as failure:
+            failures.append(failure)
+
+    overload(w.site, NODE, 8.0)
     async with trio.open_nursery() as nursery, w.store.turns.enter(chunk.handle):
-        nursery.start_soon(must_delete, w, chunk)
-        await disk.run(disk.probe, waits=True)  # earlier work on the chunk
+        nursery.start_soon(asking)
+        await disk.run(disk.probe, waits=True)
+    assert not failures
 
 
-async def must_delete(w, chunk):
+@scenario(chunkservers=3)
+async def test_snapshots_packing_and_holes_wait_for_a_busy_disk(w):
+    async def sync_snapshot(chunk):
+        order = SyncFrozen(chunk.handle + 1)
+        return await w.site.leadership().chunkservers.order(SICK, order, timeout_s=2.0)
+
+    async def describe(chunk):
+        question = DescribeReplicas(((chunk.handle, chunk.version),))
+        return await holes.ask_any(w.client.shared, only_there(chunk), question)
+
+    async def find_holes(chunk):
+        return await holes.stored_blocks(w.client.shared, only_there(chunk))
+
+    def only_there(chunk):
+        return replace(chunk, replicas=tuple(r for r in chunk.replicas if r.server == SICK))
+
+    await w.rewrite(b"0")
+    for ask in (sync_snapshot, describe, find_holes):
+        await is_answered_by_a_busy_disk(w, ask)
+
+
+@scenario(chunkservers=3)
+async def test_a_link_test_that_times_out_still_knows_the_load(w):
     chunkservers = w.site.leadership().chunkservers
-    assert await chunkservers.delete_replicas(SICK, ((chunk.handle, chunk.version),)) == ()
+    tests = LinkTests(w.world.env("master-1"), chunkservers)
+    w.world.partition("chunkserver-1", NODE)
+    chunk = w.chunk(b"0")
+    tester, target = map(chunkservers.connected, (1, SICK))
+
+    async def read():
+        await w.site.wait(0.5)
+        question = ReadChunk(chunk.handle, chunk.version, 0, len(DATA))
+        await w.client.shared.pool.call(target.address, question, timeout_s=1.0)
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(read)
+        result = await tests._time_with_load(tester, target)
+    assert result.took_s == LINK_TEST_S
+    assert result.bytes_per_s == pytest.approx(len(DATA) / LINK_TEST_S, rel=0.1)
 
 
 def test_full_chains_in_a_circle_do_not_wait_for_each_other(tmp_path, expected_logs):
@@ -460,6 +584,16 @@ async def test_equally_slow_disks_are_not_blamed(w):
 
 
 # -- the pure rules
+
+
+def test_a_request_that_has_not_tried_a_link_does_not_count_against_it(tmp_path, expected_logs):
+    """Otherwise each refused request would cause the refusal of the next one."""
+    links = NextLinks(Rpc())
+    links.blame(Failure(Code.TIMEOUT, "no answer"), "b:1", now=2.0)
+    with pytest.raises(Failure) as refusal:
+        links.must_not_have_failed("b:1", since=1.0)
+    assert links.blame(refusal.value, "b:1", now=4.0).code is Code.CHAIN_BROKEN
+    assert links.broken_at == {"b:1": 2.0}
 
 
 def test_verdicts_are_capped_and_last_longer_after_a_relapse(tmp_path, expected_logs):

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 from pathlib import Path
 
 import pytest
 import trio
 
 from dfs.client.chunks import _hedging
+from dfs.client.disk_cache import _health, updater
+from dfs.client.disk_cache._health import AVOID_MIN_S, BAD_READS, CacheHealth
 from dfs.client.metrics import ClientMetrics
 from dfs.client.prefetch import whole_chunks
 from dfs.messages.common import ROOT
@@ -24,6 +27,7 @@ from tests.simulation.faults.sick_reads import (
     reader,
 )
 from tests.simulation.mutants.directed_runs import check_found, names_in
+from tests.simulation.taps import Taps
 from tests.support import sim_disk_cache
 from tests.support.scenarios import simulate, until, write_file
 
@@ -197,6 +201,52 @@ async def test_a_cache_that_hangs_from_the_start_is_named(cluster: SimCluster, i
             assert sum(await read_times_s(client, inode, 10)) < 1.0
             await cluster.world.clock.sleep(11.0)
             assert metric(client, "disk_cache_bypassed") == 1
+
+
+@with_file
+async def test_a_fast_index_does_not_hide_slow_data(cluster: SimCluster, inode: int) -> None:
+    health = CacheHealth(cluster.world.env(READER), cluster.client_config())
+    for _ in range(BAD_READS):
+        assert not health.is_sick()
+        health.note_read(0.001, is_data=False)
+        health.note_read(SLOW_S, is_data=True)
+    assert health.is_sick()
+
+
+@with_file
+async def test_a_failing_cache_is_probed_seldom(cluster: SimCluster, inode: int) -> None:
+    probes = []
+
+    def fail(*_) -> None:
+        probes.append(cluster.world.clock.monotonic())
+        raise OSError(errno.EIO, "the disk fails")
+
+    health = CacheHealth(cluster.world.env(READER), cluster.client_config())
+    health.condemn("it fails")
+    with Taps() as taps:
+        taps.replace(_health, "probe", fail)
+        for _ in range(10):
+            await cluster.world.clock.sleep(AVOID_MIN_S / 4)
+            await health.probe_if_due()
+    assert len(probes) == 2
+
+
+@with_file
+async def test_a_hung_close_of_the_cache_stops_no_unmount(cluster: SimCluster, inode: int) -> None:
+    clock, media = cluster.world.clock, cluster.world.disk(READER)
+
+    async def hang() -> None:
+        media.hang(updater._CLOSING_LANE)
+        await clock.sleep(10.0)
+        media.go_on()
+
+    async with trio.open_nursery() as nursery:
+        async with reader(cluster, cache_dir=CACHE_DIR) as client:
+            await read_times_s(client, inode, 4)
+            nursery.start_soon(hang)
+            began = clock.monotonic()
+        took_s = clock.monotonic() - began
+    assert client.shared.limits.cache_dir_timeout_s <= took_s < 5.0
 
 
 @pytest.mark.long

@@ -15,6 +15,7 @@ import outcome
 import trio
 
 from dfs.runtime.env import Usage
+from dfs.runtime.real._short_jobs import start_job
 from dfs.runtime.real.clock import RealClock
 from dfs.runtime.real.disk import RealDisk
 from dfs.runtime.real.network import RealNetwork
@@ -95,6 +96,13 @@ class RealEnv:
     async def run_blocking(self, work: Callable[[], T], lane: str = "") -> T:
         """Run in a worker thread, at most `lane_limit` at a time per lane and event loop."""
         return await trio.to_thread.run_sync(work, limiter=self._limiter(lane))
+
+    async def run_short(self, work: Callable[[], T], lane: str, *, block_s: float) -> T:
+        job = start_job(work)
+        if not job.wait(block_s):
+            with trio.CancelScope(shield=True):
+                await self.run_blocking(job.wait, lane)
+        return job.result()
 
     async def run_abandonable(self, work: Callable[[], T], lane: str = "") -> T:
         limiter = self._limiter(lane)

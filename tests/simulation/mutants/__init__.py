@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from tests.simulation.mutants import (
     agreement,
+    busy_peers,
     chunks,
     clients,
     disk_cache,
@@ -40,6 +41,7 @@ __all__ = [
     "CATALOGUE",
     "Mutant",
     "agreement",
+    "busy_peers",
     "chunks",
     "clients",
     "disk_cache",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from chunkserver._disk_requests import DiskRequests
 from chunkserver._next_links import NextLinks
 from chunkserver.data_path import DataPath
+from chunkserver.disk._disk_scans import DiskScans
 from chunkserver.disk._health import DiskHealth
 from chunkserver.disk._isolation import Isolation
 from chunkserver.disk.io_threads import Lane
@@ -13,6 +14,8 @@ from chunkserver.disk.moving import ReplicaMover
 from chunkserver.epochs import DiskEpochs
 from chunkserver.fence import Fence
 from chunkserver.new_replicas import NewReplicas
+from chunkserver.scrub.service import Scrub
+from dfs.client.chunks import holes
 from dfs.client.chunks.servers import Servers
 from dfs.client.chunks.write_batches import WriteBatches
 from master._health import chunkservers
@@ -22,6 +25,7 @@ from master._health.relief import Relief
 from master._health.verdicts import Verdicts, outliers
 from master.chunks import resync_plan
 from master.chunks.servers import LiveServer
+from master.packs.packer import Packer
 from tests.simulation.mutants.kinds import directed
 from tests.simulation.taps import Taps
 
@@ -232,3 +236,61 @@ def forget_half_replaced_replicas(taps: Taps) -> None:
 def prefer_an_old_copy_to_a_hung_disk(taps: Taps) -> None:
     """A resync does not wait for the only current replica."""
     taps.edit(resync_plan._may_be_current, " or member.may_return", "")
+
+
+@directed("a_disk_may_hang_at_any_step_of_a_start")
+def wait_for_interrupted_moves(taps: Taps) -> None:
+    """A start waits for a disk that hangs after its headers were read."""
+    taps.edit(
+        DiskScans.scan,
+        "await self._run_unless_hung(directory, work)",
+        "await self._env.run_blocking(work, directory.path)",
+    )
+
+
+@directed("a_disk_may_hang_at_any_step_of_a_start")
+def wait_for_the_scrubs_state(taps: Taps) -> None:
+    """A start waits for the scrub's file on a hung disk."""
+    taps.edit(Scrub.load, "STUCK_S", "1e9")
+
+
+@directed("a_dead_server_costs_all_batches_one_timeout")
+def let_each_batch_time_out(taps: Taps) -> None:
+    """Batches are still sent to a server that another one has found silent."""
+    taps.edit(WriteBatches._give_up_on, "batch.sending.cancel()", "pass")
+
+
+@directed("snapshots_packing_and_holes_wait_for_a_busy_disk")
+def report_no_progress_of_snapshots(taps: Taps) -> None:
+    """A snapshot fails on a busy disk."""
+    taps.edit(DiskRequests.around, "in _TRACKED", "in {*_TRACKED} - {SyncFrozen}")
+
+
+@directed("snapshots_packing_and_holes_wait_for_a_busy_disk")
+def report_no_progress_to_packing(taps: Taps) -> None:
+    """Packing gives up a replica on a busy disk."""
+    taps.edit(DiskRequests.around, "in _TRACKED", "in {*_TRACKED} - {packs.DescribeReplicas}")
+
+
+@directed("snapshots_packing_and_holes_wait_for_a_busy_disk")
+def ignore_progress_of_a_search_for_holes(taps: Taps) -> None:
+    """A question for holes has a fixed timeout."""
+    taps.edit(holes.ask_any, ", silence_s=timeout_s", "")
+
+
+@directed("a_link_test_that_times_out_still_knows_the_load")
+def take_a_silent_link_for_idle(taps: Taps) -> None:
+    """A link that is too busy to answer a test seems to carry nothing."""
+    taps.edit(LinkTests._time_with_load, "moved / passed_s", "test.bytes_per_s")
+
+
+@directed("a_slow_server_keeps_copies_that_have_no_other_place")
+def pack_from_slow_servers(taps: Taps) -> None:
+    """Packing reads from a slow server although others have the chunk."""
+    taps.edit(Packer._locate, "replica.server in slow", "False")
+
+
+@directed("a_request_that_has_not_tried_a_link_does_not_count_against_it")
+def blame_a_link_without_trying(taps: Taps) -> None:
+    """One failure of a link spreads to all requests that follow."""
+    taps.edit(NextLinks.blame, " and error.message != _NOT_TRIED", "")

@@ -6,6 +6,7 @@ from dfs.client.chunks import _hedging
 from dfs.client.chunks.local_reads import LocalChunks
 from dfs.client.chunks.servers import Servers
 from dfs.client.disk_cache._health import CacheHealth
+from dfs.client.disk_cache.updater import Updater
 from dfs.client.prefetch import whole_chunks
 from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps
@@ -69,3 +70,21 @@ def take_a_slow_cache_back(taps: Taps) -> None:
 def bypass_a_cache_for_ever(taps: Taps) -> None:
     """The verdict on a cache's disk never ends."""
     taps.edit(CacheHealth.probe_if_due, "self._is_sick = False", "pass")
+
+
+@directed("a_fast_index_does_not_hide_slow_data")
+def judge_a_cache_by_its_index(taps: Taps) -> None:
+    """Any fast read ends a series of slow ones."""
+    taps.edit(CacheHealth.note_read, "elif is_data:", "else:")
+
+
+@directed("a_failing_cache_is_probed_seldom")
+def probe_a_cache_without_a_pause(taps: Taps) -> None:
+    """A failed probe is repeated at once."""
+    taps.edit(CacheHealth.probe_if_due, "began + AVOID_MIN_S", "began")
+
+
+@directed("a_hung_close_of_the_cache_stops_no_unmount")
+def wait_for_a_cache_to_close(taps: Taps) -> None:
+    """A client does not end while its cache's disk hangs."""
+    taps.edit(Updater.end, "run_abandonable", "run_blocking")

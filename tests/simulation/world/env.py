@@ -153,6 +153,9 @@ class SimEnv:
             self.check_alive()
             return result.unwrap()
 
+    async def run_short(self, work: Callable[[], T], lane: str, *, block_s: float) -> T:
+        return await self.run_blocking(work, lane)
+
     async def run_abandonable(self, work: Callable[[], T], lane: str = "") -> T:
         """As `run_blocking`, but its waits can be cancelled."""
         await self._timeline.sleep(self._chance.uniform(_BLOCKING_MIN_S, _BLOCKING_MAX_S))
