@@ -49,13 +49,15 @@ def system(name: str, work: Path, peers: Path) -> AbstractContextManager[System]
             return dfs(work)
         case "dfs", _, commit:
             return dfs(work, commit_named(commit))
+        case "dfs+disks", _, commit:
+            return with_second_disks(work, commit_named(commit) if commit else None)
         case "moosefs", "", _:
             return moosefs(work, peers)
         case "glusterfs", "", _:
             return by_script(peers / "glusterfs.sh", work)
         case "local", "", _:
             return local(work)
-    raise Refused(f"{name} is none of dfs, dfs@COMMIT, moosefs, glusterfs, local")
+    raise Refused(f"{name} is none of dfs, dfs@COMMIT, dfs+disks, moosefs, glusterfs, local")
 
 
 def dfs_command(commit: str | None) -> tuple[list[str], dict[str, str], Path]:
@@ -91,6 +93,26 @@ def dfs(work: Path, commit: str | None = None) -> Iterator[System]:
         yield System(first, second, remount, partial(of_cluster, work / "cluster"), pack)
     finally:
         command("local", "down", root, "--force", "--purge", "--yes")
+
+
+@contextmanager
+def with_second_disks(work: Path, commit: str | None) -> Iterator[System]:
+    """Like `dfs`, with a second disk in each server. It is too small for data. Needs root."""
+    words, environment, code = dfs_command(commit)
+    command = partial(run, *words, "local", environment=environment, cwd=code)
+    disk, root = work / "second-disk", work / "cluster"
+    disk.mkdir(parents=True)
+    run("mount", "-t", "tmpfs", "-o", "size=1M", "tmpfs", disk)
+    try:
+        command("up", f"--root={root}")
+        command("down", f"--root={root}")
+        for config in root.glob("chunkserver-*.toml"):
+            added = f'data_dirs = ["{disk / config.stem}", '
+            config.write_text(config.read_text().replace("data_dirs = [", added))
+        with dfs(work, commit) as made:
+            yield made
+    finally:
+        run("umount", disk)
 
 
 @contextmanager

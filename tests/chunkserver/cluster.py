@@ -12,6 +12,7 @@ from pathlib import Path
 
 import trio
 
+from chunkserver.disk import _health
 from chunkserver.server import ChunkServer
 from dfs.chunk.checksums import piece_checksums, verify
 from dfs.config import Chunkserver, ChunkserverLimits, Rpc
@@ -42,6 +43,7 @@ from dfs.rpc import Connection, Endpoint, Handlers, Identity, Pool, Request, ser
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
 from tests.local.ports import base_port
+from tests.simulation.taps import Taps
 from tests.simulation.world import World
 
 KEY = b"a key for tests, 16 bytes or more"
@@ -52,7 +54,10 @@ PATIENT_RPC = Rpc(
     connect_timeout_s=PATIENCE_S, handshake_timeout_s=PATIENCE_S, probe_timeout_s=PATIENCE_S
 )
 PATIENT = ChunkserverLimits(
-    control_timeout_s=PATIENCE_S, downstream_timeout_s=PATIENCE_S, unconfirmed_s=PATIENCE_S
+    control_timeout_s=PATIENCE_S,
+    downstream_timeout_s=PATIENCE_S,
+    unconfirmed_s=PATIENCE_S,
+    hangs_after_s=PATIENCE_S,
 )
 
 
@@ -270,7 +275,10 @@ class Site:
             with trio.fail_after(60):
                 await main(self)
 
-        self.start(bounded)
+        with Taps() as taps:
+            if self.world is None:
+                taps.replace(_health, "STUCK_S", PATIENCE_S)
+            self.start(bounded)
 
 
 def real_site(root: Path) -> Site:

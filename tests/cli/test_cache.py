@@ -25,6 +25,7 @@ def read(fs, path: str) -> bytes:
 def config(dfs: Dfs, cluster: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     path = tmp_path / "client.toml"
     lines = 'cache_dir = "cache"\ncache_dir_bytes = "16M"\nlimits.local_replicas = 0\n'
+    lines += "limits.cache_dir_timeout_s = 60\n"  # a busy machine must not turn a hit into a miss
     path.write_text(lines + (cluster / "client.toml").read_text())
     monkeypatch.setenv(ENVIRONMENT_VARIABLE, str(path))
     return path

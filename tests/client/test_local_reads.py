@@ -28,7 +28,9 @@ from tests.simulation.taps import Taps
 
 DATA = pattern(300_000)
 # These tests count requests in real time. On a busy machine, hedges and retries would add some.
-UNCACHED = ClientLimits(cache_bytes=0, read_ahead_bytes=0, hedge_after_s=0.0, read_timeout_s=60.0)
+UNCACHED = ClientLimits(
+    cache_bytes=0, read_ahead_bytes=0, hedge_after_s=0.0, read_timeout_s=60.0, data_timeout_s=60.0
+)
 
 
 @dataclass

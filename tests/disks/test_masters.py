@@ -14,6 +14,7 @@ import pytest
 
 from dfs.local import processes
 from dfs.local.layout import MASTER, Member
+from tests import waiting
 from tests.crash.cluster import until
 from tests.disks.rig import Rig
 from tests.marks import always
@@ -36,8 +37,7 @@ def has_ended(rig: Rig, member: Member) -> bool:
 @pytest.mark.parametrize("call", always(("sync", "write"), "sync"))
 def test_a_leader_whose_disk_fails_ends_and_the_others_go_on(rig: Rig, call: str) -> None:
     rig.write(b"before")
-    leader = rig.cluster.leader()
-    assert leader is not None
+    leader = waiting.until(rig.cluster.leader)
     rig.fail_disks([leader], call, errno.EIO)
     for number in range(20):
         rig.write(b"during", f"file-{number}")

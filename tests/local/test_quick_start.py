@@ -24,6 +24,8 @@ from tests.local.ports import base_port
 pytestmark = pytest.mark.mount
 
 PAGES = ("README.md", "docs/start/quickstart.md")
+# A server that other tests keep from the processor for a second gets its copies only later.
+UNTIL_REPAIRED = "until dfs status --check >/dev/null; do :; done"
 
 
 def commands_of(page: str, port: int) -> Iterator[str]:
@@ -38,6 +40,9 @@ def commands_of(page: str, port: int) -> Iterator[str]:
         for line in block.content.splitlines():
             if line.startswith("scripts/quickstart "):
                 yield f"dfs local up --mount ~/dfs --base-port {port}"
+            elif line.startswith(("dfs status", "dfs fsck")):
+                yield UNTIL_REPAIRED
+                yield line
             elif not line.startswith("scripts/test "):
                 yield line
 

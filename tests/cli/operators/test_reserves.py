@@ -46,6 +46,7 @@ def test_the_weakest_pack_decides(tmp_path, expected_logs) -> None:
 def test_a_file_system_that_servers_share_counts_once(dfs: Dfs) -> None:
     dfs.write(":/f", content(1, 1 << 20))
     until(lambda: (dfs.json("status")["space"]["held_bytes"] or 0) >= 3 << 20)
+    until(lambda: dfs.json("status")["durability"])
     status = dfs.json("status")
     space, server = status["space"], status["chunkservers"][0]
     assert space["total_bytes"] == server["disks"][0]["total_bytes"]

@@ -65,6 +65,7 @@ def test_servers_and_disks_are_listed_and_what_cannot_be_done_is_told(dfs: Dfs) 
 
 def test_the_replicas_of_a_file_agree(dfs: Dfs) -> None:
     dfs.write(":/file", b"some data" * 100_000)
+    until(lambda: len(dfs.json("info", ":/file")[0]["chunks"][0]["replicas"]) == 3)
     (info,) = dfs.json("info", ":/file")
     (chunk,) = info["chunks"]
     assert len(chunk["replicas"]) == 3
