@@ -22,6 +22,7 @@ from chunkserver import chain
 from chunkserver._next_links import NextLinks
 from chunkserver.chain import ChainRequest
 from chunkserver.chain_waits import WaitingRequests
+from chunkserver.disk._synced_writes import fits_one_trip, write_and_sync
 from chunkserver.disk.background_sync import Streams
 from chunkserver.disk.chunk_queues import Turn
 from chunkserver.disk.deferred_size import End
@@ -141,10 +142,14 @@ class DataPath:
         return entry
 
     def _sync_at_once(self, entry: ReplicaEntry, written_bytes: int) -> bool:
+        is_alone = self._note_synced_write(entry, written_bytes)
+        return self._store.sync_at_once(entry, is_alone=is_alone)
+
+    def _note_synced_write(self, entry: ReplicaEntry, written_bytes: int) -> bool:
+        """Returns whether this server has served nothing else since the replica's last one."""
         before, served = self._last_synced, self._store.client_bytes
         self._last_synced = entry.handle, served
-        is_alone = before == (entry.handle, served - written_bytes)
-        return self._store.sync_at_once(entry, is_alone=is_alone)
+        return before == (entry.handle, served - written_bytes)
 
     async def _after_sync(self, handle: int, answer: ChunkChanged) -> ChunkChanged:
         with trio.CancelScope(shield=True):
@@ -164,8 +169,13 @@ class DataPath:
     ) -> ChunkChanged:
         async def apply(entry: ReplicaEntry) -> None:
             self._store.client_bytes += len(payload)
-            await self._store.write_parts(entry, parts, End(message.note, message.end_bytes))
-            self.streams.written(entry, len(payload))
+            end = End(message.note, message.end_bytes)
+            if message.sync and fits_one_trip(entry, parts):
+                is_alone = self._note_synced_write(entry, len(payload))
+                await write_and_sync(self._store, entry, parts, end, is_alone=is_alone)
+            else:
+                await self._store.write_parts(entry, parts, end)
+                self.streams.written(entry, len(payload))
 
         return await self._change_in_turn(message, (payload,), turn, apply, sync=message.sync)
 

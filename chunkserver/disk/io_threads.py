@@ -106,7 +106,7 @@ class Lane:
 
     async def sync(self, work: Callable[[], object], *, is_small: bool) -> float:
         """Make data durable. `is_small`: there is little of it. Returns the seconds it took."""
-        is_short = is_small and self._recent_sync_s < self._inline_sync_below_s and self._is_quick()
+        is_short = is_small and self.has_short_syncs() and self._is_quick()
         self._large_syncs += not is_small
         try:
             took_s = await self.run(partial(self._timed, work), waits=not is_short)
@@ -116,12 +116,25 @@ class Lane:
 
     def syncs_fast(self, *, is_alone: bool = False) -> bool:
         """Whether a sync of little data may run in the event loop now."""
+        return self.has_short_syncs(is_alone=is_alone) and self.is_fast
+
+    def has_short_syncs(self, *, is_alone: bool = False) -> bool:
+        """Whether the event loop can afford to wait for a sync of little data."""
         below_s = self._inline_sync_below_s * (_ALONE_FACTOR if is_alone else 1)
-        return self._recent_sync_s < below_s and self.is_fast
+        return self._recent_sync_s < below_s
 
     def sync_inline(self, work: Callable[[], object]) -> float:
         """As `sync`, in the event loop. The caller has checked `syncs_fast`."""
-        return self._averaged(self.run_inline(partial(self._timed, work)))
+        return self.run_inline(partial(self.time_sync, work))
+
+    def joins_syncs_to_writes(self) -> bool:
+        """Whether a trip to a thread would add much to a sync of little data."""
+        is_short = self.has_short_syncs(is_alone=True)
+        return is_short and self.is_one_of_several and not self.needs_threads
+
+    def time_sync(self, work: Callable[[], object]) -> float:
+        """Sync little data as a part of other work in this lane. Returns the seconds it took."""
+        return self._averaged(self._timed(work))
 
     def _averaged(self, took_s: float) -> float:
         self._recent_sync_s += _SMOOTHING * (took_s - self._recent_sync_s)

@@ -604,6 +604,8 @@ class Store(ReplicaIndex):
 
         `clean`: the replica is then at rest, unless it was written meanwhile.
         """
+        if not clean and self._is_durable(handle):
+            return
         entry, replica, number = await self._begin_sync(handle, clean=clean)
         if not number and entry.directory.has_durable_name(handle):
             self._open.unpin(entry, replica)
@@ -619,6 +621,12 @@ class Store(ReplicaIndex):
         self.meter.syncs[entry.directory.path].observe(took_s)
         if number:
             await self._end_sync(entry, replica, number, clean=clean)
+
+    def _is_durable(self, handle: int) -> bool:
+        entry = self._index.get(handle)
+        if entry is None or entry.replica is None or entry.replica.dirty or self.turns.busy(handle):
+            return False
+        return entry.directory.writable and entry.directory.has_durable_name(handle)
 
     def sync_at_once(self, entry: ReplicaEntry, *, is_alone: bool) -> bool:
         """Like `sync`, while nobody has the turn. False if that might take long."""

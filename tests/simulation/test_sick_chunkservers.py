@@ -12,6 +12,7 @@ import trio
 from msgspec.structs import replace
 
 from chunkserver._next_links import NextLinks
+from chunkserver.disk.store import Store
 from dfs.client.chunks import holes
 from dfs.client.chunks.write_batches import _IN_FLIGHT
 from dfs.config import Rpc
@@ -224,6 +225,34 @@ async def test_a_clients_complaint_is_shown_and_condemns_nobody(w):
 
 
 # -- hung
+
+
+@scenario(chunkservers=3)
+async def test_a_synced_write_to_one_of_two_ssds_takes_one_thread(w):
+    for name in w.site.storing:
+        spin(w.site, name, 0.0001)
+    await w.until(lambda: not any(disk.lane.needs_threads for disk in w.store.directories), 60)
+    file, trips = await w.client.open_file(w.files[b"0"], ROOT, write=True), []
+
+    async def commit(data):
+        await file.write(0, data)
+        await file.sync()
+
+    def count(original, store, *arguments, **named):
+        trips.append(store)
+        return original(store, *arguments, **named)
+
+    for _ in range(20):  # until the disks have proven fast
+        await commit(b"overwritten")
+    with Taps() as taps:
+        taps.around(Store, "run", count)
+        await commit(DATA[:100])
+    assert trips.count(w.store) == 1
+    await file.close()
+    for name in w.site.storing:
+        w.world.crash(name)
+        w.site.restart(name)
+    await w.recovers()
 
 
 @scenario(chunkservers=3)
