@@ -53,6 +53,7 @@ async def _sync_some(store: Store, due: Iterator[int], request: Request) -> None
         with suppress(Failure):
             await store.sync(handle, clean=True)
         request.is_at_work()
+        await trio.lowlevel.checkpoint()  # a fast disk's syncs do not yield
 
 
 async def fence_while_away(env: Env, store: Store, fence: Fence) -> None:

@@ -175,10 +175,9 @@ class _Collector(logging.Handler):
 
 @pytest.fixture(autouse=True, scope="session")
 def _apart_from_the_users_clusters(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Commands would otherwise find the cluster of the quick start, and the user's logins."""
+    """Commands would otherwise find the cluster of the quick start, or one that a shell names."""
     with pytest.MonkeyPatch.context() as patch:
-        for name in ("XDG_CONFIG_HOME", "XDG_DATA_HOME", "XDG_STATE_HOME"):
-            patch.setenv(name, str(tmp_path_factory.mktemp(name.lower())))
+        patch.setenv("XDG_DATA_HOME", str(tmp_path_factory.mktemp("data-home")))
         for name in ("DFS_CONFIG", "DFS_WEB_URL", "DFS_WEB_TOKEN"):
             patch.delenv(name, raising=False)
         yield

@@ -110,7 +110,8 @@ class DiskScans:
         waiting.cancel()
 
     def _can_serve(self, directory: DataDir) -> bool:
-        return directory.writable and (self._is_over(directory) or not directory.is_missing)
+        is_usable = directory.writable or directory.scan_hangs  # which may be outdated
+        return is_usable and (self._is_over(directory) or not directory.is_missing)
 
     def _claim_and_scan(self, directory: DataDir, if_empty: bool) -> None:
         config = self._config

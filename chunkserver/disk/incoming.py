@@ -80,7 +80,8 @@ class IncomingReplicas:
         `version_of` returns the version of the replica on any disk, or None if there is none.
         """
         found: list[Header] = []
-        if not self._directory.writable or not self._env.disk.exists(self._path):
+        is_usable = self._directory.writable or self._directory.scan_hangs
+        if not is_usable or not self._env.disk.exists(self._path):
             return found
         try:
             listed = self._env.disk.list_directory(self._path)
@@ -89,7 +90,7 @@ class IncomingReplicas:
                 self._directory.scan_steps += _SEEKS_TO_ADMIT
                 header = self._directory.scan_file(f"{self._path}/{name}", name, {})
                 if header is None or not _counts(header, version_of(header.handle)):
-                    self._env.disk.unlink(f"{self._path}/{name}")
+                    self._discard(name)
                     continue
                 self._directory.free_space_for_name(header.handle)
                 with closing(self._env.disk.open(f"{self._path}/{name}", write=True)) as file:
@@ -102,6 +103,15 @@ class IncomingReplicas:
         except OSError as error:
             self._directory.failure(error)
         return found
+
+    def _discard(self, name: str) -> None:
+        """A copy that cannot be read may be all that is left of its replica, so it is set aside."""
+        path = f"{self._path}/{name}"
+        for handle in self._directory.unreadable:
+            if self.path(handle) == path:
+                self._directory.quarantine.add_replica(path, handle, "it cannot be read")
+                return
+        self._env.disk.unlink(path)
 
     def _about(self, handle: int) -> tuple[str, int, str]:
         return self._env.name, handle, self._directory.path

@@ -598,6 +598,7 @@ class Store(ReplicaIndex):
             log.error(text, self._env.name, handle, error, extra=extra)
         finally:
             self._resting.pop(handle, None)
+        await trio.lowlevel.checkpoint()  # a fast disk's syncs do not yield, and many may follow
 
     async def sync(self, handle: int, *, clean: bool = False) -> None:
         """Make the replica durable: data, header, and the name of a new file.

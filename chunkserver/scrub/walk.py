@@ -58,6 +58,7 @@ class Walk:
         self.state = ScrubState()
         self._recheck: dict[int, int] = {}  # damage that the last run of this server has found
         self._is_loaded = False
+        self._last_order: ScrubAction | None = None
         self._walking = False
         self._wanted = False  # an operator wants a pass now
         self._changed = trio.Event()  # set when there is an order
@@ -72,6 +73,8 @@ class Walk:
         if not self._is_loaded:
             await self._directory.taken_up.wait()
             await self.load()
+            if self._last_order is not None:  # it is newer than the stored state
+                await self.order(self._last_order)
         await self._verify_known()
         while self._limits.scrub_bytes_per_s:
             await self._until_due()
@@ -83,6 +86,7 @@ class Walk:
 
     async def order(self, action: ScrubAction) -> None:
         """Carry out an operator's order. It is durable then, unless the disk is stuck."""
+        self._last_order = action
         self.state.paused = action is ScrubAction.PAUSE
         self._wanted |= action is ScrubAction.START and not self._walking
         self._changed.set()

@@ -17,10 +17,13 @@ from chunkserver.disk._indexing import update_index
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.headers import headers_after_stop
+from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.store import Part, Store
+from chunkserver.scrub import state as scrub_state
 from dfs.chunk.checksums import piece_checksums
 from dfs.errors import Code, Failure
 from dfs.messages.chunks import ReplicaState, WriteChunk
+from dfs.messages.scrubbing import ControlScrub, ScrubAction
 from dfs.runtime import DiskSpace
 from tests.chunkserver.disk.stores import get, put, store_on
 from tests.client.scene import Scene, play
@@ -318,16 +321,34 @@ def test_a_server_starts_without_a_hung_disk_and_adds_it_later(tmp_path):
             await world.clock.sleep(20)
             hung, sound = cluster.storing[name].store.directories
             reported, was_serving = hung.report(), sound.vouched
+            pause = ControlScrub(ScrubAction.PAUSE)
+            await client.shared.pool.call(cluster.chunkservers[1], pause, timeout_s=1.0)
             world.disk(name).go_on()
             assert was_serving
             assert not reported.healthy
             await world.clock.sleep(5)
             assert hung.vouched
             assert hung.writable
+            stored = world.env(name).disk.read_file("/disk-a/scrub.json")
+            assert scrub_state.decode(stored).paused
             assert await cluster.until_redundant(100)
             assert {path: await read_file(client, path) for path in files} == files
 
     simulate(tmp_path, scenario, 1, masters=1)
+
+
+def test_a_start_sets_aside_an_arriving_replica_that_it_cannot_read(tmp_path):
+    world, path = World(1), f"/a/arriving/{7:016x}"
+
+    async def main() -> None:
+        store = await started(world)
+        IncomingReplicas(store.env, store.directories[0]).begin(7, 1, 0).close()
+        world.crash(NODE, power_loss=False)
+        world.disk(NODE).spoil(path, 0, layout.HEADER_BYTES)
+        store = await started(world)
+        assert list(store.directories[0].quarantine.handles()) == [7]
+
+    world.run(main)
 
 
 def test_a_hung_disk_keeps_no_other_from_syncing(tmp_path):
