@@ -7,18 +7,19 @@ so a move across their border is a removal for one, and something new for the ot
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import NamedTuple
+from collections.abc import Mapping
+from typing import NamedTuple, Protocol
 
 from dfs.drive.nodes import REMOTE
 from dfs.drive.seams import Clock
 from dfs.drive.state import State
-from dfs.drive.steps import RemoveFile, RemoveFolder, Step
+from dfs.drive.steps import RemoveFile, RemoveFolder, Step, Wait
 from dfs.sync.messages import Destination
 
 UNDER_WAY_S, BLOCKED_S = 0.5, 5.0  # until the other engine's status is read again
 
 Identity = tuple[int, int]  # inode and birth time
+Missing = Mapping[Identity, bytes]  # with the name of a file; b"" for a folder
 
 
 class Crossing(NamedTuple):
@@ -32,25 +33,37 @@ class Crossing(NamedTuple):
     destination: Destination | None = None
 
 
-Finder = Callable[[Collection[Identity]], Awaitable[Mapping[Identity, Crossing]]]
+class Finder(Protocol):
+    async def find(self, missing: Missing) -> Mapping[Identity, Crossing]:
+        """Return those of the files and folders that another engine has now, or may have."""
+        ...
+
+    async def note(self, missing: Missing) -> None:
+        """Only remember where they are."""
+        ...
 
 
 class Crossings:
-    """`find` returns those of the missing files and folders that another engine has now."""
+    """Without a `finder` there are no other engines."""
 
-    def __init__(self, clock: Clock, state: State, find: Finder | None) -> None:
+    def __init__(self, clock: Clock, state: State, finder: Finder | None) -> None:
         self._clock = clock
         self._state = state
-        self._find = find
+        self._finder = finder
         self._known: dict[Step, Crossing] = {}
         self.due_s = math.inf
 
+    async def note(self, planned: list[Step]) -> None:
+        """Call this while nothing can be sent. By the time it can, saves may have hidden a move."""
+        if self._finder is not None:
+            await self._finder.note(_missing(self._removals(planned)))
+
     async def admit(self, due: list[Step]) -> list[Step]:
         """Return the steps without the removals that have to wait."""
-        if self._find is None:
+        if self._finder is None:
             return due
-        removals = {step: identity for step in due if (identity := self._removed_by(step))}
-        found = await self._find(removals.values())
+        removals = self._removals(due)
+        found = await self._finder.find(_missing(removals))
         self._known = {step: found[one] for step, one in removals.items() if one in found}
         waiting = {step: one for step, one in self._known.items() if not one.has_arrived}
         delays_s = (BLOCKED_S if one.problem else UNDER_WAY_S for one in waiting.values())
@@ -60,13 +73,25 @@ class Crossings:
     def of(self, step: Step) -> Crossing:
         return self._known.get(step, _NONE) if self._known else _NONE
 
+    def _removals(self, steps: list[Step]) -> dict[Step, Identity]:
+        return {step: identity for step in steps if (identity := self._removed_by(step))}
+
     def _removed_by(self, step: Step) -> Identity | None:
         match step:
             case RemoveFile() if step.side == REMOTE:
                 return step.synced.local.identity
+            case Wait() if step.removes == REMOTE and (synced := self._state.synced(step.at.spot)):
+                return synced.local.identity
             case RemoveFolder(litter=b"") if step.side == REMOTE:
                 return self._state.pairs[step.key].identity
         return None
+
+
+def _missing(removals: dict[Step, Identity]) -> Missing:
+    return {
+        identity: b"" if isinstance(step, RemoveFolder) else step.at.name
+        for step, identity in removals.items()
+    }
 
 
 _NONE = Crossing()

@@ -74,7 +74,7 @@ class Setup:
     `find` returns the ids of the folders that a path of the cluster means now. `remember` stores
     the top's id and path outside of the database. So does `keep_followed` for `followed`.
     `is_share`: it is an accepted share. `neighbours` is as in `Choices`, and `record` in `State`.
-    With a `key`, the cluster's folder is encrypted. `find_moved` is as in `Crossings`.
+    With a `key`, the cluster's folder is encrypted. `finder` is as in `Crossings`.
     """
 
     env: Env
@@ -94,7 +94,7 @@ class Setup:
     neighbours: Callable[[], list[Followed]] = list
     record: Callable[[list[Event]], None] | None = None
     key: Key | None = None
-    find_moved: Finder | None = None
+    finder: Finder | None = None
 
 
 def _connected(setup: Setup, state: State, advance: Advance) -> tuple[Api, Transfers]:
@@ -146,7 +146,7 @@ class Engine:
         self._removals = MassRemovals(env.clock, state)
         self._confirmations = Confirmations(env.clock, api, self._removals)
         self._delay = RemovalDelay()
-        self._crossings = Crossings(env.clock, state, setup.find_moved)
+        self._crossings = Crossings(env.clock, state, setup.finder)
         self._remote.destination_of = lambda step: self._crossings.of(step).destination
         self._team_modes = TeamModes(state, folder, self._scanner)
         self._saves = DoubtfulSaves(state, folder, api)
@@ -158,6 +158,7 @@ class Engine:
         if state.setting(RULES, bytes, b"") != setup.rules.fingerprint:
             state.set_setting(RULES, setup.rules.fingerprint)
             self._follower.list_all_soon()
+        self._follower.list_all_after_upgrade()
         for key, name in state.dirty():  # the last process may have listed them only once
             if state.synced(Spot((key, name))) is not None:
                 self._scanner.doubt(Place((state.pairs[key].keys[LOCAL], name)))
@@ -241,6 +242,7 @@ class Engine:
                 self._progress.restart()
                 await self._scanner.scan()  # so that the status names what is not synced
                 self._plan()
+                await self._crossings.note(self._planned)
                 sleep_s = min(
                     sleep_s, max(OFFLINE_S, self._scanner.next_due() - self._clock.monotonic())
                 )

@@ -31,6 +31,7 @@ EVERYTHING_NS = 86_400 * 10**9
 FOLDERS_AT_ONCE = 200
 ASKED_MAX = 200  # new files of one catch-up whose earlier versions are asked for
 CURSOR, LISTED, PATH = "cursor", "listed", "path"
+_KNOWS_TEAMS = "knows teams"
 SENT = "sent"  # a setting: a batch has left since the last catch-up
 
 
@@ -55,6 +56,12 @@ class Follower:
     def list_all_soon(self) -> None:
         self._state.set_setting(LISTED, 0)
         self.is_due = True
+
+    def list_all_after_upgrade(self) -> None:
+        """The nodes of a release before 0.14.0 lack `is_of_team`, and no feed would bring it."""
+        if not self._state.setting(_KNOWS_TEAMS, bool, False):
+            self._state.set_setting(_KNOWS_TEAMS, True)
+            self.list_all_soon()
 
     def expect_own_changes(self) -> None:
         """Call this before a batch is sent."""

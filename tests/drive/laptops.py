@@ -13,9 +13,11 @@ import threading
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from dfs.cli import main
+from tests.house import ROOT
 
 
 def files_below(top: Path) -> dict[bytes, bytes]:
@@ -46,6 +48,17 @@ class Laptop:
         self.ok("login", self.url, "--token", self.token, "--device", name)
         self.ok("add", self.folder, *path)
         return self
+
+    def with_release(self, commit: str) -> Laptop:
+        """Return the same device with an earlier client."""
+        archive = subprocess.run(["git", "archive", commit, "dfs"], cwd=ROOT, capture_output=True)
+        if archive.returncode:
+            pytest.skip("needs the history of this repository")
+        home = self.folder.parent
+        subprocess.run(["tar", "-x", "-C", home], input=archive.stdout, check=True)
+        old = Laptop(home, (self.url, self.token))
+        old.variables |= {"PYTHONPATH": str(home), "PYTHONSAFEPATH": "1"}
+        return old
 
     def synced(self) -> dict:
         """Sync, and return the status."""

@@ -16,7 +16,6 @@ import pytest
 import dfs
 from tests.drive.laptops import Laptop
 from tests.local.driver import Local
-from tests.support.packages import ROOT
 from tests.waiting import until
 
 pytestmark = pytest.mark.xdist_group("drive")
@@ -151,12 +150,8 @@ def test_mistakes_get_one_line(gateway, tmp_path) -> None:
 
 @pytest.mark.long
 def test_a_folder_of_the_last_release_goes_on(gateway, tmp_path) -> None:
-    archive = subprocess.run(["git", "archive", "2d3aa8b7", "dfs"], cwd=ROOT, capture_output=True)
-    if archive.returncode:
-        pytest.skip("needs the history of this repository")
-    subprocess.run(["tar", "-x", "-C", tmp_path], input=archive.stdout, check=True)
-    old, new, top = Laptop(tmp_path, gateway), Laptop(tmp_path, gateway), f"{HOME}/upgraded"
-    old.variables |= {"PYTHONPATH": str(tmp_path), "PYTHONSAFEPATH": "1"}
+    new, top = Laptop(tmp_path, gateway), f"{HOME}/upgraded"
+    old = new.with_release("2d3aa8b7")
     assert "--ca" not in old.ok("login", "--help")
     with dfs.connect(old.url, token=old.token) as files:
         old.begin("laptop", top, "--create", "--exclude", "big")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import shutil
-import subprocess
 from itertools import count
 from pathlib import Path
 
@@ -13,8 +12,7 @@ import pytest
 
 from tests.drive.colleagues import Folder
 from tests.drive.devices import Killed
-from tests.drive.laptops import Laptop, Link
-from tests.support.packages import ROOT
+from tests.drive.laptops import Link
 from tests.waiting import until
 
 pytestmark = pytest.mark.xdist_group("daily use")
@@ -219,12 +217,7 @@ def test_accepting_can_be_repeated_after_a_crash_at_each_step(laptop, home, plan
 
 @pytest.mark.long
 def test_the_last_release_hands_over_its_folder_and_uploads_no_share(laptop, home, plans, tmp_path):
-    archive = subprocess.run(["git", "archive", "e21d43be", "dfs"], cwd=ROOT, capture_output=True)
-    if archive.returncode:
-        pytest.skip("needs the history of this repository")
-    subprocess.run(["tar", "-x", "-C", tmp_path], input=archive.stdout, check=True)
-    old = Laptop(tmp_path, (laptop.url, laptop.token))
-    old.variables |= {"PYTHONPATH": str(tmp_path), "PYTHONSAFEPATH": "1"}
+    old = laptop.with_release("e21d43be")
     home.write("f", b"first")
     with old.running():
         until(laptop.files)

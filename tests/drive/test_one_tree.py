@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from unittest.mock import patch
 
 import pytest
-from msgspec.structs import replace
 
-from dfs.drive import follower
 from dfs.drive._team_modes import TeamModes
-from dfs.drive.api import Remote
+from dfs.drive.real.machine import Connection
+from dfs.errors import Code, Failure
 from tests.across.office import TEAM
 from tests.drive.colleagues import Folder
 from tests.waiting import until
@@ -22,6 +22,17 @@ def accepted(laptop, name):
     laptop.ok("accept", name)
     laptop.ok("status", "--wait")
     return laptop.folder / "Shared with me" / name
+
+
+def view_only(folder):
+    folder.end_share()
+    folder.share("view")
+
+
+def save(path):
+    """Replace the inode, as editors do."""
+    path.with_name("saved").write_bytes(b"edited")
+    path.with_name("saved").replace(path)
 
 
 def read_by_ann(office, path):
@@ -47,21 +58,34 @@ def test_copies_in_a_team_folder_are_the_teams_unless_they_are_made_private(offi
 
 
 @pytest.mark.long
-def test_a_teams_files_that_an_earlier_release_has_made_private_are_opened(office, laptop):
+def test_a_device_of_the_last_release_goes_on_and_can_go_back(office, laptop, home, plans):
+    old = laptop.with_release("d2be394d")
     team_folder(office, "earlier")
-    with patch("dfs.drive.api.Remote", lambda *all: replace(Remote(*all), is_of_team=False)):
-        team = accepted(laptop, "sales")
-    assert (team / "earlier/offer").stat().st_mode & 0o077 == 0
-    with patch.object(follower, "LISTED", "never listed"):
-        laptop.ok("status", "--wait")
+    view_only(plans)
+    home.write("mine", b"mine")
+    shutil.rmtree(laptop.folder)
+    os.remove(laptop.folder.parent / "config/dfs/drive.json")
+    old.begin("pc", home.path)
+    team, here = accepted(old, "sales"), accepted(old, "plans")
+    before = (team / "earlier/offer").stat()
+    assert before.st_mode & 0o077 == 0
+
+    (laptop.folder / "mine").rename(here / "mine")
+    laptop.sync()
+    assert (home.names(), (laptop.folder / ".dfs/moves.json").exists()) == (["mine"], True)
+    assert (team / "earlier/offer").stat().st_ino == before.st_ino
     shutil.copytree(team / "earlier", team / "later")
-    laptop.ok("status", "--wait")
+    laptop.sync()
     assert (read_by_ann(office, "later/offer"), team.stat().st_mode & 0o077) == (b"offer", 0)
+
+    (here / "mine").rename(laptop.folder / "mine")
+    (team / "later/offer").write_bytes(b"edited")
+    old.ok("status", "--wait")
+    assert (read_by_ann(office, "later/offer"), home.names()) == (b"edited", ["mine"])
 
 
 def test_a_move_into_a_share_removes_nothing_until_it_has_arrived(office, laptop, home, plans):
-    plans.end_share()
-    plans.share("view")
+    view_only(plans)
     drafts, work = Folder(office.ann, "drafts", plans), Folder(office.bob, "work", home)
     drafts.share()
     work.write("mine", b"mine")
@@ -98,18 +122,46 @@ def test_files_cross_in_both_directions_at_once(office, laptop, home, plans, is_
     assert office.ask("GET", link["url"]).status == 404
 
 
-def test_a_refused_move_is_remembered_after_a_save_has_replaced_the_inode(laptop, home, plans):
-    plans.end_share()
-    plans.share("view")
+@pytest.mark.long_except("unseen")
+@pytest.mark.parametrize("case", ["unseen", "backup", "renamed", "renamed offline"])
+def test_a_refused_move_removes_nothing_after_a_save(laptop, home, plans, case):
+    view_only(plans)
     home.write("mine", b"mine")
+    moved = accepted(laptop, "plans") / ("other" if "renamed" in case else "mine")
+    (laptop.folder / "mine").rename(moved)
+    if case == "backup":
+        moved.rename(f"{moved}~")
+    elif case == "renamed":
+        laptop.sync()
+    elif case == "renamed offline":
+        cut = patch.object(Connection, "send", side_effect=Failure(Code.UNAVAILABLE, "no network"))
+        with cut:
+            assert laptop.sync()["Drive"]["state"] == "offline"
+    save(moved)
+    [waiting] = laptop.sync()["Drive"]["unsynced"]
+    assert (home.names(), "for viewing only" in waiting["reason"]) == (["mine"], True)
+    plans.share("edit")
+    laptop.ok("status", "--wait")
+    assert (home.names(), plans.read(moved.name)) == ([], b"edited")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_synced_namesake_delays_no_removal_and_gets_no_link(laptop, home, plans, has_ended):
+    bob = home.owner
+    for name in "ab":
+        home.write(name, b"Bob's")
+    file = bob.rest("GET", f"/files?path={home.path}/a")["file_id"]
+    bob.rest("PUT", f"/files/{file}/favourite")
     here = accepted(laptop, "plans")
-    (laptop.folder / "mine").rename(here / "mine")
+    if has_ended:
+        plans.end_share()
+    (laptop.folder / "a").unlink()
+    save((laptop.folder / "b").rename(here / "b"))
     laptop.sync()
-    (here / "saved").write_bytes(b"edited")
-    (here / "saved").replace(here / "mine")
-    laptop.sync()
-    assert home.names() == ["mine"]
-    (here / "mine").unlink()
+    assert home.names() == ["b"] * has_ended
+    assert "a" not in [one["file_name"] for one in bob.rest("GET", "/favourites")["files"]]
+    (here / "b").unlink()
     laptop.sync()
     assert home.names() == []
 

@@ -1,13 +1,17 @@
 """Finds what has moved into a neighbouring engine's folder, and whether that has synced it (D17).
 
 It asks as `dfs drive status --wait PATH` does: it orders a check, and believes only a status that
-was made after it. So the neighbour may run in another process. The places of moves that have not
-arrived are stored, because an editor's save replaces the inode by which they were found.
+was made after it. So the neighbour may run in another process.
+
+A move is found by its inode, which an editor's save replaces. So the places of moves that have not
+arrived are stored. A file that was saved before it was found can be told only by its name: its
+removal waits until all such *namesakes* are synced. They may be other files, and inherit nothing.
 """
 
 from __future__ import annotations
 
 import os
+import posixpath
 from collections.abc import Awaitable, Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -15,17 +19,21 @@ from typing import NamedTuple
 
 import trio
 
-from dfs.drive._crossings import Crossing, Identity
+from dfs.drive._crossings import Crossing, Identity, Missing
+from dfs.drive.engine import ENDED
 from dfs.drive.real import renames
 from dfs.drive.real.births import birth_of
 from dfs.drive.real.settings import Order, Own
 from dfs.drive.seams import OWN
-from dfs.drive.status import Status
-from dfs.errors import Failure
+from dfs.drive.status import Status, Unsynced
+from dfs.errors import Failure, printable
+from dfs.namespace._program_names import document_of
+from dfs.namespace.paths import base_name
 from dfs.sync.messages import Destination
 
 ORDER_AGAIN_S = 30.0  # a client may have taken the order, and then ended
 _NUMBER_MASK = 2**63 - 1  # as in `RealFolder`
+_ARRIVED = Crossing(has_arrived=True)
 
 
 class _Place(NamedTuple):
@@ -64,6 +72,39 @@ class _Check:
         return Status("stopped") if status.phase == "syncing" and not is_running else status
 
 
+class _Answer:
+    """What a neighbour has said. `top` is 0 if the gateway must not learn of moves there."""
+
+    def __init__(self, status: Status, top: int) -> None:
+        self._status, self._top = status, top
+        self._unsynced = {one.path: one for one in status.unsynced}
+
+    def about_move(self, place: _Place, *, is_certain: bool) -> Crossing:
+        crossing = self._about(place, f"its move to {os.path.basename(place.folder)}")
+        if crossing.has_arrived and self._top and is_certain:
+            return crossing._replace(destination=Destination(self._top, place.path))
+        return crossing
+
+    def about_namesake(self, place: _Place) -> Crossing:
+        if self._status.message == ENDED and self._listed(place) is None:
+            return _ARRIVED  # or the files that an ended share has left would block for ever
+        path = os.path.join(os.path.basename(place.folder), os.fsdecode(place.path))
+        return self._about(place, f"{printable(path)}, which may be the same file,")
+
+    def _about(self, place: _Place, what: str) -> Crossing:
+        status, listed = self._status, self._listed(place)
+        stays = f"it stays at the cluster until {what} is synced"
+        if status.phase in ("offline", "stopped", "paused"):
+            return Crossing(problem=f"{stays}: that folder is {status.phase}")
+        if listed is not None and listed.is_problem:
+            return Crossing(problem=f"{stays}: {listed.reason}")
+        is_looking = status.phase == "syncing" and not status.is_exhaustive
+        return Crossing() if listed is not None or is_looking else _ARRIVED
+
+    def _listed(self, place: _Place) -> Unsynced | None:
+        return next(filter(None, map(self._unsynced.get, _upwards(place.path))), None)
+
+
 class Neighbours:
     """The other engines of one outer folder.
 
@@ -82,23 +123,31 @@ class Neighbours:
         self._sync = sync
         self._waiting = waiting
         self._places: dict[Identity, _Place | None] = {}  # None: it was searched in vain
+        self._namesakes: dict[bytes, list[_Place]] = {}
+        self._is_only_noted = False  # nobody was asked about these places
         self._checks: dict[str, _Check] = {}
         self._pending = {
             (inode, born): _Place(str(Path(self._outer.folder, os.fsdecode(folder))), path)
             for inode, born, folder, path in own.pending_moves()
         }
 
-    async def find(self, missing: Collection[Identity]) -> dict[Identity, Crossing]:
-        """See `Crossings`."""
-        if not missing or not self._outer.shares():
-            self._places.clear()
-            await self._remember({})
-            return {}
-        for folder in await trio.to_thread.run_sync(self._locate, missing):
-            self._checks[folder] = _Check(Own(folder))
+    async def note(self, missing: Missing) -> None:
+        """See `Finder`."""
+        if missing and self._outer.shares():
+            self._is_only_noted = True
+            await trio.to_thread.run_sync(self._locate, missing)
+            await self._remember({one: Crossing() for one, at in self._places.items() if at})
+
+    async def find(self, missing: Missing) -> dict[Identity, Crossing]:
+        """See `Finder`."""
+        is_needed = bool(missing and self._outer.shares())
+        if self._is_only_noted or not is_needed:
+            self._places, self._namesakes, self._is_only_noted = {}, {}, False
         found: dict[Identity, Crossing] = {}
-        for folder in dict.fromkeys(place.folder for place in self._places.values() if place):
-            found |= await self._crossings_into(folder)
+        if is_needed:
+            for folder in await trio.to_thread.run_sync(self._locate, missing):
+                self._checks[folder] = _Check(Own(folder))
+            found = await self._crossings(missing)
         await self._remember(found)
         return found
 
@@ -121,49 +170,65 @@ class Neighbours:
             self._own.keep_pending_moves(moves)
             self._pending = pending
 
-    async def _crossings_into(self, folder: str) -> dict[Identity, Crossing]:
+    async def _crossings(self, missing: Missing) -> dict[Identity, Crossing]:
+        folders = dict.fromkeys(place.folder for place in self._all_places())
+        answers = {folder: await self._ask(folder) for folder in folders}
+        by_name = {
+            name: crossing
+            for name, places in self._namesakes.items()
+            for place in places
+            if not (crossing := answers[place.folder].about_namesake(place)).has_arrived
+        }
+        found = {}
+        for identity, name in missing.items():
+            if place := self._places[identity]:
+                has_birth = bool(identity[1])
+                found[identity] = answers[place.folder].about_move(place, is_certain=has_birth)
+            is_free = found.get(identity, _ARRIVED).has_arrived
+            if is_free and name in by_name and _may_be_saved(name, place):
+                found[identity] = by_name[name]
+        return found
+
+    async def _ask(self, folder: str) -> _Answer:
         status, top = Status("stopped"), 0
         with suppress(OSError, Failure):
             theirs = Own(folder).read()
             top = 0 if theirs.encrypted or self._own.read().encrypted else theirs.top
             if folder not in self._waiting:
                 status = await self._checks[folder].status(self._sync)
-        stays = f"it stays at the cluster until its move to {os.path.basename(folder)} is synced"
-        unsynced = {one.path: one for one in status.unsynced}
-        found = {}
-        for identity, place in self._places.items():
-            if place is None or place.folder != folder:
-                continue
-            listed = next(filter(None, map(unsynced.get, _upwards(place.path))), None)
-            if status.phase in ("offline", "stopped", "paused"):
-                found[identity] = Crossing(problem=f"{stays}: that folder is {status.phase}")
-            elif listed is not None and listed.is_problem:
-                found[identity] = Crossing(problem=f"{stays}: {listed.reason}")
-            elif listed is not None or (status.phase == "syncing" and not status.is_exhaustive):
-                found[identity] = Crossing()
-            else:
-                destination = Destination(top, place.path) if top and identity[1] else None
-                found[identity] = Crossing(has_arrived=True, destination=destination)
-        return found
+        return _Answer(status, top)
 
-    def _locate(self, missing: Collection[Identity]) -> list[str]:
-        """Update `_places`. Returns the folders in which something has turned up."""
-        known = {one: at for one, at in self._places.items() if at is None or at.exists()}
-        self._places = {one: known.get(one) for one in missing}
-        wanted = {one[0]: one for one in missing if one not in known}
-        folders: dict[str, None] = {}
-        for folder, entry in self._entries() if wanted else ():
+    def _all_places(self) -> Iterator[_Place]:
+        yield from filter(None, self._places.values())
+        for places in self._namesakes.values():
+            yield from places
+
+    def _locate(self, missing: Missing) -> list[str]:
+        """Update `_places` and `_namesakes`. Returns the folders that need a new check."""
+        is_known = all(one in self._places for one in missing)
+        is_current = is_known and all(place.exists() for place in self._all_places())
+        if not is_current:
+            self._search(missing)
+        self._places = {one: self._places.get(one) for one in missing}
+        names = {name for one, name in missing.items() if _may_be_saved(name, self._places[one])}
+        self._namesakes = {name: some for name, some in self._namesakes.items() if name in names}
+        return [] if is_current else list(dict.fromkeys(at.folder for at in self._all_places()))
+
+    def _search(self, missing: Missing) -> None:
+        wanted = {identity[0]: identity for identity in missing}
+        names = {os.fsdecode(name): name for name in missing.values()}
+        self._places = {one: at for one, at in self._pending.items() if at.exists()}
+        self._namesakes = {}
+        for folder, entry in self._entries():
             with suppress(OSError):
+                if entry.name in names and entry.is_file(follow_symlinks=False):
+                    place = _place_of(folder, entry)
+                    self._namesakes.setdefault(names[entry.name], []).append(place)
                 identity = wanted.get(entry.inode() & _NUMBER_MASK)
                 if identity is not None and identity[1] in (0, _birth(entry.path)):
-                    path = Path(entry.path).relative_to(folder).as_posix()
-                    self._places[identity] = _Place(folder, os.fsencode(path))
-                    folders[folder] = None
-        for one, place in self._pending.items():
-            if one in self._places and self._places[one] is None and place.exists():
-                self._places[one] = place
-                folders[place.folder] = None
-        return list(folders)
+                    known = self._places.get(identity)
+                    name = base_name(known.path) if known else missing[identity]
+                    self._places[identity] = _saved_as(_place_of(folder, entry), name)
 
     def _entries(self) -> Iterator[tuple[str, os.DirEntry[str]]]:
         """Yield all names of the neighbours, each with its engine's folder."""
@@ -181,6 +246,22 @@ class Neighbours:
                     yield folder, entry
                     if entry.is_dir(follow_symlinks=False):
                         waiting.append((folder, entry.path))
+
+
+def _place_of(folder: str, entry: os.DirEntry[str]) -> _Place:
+    return _Place(folder, os.fsencode(Path(entry.path).relative_to(folder).as_posix()))
+
+
+def _saved_as(found: _Place, name: bytes) -> _Place:
+    """If a file's inode has become a backup such as `a~`, return the place of its new version."""
+    directory, own_name = posixpath.split(found.path)
+    beside = found._replace(path=posixpath.join(directory, name))
+    return beside if name and document_of(own_name) == name and beside.exists() else found
+
+
+def _may_be_saved(name: bytes, found: _Place | None) -> bool:
+    """Whether another inode may be the newest version of a missing file."""
+    return bool(name) and (found is None or base_name(found.path) != name)
 
 
 def _birth(path: str) -> int:

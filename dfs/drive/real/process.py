@@ -131,7 +131,7 @@ class Syncer:
                 neighbours=self._neighbours,
                 record=Journal(self._own).add,
                 key=key,
-                find_moved=neighbours.find,
+                finder=neighbours,
             )
             async with trio.open_nursery() as nursery:
                 engine = Engine(setup, nursery)
