@@ -187,7 +187,7 @@ class StepWork:
                 self.missing.append(Missing(shown, Why.EVICTED))
             return False
         if present is None or present.number == kept.number:
-            return present is None
+            return present is None and not self._leaves_in_doubt(scope, name, choice)
         if _is_directory(kept) and _is_directory(present) and _rights(kept) == _rights(present):
             moment_ns = scope.moment_of(choice.id, choice.lost)
             since_ns = moment_ns or trees.began_ns(self.tables, choice.lost)
@@ -197,7 +197,15 @@ class StepWork:
         if _is_directory(kept) or _is_directory(present) or not scope.since_ns:
             self.missing.append(Missing(name, Why.REFUSED, errno.EEXIST))
             return False
-        return not scope.removed_only
+        return not scope.removed_only and not self._leaves_in_doubt(scope, name, choice)
+
+    def _leaves_in_doubt(self, scope: Scope, name: bytes, choice: Choice) -> bool:
+        """Whether a file stays in the trash for lack of its folder's key. Notes that."""
+        if scope.in_tree(choice.id, choice.lost):
+            return False
+        if is_left := self._meanings.may_be_stale_log(name, choice.lost):
+            self.missing.append(Missing(name, Why.LEFT, errno.ENOKEY))
+        return is_left
 
     def _check_days(self, directory: Inode, tree: Restored) -> None:
         kept_ns = trash.days_of(self.tables, directory.number) * trash.DAY_NS
@@ -281,6 +289,8 @@ class StepWork:
             return []
         if choice.lost.note:
             self.missing.append(Missing(name, Why.EVICTED))
+            return []
+        if self._leaves_in_doubt(scope, name, choice):
             return []
         self.missing += [Missing(name, Why.THINNED)] * (not choice.is_exact)
         command = RestoreName(

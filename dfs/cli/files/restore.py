@@ -260,6 +260,8 @@ def _print_report(path: bytes, report: Report, options: Options) -> None:
 
 def _reason(missing: Missing) -> str:
     what = "" if missing.name else "names in it: "
+    if missing.why.name == "LEFT" and missing.errno:  # only the folder's key could tell
+        return f"{_REASONS['LEFT']}, or repeat the command on crypt://NAME"
     if missing.why.name in _REASONS:
         return what + _REASONS[missing.why.name]
     remedy = _REMEDIES.get(missing.errno)
