@@ -14,14 +14,14 @@ from itertools import product
 from dfs.chunk import item_sets
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages.erasure import Reason, names_in
-from dfs.namespace.paths import HIDDEN, base_name
+from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import Extent, Inode, decode_blob, is_identity_key, key, key_number
 from dfs.namespace.tables import EXTENTS, INODES, SYMLINKS, Readable
 from master.erasure.names import History, every_value, paced, paged
 from master.erasure.selection import Selection
 from master.state import packs, past, trash
 from master.state.chunkmap import find_chunk
-from master.state.identities.records import Version, are_in_use
+from master.state.identities.records import Version, are_in_use, holder_of
 from master.state.records import Chunk
 from master.tables import SETTINGS
 
@@ -36,16 +36,29 @@ async def identities_of(tables: Readable, inodes: Collection[int]) -> set[int]:
     return found
 
 
+async def restorable_identities(history: History) -> set[int]:
+    """Return those of deleted files of which a snapshot or the trash still has a version."""
+    tables, found = history.tables, set[int]()
+    if are_in_use(tables):
+        async for at, value in every_value(tables, SYMLINKS):
+            version = Version.decode(value) if is_identity_key(at) else None
+            if version is None or past.is_named(tables, holder_of(tables, version.identity)):
+                continue
+            if not is_only_open(history, key_number(at)):
+                found.add(version.identity)
+    return found
+
+
 async def add_related(history: History, selection: Selection, identities: set[int]) -> None:
     """Add such files to those that the selection keeps. It takes clones that never had a path."""
     tables = history.tables
     async for inode in paced(await sharing_data(tables, selection.taken)):
-        if _is_only_open(history, inode):
+        if is_only_open(history, inode):
             selection.taken[inode] = None
         else:
             selection.kept.setdefault(inode, Reason.SHARES_DATA)
     versions = await _predecessors(history, selection) + await _with_identity(tables, identities)
-    for inode in versions + await _with_same_time(history, selection.taken):
+    for inode in versions:
         if inode not in selection.taken:
             selection.kept.setdefault(inode, Reason.VERSION)
 
@@ -75,11 +88,11 @@ async def add_owned(history: History, selection: Selection, uid: int) -> None:
     async for at, value in every_value(history.tables, INODES):
         inode = key_number(at)
         is_other = inode not in selection.taken and Inode.decode(inode, value).uid == uid
-        if is_other and not _is_only_open(history, inode):
+        if is_other and not is_only_open(history, inode):
             selection.kept.setdefault(inode, Reason.OWNED)
 
 
-def _is_only_open(history: History, inode: int) -> bool:
+def is_only_open(history: History, inode: int) -> bool:
     """Whether it has no name at any time, like a reader's pin or a trash clone's original."""
     tables = history.tables
     rows = (value for _, value in past.values_of(tables, INODES, key(inode)))
@@ -99,39 +112,6 @@ async def _predecessors(history: History, selection: Selection) -> list[int]:
             if is_file and other.rank < own.rank and not past.is_named(history.tables, other.inode):
                 found.append(other.inode)
     return found
-
-
-async def _with_same_time(history: History, taken: Collection[int]) -> list[int]:
-    """Return the originals and copies of these files. A move that copies keeps size and mtime.
-
-    Unrelated files from an archive often have the same whole second, so these need the same name.
-    """
-    own = defaultdict[tuple[int, int], dict[int, int]](dict)  # inodes, with their birth times
-    async for inode in paced(taken):
-        async for _, value in every_value(history.tables, INODES, inode):
-            row = Inode.decode(inode, value)
-            if stat.S_ISREG(row.mode) and row.size_bytes:
-                own[row.size_bytes, row.mtime_ns][inode] = row.btime_ns
-    if not own:
-        return []
-    youngest_ns = {state: max(inodes.values()) for state, inodes in own.items()}
-    found, doubtful = dict[int, None](), dict[int, tuple[int, int]]()
-    async for at, value in every_value(history.tables, INODES):
-        row = Inode.decode(key_number(at), value)
-        state = row.size_bytes, row.mtime_ns
-        if state not in own or row.number in taken or not stat.S_ISREG(row.mode):
-            continue
-        is_either_a_copy = row.mtime_ns < max(row.btime_ns, youngest_ns[state])
-        if is_either_a_copy and not _is_only_open(history, row.number):
-            if row.mtime_ns % 10**9:
-                found[row.number] = None
-            else:
-                doubtful[row.number] = state
-    suspects = [(one, state) for state in dict.fromkeys(doubtful.values()) for one in own[state]]
-    paths = await history.paths_of([*doubtful, *(one for one, _ in suspects)])
-    named = {(state, base_name(paths[one])) for one, state in suspects}
-    alike = (one for one, state in doubtful.items() if (state, base_name(paths[one])) in named)
-    return [*found, *alike]
 
 
 async def _with_identity(tables: Readable, identities: set[int]) -> list[int]:

@@ -5,7 +5,8 @@ about. This module adds the rules for those that own files, or quote names in ot
 `tests/erasure/test_every_way.py` has the real gateways write them.
 
 A record with an identity follows its file, and its other fields may be out of date. So it stays if
-that identity has a holder that is not taken. About files of other shards only these can decide.
+that file is not taken, and exists or can be restored. If nothing is left of it, the recorded
+path counts. About files of other shards only these can decide.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import decode_contents
 from dfs.namespace.tables import CONTENTS
 from dfs.runtime import Env
+from master.erasure.copies import restorable_identities
 from master.erasure.elsewhere import OtherShards
 from master.erasure.names import History, Name, every_value
 from master.erasure.selection import Selection
@@ -185,11 +187,13 @@ class Finder:
         self._names.update(name for _, name in selection.spots)
         self._names.discard(b"")
         self._ended = {kind: dict[str, Record]() for kind in KINDS}
+        self._restorable = set[int]()
         self._comments = set[str]()
         self._cleanup = Cleanup()
 
     async def find(self) -> Cleanup:
         """The changes are in an order that may be interrupted: what leads to others goes last."""
+        self._restorable = await restorable_identities(self._folders.history)
         await self._find_declared()
         leading = SHARES, BACKUPS
         self._remove_ended(kind for kind in KINDS if kind not in leading)
@@ -257,8 +261,9 @@ class Finder:
             return False
         if holder and trash.leads_to(self._tables, holder):  # it was deleted at another path
             return False
-        is_version = identity in self._identities or inode in selection.taken
-        return is_version or selection.covers(folder, name)
+        if identity in self._identities or inode in selection.taken:
+            return True
+        return identity not in self._restorable and selection.covers(folder, name)
 
     def _is_person(self, *uids: int | None) -> bool:
         return self._person is not None and self._person.uid in uids

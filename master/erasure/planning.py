@@ -34,6 +34,7 @@ from dfs.namespace import snapshot_inodes
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.tables import Readable
 from master.erasure import copies
+from master.erasure._same_contents import with_same_contents
 from master.erasure.documents import Cleanup, Finder, Folders
 from master.erasure.elsewhere import OtherShards
 from master.erasure.names import History, damage_as_failure, paced, paged
@@ -154,6 +155,8 @@ class Planner:
             scope = replace(scope, spots=(*scope.spots, *more))
         cleanup.spots = dict.fromkeys(scope.spots)
         await copies.add_related(self.history, selection, identities)
+        for inode in await with_same_contents(self.history, self.folders.files, selection.taken):
+            selection.kept.setdefault(inode, Reason.VERSION)
         copies.add_other_spellings(self.history, selection, scope.paths)
         if person is not None:
             await copies.add_owned(self.history, selection, person.uid)

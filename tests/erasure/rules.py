@@ -299,6 +299,22 @@ async def x10_originals_of_moves_and_other_spellings_are_reported(s: Site) -> No
     assert kept(await s.erase(typed)) == wanted
 
 
+async def x10_the_same_size_and_time_count_only_with_the_same_bytes(s: Site) -> None:
+    large, sealed = b"x" * 70_000, b"\0\2"  # which begins each file of an encrypted folder
+    await s.mkdir(b"/case", b"/old")
+    files = {b"/case/small": b"one", b"/small": b"two", b"/old/small": b"six", b"/trashed": b"ten"}
+    files |= {b"/case/large": large + b"1", b"/large": large + b"2", b"/old/large": large + b"1"}
+    files |= {b"/case/sealed": sealed + b"one", b"/sealed": sealed + b"two"}
+    for path, data in files.items():
+        await s.write(path, data)
+        await s.change(path, mtime_ns=1_234_567_891)
+    await s.remove(b"/trashed", to_trash=True)
+    await s.snapshot(b"one")
+    await s.remove(b"/old/small")
+    await s.write(b"/old/large", b"changed")
+    assert kept(await s.erase(b"/case")).keys() == {b"/old/large", b"/sealed"}
+
+
 async def x11_notes_refusals_and_the_feed_lose_the_names(s: Site) -> None:
     cursor = await s.client.cluster_call(GetChanges(), Changed)
     await s.mkdir(b"/case", b"/case/" + SECRET + b"-dir")

@@ -5,6 +5,8 @@ from unittest.mock import patch
 import pytest
 
 from dfs.admin import shards, volumes
+from dfs.client import snapshots
+from dfs.client.trash import TrashCan
 from dfs.errors import Code, Failure
 from dfs.files._records.catalogue import KINDS
 from dfs.files._records.schema import DOCUMENT_NAME, WHOLE
@@ -79,7 +81,7 @@ async def test_records_end_with_their_account(rig: Rig):
 
 
 @pytest.mark.long
-@case((Finder._is_taken, "if holder and", "if False and"), logs=AWAY)
+@case((Finder._is_taken, "identity not in self._restorable and", ""), logs=AWAY)
 async def test_an_erasure_spares_the_share_of_a_file_that_was_deleted_elsewhere(rig: Rig):
     root, shares = rig.roots[1], Records(rig.client).documents("shares")
 
@@ -89,13 +91,21 @@ async def test_an_erasure_spares_the_share_of_a_file_that_was_deleted_elsewhere(
         about = {"inode": inode, "identity": identity, "folder": root, "name": b"report".hex()}
         await shares.add(id, about)
 
+    await share_new_file("in-snapshot")
+    await rig.client.perform(ops.Rename(root, b"report", root, b"old", 0, ROOT))
+    await rig.client.commit()
+    await snapshots.create(rig.client, b"daily")
+    await rig.client.perform(ops.Unlink(root, b"old", ROOT))
+    await rig.client.commit()
+    await TrashCan(rig.client, ROOT).empty(None)
+    await rig.clock.sleep(61)
     await share_new_file("other")
     await rig.client.perform(ops.Rename(root, b"report", root, b"renamed", 0, ROOT))
     await discard(rig.client, root, b"renamed")
     await rig.clock.sleep(61)  # or the next file would be a save of that one
     await share_new_file("erased")
     await erase(rig, rig.client, PlanErasure((b"/v/1/report",), "one"))
-    assert await shares.names() == ["other"]
+    assert await shares.names() == ["in-snapshot", "other"]
 
 
 @case(logs=AWAY)
