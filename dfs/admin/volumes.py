@@ -10,10 +10,11 @@ from __future__ import annotations
 import errno
 import stat
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
+from dfs._depth_first import DepthFirst
 from dfs.admin import junctions, placement, quota_trees, shards
 from dfs.admin.formatting import counted
 from dfs.client.paging import entries_of
@@ -271,20 +272,21 @@ async def _crossing_links(client: Client, top: int, path: bytes, on_entry: OnEnt
     names = Counter[int]()
     suspects: dict[int, bytes] = {}
     entered = {top}  # a directory that is renamed meanwhile may be met twice
-    waiting = [(top, path)]
-    while waiting:
-        directory, above = waiting.pop()
+
+    async def entries(above: tuple[bytes, Attributes]) -> AsyncIterator[tuple[bytes, Attributes]]:
         with ignoring(errno.ENOENT):
-            async for entry in entries_of(client, directory):
-                on_entry()
-                found = entry.attributes
-                if stat.S_ISDIR(found.mode):
-                    if found.inode not in entered:
-                        entered.add(found.inode)
-                        waiting.append((found.inode, join(above, entry.name)))
-                elif found.nlink > 1 or found.quota not in entered:
-                    names[found.inode] += 1
-                    suspects.setdefault(found.inode, join(above, entry.name))
+            async for entry in entries_of(client, above[1].inode):
+                if entry.attributes.inode not in entered:
+                    yield join(above[0], entry.name), entry.attributes
+
+    first = path, await client.attributes(top)
+    async for at, found in DepthFirst(first, entries, lambda one: stat.S_ISDIR(one[1].mode)):
+        on_entry()
+        if stat.S_ISDIR(found.mode):
+            entered.add(found.inode)
+        elif found.nlink > 1 or found.quota not in entered:
+            names[found.inode] += 1
+            suspects.setdefault(found.inode, at)
     crossing = []
     for inode, at in suspects.items():
         with ignoring(errno.ENOENT):

@@ -1,10 +1,7 @@
 """The walk over a tree of the cluster, for all that surveys, copies, changes or removes one.
 
-It goes depth first, in the order of names, and follows no symlink. A directory is listed only after
-it was yielded, so the caller can change or prune it first. The memory follows the tree's depth: one
-page of entries for each level.
-
-S3's listings need another order, and `dfs.library.trees` walks by paths, also through a gateway.
+It goes depth first, in the order of names, and follows no symlink. It holds one page of entries for
+each level. Who lists in another way, by paths or with the rights of shares, uses `DepthFirst`.
 """
 
 from __future__ import annotations
@@ -12,8 +9,9 @@ from __future__ import annotations
 import errno
 import stat
 from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING, Literal, NamedTuple, Self
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from dfs._depth_first import DepthFirst
 from dfs.client.tree import require
 from dfs.errors import ignoring
 from dfs.messages.common import Attributes
@@ -50,7 +48,7 @@ async def entries(
         yield Item(folder.inode, entry.name, entry.attributes)
 
 
-class Walk:
+class Walk(DepthFirst[Item]):
     """Iterates over all names below `top`, as the user of `files`. Raises EACCES.
 
     - `hidden`: what happens to the names that gateways and commands keep for themselves.
@@ -69,51 +67,24 @@ class Walk:
         junctions: Literal["enter", "skip"],
         revisits: bool = False,
     ) -> None:
-        self._files, self._revisits = files, revisits
+        first = Item(0, b"", top)
+        super().__init__(first, self._wanted, lambda item: item.is_folder, revisits=revisits)
+        self._files = files
         self._skips_hidden = hidden == "skip"
         self._skips_junctions = junctions == "skip"
         self._tolerated = (errno.ENOENT,) if vanished == "skip" else ()
-        self._levels: list[tuple[Item, AsyncIterator[Item]]] = []
-        self._current = Item(0, b"", top)
-        self._enters = self._current.is_folder
-        self.is_leaving = False
 
     @property
     def path(self) -> bytes:
         """The path of the current name within the tree, such as b"a/b"."""
-        above = [folder.name for folder, _ in self._levels[1:]]
-        return b"/".join((*above, self._current.name))
+        return b"/".join(item.name for item in self.trail)
 
-    def prune(self) -> None:
-        """Neither enter nor revisit the current directory."""
-        self._enters = False
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> Item:
-        if self._enters:
-            self._enters = False
-            below = entries(self._files, self._current.attributes, stand_ins=self._skips_junctions)
-            self._levels.append((self._current, below))
-        while self._levels:
-            item = await self._next_entry()
-            self.is_leaving = item is None
-            if item is not None:
-                self._current, self._enters = item, item.is_folder
-                return item
-            self._current, _ = self._levels.pop()
-            if self._revisits and self._levels:
-                return self._current
-        raise StopAsyncIteration
-
-    async def _next_entry(self) -> Item | None:
-        _, rest = self._levels[-1]
+    async def _wanted(self, folder: Item) -> AsyncIterator[Item]:
+        found = entries(self._files, folder.attributes, stand_ins=self._skips_junctions)
         with ignoring(*self._tolerated):
-            async for item in rest:
+            async for item in found:
                 if not self._skips(item):
-                    return item
-        return None
+                    yield item
 
     def _skips(self, item: Item) -> bool:
         if self._skips_hidden and item.is_hidden:

@@ -8,15 +8,15 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 
 from dfs.client import OpenFile
 from dfs.client.classes import number_in, set_class
 from dfs.errors import os_failure
 from dfs.files._metadata import apply_metadata, read_metadata
+from dfs.files._tree_copy import TreeCopy
 from dfs.files.content import Version
 from dfs.files.replacing import PRIVATE, FinalName, Namer, NewFile
-from dfs.files.tree_copies import link
 from dfs.files.trees import Item, Progress
 from dfs.files.user_files import Files
 from dfs.files.user_files import attribute_of as attribute_of
@@ -28,7 +28,7 @@ from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of, when_restored
 
 
-class Copier:
+class Copier(TreeCopy):
     """Reads as one user and writes as another, or the same.
 
     `hide` returns a temporary name in a directory, which a file has until it is whole.
@@ -44,9 +44,9 @@ class Copier:
         *,
         exact: bool = False,
     ) -> None:
-        self._reader, self._writer, self._client = reader, writer, writer.client
+        super().__init__(writer, MOVED if exact else DUPLICATED, at_once=1)
+        self._reader, self._client = reader, writer.client
         self._progress, self._hide, self._exact = progress, hide, exact
-        self._policy = MOVED if exact else DUPLICATED
         self.top: Item | None = None  # the copy of a tree's top, as soon as it exists
         self.made: dict[int, int] = {}  # the copy of each inode of the tree
         self._numbers: dict[tuple[int, int, int], int] = {}
@@ -58,23 +58,23 @@ class Copier:
             left = await self._client.attributes(items[0].directory)
             self._left_key = key_of(await self._number_for(directory, left))
         self.top = Item(directory, name, await self._one(items[0], directory, name))
-        made = self.made = {items[0].attributes.inode: self.top.attributes.inode}
-        for item in items[1:]:
-            await self._progress.check()
-            if not item.is_hidden:
-                await self._add(item, made[item.directory])
-            self._progress.done += 1
-        for item in reversed(items):
-            if item.is_folder and not item.is_hidden:
-                await self._make_like(made[item.attributes.inode], item.attributes)
+        self.made = {items[0].attributes.inode: self.top.attributes.inode}
+        if items[0].is_folder:
+            below = self._wanted(items[1:])
+            await self._copy_below(items[0].attributes, below, self.top.attributes.inode)
         await self._writer.commit()
 
-    async def _add(self, item: Item, directory: int) -> None:
-        original = item.attributes.inode
-        if self._policy.permissions and original in self.made and not item.is_folder:
-            await link(self._writer, self.made[original], directory, item.name)
-        else:
-            self.made[original] = (await self._one(item, directory, item.name)).inode
+    async def _wanted(self, items: Sequence[Item]) -> AsyncIterator[Item]:
+        for item in items:
+            await self._progress.check()
+            if not item.is_hidden:
+                yield item
+            self._progress.done += 1
+
+    async def _copy(self, item: Item, directory: int) -> int:
+        made = await self._one(item, directory, item.name)
+        self.made[item.attributes.inode] = made.inode
+        return made.inode
 
     async def file(
         self,
@@ -99,7 +99,7 @@ class Copier:
                 await new.take_class(await self._class_of(new.attributes, like))
                 await version.copy_to(new.file)
                 await new.finish()
-                await self._make_like(new.attributes.inode, like)
+                await self.make_like(new.attributes.inode, like)
                 await self._name(new, FinalName(name, replaces))
         finally:
             await version.close()
@@ -140,13 +140,13 @@ class Copier:
             target = await self._client.read_link(found.inode)
             symlink = await files.perform(MakeSymlink(directory, name, target, files.caller))
             assert isinstance(symlink, Attributes)
-            await self._make_like(symlink.inode, found)
+            await self.make_like(symlink.inode, found)
             return symlink
         if not stat.S_ISREG(found.mode):
             raise os_failure(errno.EOPNOTSUPP)
         return await self.file(await self._reader.open(found.inode), directory, name)
 
-    async def _make_like(self, inode: int, like: Attributes) -> None:
+    async def make_like(self, inode: int, like: Attributes) -> None:
         original = await read_metadata(self._reader, like, self._policy)
         await apply_metadata(self._writer, inode, original, self._policy)
 

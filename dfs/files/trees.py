@@ -10,17 +10,19 @@ import errno
 import stat
 from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
+from typing import NoReturn
 
 import trio
 
 from dfs.client.tree import require
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, ignoring, os_failure
+from dfs.files._removal import Removal, removing
 from dfs.files._walk import Item as Item
-from dfs.files._walk import Walk, bottom_up
+from dfs.files._walk import Walk
 from dfs.files._walk import entries as entries
 from dfs.files.user_files import CHANGE, Files, is_errno, stamp_of
-from dfs.messages.operations import Keep, RemoveDirectory, Unlink
+from dfs.messages.operations import Keep
 from dfs.namespace import flags
 from dfs.namespace.permissions import READ, sticky_forbids
 
@@ -148,28 +150,19 @@ async def remove(
 
 
 async def _remove(files: Files, item: Item, keep: Keep, began_ns: int, *, unchanged: bool) -> None:
-    if not item.is_folder:
-        expects = stamp_of(item.attributes) if unchanged else None
-        await files.perform(Unlink(item.directory, item.name, files.caller, expects, int(keep)))
-        return
     try:
-        await files.perform(
-            RemoveDirectory(
-                item.directory, item.name, files.caller, keep=int(keep), began_ns=began_ns
-            )
-        )
+        await files.perform(removing(files, item, keep, began_ns, unchanged=unchanged))
     except Failure as failure:
-        if is_errno(failure, errno.ENOTEMPTY):  # somebody has added a name since the survey
-            raise os_failure(errno.ESTALE) from None
-        raise
+        _give_up(failure)
+
+
+def _give_up(failure: Failure) -> NoReturn:
+    if is_errno(failure, errno.ENOTEMPTY):  # somebody has added a name since the listing
+        raise os_failure(errno.ESTALE) from None
+    raise failure
 
 
 async def remove_whole(files: Files, top: Item) -> None:
     """Remove a tree of any size without a survey, and commit that."""
-    began_ns = files.client.now_ns()
-    async for item in bottom_up(files, top.attributes):
-        with ignoring(errno.ENOENT):
-            await _remove(files, item, Keep.WITH_DIRECTORY, began_ns, unchanged=False)
-    with ignoring(errno.ENOENT):
-        await _remove(files, top, Keep.ALONE, began_ns, unchanged=False)
+    await Removal(files, Keep.ALONE, fail=_give_up).run(top, top.name)
     await files.commit()

@@ -12,27 +12,27 @@ import stat
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
-import trio
-
 from dfs import config
 from dfs.client import snapshots
 from dfs.client.feed import Follower, positions_in
 from dfs.client.shards.router import open_router
 from dfs.client.trash import TrashCan
 from dfs.client.tree import Place, Tree, naming
-from dfs.errors import Code, Failure, first_failure, os_failure, quoted
+from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.files import trees
+from dfs.files._removal import Removal
 from dfs.files.copying import Copier
 from dfs.files.leftovers import Leftovers
+from dfs.files.user_files import Files
 from dfs.library import cluster_handles, cluster_history
 from dfs.library.access import Access, acting_user, current_umask
 from dfs.library.backend import Feed, FileVersion, Handle, OpenFlags, Replacing, Tally
 from dfs.library.cluster_history import ClusterFeed, snapshot_of, stat_of, version_of
 from dfs.library.cluster_side import ClusterSide, files_of, must_be_replaceable, reading
 from dfs.library.records import Snapshot, Stat, Version
-from dfs.library.trees import Visited, walk_from
 from dfs.messages.common import Attributes
 from dfs.messages.operations import (
+    Keep,
     MakeDirectory,
     Operation,
     RemoveDirectory,
@@ -42,7 +42,6 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
-from dfs.namespace.paths import base_name
 from dfs.runtime.real import RealEnv
 
 
@@ -162,47 +161,15 @@ class ClusterBackend:
             raise os_failure(errno.EISDIR, quoted(path))
 
     async def remove_tree(self, place: Place, found: Attributes, tally: Tally) -> None:
-        """Remove all files of a tree, and then its directories, the deepest first."""
-        top, began_ns = Visited(place.path, stat_of(found), 0, place.parent), self._client.now_ns()
-        slots = trio.Semaphore(self._access.settings.limits.parallel_files)
-        directories = list[Visited]()
-
-        async def unlink(one: Visited) -> None:
-            await self._remove(Unlink(one.parent, base_name(one.path), self._caller), one, tally)
-            slots.release()
-
-        try:
-            async with trio.open_nursery() as nursery:
-                async for one in walk_from(self, top, tally):
-                    if one.is_directory:
-                        directories.append(one)
-                    else:
-                        await slots.acquire()
-                        nursery.start_soon(unlink, one)
-        except ExceptionGroup as group:
-            failures, others = group.split(Failure)
-            if failures is None or others is not None:
-                raise
-            raise first_failure(failures) from None
-        for one in reversed(directories):
-            await self._remove(
-                RemoveDirectory(
-                    parent=one.parent,
-                    name=base_name(one.path) if one.depth else place.name,
-                    caller=self._caller,
-                    began_ns=began_ns,
-                ),
-                one,
-                tally,
-            )
-
-    async def _remove(self, operation: Operation, one: Visited, tally: Tally) -> None:
-        try:
-            await self._do(operation, one.path)
-            tally.succeed()
-        except Failure as error:
-            if error.errno != errno.ENOENT:  # another client has removed it, which is fine
-                tally.fail(error)
+        """Remove as much of a tree as can be removed."""
+        removal = Removal(
+            Files(self._access.env, self._client, self._caller, lasts=True),
+            Keep.BY_AGE,
+            fail=tally.fail,
+            succeed=tally.succeed,
+            at_once=self._access.settings.limits.parallel_files,
+        )
+        await removal.run(trees.Item(place.parent, place.name, found), place.path)
 
     async def rmdir(self, path: bytes) -> None:
         place = await self._tree.place(path)

@@ -8,6 +8,7 @@ import stat
 from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import dataclass
 
+from dfs._depth_first import DepthFirst
 from dfs.errors import Code, Failure, os_failure
 from dfs.library.backend import Backend, Tally
 from dfs.library.records import Stat
@@ -54,21 +55,19 @@ async def walk(backend: Backend, start: bytes, tally: Tally) -> AsyncGenerator[V
 
 async def walk_from(backend: Backend, top: Visited, tally: Tally) -> AsyncIterator[Visited]:
     """Like `walk`, from an entry that has been found."""
-    pending = [top]
-    while pending:
-        here = pending.pop()
-        yield here
-        if not here.is_directory:
-            continue
+
+    async def entries(here: Visited) -> AsyncIterator[Visited]:
         try:
-            below = [
-                Visited(join(here.path, name), found, here.depth + 1, here.attributes.inode)
-                async for name, found in backend.entries(here.attributes, here.path)
-            ]
+            listed = [entry async for entry in backend.entries(here.attributes, here.path)]
         except Failure as error:
             tally.fail(error)
-            continue
-        pending += sorted(below, key=lambda visited: visited.path, reverse=True)
+            return
+        for name, found in sorted(listed, key=lambda entry: entry[0]):
+            yield Visited(join(here.path, name), found, here.depth + 1, here.attributes.inode)
+
+    yield top
+    async for visited in DepthFirst(top, entries, lambda one: one.is_directory):
+        yield visited
 
 
 async def find_or_none(backend: Backend, path: bytes, *, follow: bool = True) -> Stat | None:

@@ -15,6 +15,7 @@ from contextlib import contextmanager
 
 import trio
 
+from dfs._depth_first import DepthFirst
 from dfs.admin.storage_classes import name_of
 from dfs.cli import output
 from dfs.cli.operators import class_versions
@@ -45,21 +46,20 @@ async def _walk(tree: Tree, top: Found, outcome: Outcome) -> AsyncIterator[Found
 
     Volumes of other shards are left out: see `_parts`.
     """
-    yield top
-    waiting = [top] if stat.S_ISDIR(top[1].mode) else []
-    while waiting:
-        path, directory = waiting.pop()
+
+    async def entries(above: Found) -> AsyncIterator[Found]:
+        path, directory = above
         try:
             async for entry in tree.entries(directory, path):
-                if shard_of(entry.attributes.inode) != shard_of(directory.inode):
-                    continue
-                found = join(path, entry.name), entry.attributes
-                yield found
-                if stat.S_ISDIR(entry.attributes.mode):
-                    waiting.append(found)
+                if shard_of(entry.attributes.inode) == shard_of(directory.inode):
+                    yield join(path, entry.name), entry.attributes
         except Failure as failure:
             if failure.errno != errno.ENOENT:  # otherwise it was removed meanwhile
                 outcome.fail(failure)
+
+    yield top
+    async for found in DepthFirst(top, entries, lambda one: stat.S_ISDIR(one[1].mode)):
+        yield found
 
 
 async def _parts(session: CommandSession, top: Found, outcome: Outcome) -> dict[int, list[Found]]:

@@ -317,11 +317,15 @@ class Buckets:
     async def _open_below(self, directory: int, admitted: Admitted) -> None:
         """Give directories that were made for objects the permissions that new ones would get."""
         packed = admitted.packed()
-        await self._set_list(directory, acls.DEFAULT, packed if admitted.users else b"")
-        async for entry in self._files.entries(directory):
+        default = packed if admitted.users else b""
+        await self._set_list(directory, acls.DEFAULT, default)
+        walk = await self._files.walk(directory)
+        async for entry in walk:
             if stat.S_ISDIR(entry.attributes.mode) and records.decode(entry.xattr).implicit:
                 await self._set_list(entry.attributes.inode, acls.ACCESS, packed)
-                await self._open_below(entry.attributes.inode, admitted)
+                await self._set_list(entry.attributes.inode, acls.DEFAULT, default)
+            else:
+                walk.prune()
 
     async def _set_list(self, directory: int, name: bytes, packed: bytes) -> None:
         await self._client.perform(SetXattr(directory, name, packed, 0, ROOT))

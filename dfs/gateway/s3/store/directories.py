@@ -113,23 +113,21 @@ async def first_file(files: Files, directory: int) -> bytes | None:
 
     Files that gateways have begun to write do not count.
     """
-    async for entry in files.entries(directory):
-        if entry.name.startswith(HIDDEN):
-            continue
+    walk = await files.walk(directory)
+    async for entry in walk:
         is_directory = stat.S_ISDIR(entry.attributes.mode)
-        if not is_directory or records.decode(entry.xattr).is_object:
-            return entry.name + (b"/" if is_directory else b"")
-        below = await first_file(files, entry.attributes.inode)
-        if below is not None:
-            return entry.name + b"/" + below
+        if entry.name.startswith(HIDDEN):
+            walk.prune()
+        elif not is_directory or records.decode(entry.xattr).is_object:
+            return b"/".join(one.name for one in walk.trail) + (b"/" if is_directory else b"")
     return None
 
 
 async def clear(files: Files, directory: int) -> None:
     """Remove the directories in it, and files that gateways have begun. Anything else stays."""
-    async for entry in files.entries(directory):
-        if stat.S_ISDIR(entry.attributes.mode):
-            await clear(files, entry.attributes.inode)
-            await files.remove_directory(directory, entry.name)
-        elif entry.name.startswith(HIDDEN):
-            await files.unlink(directory, entry.name)
+    walk = await files.walk(directory, revisits=True)
+    async for entry in walk:
+        if walk.is_leaving:
+            await files.remove_directory(walk.parent.attributes.inode, entry.name)
+        elif entry.name.startswith(HIDDEN) and not stat.S_ISDIR(entry.attributes.mode):
+            await files.unlink(walk.parent.attributes.inode, entry.name)

@@ -9,8 +9,10 @@ of the files themselves still count.
 from __future__ import annotations
 
 import errno
+import stat
 from collections.abc import AsyncIterator
 
+from dfs._depth_first import DepthFirst
 from dfs.client.tree import require
 from dfs.errors import ignoring, os_failure
 from dfs.files import user_files
@@ -74,6 +76,15 @@ class Files(user_files.Files):
         entries = listed(self.client, directory, after, page=page, xattr=RECORD, stand_ins=True)
         async for entry in entries:
             yield entry
+
+    async def walk(self, directory: int, *, revisits: bool = False) -> DepthFirst[Listed]:
+        """Return a walk over the `entries` of a whole tree."""
+        return DepthFirst(
+            Listed(b"", await self.attributes(directory), b""),
+            entries=lambda one: self.entries(one.attributes.inode),
+            is_folder=lambda one: stat.S_ISDIR(one.attributes.mode),
+            revisits=revisits,
+        )
 
     async def record(self, inode: int) -> bytes:
         """The record that S3 has stored with the inode; b"" for none."""

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import errno
 import stat
+from collections.abc import AsyncIterator
 
 from msgspec import Struct
 
-from dfs.daemon import memory_budget
+from dfs._depth_first import DepthFirst
 from dfs.errors import ignoring
+from dfs.gateway.common.rights import Node
 from dfs.gateway.web import folders
 from dfs.gateway.web.api.files import FILE
 from dfs.gateway.web.call import Call, Route
@@ -28,19 +30,20 @@ class Size(Struct):
 async def size(call: Call) -> Size:
     top, left = folders.must_be_folder(await call.node()), call.number("limit", NAMES, NAMES_MAX)
     top.caller_for(READ | EXECUTE)
-    pending, found = [top], Size(0, 0, False)
+
+    async def entries(folder: Node) -> AsyncIterator[Node]:
+        with ignoring(errno.ENOENT, errno.EACCES):
+            async for node in folders.entries(call, folder):
+                yield node
+
+    found = Size(0, 0, False)
     with call.parts.env.clock.move_on_after(TIME_S):
-        while pending:
-            with ignoring(errno.ENOENT, errno.EACCES):
-                async for node in folders.entries(call, pending.pop()):
-                    if (left := left - 1) < 0:
-                        return found
-                    if node.is_folder:
-                        pending.append(node)
-                        memory_budget.keep("folders", len(pending) * node.weight)
-                    elif stat.S_ISREG(node.attributes.mode):
-                        found.files += 1
-                        found.bytes += node.attributes.size_bytes
+        async for node in DepthFirst(top, entries, lambda one: one.is_folder):
+            if (left := left - 1) < 0:
+                return found
+            if stat.S_ISREG(node.attributes.mode):
+                found.files += 1
+                found.bytes += node.attributes.size_bytes
         found.complete = True
     return found
 
