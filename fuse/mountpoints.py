@@ -94,10 +94,17 @@ def unmount(mountpoint: str, *, lazy: bool) -> None:
     program = shutil.which("fusermount3") or shutil.which("fusermount")
     if program is None:
         raise Failure(Code.CONFIG, "fusermount3 is not installed")
-    arguments = [program, "-u", "-q", *(["-z"] if lazy else []), "--", mountpoint]
+    arguments = [program, "-u", *(["-z"] if lazy else []), "--", mountpoint]
     ended = subprocess.run(arguments, stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    if ended.returncode:
-        raise os_failure(errno.EBUSY if mounted_at(mountpoint) else errno.EINVAL, mountpoint)
+    if not ended.returncode:
+        return
+    if not mounted_at(mountpoint):
+        raise os_failure(errno.EINVAL, mountpoint)
+    refusal = ended.stderr.decode(errors="replace").strip()
+    if not refusal or os.strerror(errno.EBUSY) in refusal:
+        raise os_failure(errno.EBUSY, mountpoint)
+    text = f"{mountpoint} stays mounted ({refusal.splitlines()[-1]}); run `umount` on it as root"
+    raise Failure(Code.ERRNO, text, errno=errno.EPERM)
 
 
 def _umount2(mountpoint: str, flags: int) -> None:

@@ -136,6 +136,20 @@ def test_a_share_is_accepted_only_once_it_is_unlocked(desk_of, clinic):
 
 
 @pytest.mark.long
+def test_a_share_goes_on_syncing_after_a_move_into_a_quota(desk_of, clinic):
+    ann, archive = desk_of(clinic.ann).create("/home/ann"), Folder(clinic.ann)
+    route, name = f"/files/{ann.stored().stat().st_ino}", ann.stored().name
+    (share,) = clinic.ann.rest("POST", f"{route}/share", users=["bob"], permission="edit")["shares"]
+    bob = synced(desk_of(clinic.bob).unlock(ann, "--share", name))
+    clinic.dfs("quota", "set", archive.path, "--bytes", "1G")
+    clinic.ann.rest("PATCH", route, parent_folder_id=archive.id)
+    (bob.folder / "b").write_bytes(b"Bob's")
+    assert bob.synced()["state"] == "synced"
+    assert len(files_below(clinic.on_mount(archive.path))) == 2  # with gocryptfs.conf
+    clinic.ann.rest("DELETE", f"/shares/{share['share_id']}")
+
+
+@pytest.mark.long
 def test_an_encrypted_team_folder_and_one_within_a_plain_team_folder(desk_of, clinic):
     clinic.dfs("user", "folder", "/teams/hr", "--group", "sales")
     ann, bob = desk_of(clinic.ann), desk_of(clinic.bob)

@@ -11,7 +11,7 @@ import pytest
 from dfs.drive._team_modes import TeamModes
 from dfs.drive.real.machine import Connection
 from dfs.errors import Code, Failure
-from tests.across.office import TEAM
+from tests.across.office import TEAM, Person
 from tests.drive.colleagues import Folder
 from tests.waiting import until
 
@@ -55,6 +55,19 @@ def test_copies_in_a_team_folder_are_the_teams_unless_they_are_made_private(offi
     laptop.ok("status", "--wait")
     assert read_by_ann(office, "project/offer") == b"offer"
     assert read_by_ann(office, "private") is None
+
+
+@pytest.mark.long
+def test_what_moves_between_teams_belongs_to_the_new_one(office, laptop):
+    team_folder(office, "leaving")
+    cy = Person(office, "cy", "--groups", "legal")
+    office.dfs("user", "set", "bob", "--groups", "sales,legal")
+    office.dfs("user", "folder", "/teams/legal", "--group", "legal")
+    (accepted(laptop, "sales") / "leaving/offer").rename(accepted(laptop, "legal") / "offer")
+    laptop.ok("status", "--wait")
+    assert cy.try_rest("GET", "/content/teams/legal/offer").data == b"offer"
+    cy.rest("PUT", "/content/teams/legal/offer", b"checked")
+    assert read_by_ann(office, "leaving/offer") is None
 
 
 @pytest.mark.long

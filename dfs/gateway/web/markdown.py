@@ -1,6 +1,7 @@
 """Turns Markdown into a tree of harmless elements.
 
 HTML in the text stays text. A picture becomes a link, so that a preview contacts no other site.
+As on GitHub, a bare address is a link, and `[ ]` or `[x]` at the start of an item is a checkbox.
 
 A short text can swell to gigabytes, by references and by tables. So gateways run this as a worker
 (`dfs.gateway.workers.pool`), with limits on memory, time and output.
@@ -11,7 +12,8 @@ from __future__ import annotations
 import re
 import resource
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice
 
 from markdown_it import MarkdownIt
 from markdown_it.token import Token
@@ -28,10 +30,20 @@ TAGS = frozenset(
     | {"a", "table", "thead", "tbody", "tr", "th", "td"}
 )
 _ADDRESS = re.compile(r"https?://|mailto:", re.IGNORECASE)
+_BARE_ADDRESS = re.compile(
+    r"(?<![\w.+@/-])(?:(?:https?://|(?P<host>www\.))\w[^\s<>]*"
+    r"|(?P<mail>[\w.+-]{1,64}@[\w-]+(?:\.[\w-]+)+))",
+    re.IGNORECASE,
+)
+_PUNCTUATION = ".,:;!?'\"]\u201c\u201d\u00bb"
+_CHECKBOX = re.compile(r"\[[ xX]\](?= |$)")
 
 
 class Element(Struct, omit_defaults=True):
-    """An element with `children` or with `text`. Plain text has the tag `span`."""
+    """An element with `children` or with `text`. Plain text has the tag `span`.
+
+    A checkbox has the tag `input`, and the text `[ ]` or `[x]`.
+    """
 
     tag: str
     href: str | None = None
@@ -65,8 +77,43 @@ def main() -> None:
 def elements_of(text: str) -> list[Element]:
     """Return the elements of a text."""
     parser = MarkdownIt("commonmark", {"html": False}).enable(["table", "strikethrough"])
-    tokens = [one for block in parser.parse(text) for one in block.children or [block]]
-    return _tree([token for token in tokens if not token.hidden][:ELEMENTS_MAX])
+    shown = (token for token in _flattened(parser.parse(text)) if not token.hidden)
+    return _tree(list(islice(_with_links(shown), ELEMENTS_MAX)))
+
+
+def _flattened(blocks: Sequence[Token]) -> Iterator[Token]:
+    for index, block in enumerate(blocks):
+        first, *rest = block.children or [block]
+        begins_item = index >= 2 and blocks[index - 2].type == "list_item_open"
+        if begins_item and first.type == "text" and (box := _CHECKBOX.match(block.content)):
+            yield Token("checkbox", "input", 0, content=box[0].lower())
+            first = _text(first.content.removeprefix(box[0]))
+        yield from (first, *rest)
+
+
+def _with_links(tokens: Iterator[Token]) -> Iterator[Token]:
+    open_links = 0
+    for token in tokens:
+        open_links += token.nesting if token.tag == "a" else 0
+        yield from _linked(token.content) if token.type == "text" and not open_links else [token]
+
+
+def _linked(text: str) -> Iterator[Token]:
+    done = 0
+    for found in _BARE_ADDRESS.finditer(text):
+        # A closing parenthesis belongs to the address only if that has opened one.
+        address = found[0].rstrip(_PUNCTUATION if "(" in found[0] else f"{_PUNCTUATION})")
+        scheme = "mailto:" if found["mail"] else "https://" if found["host"] else ""
+        yield _text(text[done : found.start()])
+        yield Token("link_open", "a", 1, attrs={"href": scheme + address})
+        yield _text(address)
+        yield Token("link_close", "a", -1)
+        done = found.start() + len(address)
+    yield _text(text[done:])
+
+
+def _text(content: str) -> Token:
+    return Token("text", "", 0, content=content)
 
 
 def _tree(tokens: Sequence[Token]) -> list[Element]:
@@ -96,8 +143,8 @@ def _leaf(token: Token) -> Element:
     match token.type:
         case "fence" | "code_block":
             return Element("pre", children=[Element("code", text=token.content)])
-        case "code_inline":
-            return Element("code", text=token.content)
+        case "code_inline" | "checkbox":
+            return Element(token.tag, text=token.content)
         case "hr" | "hardbreak":
             return Element(token.tag, children=[])
         case "image":

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -131,3 +132,29 @@ def test_a_second_escape_drops_no_typing(office: Office) -> None:
     expect(field).to_be_visible()
     tab.page.context.set_offline(False)
     office.local.until(lambda: file.read_text() == "typed")
+
+
+def test_tasks_and_panels_show_on_a_phone_and_typing_outlasts_a_login(office: Office) -> None:
+    file = text_of(office, "planner", "Tasks for the harbour.md", "- [x] www.example.org\n- [ ] b")
+    tab = office.tab("planner")
+    page, recent = tab.page, tab.page.get_by_role("region", name="Recent")
+    tab.do("Favourite", file.name)
+    expect(recent.locator("small")).to_have_attribute("data-text", re.compile("planner . planner"))
+    tab.judge_in_both_looks("panels")
+    expect(tab.edit(file.name)).to_have_attribute("spellcheck", "true")
+    preview = page.get_by_role("article", name="Preview")
+    expect(preview.get_by_role("checkbox", checked=True)).to_have_count(1)
+    expect(preview.get_by_role("link")).to_have_attribute("href", "https://www.example.org")
+    tab.judge("tasks")
+
+    page.set_viewport_size({"width": 360, "height": 700})
+    page.goto("/")
+    for name in ("Recent", "Favourites", "Team folders"):
+        expect(page.get_by_role("link", name=f"All: {name}")).to_be_in_viewport(ratio=1)
+    tab.button("New folder").click()
+    page.get_by_role("dialog").get_by_label("Name").fill("Typed")
+    page.context.clear_cookies()
+    tab.keys("Enter")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("Log in again")
+    expect(page.get_by_role("dialog").get_by_label("Name")).to_have_value("Typed")
+    assert tab.errors == []

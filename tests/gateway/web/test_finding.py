@@ -130,3 +130,22 @@ def test_markdown_has_only_harmless_elements() -> None:
     tree = msgspec.json.encode(elements_of(text + ">" * 500 + "*_" * 500 + "x" + "_*" * 500))
     assert tree.count(b'"href"') == tree.count(b'"tag":"a","href":"https://example.com/c"') == 1
     assert b'"text":"<script>x</script>' in tree
+
+
+def test_markdown_has_checkboxes_and_links_for_bare_addresses() -> None:
+    def of(tag, nodes):
+        for node in nodes:
+            yield from [node.href or node.text] * (node.tag == tag)
+            yield from of(tag, node.children or ())
+
+    tasks = "- [ ] open\n- [X] **done**\n- \\[x] escaped\n- not [x]\n\n[x] no item\n"
+    assert list(of("input", elements_of(tasks))) == ["[ ]", "[x]"]
+    text = "(https://a.example/x?y=1), www.b.example. https://c.example/A_(b) ann@d.example,"
+    text += " `https://code.example` [https://label.example](https://e.example) https://"
+    assert list(of("a", elements_of(text))) == [
+        "https://a.example/x?y=1",
+        "https://www.b.example",
+        "https://c.example/A_(b)",
+        "mailto:ann@d.example",
+        "https://e.example",
+    ]

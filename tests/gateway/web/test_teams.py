@@ -104,3 +104,26 @@ def test_a_colleagues_drop_box_does_not_become_the_movers(tmp_path):
         assert (await bob.good("GET", "files?path=/bob/box"))["owner"] == "ann"
 
     on_site(tmp_path, work, masters=1)
+
+
+def test_a_refused_form_keeps_what_was_typed(tmp_path):
+    async def work(site):
+        await with_passwords(site)
+        ann = await logged_in(site, ANN)
+        await team_of_ann_and_bob(site)
+        team = await id_at(ann, "/team")
+        for path, fixed, typed in (
+            ("/admin/teams", {"do": "members", "inode": team}, {"members": "ann, bbo"}),
+            ("/admin/teams", {"do": "quota", "inode": team}, {"quota": "much"}),
+            ("/admin/people/bob", {"do": "quota"}, {"quota": "much"}),
+            ("/admin/people/bob", {"do": "change"}, {"full_name": "B. B.", "email": "b at c"}),
+            ("/admin/snapshots", {"do": "take"}, {"name": "1/2"}),
+            ("/admin/audit", {"do": "on"}, {"days": "a year"}),
+            ("/account/tokens", {"scope": "read", "days": "7"}, {"name": "CI", "folder": "/no"}),
+        ):
+            page = await ann.post(path, sure="yes", proof=PASSWORD, **fixed, **typed)
+            assert page.status in (400, 404), (path, typed)
+            for name, text in typed.items():
+                assert page.data.decode().count(f'name="{name}" value="{text}"') == 1, (path, name)
+
+    on_site(tmp_path, work, masters=1)

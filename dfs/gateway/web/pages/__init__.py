@@ -68,6 +68,11 @@ class Form(dict[str, str]):
     def __missing__(self, name: str) -> str:
         return ""
 
+    def typed(self, name: str, stored: object = "", **posted_with: object) -> object:
+        """Return what a field shows: its text if the form with those fields was refused."""
+        is_same_form = all(self[field] == str(value) for field, value in posted_with.items())
+        return self[name] if self and is_same_form else stored
+
 
 async def form_of(call: Call) -> Form:
     """Return what one of our own pages has posted. Raises 403 for those of other sites."""

@@ -57,7 +57,9 @@ async def show(call: Call) -> Response:
     return await _page(call, notice=_DONE.get(call.request.query.get("done", "")))
 
 
-async def _page(call: Call, status: int = 200, **values: object) -> Response:
+async def _page(
+    call: Call, status: int = 200, refused: Form | None = None, **values: object
+) -> Response:
     tokens, providers = (
         (await credentials.list_tokens(call)).tokens,
         call.parts.identities.providers,
@@ -73,6 +75,7 @@ async def _page(call: Call, status: int = 200, **values: object) -> Response:
         devices=[token for token in tokens if token.is_device],
         tokens=[(t, await _folder_shown(call, t.folder_id)) for t in tokens if not t.is_device],
         days=_DAYS,
+        form=refused or Form(),
         providers=(await providers.documents.all()).values(),
         linked=[one.provider for one in await providers.of(call.principal.account.uid)],
         has_mail=await call.parts.notices.outbox.server(),
@@ -99,7 +102,7 @@ async def _posted(action: Action, call: Call) -> Response:
         if failure.code is not Code.ERRNO:
             raise
         error = errors.logged(failure, "changing an account")
-    return await _page(call, error.status, problem=f"{error.message} {error.help}")
+    return await _page(call, error.status, form, problem=f"{error.message} {error.help}")
 
 
 async def _proven(call: Call, form: Form) -> Account:

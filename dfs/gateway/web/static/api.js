@@ -39,8 +39,8 @@ export class Refusal extends Error {
 
 /** Whether leaving the page would end uploads, or drop what somebody has typed. */
 function isAtWork() {
-  const fields = /** @type {NodeListOf<HTMLInputElement>} */ (document.querySelectorAll("dialog[open] textarea"));
-  return session.uploads || session.editors || [...fields].some((field) => field.value);
+  const fields = /** @type {NodeListOf<HTMLInputElement>} */ (document.querySelectorAll("dialog[open] :is(textarea, input:not([type], [readonly]))"));
+  return session.uploads || session.editors || [...fields].some((field) => field.value !== field.defaultValue);
 }
 
 const FILE_ID = /(^\/files\/|[?&]file_id=)\d+/;

@@ -14,6 +14,9 @@ export const isMarkdown = (name) => /\.(md|markdown)$/i.test(name);
 
 /** Return a node of Markdown as an element or as text. @param {any} node @returns {any} */
 export function built(node) {
+  if (node.tag === "input") {
+    return h("input", { type: "checkbox", disabled: true, checked: node.text === "[x]", "aria-label": "Done" });
+  }
   const inside = node.children?.length ? node.children.map(built) : new Text(node.text ?? "");
   const href = node.tag === "a" && /^(https?|mailto):/i.test(node.href ?? "") && node.href;
   return h(

@@ -1,7 +1,7 @@
 // The panels above the home folder: recent files, favourites and team folders. Their height is fixed, so no row moves.
 
 import { get, PARTIAL, present } from "./api.js";
-import { byId, fill, h, timeText } from "./dom.js";
+import { byId, fill, h, printable, timeText } from "./dom.js";
 import { fileIcon, icon } from "./icons.js";
 import { showFile } from "./viewer.js";
 
@@ -17,6 +17,15 @@ export const COLLECTIONS = {
   teams: { title: "Team folders", symbol: "people", empty: "An administrator can add you to a team." },
 };
 
+/** Return when, where and whose. Screen readers have that from the title. @param {Entry} file */
+function about(file) {
+  const time = new Date(file.modified_at);
+  const isToday = time.toDateString() === new Date().toDateString();
+  const when = time.toLocaleString(undefined, isToday ? { timeStyle: "short" } : { dateStyle: "short" });
+  const parts = [when, file.path.split("/").at(-2), file.owner_full_name || file.owner].filter(Boolean);
+  return h("small", { class: "quiet", "aria-hidden": "true", "data-text": printable(parts.join(" · ")) });
+}
+
 /** @param {Entry} file */
 function line(file) {
   const isFolder = file.kind === "folder";
@@ -28,7 +37,8 @@ function line(file) {
   const href = `#/${isFolder ? "folder" : "file"}/${file.file_id}`;
   const name = h("bdi", { dir: "ltr" }, file.file_name); // as in the list: the extension stays on the right
   const title = [file.path, file.owner_full_name || file.owner, timeText(file.modified_at)].join(" · ");
-  return h("li", {}, h("a", { href, onclick, title }, fileIcon(file.file_name, file.kind, file.type), name));
+  const text = h("span", {}, name, !isFolder && about(file));
+  return h("li", {}, h("a", { href, onclick, title }, fileIcon(file.file_name, file.kind, file.type), text));
 }
 
 /** @param {string} name @param {AbortSignal} signal */
