@@ -129,7 +129,7 @@ class ShardCopier(TreeCopier):
                 await self.files.client.cluster_call(SetKeep(made.inode, days, ROOT))
 
     async def fill(self, new: OpenFile, like: Attributes) -> None:
-        source = await self.files.open(like.inode)
+        source, stop = await self.files.open(like.inode), 0
         try:
             async for start, stop in data_ranges(source, like):
                 async for piece in pieces(source, start, stop):
@@ -138,7 +138,7 @@ class ShardCopier(TreeCopier):
                     self.progress.size_bytes += len(piece)
         finally:
             await source.close()
-        if new.size_bytes < like.size_bytes:
+        if stop < like.size_bytes:  # it ends with a hole
             await new.flush()
             await self.files.client.set_attributes(
                 SetAttributes(new.inode, ROOT, size_bytes=like.size_bytes)
