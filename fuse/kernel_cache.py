@@ -25,7 +25,7 @@ import errno
 import math
 import stat
 from collections import deque
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -73,6 +73,8 @@ class KernelCache:
         # directory -> until when its names are not cached (monotonic)
         self._contested: dict[int, float] = {}
         self.uncached = 0  # the kernel may not cache names in this directory: see `fuse.root`
+        # Whether the mount checks each look-up in a directory itself: see `fuse.mapped_users`.
+        self.is_closed: Callable[[int], bool] | None = None
         self._attributes: dict[int, float] = {}  # inode -> when its attributes expire
         self._attributes_max = EXPIRED_MAX  # from so many on, expired ones are dropped
         self._is_over = False
@@ -118,6 +120,8 @@ class KernelCache:
             entry.generation = self.generations.numbers[inode]
         if inode in self.restarts.returning or _loses_set_id_bits(attributes.mode):
             return entry
+        if self.is_closed is not None and self.has_names_though_closed(inode):
+            return entry  # so the kernel asks for attributes before it uses these names
         timeout_s = self._allowed(trust_s)
         if timeout_s:
             entry.attr_timeout = timeout_s
@@ -259,6 +263,8 @@ class KernelCache:
     ) -> float:
         if directory == self.uncached or (self._contested and self._is_contested(directory)):
             return 0.0
+        if self.is_closed is not None and self.is_closed(directory):
+            return 0.0
         timeout_s = min(self._allowed(trust_s), most_s)
         if timeout_s:
             until = now + timeout_s + MARGIN_S
@@ -270,6 +276,17 @@ class KernelCache:
             if self._in_turn[0][0] < now:
                 self._drop_old(now)
         return timeout_s
+
+    def has_names_though_closed(self, directory: int) -> bool:
+        """Whether the kernel has names from before the directory was closed, or renamed into it."""
+        if directory not in self._names or self.is_closed is None or not self.is_closed(directory):
+            return False
+        self._drop_old(self._clock.monotonic())
+        return directory in self._names
+
+    async def invalidate_names_in(self, directory: int) -> None:
+        """Return when the kernel has invalidated them, or at the latest when they have expired."""
+        await self._invalidate_names_of((directory,))
 
     def _is_contested(self, directory: int) -> bool:
         now = self._clock.monotonic()

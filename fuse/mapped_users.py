@@ -2,7 +2,12 @@
 
 The kernel checks callers before they are mapped, so root passes. The leader only knows what any
 user of the credential may do. So the mount checks a mapped caller again at each look-up, and when a
-file or directory is opened. The client checks changes itself.
+file or directory is opened or a user's extended attribute is read. The client checks changes.
+
+All users share the kernel's cached names, and these need no look-up. So the kernel caches none in a
+*closed* directory: one that some mapped caller may not search. It can still have some after a
+chmod or rename. Then it may not cache the directory's attributes, and so asks for them before it
+enters. A mapped caller gets that answer only once the names are invalidated.
 """
 
 from __future__ import annotations
@@ -11,23 +16,25 @@ import errno
 from typing import Any
 
 import pyfuse3
-from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT
+from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, XAttrNameT
 from pyfuse3 import RequestContext as Ctx
 
 from dfs.client import Client
-from dfs.namespace import rights
+from dfs.namespace import acls, rights
 from dfs.namespace.permissions import EXECUTE, READ, may
 from fuse import callers
 from fuse.errors import handler, refusal
 from fuse.operations import Operations
 
 FOR_EXECUTION = 0x20  # FMODE_EXEC among the flags of an open
+SEARCHABLE_BY_ALL = 0o111
 
 
 class MappedOperations(Operations):
     def __init__(self, client: Client, *arguments: Any, **options: Any) -> None:
         super().__init__(client, *arguments, **options)
         self._sessions = client.shared.sessions
+        self._kernel_cache.is_closed = self._is_closed
 
     @handler
     async def lookup(
@@ -49,6 +56,32 @@ class MappedOperations(Operations):
         if self._is_mapped(ctx):
             await self._must_permit(inode, ctx, READ)
         return await super().opendir(inode, ctx)
+
+    @handler
+    async def getattr(self, inode: InodeT, ctx: Ctx) -> pyfuse3.EntryAttributes:
+        if self._kernel_cache.has_names_though_closed(inode) and self._is_mapped(ctx):
+            await self._kernel_cache.invalidate_names_in(inode)
+        return await super().getattr(inode, ctx)
+
+    @handler
+    async def getxattr(self, inode: InodeT, name: XAttrNameT, ctx: Ctx) -> bytes:
+        if name.startswith(b"user.") and self._is_mapped(ctx):
+            await self._must_permit(inode, ctx, READ)
+        return await super().getxattr(inode, name, ctx)
+
+    def _is_closed(self, directory: int) -> bool:
+        """One whose attributes are not known may be closed."""
+        credential = self._sessions.credential
+        if credential is None or not rights.limits_users(credential):
+            return False
+        found = self._backend.known_row(directory)
+        if found is None:
+            return True
+        if credential.user is not None:
+            return not may(found, credential.user, EXECUTE)
+        if found.mode & SEARCHABLE_BY_ALL != SEARCHABLE_BY_ALL:
+            return True
+        return any(not entry.permissions & EXECUTE for entry in acls.parse(found.acl))
 
     def _is_mapped(self, ctx: Ctx) -> bool:
         credential = self._sessions.credential

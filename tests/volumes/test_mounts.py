@@ -11,6 +11,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from dfs.namespace import acls
 from dfs.namespace.rights import NOBODY
 from tests.local.driver import Local
 
@@ -22,6 +23,9 @@ pytestmark = [
 ]
 
 USER = 1000
+CLOSED_TO_NOBODY = bytes.fromhex(  # u::rwx, u:65534:---, g::r-x, m::r-x, o::r-x
+    "0200000001000700ffffffff02000000feff000004000500ffffffff10000500ffffffff20000500ffffffff"
+)
 # It goes on until the file `stop` appears, and then checks all rounds.
 WORK = """
 export HOME=$PWD
@@ -117,6 +121,32 @@ def test_git_rsync_and_sqlite_work_with_mapped_users_through_a_failover(site: Si
     (user / "user/db").chmod(0o600)
     with pytest.raises(PermissionError):
         (squashed / "user/db").read_bytes()
+
+
+def test_squashed_root_uses_no_name_that_a_user_has_left_in_the_kernel(site: Site):
+    site.start(masters=1)
+    mount = site.mount(site.credential("squashed", "--root-squash"))
+    elsewhere = site.mount(site.credential("elsewhere"))
+    ways_to_close = {
+        "before": "chmod 700 $1; echo private >$1/diary; ls -l $1",
+        "chmod": "echo private >$1/diary; chmod 700 $1",
+        "acl": "echo private >$1/diary",
+        "rename": "chmod 700 $1; echo private >diary; mv diary $1",
+        "remote": f"echo private >$1/diary; ls -l {elsewhere}/$1 $1; chmod 700 {elsewhere}/$1",
+    }
+    for name, closing in ways_to_close.items():
+        script = f"umask 022; mkdir $1; {closing}; cat $1/diary"
+        subprocess.run(
+            ["sh", "-ec", script, "sh", name], cwd=mount, user=USER, group=USER, check=True
+        )
+        if name == "acl":
+            os.setxattr(elsewhere / name, acls.ACCESS, CLOSED_TO_NOBODY)
+        for use in (Path.stat, Path.read_bytes):
+            with pytest.raises(PermissionError):
+                use(mount / name / "diary")
+    os.setxattr(elsewhere / "before", "user.note", b"private")
+    with pytest.raises(PermissionError):
+        os.getxattr(mount / "before", "user.note")
 
 
 def test_a_mount_from_fstab_begins_without_a_master_and_shows_the_volumes_snapshots(site: Site):
