@@ -109,7 +109,8 @@ class Folders:
     """The folders of documents, through a session of the leader."""
 
     def __init__(self, env: Env, client: Client, history: History) -> None:
-        self.client, self.history, self.records = client, history, Records(client)
+        self.client, self.history = client, history
+        self.records = Records(client, is_strict=True)
         self.files = Files(env, client, ROOT, lasts=True)
 
     def of(self, folder: str, leaf: str = "") -> Documents[Any]:

@@ -5,10 +5,11 @@ from unittest.mock import patch
 import pytest
 
 from dfs.admin import shards, volumes
+from dfs.cli.operators.user import people_of
 from dfs.client import snapshots
 from dfs.client.trash import TrashCan
 from dfs.errors import Code, Failure
-from dfs.files._records.catalogue import KINDS
+from dfs.files._records.catalogue import KINDS, SHARES
 from dfs.files._records.schema import DOCUMENT_NAME, WHOLE
 from dfs.files._records.upkeep import Records
 from dfs.files.identities import IdentityFinder
@@ -19,7 +20,7 @@ from dfs.messages.shards import Shard
 from dfs.moves import _retiring, steps
 from dfs.namespace.shard_inodes import shard_of
 from master.erasure.documents import Finder
-from tests.shards.rig import AWAY, Rig, case, erase, refusal
+from tests.shards.rig import AWAY, Rig, case, erase, refusal, session_of
 from tests.volumes.rig import discard, mkdir, put
 
 UID = 1234
@@ -78,6 +79,22 @@ async def test_records_end_with_their_account(rig: Rig):
     await assert_gone(records, lambda _: False)
     await records.forget_account(UID)
     await assert_gone(records, lambda kind: kind.ends_with_account)
+
+
+@case(logs="is damaged")
+async def test_damaged_records_hold_up_neither_a_move_nor_the_end_of_an_account(rig: Rig):
+    records = await add_samples(rig, rig.roots[1])
+    damaged = [(b"shares", b"0"), (b"tokens", b"0"), (b"share-lists", b"from-%d" % UID)]
+    for folder, name in damaged:
+        await put(rig.client, (await rig.tree.find(b"/.dfs-s3/" + folder)).inode, name, b"{?")
+    await steps.move(await rig.command(), b"/v/1", 2)
+    assert [shard_of(one.files[0].inode) async for one in records.each(SHARES)] == [2]
+    skipped = await people_of(await session_of(rig)).delete(UID)
+    assert len(skipped) == len(damaged)
+    assert await records.documents("shares").names() == ["0"]
+    assert "shares/0 is damaged" in await refusal(
+        erase(rig, rig.client, PlanErasure((b"/v/0",), "one"))
+    )
 
 
 @pytest.mark.long

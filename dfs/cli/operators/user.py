@@ -264,7 +264,8 @@ async def delete_command(
 ) -> None:
     """Delete an account, its sessions and tokens, and disable its S3 keys. Its files stay."""
     account = await registry.named(name)
-    await people_of(session).delete(account.uid)
+    for skipped in await people_of(session).delete(account.uid):
+        output.remark(f"warning: {skipped}")
     if as_json:
         output.emit_json(await _as_dict(registry, account) | {"enabled": False})
 

@@ -2,11 +2,14 @@
 
 All of it can be interrupted and repeated: a record is listed in an index before it changes, and
 is removed after whatever is found through it. Gateways may change records meanwhile.
+
+No gateway can use a damaged record, so it is left as it is, and holds up no work on others.
 """
 
 from __future__ import annotations
 
 import errno
+import logging
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -17,10 +20,12 @@ import msgspec
 from dfs.client import Client
 from dfs.errors import Code, Failure, ignoring
 from dfs.files._records.catalogue import KINDS
-from dfs.files._records.schema import DOCUMENT_NAME, WHOLE, Copies, FileReference, Json, Kind
+from dfs.files._records.schema import DOCUMENT_NAME, WHOLE, Copies, FileReference, Index, Json, Kind
 from dfs.files.documents import Documents
 from dfs.messages.identities import FileIdentity
 from dfs.namespace.paths import HIDDEN
+
+log = logging.getLogger(__name__)
 
 
 class Record(NamedTuple):
@@ -37,8 +42,11 @@ def naming_damage(folder: str, name: str) -> Iterator[None]:
     try:
         yield
     except (msgspec.DecodeError, ValueError):
-        text = f"the record /{HIDDEN.decode()}/{folder}/{name} is damaged: remove it"
-        raise Failure(Code.ERRNO, text, errno=errno.EIO) from None
+        raise Failure(Code.ERRNO, _about_damage(folder, name), errno=errno.EIO) from None
+
+
+def _about_damage(folder: str, name: str) -> str:
+    return f"the record /{HIDDEN.decode()}/{folder}/{name} is damaged: remove it"
 
 
 def is_named_after(uid: int, name: str) -> bool:
@@ -46,10 +54,15 @@ def is_named_after(uid: int, name: str) -> bool:
 
 
 class Records:
-    """The records in the client's own shard, which for a router is shard 0. Raises Failure."""
+    """The records in the client's own shard, which for a router is shard 0. Raises Failure.
 
-    def __init__(self, client: Client) -> None:
-        self._client = client
+    `skipped` gets a line for each damaged record. With `is_strict` such a record is an error: an
+    erasure cannot tell whether it has what is to be erased.
+    """
+
+    def __init__(self, client: Client, *, is_strict: bool = False) -> None:
+        self._client, self._is_strict = client, is_strict
+        self.skipped: list[str] = []
 
     def documents(self, folder: str, leaf: str = "") -> Documents[Json]:
         return Documents(self._client.env, self._client, object, folder, leaf, kept_bytes=0)
@@ -57,8 +70,26 @@ class Records:
     async def each(self, kind: Kind) -> AsyncIterator[Record]:
         documents = self.documents(kind.folder)
         async for name in documents.each_name():
-            if record := await _read(documents, kind, name):
+            if record := await self._read(documents, kind, name):
                 yield record
+
+    async def _read(self, documents: Documents[Json], kind: Kind, name: str) -> Record | None:
+        with self._unless_damaged(kind.folder, name):
+            if (value := await documents.read(name)) is not None:
+                return Record(kind, name, value, kind.files_of(name, value), kind.uids_of(value))
+        return None
+
+    @contextmanager
+    def _unless_damaged(self, folder: str, name: str) -> Iterator[None]:
+        try:
+            yield
+        except (msgspec.DecodeError, ValueError):
+            text = _about_damage(folder, name)
+            if self._is_strict:
+                raise Failure(Code.ERRNO, text, errno=errno.EIO) from None
+            if text not in self.skipped:
+                self.skipped.append(text)
+                log.warning("%s", text)
 
     # -- removing
 
@@ -121,10 +152,13 @@ class Records:
             async for record in self.each(kind):
                 yield record
             return
-        documents, lists = self.documents(kind.folder), self.documents(kind.index.folder)
+        documents, lists = self.documents(kind.folder), self._lists(kind.index)
         for key in map(kind.index.key_of_identity, copies.identities):
-            for name in await lists.read(key) or ():
-                if listed := await _read(documents, kind, name):
+            names = None
+            with self._unless_damaged(kind.index.folder, key):
+                names = await lists.read(key)
+            for name in names or ():
+                if listed := await self._read(documents, kind, name):
                     yield listed
 
     async def _follow(self, record: Record, copies: Copies) -> None:
@@ -179,25 +213,23 @@ class Records:
 
     # -- indexes
 
+    def _lists(self, index: Index) -> Documents[list[str]]:
+        return Documents(self._client.env, self._client, list[str], index.folder, kept_bytes=0)
+
     async def _list(self, record: Record, keys: Iterable[str]) -> None:
         if index := record.kind.index:
-            lists = self.documents(index.folder)
+            lists, name = self._lists(index), record.name
             for key in keys:
-                await lists.put(key, lambda old: list(dict.fromkeys((*(old or ()), record.name))))
+                with self._unless_damaged(index.folder, key):
+                    await lists.put(key, lambda old: list(dict.fromkeys((*(old or ()), name))))
 
     async def _unlist(self, record: Record, keys: Iterable[str]) -> None:
         if index := record.kind.index:
-            lists = self.documents(index.folder)
+            lists, name = self._lists(index), record.name
             for key in keys:
-                if not await lists.remove_if(key, lambda old: old == [record.name]):
-                    await lists.change(key, lambda old: [one for one in old if one != record.name])
-
-
-async def _read(documents: Documents[Json], kind: Kind, name: str) -> Record | None:
-    with naming_damage(kind.folder, name):
-        if (value := await documents.read(name)) is None:
-            return None
-        return Record(kind, name, value, kind.files_of(name, value), kind.uids_of(value))
+                with self._unless_damaged(index.folder, key):
+                    if not await lists.remove_if(key, lambda old: old == [name]):
+                        await lists.change(key, lambda old: [one for one in old if one != name])
 
 
 def _without(record: Record, is_gone: Callable[[FileReference], bool], value: Json) -> Json:

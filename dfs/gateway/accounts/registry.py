@@ -141,11 +141,16 @@ class Registry:
                 raise refusal(f"a file conflicts with {path}: choose another path")
         return found, is_new
 
-    async def remove(self, uid: int) -> None:
-        """Remove an account with its sessions, tokens and shares. Its files stay."""
+    async def remove(self, uid: int) -> list[str]:
+        """Remove an account with its sessions, tokens and shares. Its files stay.
+
+        Returns a line for each damaged record that was skipped.
+        """
         await self.accounts.set(uid, enabled=False)
-        await Records(self._client).forget_account(uid)
+        records = Records(self._client)
+        await records.forget_account(uid)
         await self.accounts.remove(uid)
+        return records.skipped
 
     async def gid_for(self, name: str) -> int:
         """Return the gid of a group's name or number. An unknown name becomes a new group."""

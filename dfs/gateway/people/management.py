@@ -95,12 +95,12 @@ class People:
         await follow(self.keys, self.accounts, uid)
         await self.registry.sessions.end_all(uid)
 
-    async def delete(self, uid: int) -> None:
-        """Its files stay."""
+    async def delete(self, uid: int) -> list[str]:
+        """Its files stay. Returns a line for each damaged record that was skipped."""
         await self.disable(uid)
         await release(self.keys, uid)
         await self.providers.unlink(uid=uid)
-        await self.registry.remove(uid)
+        return await self.registry.remove(uid)
 
     async def _must_be_free_in_s3(self, uid: int, name: str, email: str) -> None:
         """Policies and grants find users by name and address, so these must mean nobody else."""
