@@ -12,7 +12,14 @@ import click
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import COUNT, ID
-from dfs.cli.target import CommandSession, Target, in_each_shard, in_shard, shard_options
+from dfs.cli.target import (
+    CommandSession,
+    Target,
+    all_shards_option,
+    in_each_shard,
+    in_shard,
+    shard_options,
+)
 from dfs.config import Master, load
 from dfs.errors import Failure
 from dfs.messages.cluster import (
@@ -58,6 +65,7 @@ def run(config_path: str, verbose: bool, log_format: str | None) -> None:
 @master.command("list")
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
 @in_each_shard
+@all_shards_option
 async def list_masters(session: CommandSession, as_json: bool) -> None:
     """Show the members of the group, as the leader sees them."""
     status = await session.client.cluster_call(GetClusterStatus(), ClusterStatus)

@@ -20,7 +20,7 @@ import functools
 import os
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Concatenate, NamedTuple, ParamSpec, TypeVar, cast
 
 import click
 
@@ -267,11 +267,14 @@ def shard_options(command: Command[P], *, repeats: bool = False) -> Callable[P, 
     @functools.wraps(command)
     def directly(target: Target, /, *args: P.args, **kwargs: P.kwargs) -> int:
         target = dataclasses.replace(target, is_direct=True)
-        if repeats and kwargs.get("as_json") and target.shard is None:
+        # A program that names a server means one, and a deletion has to name its shard.
+        names_server = kwargs.get("as_json") and kwargs.get("server") is not None
+        covers_all = repeats and not names_server and not kwargs.get("clear")
+        if covers_all and kwargs.get("as_json") and target.shard is None:
             return _json_of_each_shard(target, lambda one: command(one, *args, **kwargs))
         exit_code = command(target, *args, **kwargs) or Exit.OK
         others = target.other_shards() if target.shard is None and not kwargs.get("offline") else []
-        if others and not repeats:
+        if others and not covers_all:
             _note_other_shards(others)
             return exit_code
         for shard in others:
@@ -292,35 +295,57 @@ def _note_other_shards(others: list[int]) -> None:
 
 
 def _json_of_each_shard(target: Target, command: Callable[[Target], int | None]) -> int:
-    """Shard 0's object gets the others as `other_shards`, and the exit code covers all.
+    """Print one document for all shards. The exit code covers all, too.
 
-    An array stays that of shard 0: programs act on its ids, which repeat between shards.
+    Shard 0's object gets the others as `other_shards`. An array gets their entries, and each entry
+    names its `shard`.
     """
     results: list[Any] = []
     try:
         with collecting_json() as results:
             exit_code = command(target) or Exit.OK
-        others = target.other_shards()
-        if others and results and isinstance(results[0], dict):
-            answers = [_json_of(dataclasses.replace(target, shard=one), command) for one in others]
-            results[0]["other_shards"] = [fields for _, fields in answers]
-            exit_code = exit_code or next((code for code, _ in answers if code), Exit.OK)
+        others = target.other_shards() if results else []
+        if others and not click.get_current_context().meta.get(_ALL_SHARDS, True):
+            remark(f"note: this was shard 0 of {len(others) + 1}; --all-shards adds the others")
         elif others:
-            _note_other_shards(others)
+            answers = [_json_of(dataclasses.replace(target, shard=one), command) for one in others]
+            results[0] = _combined(results[0], answers)
+            exit_code = exit_code or next((one.code for one in answers if one.code), Exit.OK)
         return exit_code
     finally:
         for result in results:
             emit_json(result)
 
 
-def _json_of(target: Target, command: Callable[[Target], int | None]) -> tuple[int, object]:
+class _Answer(NamedTuple):
+    shard: int | None
+    code: int
+    result: Any = ()
+    error: str = ""
+
+
+def _json_of(target: Target, command: Callable[[Target], int | None]) -> _Answer:
     try:
         with collecting_json() as results:
             exit_code = command(target) or Exit.OK
     except Failure as failure:
         complain(failure.message)
-        return Exit.PARTIAL, {"shard": target.shard, "error": failure.message}
-    return exit_code, {"shard": target.shard, **results[0]}
+        return _Answer(target.shard, Exit.PARTIAL, error=failure.message)
+    return _Answer(target.shard, exit_code, results[0])
+
+
+def _combined(first: Any, others: list[_Answer]) -> object:
+    """A silent shard adds nothing to an array, whose entries all have the same fields."""
+    from msgspec.structs import asdict
+
+    if isinstance(first, dict):
+        objects = [{"shard": one.shard, **(one.result or {"error": one.error})} for one in others]
+        return first | {"other_shards": objects}
+    return [
+        (entry if isinstance(entry, dict) else asdict(entry)) | {"shard": answer.shard}
+        for answer in (_Answer(0, Exit.OK, first), *others)
+        for entry in answer.result
+    ]
 
 
 def each_shard_options(command: Command[P]) -> Callable[P, int]:
@@ -353,6 +378,7 @@ class SilentShards:
 
 
 _CONFIG, _TIMEOUT, _SHARD = "dfs.config", "dfs.timeout", "dfs.shard"  # keys of click's Context.meta
+_ALL_SHARDS = "dfs.all_shards"
 
 
 def _remember(key: str) -> Callable[[click.Context, click.Parameter, object], object]:
@@ -370,6 +396,15 @@ _config_option = click.option(
     expose_value=False,
     callback=_remember(_CONFIG),
     help="client.toml of the cluster (or DFS_CONFIG).",
+)
+# For lists whose ids programs pass to commands that act on shard 0. Ids repeat between shards, so a
+# program that does not look at `shard` must not get those of others.
+all_shards_option = click.option(
+    "--all-shards",
+    is_flag=True,
+    expose_value=False,
+    callback=_remember(_ALL_SHARDS),
+    help="With --json: the entries of all shards, each with its `shard`.",
 )
 shard_filter = click.option(
     "--shard",

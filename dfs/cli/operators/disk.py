@@ -9,7 +9,7 @@ from dfs.admin.overview import ask, change, look
 from dfs.cli import output
 from dfs.cli.numbers import ID
 from dfs.cli.operators.drain import Drained, drain
-from dfs.cli.target import CommandSession, in_each_shard, in_shard
+from dfs.cli.target import CommandSession, all_shards_option, in_each_shard, in_shard
 from dfs.messages.cluster import AcceptDisk, ServerMode, SetServerMode
 
 _server = click.argument("server", type=ID)
@@ -23,6 +23,7 @@ def command() -> None:
 
 @command.command("list")
 @in_each_shard
+@all_shards_option
 @click.argument("server", type=ID, required=False)
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
 async def list_command(session: CommandSession, server: int | None, as_json: bool) -> None:

@@ -14,7 +14,14 @@ from dfs.cli.exits import Exit
 from dfs.cli.numbers import ID
 from dfs.cli.operators.drain import Drained, drain
 from dfs.cli.output import counted, duration
-from dfs.cli.target import CommandSession, Target, in_each_shard, in_shard, shard_options
+from dfs.cli.target import (
+    CommandSession,
+    Target,
+    all_shards_option,
+    in_each_shard,
+    in_shard,
+    shard_options,
+)
 from dfs.config import units
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import RemoveServer, ServerMode, SetServerMode
@@ -43,6 +50,7 @@ def command() -> None:
 
 @command.command("list")
 @in_each_shard
+@all_shards_option
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
 async def list_command(session: CommandSession, as_json: bool) -> None:
     """Show every chunkserver: its state, what it holds, its space.

@@ -94,7 +94,7 @@ def resume(target: Target, server: int | None, as_json: bool) -> int:
 
 
 @command.command()
-@shard_options
+@each_shard_options
 @_server_option
 @_json_option
 @click.option("--clear", is_flag=True, help="Delete all that is set aside.")

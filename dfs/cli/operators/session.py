@@ -17,7 +17,7 @@ from dfs.cli.operators.lease_tables import (
     sessions,
     what_is_lost,
 )
-from dfs.cli.target import CommandSession, Target, in_each_shard, shard_options
+from dfs.cli.target import CommandSession, Target, all_shards_option, in_each_shard, shard_options
 from dfs.errors import printable
 
 
@@ -42,6 +42,7 @@ def command() -> None:
 
 @command.command("list")
 @in_each_shard
+@all_shards_option
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one array.")
 async def list_command(session: CommandSession, as_json: bool) -> None:
     """Show every session: whose it is, what it holds and has open.
