@@ -219,6 +219,12 @@ def test_no_further_module_of_a_gateway_tells_shards_apart() -> None:
     assert {str(path.relative_to(top).with_suffix("")) for path in using} <= {*KNOW_SHARDS.split()}
 
 
+def test_no_gateway_takes_the_state_of_shard_0_for_that_of_all() -> None:
+    """They use dfs/client/_services.py, and not a client's `shared`."""
+    paths = (ROOT / "dfs/gateway").rglob("*.py")
+    assert [path for path in paths if re.search(r"[\w)]\.shared\b", path.read_text())] == []
+
+
 DOCUMENTS = ("README.md", "ARCHITECTURE.md", "CONTRIBUTING.md")
 
 

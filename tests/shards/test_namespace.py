@@ -21,7 +21,7 @@ from dfs.messages.locks import Lock, LockKind
 from dfs.namespace import flags, shard_inodes
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import INODE_END, in_slot
-from tests.shards.rig import AWAY, Rig, case, names, refusal
+from tests.shards.rig import AWAY, Rig, case, names, play, refusal
 from tests.support import sim_shards
 from tests.support.scenarios import content
 from tests.volumes.rig import get, mkdir, outcome, put
@@ -67,7 +67,22 @@ async def test_each_request_to_a_leader_declares_its_routing(rig: Rig):
 async def test_a_router_without_other_shards_is_its_client(rig: Rig):
     alone = await rig.enter(sim_shards.router(rig.shards[1], "alone"))
     assert type(alone) is Client
-    assert all(getattr(rig.client, name).__self__ is rig.client for name in ROUTED)
+
+
+def test_a_method_that_was_kept_follows_into_a_shard_that_is_added_later(tmp_path, monkeypatch):
+    kept, start_and_add = {}, sim_shards.start_and_add
+
+    async def keep_first(router, shard):
+        for name in ROUTED:
+            kept.setdefault(name, getattr(router, name))
+        await start_and_add(router, shard)
+
+    async def scenario(rig: Rig):
+        assert all(method.__self__ is rig.client for method in kept.values())
+        assert (await kept["lookup"](rig.above, b"1")).inode == rig.roots[1]
+
+    monkeypatch.setattr(sim_shards, "start_and_add", keep_first)
+    play(tmp_path, scenario)
 
 
 @case()

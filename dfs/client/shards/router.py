@@ -2,10 +2,10 @@
 
 A call goes to the shard of the inode that it names, and one that names none to the first of
 `shards` (`_routing`). `shared` and `session` are those of shard 0, so code that uses them for an
-inode first asks `client_of`.
+inode first asks `client_of`. Gateways never use `shared`: they have `dfs.client._services`.
 
-While the cluster has no other shard, the router's methods are those of shard 0's client, and cost
-nothing. So callers must not keep a bound method.
+While the cluster has no other shard, each call goes straight to shard 0's client. Mounts make
+several calls for every request, so each method tests `_routes` itself, and spares a further call.
 """
 
 from __future__ import annotations
@@ -74,16 +74,12 @@ class Router(Client):
         self._only: int | None = None
         self.locking = cast(FileLocking, ShardLocking(home, self._owner))
         self.access_times = cast(AccessTimes, ShardAccessTimes(home, self._owner))
-        for name in ROUTED:
-            setattr(self, name, getattr(home, name))
         home.shared.sessions.on_shards = self._learn
         self._learn(home.shared.sessions.shards)
 
     def _learn(self, known: Shards) -> None:
         if known.shards and not self._routes:
             self._routes = True
-            for name in ROUTED:
-                delattr(self, name)
             self._give_caches(self._home)
         self._clients.learn(known)
 
@@ -120,19 +116,27 @@ class Router(Client):
         self._only = shard
 
     async def clients(self, on_failure: Callable[[Failure], None] | None = None) -> list[Client]:
+        if not self._routes:
+            return await self._home.clients(on_failure)
         return await self._clients.answering(self.shards, on_failure)
 
     def open_clients(self) -> Iterator[Client]:
         return iter(self._clients)
 
     async def client_in(self, shard: int) -> Client:
+        if not self._routes:
+            return await self._home.client_in(shard)
         isolation.note_used(shard)
         return await self._clients.ready(shard)
 
     async def client_of(self, inode: int) -> Client:
+        if not self._routes:
+            return self._home
         return await self.client_in(shard_of(inode))
 
     async def unready_client(self, shard: int) -> Client:
+        if not self._routes:
+            return await self._home.unready_client(shard)
         return await self._clients.opened(shard)
 
     def known_client(self, inode: int) -> Client:
@@ -151,6 +155,8 @@ class Router(Client):
     # -- what is known at once
 
     def known_name(self, directory: int, name: bytes) -> int | None:
+        if not self._routes:
+            return self._home.known_name(directory, name)
         client = self._owner(directory)
         inode = client.known_name(directory, name)
         if not inode or client is not self._home:
@@ -162,40 +168,52 @@ class Router(Client):
         return row.rdev if is_usable and not snapshot_inodes.is_history(inode) else None
 
     def known_attributes(self, inode: int) -> Attributes | None:
-        return self._owner(inode).known_attributes(inode)
+        client = self._owner(inode) if self._routes else self._home
+        return client.known_attributes(inode)
 
     def known_row(self, inode: int) -> Attributes | None:
-        return self._owner(inode).known_row(inode)
+        client = self._owner(inode) if self._routes else self._home
+        return client.known_row(inode)
 
     def known_class(self, directory: int, name: bytes) -> int | None:
-        return self._owner(directory).known_class(directory, name)
+        client = self._owner(directory) if self._routes else self._home
+        return client.known_class(directory, name)
 
     def is_unchanged(self, row: Attributes) -> bool:
-        return self._owner(row.inode).is_unchanged(row)
+        client = self._owner(row.inode) if self._routes else self._home
+        return client.is_unchanged(row)
 
     def known_xattr(self, inode: int, name: bytes) -> bytes | None:
-        return self._owner(inode).known_xattr(inode, name)
+        client = self._owner(inode) if self._routes else self._home
+        return client.known_xattr(inode, name)
 
     def known_contents(self, inode: int, version: int | None = None) -> bytes | None:
+        if not self._routes:
+            return self._home.known_contents(inode, version)
         self._removals.note_read(inode)
         return self._owner(inode).known_contents(inode, version)
 
     def is_open(self, inode: int) -> bool:
-        return self._owner(inode).is_open(inode)
+        client = self._owner(inode) if self._routes else self._home
+        return client.is_open(inode)
 
     @property
     def open_count(self) -> int:
         return sum(client.open_count for client in self._clients)
 
     def trust_s(self, inode: int) -> float:
-        return self._owner(inode).trust_s(inode)
+        client = self._owner(inode) if self._routes else self._home
+        return client.trust_s(inode)
 
     def trust_name_s(self, directory: int, name: bytes) -> float:
-        return self._owner(directory).trust_name_s(directory, name)
+        client = self._owner(directory) if self._routes else self._home
+        return client.trust_name_s(directory, name)
 
     def trust_entry_s(self, directory: int, name: bytes, inode: int) -> tuple[float, float]:
         """A junction's attributes may be a stand-in. In a snapshot it leads to a slot that the
         other shard may give to another snapshot."""
+        if not self._routes:
+            return self._home.trust_entry_s(directory, name, inode)
         client = self._owner(directory)
         if not snapshot_inodes.is_history(directory):
             return client.trust_entry_s(directory, name, inode)  # 0 for a foreign inode
@@ -205,12 +223,15 @@ class Router(Client):
         return client.trust_entry_s(directory, name, inode)
 
     def entered(self, parent: int, name: bytes) -> None:
-        self._owner(parent).entered(parent, name)
+        client = self._owner(parent) if self._routes else self._home
+        client.entered(parent, name)
 
     # -- names and attributes
 
     async def lookup(self, parent: int, name: bytes) -> Attributes:
         """A mount gets a stand-in for a silent volume, since its kernel has locked the parent."""
+        if not self._routes:
+            return await self._home.lookup(parent, name)
         client = await self.client_of(parent)
         found = await client.lookup(parent, name)
         if name == b".." and _is_private_root(client, found):
@@ -227,6 +248,8 @@ class Router(Client):
         return found
 
     async def attributes(self, inode: int) -> Attributes:
+        if not self._routes:
+            return await self._home.attributes(inode)
         client = await self.client_of(inode)
         try:
             return await client.attributes(inode)
@@ -240,6 +263,8 @@ class Router(Client):
         return crossings.missing(inode) if is_gone and is_root else failure
 
     async def read_directory(self, inode: int, after_cookie: int, limit: int) -> DirectoryPage:
+        if not self._routes:
+            return await self._home.read_directory(inode, after_cookie, limit)
         client = await self.client_of(inode)
         self._removals.note_read(inode)
         is_mount = self.shared.kernel_caches
@@ -287,6 +312,8 @@ class Router(Client):
     async def entries_after(
         self, inode: int, after: bytes, limit: int, xattr: bytes
     ) -> tuple[list[Listed], bool]:
+        if not self._routes:
+            return await self._home.entries_after(inode, after, limit, xattr)
         client = await self.client_of(inode)
         self._removals.note_read(inode)
         try:
@@ -305,14 +332,20 @@ class Router(Client):
         return found, ends
 
     async def read_link(self, inode: int) -> bytes:
+        if not self._routes:
+            return await self._home.read_link(inode)
         self._removals.note_read(inode)
         target = await (await self.client_of(inode)).stored_link(inode)
         return await link_target(self, inode, target) if snapshot_inodes.is_link(inode) else target
 
     async def get_xattr(self, inode: int, name: bytes, caller: Credentials) -> bytes:
+        if not self._routes:
+            return await self._home.get_xattr(inode, name, caller)
         return await (await self.client_of(inode)).get_xattr(inode, name, caller)
 
     async def list_xattrs(self, inode: int, caller: Credentials) -> tuple[bytes, ...]:
+        if not self._routes:
+            return await self._home.list_xattrs(inode, caller)
         return await (await self.client_of(inode)).list_xattrs(inode, caller)
 
     async def stat_fs(self, inode: int = 0) -> FsInfo:
@@ -326,6 +359,8 @@ class Router(Client):
         return client
 
     async def perform(self, operation: Operation, *, session: Steps | int | None = None) -> Answer:
+        if not self._routes:
+            return await self._home.perform(operation, session=session)
         try:
             return await self._perform_in_shard(operation, session)
         except Failure as failure:
@@ -356,35 +391,49 @@ class Router(Client):
         return replace(removal, began_ns=removal.began_ns + client.now_ns() - self.now_ns())
 
     async def set_attributes(self, operation: SetAttributes) -> Attributes:
+        if not self._routes:
+            return await self._home.set_attributes(operation)
         return await (await self._changing(operation.inode)).set_attributes(operation)
 
     async def expect_copy_move(self, rename: Rename) -> None:
+        if not self._routes:
+            await self._home.expect_copy_move(rename)
+            return
         if shard_of(rename.parent) == shard_of(rename.new_parent):
             await (await self.client_of(rename.parent)).expect_copy_move(rename)
         await copy_moves.report(self, rename)
 
     async def open_file(self, inode: int, caller: Credentials, *, write: bool) -> OpenFile:
+        if not self._routes:
+            return await self._home.open_file(inode, caller, write=write)
         client = await (self._changing(inode) if write else self.client_of(inode))
         self._removals.note_read(inode)
         return await client.open_file(inode, caller, write=write)
 
     async def create_file(self, operation: Create) -> OpenFile:
+        if not self._routes:
+            return await self._home.create_file(operation)
         return await (await self._changing(operation.parent)).create_file(operation)
 
     # -- committing
 
     async def commit(self, inode: int = 0) -> None:
-        if inode:
+        if inode or not self._routes:
             await self._owner(inode).commit()
         else:
             await with_each(isolation.used_clients(self), Client.commit)
 
     def begin_steps(self) -> Steps:
+        if not self._routes:
+            return self._home.begin_steps()
         lost = {client.shard: client.shared.meter.lost_sessions for client in self._clients}
         return ShardSteps(self.shared.env.clock.monotonic(), lost)
 
     async def commit_steps(self, steps: Steps | None) -> None:
         """Shards that nobody has changed since the steps began are not waited for."""
+        if not self._routes:
+            await self._home.commit_steps(steps)
+            return
         if not isinstance(steps, ShardSteps):
             await self.commit()
             await self._home.commit_steps(steps)
@@ -397,9 +446,15 @@ class Router(Client):
                     raise cut_off()
 
     async def flush_all(self) -> None:
+        if not self._routes:
+            await self._home.flush_all()
+            return
         await with_each(self._clients, Client.flush_all)
 
     async def sync_all(self) -> None:
+        if not self._routes:
+            await self._home.sync_all()
+            return
         await with_each(self._clients, Client.sync_all)
 
     def give_up(self) -> None:
@@ -407,6 +462,8 @@ class Router(Client):
             client.give_up()
 
     def unwritten(self) -> str:
+        if not self._routes:
+            return self._home.unwritten()
         found = ((client.shard, client.unwritten()) for client in self._clients)
         return "; ".join(f"{what} in shard {shard}" for shard, what in found if what)
 
@@ -416,6 +473,8 @@ class Router(Client):
         return await (await self.client_of(inode)).chunk_map(inode, first_index, count)
 
     async def cluster_call(self, message: Message, answer: Any = object, **how: Any) -> Any:
+        if not self._routes:
+            return await self._home.cluster_call(message, answer, **how)
         inode = subject_of(message)
         if type(message) is BringBack and shard_of(message.to_directory) != shard_of(inode):
             raise _across_shards(errno.EXDEV)
@@ -431,7 +490,7 @@ class Router(Client):
         await self._clients.end_others()
 
 
-# The methods that are those of shard 0's client while there is no other shard.
+# The methods that give the answers of shard 0's client while there is no other shard.
 ROUTED = tuple(
     name
     for name, member in vars(Router).items()

@@ -20,7 +20,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from dfs.client import Client
+from dfs.client import Client, _services
 from dfs.daemon import memory_budget
 from dfs.files._records.catalogue import share_keys
 from dfs.files.documents import Documents
@@ -123,7 +123,7 @@ class Shares:
         """Return the share as a new link, and the link's token."""
         token = self._env.random.token(TOKEN_BYTES).hex()
         digest = digest_of(token)
-        id, key = digest[: 2 * ID_BYTES], self._client.shared.pool.keys[0]
+        id, key = digest[: 2 * ID_BYTES], _services.cluster_keys(self._client)[0]
         fields = {"digest": UPLOADS * bool(share.files_max) + digest}
         return msgspec.structs.replace(
             share, id=id, sealed=_masked(token, key, id), **fields
@@ -131,7 +131,7 @@ class Shares:
 
     def token_of(self, link: Share) -> str:
         """Return a link's token; "" if it was made before 0.9.0, or with a key that is gone."""
-        found = (_masked(link.sealed, key, link.id) for key in self._client.shared.pool.keys)
+        found = (_masked(link.sealed, key, link.id) for key in _services.cluster_keys(self._client))
         return next((one for one in found if one and link.digest.endswith(digest_of(one))), "")
 
     async def add(self, share: Share) -> None:

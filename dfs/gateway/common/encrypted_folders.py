@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import errno
 
-from dfs.client import Client
+from dfs.client import Client, _services
 from dfs.crypt.marks import CONFIG_NAME, MARK, belongs_in_encrypted
 from dfs.errors import ignoring
 from dfs.gateway.common.rights import Node
@@ -16,8 +16,7 @@ from dfs.messages.common import ROOT
 
 async def is_marked(client: Client, folder: int) -> bool:
     """Whether it is the top of an encrypted folder."""
-    row = client.known_client(folder).shared.leases.held.record(folder)
-    if row is None or row.xattr_names_bytes:
+    if not _services.lacks_xattrs(client, folder):
         with ignoring(errno.ENODATA, errno.ENOENT):
             await client.get_xattr(folder, MARK, ROOT)
             return True

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 import trio
 
 from dfs import config
-from dfs.client import Client
+from dfs.client import Client, _services
 from dfs.client.shards.router import open_router
 from dfs.config.key_file import refuse_credential
 from dfs.gateway.common.metrics import Meter
@@ -71,8 +71,9 @@ async def serve(
     async with open_router(env, settings, description, sync=False, orders_removals=False) as client:
         service = make(client, certificate)
         service.server.budget.limit_bytes = settings.gateway.memory_bytes
-        client.shared.leases.held.most_bytes = settings.gateway.names_bytes
-        client.shared.leases.held.most_shown = DECODED_ROWS
+        _services.limit_row_cache(
+            client, size_bytes=settings.gateway.names_bytes, decoded_rows=DECODED_ROWS
+        )
         job_metrics = JobMetrics((*service.jobs, *service.reading_jobs))
         meters: list[Collector] = [service.meter, job_metrics, *service.collectors]
         chores = [*service.chores, *(job.run for job in service.jobs)]

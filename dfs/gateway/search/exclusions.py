@@ -20,7 +20,7 @@ class Exclusions:
     def __init__(self, whole: Client, shard: int) -> None:
         self._home, self._shard = whole.first_client, shard
         self._volumes, self._ancestries = VolumeIndex(whole), AncestryFinder(self._home)
-        self._reader, self._clock = Reader(self._home), whole.shared.env.clock
+        self._reader, self._clock = Reader(self._home), whole.env.clock
         self._due_s = -math.inf
         self._admitted: set[int] | None = None
         self.roots: set[int] = set()

@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 import trio
 
-from dfs.client import Client
+from dfs.client import Client, _services
 from dfs.client.shards.isolation import unless_away
 from dfs.client.shards.volume_index import VolumeIndex
 from dfs.daemon import memory_budget
@@ -221,8 +221,9 @@ class Searcher:
                 offset=offset,
                 limit=limit,
             )
-            pool = (await self._client.client_in(self._shard)).shared.pool
-            answer = (await pool.call(address, asked, timeout_s=ANSWER_S)).message
+            answer = await _services.call_server(
+                self._client, self._shard, address, asked, timeout_s=ANSWER_S
+            )
             assert isinstance(answer, Hits)
             for start in range(0, len(answer.hits), AT_ONCE):
                 some = answer.hits[start : start + AT_ONCE]

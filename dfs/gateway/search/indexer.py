@@ -25,7 +25,7 @@ from typing import TypeVar
 import msgspec
 import trio
 
-from dfs.client import Client
+from dfs.client import Client, _services
 from dfs.errors import ChangedError, Code, Failure, ignoring
 from dfs.files.documents import Documents
 from dfs.files.user_files import HIDDEN
@@ -186,7 +186,7 @@ class Indexer:
     async def _follow(self) -> None:
         progress, has_more = self._progress, True
         waits = progress.is_whole and not self._waiting and not progress.unlisted
-        cleaning = self._client.shared.sessions.cleaning
+        cleaning = _services.own_cleaning(self._client)
         waits = waits and not self._purger.is_busy
         while has_more and len(self._waiting) < WAITING_MAX:
             asked = GetChanges(progress.feed, progress.number, waits, True)

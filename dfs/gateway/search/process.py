@@ -10,6 +10,7 @@ from functools import partial
 import trio
 
 from dfs import config
+from dfs.client import _services
 from dfs.client.masters.direct_queries import endpoint_of
 from dfs.client.shards.router import open_router
 from dfs.config.key_file import refuse_credential
@@ -66,7 +67,10 @@ async def run(
         await nursery.start(monitor.run)
         try:
             listening = partial(
-                serve, endpoint_of(env, client.shared.config), wanted.listen, service.handlers()
+                serve,
+                endpoint_of(env, _services.own_config(client)),
+                wanted.listen,
+                service.handlers(),
             )
             address: str = await nursery.start(listening)
         except OSError as error:

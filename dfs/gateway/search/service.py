@@ -12,14 +12,14 @@ from functools import partial
 import msgspec
 from prometheus_client.core import Metric
 
-from dfs.client import Client
+from dfs.client import Client, _services
 from dfs.errors import Code, Failure
 from dfs.gateway.search import words
 from dfs.gateway.search.documents import STORED_LETTERS, Stored, reader_labels
 from dfs.gateway.search.engine import Engine, Query
 from dfs.gateway.search.exclusions import Exclusions
 from dfs.gateway.search.indexer import Indexer
-from dfs.messages.common import Credentials, Done
+from dfs.messages.common import Credentials
 from dfs.messages.search import REPORT_S, Hit, Hits, Search, SearchReport
 from dfs.metrics.families import counter, gauge
 from dfs.periodic import Periodic
@@ -102,7 +102,7 @@ class Service:
             indexer.problem,
             indexer.cleaning.done,
         )
-        await self._client.shared.leader.call(report, Done)
+        await _services.report_to_own_leader(self._client, report)
 
     def collect(self) -> Iterator[Metric]:
         indexer = self.indexer

@@ -13,6 +13,7 @@ import trio
 from msgspec.structs import replace
 
 from dfs.audit.events import EventSender
+from dfs.client import _services
 from dfs.daemon import memory_budget
 from dfs.errors import Failure
 from dfs.files.trees import HalfRemovedError, Progress, StoppedError
@@ -95,7 +96,7 @@ class Run:
     def start(self) -> None:
         """Begin. The job ends with the gateway's client at the latest."""
         self._call.parts.jobs.running.append(self._uid)
-        self._call.parts.client.shared.nursery.start_soon(self._run)
+        _services.start_task(self._call.parts.client, self._run)
 
     async def _run(self) -> None:
         with memory_budget.claiming(None):  # the job's claim covers the reports

@@ -19,7 +19,7 @@ from typing import TypeVar
 
 import trio
 
-from dfs.client import Client
+from dfs.client import Client, _services
 from dfs.client.feed import AWAY, Cursor, Positions
 from dfs.client.shards.isolation import is_away, unless_away
 from dfs.errors import Code, Failure
@@ -140,8 +140,8 @@ class Feeds:
             if shard not in self._followed:
                 self._followed[shard] = None
                 # It outlives this request, so it must not have the request's context.
-                start = self._client.shared.nursery.start_soon
-                contextvars.Context().run(start, self._follow, shard)
+                follow = partial(self._follow, shard)
+                contextvars.Context().run(_services.start_task, self._client, follow)
         try:
             yield waiter
         finally:

@@ -12,14 +12,13 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
-from dfs.client import Client
+from dfs.client import Client, _services
 from dfs.errors import KEY_WITHHELD, Failure
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.cipher import NAMELESS
 from dfs.gateway.s3.store.key_ids import DataKey, KeyIds
 from dfs.kms.cache import KeyCache
 from dfs.kms.settings import path_in
-from dfs.messages.common import Done
 from dfs.messages.kms import FAILING_MAX, REPORT_S, GatewayKeys, KeyState
 from dfs.periodic import Periodic
 from dfs.runtime import Env
@@ -32,7 +31,7 @@ class DataKeys:
     def __init__(self, env: Env, client: Client) -> None:
         self._client = client
         self._ids = KeyIds(env, client)
-        self.cache = KeyCache(env, path_in(client.shared.config))
+        self.cache = KeyCache(env, path_in(_services.own_config(client)))
         following = Periodic(
             env,
             "kms-keys",
@@ -76,12 +75,11 @@ class DataKeys:
         in_use = {one.id for one in ids.values() if one.buckets}
         stored = await self._ids.data_keys_of(in_use) if in_use else {}
         await self.cache.keep({name: key.wrapped for name, key in stored.items()})
-        sessions = self._client.shared.sessions
-        if ids and sessions.level >= KMS:
+        if ids and self._client.level >= KMS:
             failing = tuple(_failing_ids(self.cache.states(), stored))[:FAILING_MAX]
             gateway = f"S3 gateway {os.uname().nodename} (pid {os.getpid()})"
-            report = GatewayKeys(sessions.id, gateway, failing)
-            await self._client.shared.leader.call(report, Done)
+            report = GatewayKeys(self._client.session, gateway, failing)
+            await _services.report_to_own_leader(self._client, report)
 
 
 def _failing_ids(states: Iterator[KeyState], stored: Mapping[str, DataKey]) -> Iterator[KeyState]:

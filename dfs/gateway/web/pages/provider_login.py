@@ -13,6 +13,7 @@ from contextlib import suppress
 
 import msgspec
 
+from dfs.client import _services
 from dfs.errors import Code, Failure
 from dfs.gateway.people.open_id import Attempt, Claims, RefusedError
 from dfs.gateway.people.providers import Provider
@@ -46,7 +47,7 @@ def _signature(key: bytes, text: str) -> str:
 
 def _pending(call: Call) -> _Pending | None:
     text, _, given = authentication.cookie_in(call.request, COOKIE, LOCAL_COOKIE).partition(".")
-    signatures = (_signature(key, text) for key in call.parts.client.shared.pool.keys)
+    signatures = (_signature(key, text) for key in _services.cluster_keys(call.parts.client))
     if given.isascii() and any(hmac.compare_digest(one, given) for one in signatures):
         with suppress(msgspec.DecodeError):
             found = msgspec.msgpack.decode(base64.urlsafe_b64decode(text), type=_Pending)
@@ -94,7 +95,7 @@ async def _send_away(
     ends_ns = call.began_ns + PENDING_S * 10**9
     pending = _Pending(provider.name, attempt, next, prompt, uid, ends_ns, proven_subject)
     text = base64.urlsafe_b64encode(msgspec.msgpack.encode(pending)).decode()
-    value = f"{text}.{_signature(parts.client.shared.pool.keys[0], text)}"
+    value = f"{text}.{_signature(_services.cluster_keys(parts.client)[0], text)}"
     is_local = authentication.is_local(call.request)
     pair = f"{LOCAL_COOKIE}={value}" if is_local else f"{COOKIE}={value}; Secure"
     terms = f"HttpOnly; SameSite=Lax; Path=/; Max-Age={PENDING_S}"

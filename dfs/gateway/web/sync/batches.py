@@ -16,6 +16,7 @@ import trio
 from msgspec.structs import replace
 
 from dfs.chunk.checksums import checksum
+from dfs.client import _services
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files.inheritance import for_another_group
 from dfs.files.replacing import PRIVATE, FinalName, NewFile
@@ -117,7 +118,7 @@ async def _save(scope: Scope, save: Save) -> messages.Node:
         _must_match(hashlib.sha256(save.data).digest(), save.sum)
     encrypted_class = await originals.encrypted_class(scope, save)
     is_plain = _is_new_and_plain(save) and not (encrypted_class or save.revives)
-    if is_plain and call.parts.client.known_client(save.folder).shared.leases.small_files:
+    if is_plain and _services.stores_small_files(call.parts.client, save.folder):
         await to.require_free(FinalName(save.name, None))
         return _entry(scope, folder, save.name, await _create_small(to, save))
     written: list[Attributes] = []

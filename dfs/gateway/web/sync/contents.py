@@ -11,7 +11,7 @@ import hashlib
 import stat
 from collections.abc import AsyncIterator
 
-from dfs.client import OpenFile, origin
+from dfs.client import OpenFile, _services, origin
 from dfs.daemon import memory_budget
 from dfs.errors import Failure, os_failure
 from dfs.files.content import claim_reading
@@ -64,8 +64,8 @@ async def _whole(scope: Scope, wanted: messages.File) -> tuple[messages.Node, by
     client, found = scope.root.client, node.attributes
     origin.note_read(found.inode)
     cached = client.known_contents(found.inode, found.data_version)
-    row = client.known_client(found.inode).shared.leases.held.record(found.inode)
-    if cached is not None and row and not row.xattr_names_bytes:  # so S3 has not encrypted it
+    # Without an extended attribute, S3 has not encrypted it.
+    if cached is not None and _services.lacks_xattrs(client, found.inode):
         return described(node), cached
     async with scope.reading(node) as file:
         return described(node), await _read(file, 0, found.size_bytes)

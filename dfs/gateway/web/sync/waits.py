@@ -17,6 +17,7 @@ from itertools import pairwise
 
 import msgspec
 
+from dfs.client import _services
 from dfs.client.feed import Positions, positions_in, positions_text
 from dfs.client.shards.isolation import one_request
 from dfs.errors import Code, Failure, ignoring
@@ -105,7 +106,8 @@ class _Poll:
         must_be_source(client)
         must_be_known(call, self._positions)
         shard = client.known_client(self.scope.top.inode)
-        if looks_up or self._is_in_doubt or is_mirror(shard) or not shard.shared.leases.valid():
+        has_leases = _services.has_valid_leases(client, self.scope.top.inode)
+        if looks_up or self._is_in_doubt or is_mirror(shard) or not has_leases:
             self.scope = await Scope.for_waiting(call, self.scope.top.inode)
             self._junctions = await _junctions_above(self.scope)
             self._is_in_doubt = False
