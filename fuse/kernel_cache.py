@@ -245,6 +245,8 @@ class KernelCache:
             for directory, name in (old, new):
                 self._names.setdefault(directory, {})[name] = max(untils)
                 self._in_turn.append((max(untils), directory, name))
+                if self.has_names_though_closed(directory):
+                    self._invalidate_attributes(directory)
             if old in self._of_directories:
                 self._of_directories[new] = self._clock.monotonic()
             # If other clients change names here, these may have changed already. Programs may also
