@@ -14,12 +14,12 @@ from urllib.parse import quote
 
 import dfs
 from tests.across.model import Document, Grant
-from tests.across.office import ENCRYPTED, OTHER_TEAM, TEAM
+from tests.across.office import ENCRYPTED, OTHER_TEAM, SHARDS, TEAM
 from tests.across.ways import COPYING_WAYS, WAYS, Dav, Device, Editor, Mount, Pages
 from tests.waiting import until
 
 DOCUMENTS_MAX = 7
-CLEANING_IS_PENDING = 4  # the exit code of `dfs erase`
+INCOMPLETE = 4  # the exit code of an erasure while anything is pending or kept
 LOCK = '<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope></lockinfo>'
 
 
@@ -27,6 +27,7 @@ class Actions:
     def __init__(self, model, chance):
         self._model, self._office, self._chance = model, model.office, chance
         self._numbers = count(1)
+        self._pending_erasures = []
 
     def deck(self):
         """Return every action once for each way in that has it, in random order."""
@@ -59,10 +60,19 @@ class Actions:
         self._office.dfs("quota", "set", self._model.folders[1], "--bytes", "1G")
         return [ann.name]
 
-    def deck_of_copies(self):
-        """Return a copy by every way in, among other actions that may then meet the copies."""
+    def deck_of_copies_and_moves(self):
+        """Return copies by every way in, moves between teams, hand-overs and moves of volumes.
+
+        They come in random order, among a sample of all other actions.
+        """
         cards = [partial(self.copy_file_and_tree, way) for way in COPYING_WAYS]
-        cards += self._chance.sample(self.deck()[:20], len(cards))
+        cards += [partial(self.move_between_teams, way) for way in (Pages, Dav)]
+        cards += [self.hand_over] * 2
+        if self._office.volumes:
+            cards += [self.move_home, self.move_team_volume, self.move_team_volume]
+        rare = [self.save_with_credentials, self.erase_and_reuse_name]
+        others = [one for one in self.deck() if one not in rare]
+        cards += [*rare, *self._chance.sample(others, len(cards))]
         self._chance.shuffle(cards)
         return cards
 
@@ -313,30 +323,67 @@ class Actions:
         return document
 
     def move_between_teams(self, kind):
-        """Ann takes a document to her team with Dee, who edits it. Then it comes back."""
-        office, document, dee = self._office, self._of_whole_team(), self._office.dee
+        """Ann takes a document to her team with a lawyer, who edits it. Then it comes back."""
+        office, document, lawyer = self._office, self._of_whole_team(), self._office.lawyer
         way, path = kind(office, office.ann), f"{OTHER_TEAM}/{basename(document.path)}"
         way.move(document.path, path)
         assert office.bob.try_rest("GET", f"/files/{way.id_of(path)}").status == 404
         document.contents.append(self._text())
-        Pages(office, dee).write(path, document.contents[-1])
+        Pages(office, lawyer).write(path, document.contents[-1])
         way.move(path, document.path)
         return ["ann"]
 
     def hand_over(self):
-        """Dee takes a document home, deletes its folder, and leaves. Her heir brings it back."""
-        office, document, dee = self._office, self._of_whole_team(), self._office.dee
+        """The lawyer takes a document home, deletes its folder, and leaves. Her heir returns it."""
+        office, document, leaver = self._office, self._of_whole_team(), self._office.lawyer
         heir, name = self._chance.choice(office.members), basename(document.path)
         Pages(office, office.ann).move(document.path, f"{OTHER_TEAM}/{name}")
-        hers = Pages(office, dee)
-        made = dee.rest("POST", f"/files/{hers.id_of('/home/dee')}/children", file_name="work")
-        hers.move(f"{OTHER_TEAM}/{name}", f"/home/dee/work/{name}")
-        deleted = dee.rest("DELETE", f"/files/{made['file_id']}")
-        office.dfs("user", "hand-over", "dee", "--to", heir.name)
+        hers, home = Pages(office, leaver), f"/home/{leaver.name}"
+        made = leaver.rest("POST", f"/files/{hers.id_of(home)}/children", file_name="work")
+        hers.move(f"{OTHER_TEAM}/{name}", f"{home}/work/{name}")
+        deleted = leaver.rest("DELETE", f"/files/{made['file_id']}")
+        office.dfs("user", "hand-over", leaver.name, "--to", heir.name)
+        del office.lawyer
         heir.rest("POST", f"/kept/{deleted['kept_id']}/restore")
-        Pages(office, heir).move(f"/home/Files of dee/work/{name}", document.path)
+        Pages(office, heir).move(f"/home/Files of {leaver.name}/work/{name}", document.path)
         Pages(office, heir).write(document.path, document.contents[-1])
         return ["ann", heir.name]
+
+    # -- shards
+
+    def move_home(self):
+        return self._move_volume("/home/ann")
+
+    def move_team_volume(self):
+        """The team's folder moves if it is a volume, and otherwise a folder in it."""
+        office = self._office
+        if TEAM not in office.volumes:
+            folder = dirname(self._draw(Device)[0].path)
+            office.dfs("volume", "create", folder)
+            return self._move_volume(folder)
+        devices = [Device(office, person) for person in office.members]
+        for device in devices:
+            device.sync()
+        actors = self._move_volume(TEAM)
+        for device in devices:
+            device.sync()
+            device.person.laptop.ok("confirm", device.person.laptop.folder)
+            device.sync()
+        return actors
+
+    def _move_volume(self, path):
+        """Nothing changes in the model. The operator first ends what a move does not go with."""
+        office, source = self._office, self._office.shard_of(path)
+        while self._pending_erasures:
+            id = self._pending_erasures.pop()
+            print(office.dfs("erasure", id, "--now", "--wait", or_code=INCOMPLETE))
+        office.until_editors_are_closed(source)
+        target = self._chance.choice([shard for shard in range(SHARDS) if shard != source])
+        print(f"    {path} moves from shard {source} to shard {target}")
+        office.dfs("volume", "move", path, "--shard", target, "--keys", office.scratch)
+        assert office.shard_of(path) == target
+        self._model.has_moved_volume = True
+        return []
 
     # -- quotas, classes and history
 
@@ -406,11 +453,12 @@ class Actions:
         with way.in_use():
             self._save(document, way, self._chance.choice(way.saves))
         others = {one.path: one.contents[-1] for one in self._model.present if one is not document}
-        office.dfs("erase", path, "--id", snapshot, "--yes", code=CLEANING_IS_PENDING)
+        office.dfs("erase", path, "--id", snapshot, "--yes", code=INCOMPLETE)
         past = f"/.snapshots/{snapshot}"
         until(lambda: not office.on_mount(past + path).exists(), 60)
         assert {at: office.on_mount(past + at).read_bytes() for at in others} == others
         self._model.erase(document)
+        self._pending_erasures.append(snapshot)
         self._create(Pages(office, way.person), path)
         return [way.person.name]
 

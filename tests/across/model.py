@@ -45,6 +45,7 @@ class Model:
         self.documents = []
         self.ended_links = []
         self.secrets = []  # contents that were only ever in an encrypted class
+        self.has_moved_volume = False  # since the last check
         self._addresses = {}  # what each name in Cy's "Shared with me" has led to
         self._folders_before = []  # at the last look at the trail; one may be renamed since
         self._downloads = set()  # user and path, since the last look at the trail
@@ -177,6 +178,11 @@ class Model:
         folders = tuple(f"{folder}/" for folder in (*self._folders_before, *self.folders))
         self._folders_before = list(self.folders)
         records = self.office.new_records()
+        moves = [one for one in records if one["action"] == "volume-move"]
+        assert len(moves) == self.has_moved_volume, "moves in the audit trail"
+        if self.has_moved_volume:  # the paths of root's copying depend on the shards
+            records = [one for one in records if one["user"] != "root"]
+            self.has_moved_volume = False
         changes = [
             one
             for one in records

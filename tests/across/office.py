@@ -11,6 +11,7 @@ import os
 import re
 import subprocess
 import sys
+from contextlib import suppress
 from functools import cached_property
 from posixpath import dirname
 from urllib.parse import quote, urlencode
@@ -18,13 +19,16 @@ from urllib.parse import quote, urlencode
 import boto3
 import urllib3
 
+import dfs
 from dfs.fsspec import DfsFileSystem
 from dfs.namespace.shard_inodes import shard_of
 from tests.drive.laptops import Laptop, QuickLaptop
+from tests.waiting import until
 
 PASSWORD = "a long enough password"
 TEAM, BUCKET, ENCRYPTED = "/teams/sales", "sales", "secret"
 OTHER_TEAM = "/teams/legal"
+SHARDS = 3  # of an office with volumes
 OWN_PAGE = {"Sec-Fetch-Site": "same-origin"}
 
 
@@ -37,7 +41,7 @@ class Office:
 
     def __init__(self, local, scratch, volumes=None, masters=1):
         self.volumes, self.root = volumes or {}, local.root
-        shards = ("--shards", 3) if volumes else ()
+        shards = ("--shards", SHARDS) if volumes else ()
         local.ok("up", "--masters", masters, "--chunkservers", 1, *shards)
         # The mount, the gateways and the commands share a disk cache, and keep no data in memory.
         with (local.root / "client.toml").open("a") as config:
@@ -68,24 +72,32 @@ class Office:
         self.dfs("class", "key", "vault")
         self.dfs("class", "create", ENCRYPTED, "--key", "vault")
         self.dfs("audit", "on", "--reads")
-        self._records_seen = 0
+        self._records_seen = self._lawyers = 0
 
-    def dfs(self, *words, text="", code=0, **variables):
+    def dfs(self, *words, text="", code=0, or_code=None, **variables):
         command = [sys.executable, "-m", "dfs.cli.main", *map(str, words)]
         done = subprocess.run(
             command, input=text, env=self._variables | variables, text=True, capture_output=True
         )
-        assert done.returncode == code, (words, done.stderr)
+        assert done.returncode in (code, or_code), (words, done.stderr)
         return done.stdout
 
     @cached_property
-    def dee(self):
-        """She and Ann are a second team, whose folder has a quota."""
-        dee = Person(self, "dee", "--groups", "legal")
-        self.dfs("user", "set", "ann", "--groups", "sales,legal")
-        self.dfs("user", "folder", OTHER_TEAM, "--group", "legal")
-        self.dfs("quota", "set", OTHER_TEAM, "--bytes", "1G")
-        return dee
+    def lawyer(self):
+        """She and Ann are a second team, whose folder has a quota. `del` hires a successor."""
+        self._lawyers += 1
+        lawyer = Person(self, f"dee{self._lawyers}", "--groups", "legal")
+        if self._lawyers == 1:
+            self.dfs("user", "set", "ann", "--groups", "sales,legal")
+            self.dfs("user", "folder", OTHER_TEAM, "--group", "legal")
+            self.dfs("quota", "set", OTHER_TEAM, "--bytes", "1G")
+        return lawyer
+
+    def until_editors_are_closed(self, shard):
+        """A text stays open for a while after its last page has gone."""
+        config = self.root / (f"shard-{shard}" if shard else "") / "client.toml"
+        with dfs.connect(config) as files, suppress(FileNotFoundError):
+            until(lambda: not any(names for *_, names in files.walk("/.dfs-s3/edits")), 400)
 
     def on_mount(self, path):
         return self.mount / path.lstrip("/")

@@ -61,8 +61,12 @@ def test_files_stay_what_people_expect_on_three_shards(office, seed):
 
 @pytest.mark.long
 @pytest.mark.parametrize("seed", [FIRST, marks.FRESH_SEED] if FRESH else range(FIRST, LAST + 1))
-def test_copies_are_files_of_their_own(office, seed):
-    _play(office, seed, Actions.deck_of_copies)
+@pytest.mark.parametrize(
+    "office", [None, *LAYOUTS.values()], ids=["one-shard", *LAYOUTS], indirect=True
+)
+@pytest.mark.timeout(1800)
+def test_files_stay_what_people_expect_through_copies_and_moves(office, seed):
+    _play(office, seed, Actions.deck_of_copies_and_moves)
 
 
 def _play(office, seed, deck=Actions.deck):
