@@ -672,10 +672,11 @@ class Leases:
         """Postpone the operations of sessions that are slow to invalidate names.
 
         Such a session may itself wait at the gate, while its kernel holds the lock of the same
-        names.
+        names. Attributes take no lock. An operation may recall those from its own sender, and if
+        that postponed it, a distant or busy client would never get through.
         """
         for session, rows in awaited.items():
-            self.on_held_up(session, rows)
+            self.on_held_up(session, {i for i, one in rows.items() if one.names or one.wholly})
 
     async def _recall(self, session: int, changing: tuple[Changing, ...]) -> None:
         began = self._env.clock.monotonic()

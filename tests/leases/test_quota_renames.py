@@ -34,6 +34,7 @@ from dfs.upgrade.levels import HIGHEST, QUOTA_RENAMES
 from master.check.findings import Found
 from master.check.state import check_state
 from master.clients import operations
+from master.leases.leases import HELD_UP_S
 from master.state import _temporary_quotas, quota_use, volumes
 from tests.support.scenarios import simulate
 from tests.support.sim_files import change_mode, exists, make, mkdir
@@ -373,5 +374,18 @@ def test_a_rename_that_is_cancelled_in_its_first_step_leaves_no_quota(run, monke
             await s.move()
         await s.until(lambda: not list(_temporary_quotas.listed(s.tables)))
         await s.must_be_in(s.old)
+
+    run(case)
+
+
+def test_the_leader_renames_what_a_distant_sender_has_open(run):
+    async def case(s):
+        s.cluster.world.delay_link("a", s.cluster.leader(), 2 * HELD_UP_S)
+        file = await s.client.open_file(s.file, ROOT, write=True)
+        await file.write(0, b"1" * MIB)
+        assert await s.move() == "ok"
+        await file.write(0, b"2")
+        await s.client.shared.sessions.perform(Rename(s.sub, b"file", s.sub, b"new", 0, ROOT))
+        await file.close()
 
     run(case)
