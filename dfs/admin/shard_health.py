@@ -111,7 +111,7 @@ def _beside(home: ClusterStatus, status: ClusterStatus, number: int) -> Iterator
     if _role_of(status) != _role_of(home):
         text = f"it is {_role_of(status)}, and shard 0 {_role_of(home)}: see `dfs mirror status`"
         yield Finding(State.DEGRADED, "SHARD_DIFFERS", text)
-    if _is_audited(home) and not _is_audited(status):
+    if _is_audited(home) and not _is_audited(status) and number not in home.shard.unaudited:
         text = f"its audit trail is off, unlike shard 0's: `dfs audit on --shard {number}`"
         yield Finding(State.DEGRADED, "SHARD_DIFFERS", text)
 

@@ -44,7 +44,8 @@ class ShardStatus(Message, tag=1503):
 
     `numbers_used`: the part of its inode numbers that is gone. `bound_to`: the regions of its
     volumes. `settings`: a checksum for each kind of setting that all shards should have alike.
-    `moving`: the directories that an unfinished move keeps read-only.
+    `moving`: the directories that an unfinished move keeps read-only. `unaudited`: the other
+    shards that can have no audited file.
     """
 
     number: int = 0
@@ -55,6 +56,7 @@ class ShardStatus(Message, tag=1503):
     bound_to: tuple[str, ...] = ()
     settings: tuple[tuple[str, int], ...] = ()
     moving: int = 0
+    unaudited: tuple[int, ...] = ()
 
 
 class GetJunctions(Message, tag=1504):

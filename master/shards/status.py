@@ -9,11 +9,13 @@ from contextlib import suppress
 import xxhash
 
 from dfs.errors import Failure
-from dfs.messages.shards import Hold, ShardStatus
+from dfs.messages.shards import Hold, Shards, ShardStatus
 from dfs.namespace import shard_inodes
+from dfs.namespace.queries import find_inode
 from dfs.namespace.shared_settings import class_terms, role_terms, schedule_terms
 from master.shared import Shared
 from master.state import (
+    audit,
     credentials,
     queries,
     shards,
@@ -44,8 +46,19 @@ def shard_status(shared: Shared) -> ShardStatus | None:
             bound_to=regions,
             settings=_settings(tables),
             moving=sum(one.hold < Hold.OLD_COPY for one in volume_holds.listed(tables)),
+            unaudited=_unaudited(tables, others),
         )
     return status
+
+
+def _unaudited(tables: Tables, others: Shards) -> tuple[int, ...]:
+    """Return the shards whose trail `dfs.admin.audit_settings` leaves off."""
+    folders = audit.stored(tables).settings.folders
+    own = (find_inode(tables, folder) for folder in folders)
+    if not folders or any(found is not None and not found.quota for found in own):
+        return ()
+    audited = set(map(shard_inodes.shard_of, folders))
+    return tuple(shard.number for shard in others.shards if shard.number not in audited)
 
 
 def _settings(tables: Tables) -> tuple[tuple[str, int], ...]:

@@ -492,6 +492,7 @@ async def test_the_audit_trail_has_all_shards_with_their_whole_paths(rig: Rig):
     async def audited(name: str, *folders: int) -> list[tuple[str, str]]:
         await audit_settings.change(rig.client, AuditSettings(True, folders, reads=True))
         await rig.clock.sleep(2)
+        assert "SHARD_DIFFERS" not in await rig.problems()
         for user in users:
             await user.good("PUT", f"/dav/{name}", b"1")
             await user.good("GET", f"/dav/{name}")
@@ -508,6 +509,7 @@ async def test_the_audit_trail_has_all_shards_with_their_whole_paths(rig: Rig):
     assert len(await audit_trail.records(rig.client, path="/bob")) == 4
     other = await rig.client.client_in(2)
     await other.cluster_call(AuditSettings(), may_last=True)
+    assert "SHARD_DIFFERS" in await rig.problems()
     await shard_settings.copy(rig.client.first_client, other)
     await volumes.detach(rig, b"/ann")
     await users[2].good("DELETE", "/dav/all")
