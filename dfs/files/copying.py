@@ -23,7 +23,7 @@ from dfs.files.user_files import attribute_of as attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeSymlink
 from dfs.namespace import acls
-from dfs.namespace._copies import DUPLICATED, MOVED, without_acl
+from dfs.namespace._copies import DUPLICATED, MOVED, with_group_write, without_acl
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of, when_restored
 
@@ -159,4 +159,4 @@ class Copier(TreeCopy):
             default = await attribute_of(self._client, directory, acls.DEFAULT, ROOT)
             if not default or acls.is_a_mode(acls.parse(default)):  # the copy will have no mask
                 mode = without_acl(mode, like.acl)
-        return mode | (mode & stat.S_IRGRP) >> 1
+        return with_group_write(mode | stat.S_IRWXU if stat.S_ISDIR(like.mode) else mode)

@@ -10,13 +10,13 @@ from contextlib import asynccontextmanager, contextmanager
 import msgspec
 
 from dfs.client.tree import Place, join, naming, require
-from dfs.errors import Code, Failure, os_failure, quoted
+from dfs.errors import INSUFFICIENT, Code, Failure, os_failure, quoted
 from dfs.files import encrypted, replacing
 from dfs.files._metadata import apply_metadata, keep_own_key, own_key, read_metadata
 from dfs.files.content import ChangedError, Version
 from dfs.files.leftovers import Leftovers, session_of
 from dfs.files.replacing import NewFile
-from dfs.files.user_files import Files, stamp_of
+from dfs.files.user_files import Files, attribute_of, stamp_of
 from dfs.library._plain_guard import PlainGuard
 from dfs.library.access import Access
 from dfs.library.backend import FileVersion, must_be_regular
@@ -36,8 +36,8 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.namespace import read_only
-from dfs.namespace._copies import PRESERVED, Policy
-from dfs.namespace.acls import ACCESS
+from dfs.namespace._copies import PRESERVED, Policy, with_group_write
+from dfs.namespace.acls import ACCESS, DEFAULT
 from dfs.namespace.permissions import WRITE, owns
 from dfs.namespace.snapshot_inodes import is_listing
 from dfs.namespace.storage_classes import key_of
@@ -51,17 +51,37 @@ def files_of(session: Access) -> Files:
     return Files(session.env, session.client, session.caller, session.umask)
 
 
+@contextmanager
+def _keeping_key(path: bytes) -> Iterator[None]:
+    """Have a credential's refusal name the original and the remedy."""
+    try:
+        yield
+    except Failure as failure:
+        if failure.detail != INSUFFICIENT:
+            raise
+        text = f"{quoted(path)} has a key of its own, and {failure.message}"
+        text += "; without -p, the copy gets the class of its directory"
+        raise Failure(failure.code, text, errno=failure.errno, detail=failure.detail) from None
+
+
 class ClusterSide:
     """The cluster's files as a `sides.Side`.
 
     Only a copy within the cluster `takes_ciphertext`: it keeps the record that S3 decrypts it by.
-    The `guard` is asked about every name that is written.
+    The `guard` is asked about every name that is written. With `opens_to_teams`, a team may write
+    to each new name in its folder that it may read, as after an upload through a gateway.
     """
 
     def __init__(
-        self, session: Access, *, takes_ciphertext: bool = True, guard: PlainGuard | None = None
+        self,
+        session: Access,
+        *,
+        takes_ciphertext: bool = True,
+        guard: PlainGuard | None = None,
+        opens_to_teams: bool = False,
     ) -> None:
         self._guard = guard
+        self._opens_to_teams = opens_to_teams
         self._session, self._takes_ciphertext = session, takes_ciphertext
         self._client, self._tree = session.client, session.tree
         self._leftovers = Leftovers(session.env, session.client, is_gateway=False)
@@ -74,6 +94,15 @@ class ClusterSide:
         if self._guard is not None:
             await self._guard.admit(place)
         return place
+
+    async def _mode_in(self, directory: int, mode: int) -> int:
+        """Return the mode to create a name with. The default ACL still limits it."""
+        wider = with_group_write(mode)
+        if wider == mode or not self._opens_to_teams:
+            return mode
+        if not (await self._client.attributes(directory)).mode & stat.S_ISGID:
+            return mode
+        return wider if await attribute_of(self._client, directory, DEFAULT, ROOT) else mode
 
     def temporary_name(self) -> bytes:
         """Return a name that is swept like those of this side, should it be on a mount."""
@@ -141,7 +170,11 @@ class ClusterSide:
             if place.parent not in self._swept:
                 self._swept.add(place.parent)
                 await self._leftovers.sweep(place.parent)
-            how = self._files(), place.parent, permissions & 0o777
+            how = (
+                self._files(),
+                place.parent,
+                await self._mode_in(place.parent, permissions & 0o777),
+            )
             new = await NewFile.begin(*how, replaces=old is not None, is_long=is_long)
         return ClusterTarget(self._session, new, place, exclusive=exclusive)
 
@@ -171,7 +204,8 @@ class ClusterSide:
     async def make_directory(self, path: bytes, permissions: int) -> None:
         place = await self._admitted(await self._tree.place(path))
         with naming(path):
-            made = await self._files().make_directory(place.parent, place.name, permissions)
+            mode = await self._mode_in(place.parent, permissions)
+            made = await self._files().make_directory(place.parent, place.name, mode)
         self._swept.add(made.inode)
         if self._guard is not None:
             await self._guard.note_made(made.inode, place.parent)
@@ -185,7 +219,8 @@ class ClusterSide:
                 original = await client.attributes(like.identity[1])
                 if key_of(original.storage_class):
                     above = await client.lookup(original.inode, b"..")
-                    await keep_own_key(client, original, above.inode, copy)
+                    with _keeping_key(like.path):
+                        await keep_own_key(client, original, above.inode, copy)
 
     async def make_link(self, path: bytes, file: Node) -> None:
         place = await self._admitted(await self._tree.place(path))
@@ -285,7 +320,7 @@ class ClusterTarget:
         original, session = source.version.attributes, self._session
         if key_of(original.storage_class):
             directory = (await session.tree.end(source.path)).parent
-            with naming(self._place.path):
+            with naming(self._place.path), _keeping_key(source.path):
                 needed = await own_key(session.client, original, directory, self.new.attributes)
                 await self.new.protect_as(needed)
 

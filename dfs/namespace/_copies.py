@@ -80,6 +80,11 @@ def without_acl(mode: int, acl: bytes) -> int:
     return mode
 
 
+def with_group_write(mode: int) -> int:
+    """Undo the umask for a group that may read. A read-only file stays so."""
+    return mode | stat.S_IWGRP if mode & stat.S_IRGRP and mode & stat.S_IWUSR else mode
+
+
 def for_another_group(mode: int) -> int:
     """Return a mode in which the group may do no more than all others."""
     return mode & (~stat.S_IRWXG | (mode & stat.S_IRWXO) << 3)

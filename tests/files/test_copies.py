@@ -15,6 +15,7 @@ from dfs.crypt.marks import MARK, MARK_VALUE
 from dfs.errors import Failure
 from dfs.files._walk import Walk, bottom_up
 from dfs.files.user_files import Files
+from dfs.gateway.accounts.team_folders import open_to_group
 from dfs.gateway.search.documents import IGNORE
 from dfs.library import cluster_history
 from dfs.library.cluster import ClusterBackend
@@ -262,6 +263,27 @@ def test_no_group_gains_by_a_copy(tmp_path, monkeypatch, capsys):
         assert await command(ann, "get", "/closed", tmp_path, preserve=True) == 0
         assert stat.S_IMODE((tmp_path / "closed").stat().st_mode) == 0o600
         assert "/closed lacks system.posix_acl_access" in capsys.readouterr().err
+
+    on_site(tmp_path, work, masters=1)
+
+
+def test_a_team_may_write_to_the_copies_that_it_may_read(tmp_path):
+    modes = {"plain": (0o644, 0o660), "private": (0o600, 0o600), "read-only": (0o444, 0o440)}
+
+    async def work(site):
+        await site.mount.perform(SetAttributes(int(await site.folder(ANN, TOP)), ROOT, mode=0o755))
+        for name, (mode, _) in modes.items():
+            await site.put(ANN, f"{TOP}/{name}", b"1", mode)
+        team = int(await site.folder(ANN, "/team"))
+        closed = await site.mount.perform(SetAttributes(team, ROOT, mode=0o700))
+        await open_to_group(files_of(site), closed, TEAM)
+        ann = session_of(site, ANN)
+        assert await command(ann, "cp", TOP, "/team/command", recursive=True) == 0
+        await ClusterBackend(ann).copy(TOP.encode(), b"/team/library")
+        for copy in ("/team/command", "/team/library"):
+            assert stat.S_IMODE((await find(site, copy)).mode) == 0o2770
+            for name, (_, mode) in modes.items():
+                assert stat.S_IMODE((await find(site, f"{copy}/{name}")).mode) == mode
 
     on_site(tmp_path, work, masters=1)
 

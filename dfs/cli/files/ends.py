@@ -38,7 +38,12 @@ def ends_of(session: FileSession, options: CopyOptions, *, takes_ciphertext: boo
         from dfs.library._plain_guard import PlainGuard
 
         guard = PlainGuard(session.client)
-        side = cluster_side.ClusterSide(session, takes_ciphertext=takes_ciphertext, guard=guard)
+        side = cluster_side.ClusterSide(
+            session,
+            takes_ciphertext=takes_ciphertext,
+            guard=guard,
+            opens_to_teams=not options.preserve,
+        )
         local = LocalSide(session.env, session.settings.cluster, side)
         clone = partial(cluster_side.clone, shares=options.clone, keeps_key=options.preserve)
         return Ends(side, local, options.bounded(session.settings), clone)

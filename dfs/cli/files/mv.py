@@ -56,5 +56,5 @@ async def move(session: FileSession, source: bytes, destination: bytes, no_repla
     except Failure as failure:
         if failure.errno != errno.EXDEV:
             raise
-        text = f"{failure.message}; between volumes, quotas or keys, use `dfs cp -rp` and `dfs rm`"
+        text = f"{failure.message}; this move needs a copy: use `dfs cp -rp` and `dfs rm`"
         raise Failure(failure.code, text, errno=errno.EXDEV) from None
