@@ -7,10 +7,10 @@ so a move across their border is a removal for one, and something new for the ot
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 from typing import NamedTuple, Protocol
 
-from dfs.drive.nodes import REMOTE
+from dfs.drive.nodes import REMOTE, Spot
 from dfs.drive.seams import Clock
 from dfs.drive.state import State
 from dfs.drive.steps import RemoveFile, RemoveFolder, Step, Wait
@@ -19,7 +19,7 @@ from dfs.sync.messages import Destination
 UNDER_WAY_S, BLOCKED_S = 0.5, 5.0  # until the other engine's status is read again
 
 Identity = tuple[int, int]  # inode and birth time
-Missing = Mapping[Identity, bytes]  # with the name of a file; b"" for a folder
+Missing = Mapping[Identity, bytes]  # with the name of a file; b"" if its namesakes do not count
 
 
 class Crossing(NamedTuple):
@@ -42,6 +42,10 @@ class Finder(Protocol):
         """Only remember where they are."""
         ...
 
+    async def moved(self, missing: Missing) -> Collection[Identity]:
+        """Return those that another engine certainly has, synced or not."""
+        ...
+
 
 class Crossings:
     """Without a `finder` there are no other engines."""
@@ -51,19 +55,46 @@ class Crossings:
         self._state = state
         self._finder = finder
         self._known: dict[Step, Crossing] = {}
+        self._not_moved: set[Identity] = set()  # so that no round repeats the search
         self.due_s = math.inf
+
+    async def moves_among(self, steps: Iterable[Step]) -> set[Step]:
+        """Return the removals of files and folders that another engine has now."""
+        removals = self._removals(steps)
+        missing = {
+            one: name for one, name in _missing(removals).items() if one not in self._not_moved
+        }
+        if self._finder is None or not missing:
+            return set()
+        moved = await self._finder.moved(missing)
+        self._not_moved.update(one for one in missing if one not in moved)
+        return {step for step, one in removals.items() if one in moved}
+
+    def rest(self) -> None:
+        self._not_moved.clear()
 
     async def note(self, planned: list[Step]) -> None:
         """Call this while nothing can be sent. By the time it can, saves may have hidden a move."""
         if self._finder is not None:
             await self._finder.note(_missing(self._removals(planned)))
 
-    async def admit(self, due: list[Step]) -> list[Step]:
-        """Return the steps without the removals that have to wait."""
+    async def admit(self, due: list[Step], replaced: Container[Spot]) -> list[Step]:
+        """Return the steps without the removals that have to wait.
+
+        At the spots in `replaced`, the upload of another file waits for the removal.
+        """
         if self._finder is None:
             return due
         removals = self._removals(due)
-        found = await self._finder.find(_missing(removals))
+        missing = dict(_missing(removals))
+        for step, identity in removals.items():
+            # Two engines must not wait for each other's names, as after a swap. In any such
+            # cycle some file was replaced by an older one, and that removal goes first.
+            if step.at.spot in replaced and (successor := self._state.local.get(step.at.local)):
+                missing[identity] = b""
+                if successor.birth <= identity[1]:
+                    del missing[identity]
+        found = await self._finder.find(missing)
         self._known = {step: found[one] for step, one in removals.items() if one in found}
         waiting = {step: one for step, one in self._known.items() if not one.has_arrived}
         delays_s = (BLOCKED_S if one.problem else UNDER_WAY_S for one in waiting.values())
@@ -73,7 +104,7 @@ class Crossings:
     def of(self, step: Step) -> Crossing:
         return self._known.get(step, _NONE) if self._known else _NONE
 
-    def _removals(self, steps: list[Step]) -> dict[Step, Identity]:
+    def _removals(self, steps: Iterable[Step]) -> dict[Step, Identity]:
         return {step: identity for step in steps if (identity := self._removed_by(step))}
 
     def _removed_by(self, step: Step) -> Identity | None:

@@ -8,7 +8,8 @@ names. So the contents are compared with the cluster's version.
     none does                                  the same, if a new name has its extension and the
                                                client has not seen the save happen; else a save
 
-New files that may be the old one become as private as that (D11).
+New files that may be the old one become as private as that (D11). A file that turns up in another
+engine's folder was not saved either (D17).
 """
 
 from __future__ import annotations
@@ -18,11 +19,12 @@ from posixpath import splitext
 
 from msgspec.structs import replace
 
+from dfs.drive._crossings import Crossings
 from dfs.drive.api import Api
 from dfs.drive.file_moves import Unexplained
 from dfs.drive.inheritance import is_private
 from dfs.drive.names import is_conflict_copy, is_scratch_name_of
-from dfs.drive.nodes import REMOTE, Place, Remote, Synced, stricter
+from dfs.drive.nodes import REMOTE, Place, Remote, Spot, Synced, stricter
 from dfs.drive.seams import Folder
 from dfs.drive.similarity import HEAD_BYTES, SIMILAR, Sample, head_of
 from dfs.drive.state import State
@@ -47,6 +49,24 @@ class DoubtfulSaves:
             return steps
         self._verdicts = {step: self._verdicts[step] for step in steps if step in self._verdicts}
         return [self._verdicts.get(step, step) for step in steps]
+
+    def replaced_spots(self) -> set[Spot]:
+        """Return where a new file waits for the removal of the one that had its name."""
+        return {one.at.spot for one in self._verdicts.values() if isinstance(one, RemoveFile)}
+
+    async def check_crossed(
+        self, due: list[Step], files: Unexplained, crossings: Crossings
+    ) -> bool:
+        """Like `check`, for files that have moved into or out of an accepted share."""
+        removals = {
+            step: RemoveFile(step.at, REMOTE, replace(step.synced, remote=step.replaces))
+            for step in (due if files.replaced else ())
+            if isinstance(step, Upload) and step.synced and step.replaces
+            if step.at.spot in files.replaced and self._is_by_a_person(step.at.local)
+        }
+        moves = await crossings.moves_among(removals.values())
+        self._verdicts.update((step, one) for step, one in removals.items() if one in moves)
+        return bool(moves)
 
     async def check(self, due: list[Step], files: Unexplained) -> bool:
         """Returns whether any upload was judged, which outdates the plan. Raises Failure."""

@@ -47,7 +47,7 @@ from dfs.drive.scanner import Scanner
 from dfs.drive.seams import Env, Folder, Transport
 from dfs.drive.state import State
 from dfs.drive.status import Phase, Status, Unsynced, all_unsynced
-from dfs.drive.steps import Step, Upload, Wait, undone
+from dfs.drive.steps import RemoveFile, Step, Upload, Wait, undone
 from dfs.drive.transfers import Advance, Transfers
 from dfs.errors import Code, Failure
 from dfs.sync.messages import Stamp
@@ -278,14 +278,7 @@ class Engine:
         began_s = clock.monotonic()
         due = self._plan()
         planning_s = clock.monotonic() - began_s
-        if await self._follower.copy_moves.follow_edited(self._possible_copies):
-            due = self._plan()
-        if await self._saves.check(due, self._unexplained_files):
-            due = self._plan()
-        if not self._is_undoing and await self._confirmations.ask():
-            due = self._plan()
-        await self._confirmations.tell(due)
-        due = await self._crossings.admit(due)
+        due = await self._reviewed(due)
         self._progress.follow(due, began_s)
         is_looking = any(tree.incomplete or tree.detached for tree in state.trees)
         self._is_exhaustive = not (is_looking or self._orders or self._local.trash.is_busy)
@@ -321,6 +314,29 @@ class Engine:
             return "incomplete", sleep_s
         self._restless.forget_all()
         return "synced", sleep_s
+
+    async def _reviewed(self, due: list[Step]) -> list[Step]:
+        """Correct the plan by what only the cluster or the other engines know."""
+        if await self._follower.copy_moves.follow_edited(self._possible_copies):
+            due = self._plan()
+        if await self._saves.check_crossed(due, self._unexplained_files, self._crossings):
+            due = self._plan()
+        if await self._saves.check(due, self._unexplained_files):
+            due = self._plan()
+        if not self._is_undoing and await self._confirmations.ask():
+            due = self._plan()
+        if not self._is_undoing and await self._confirm_moves():
+            due = self._plan()
+        await self._confirmations.tell(due)
+        return await self._crossings.admit(due, self._saves.replaced_spots())
+
+    async def _confirm_moves(self) -> bool:
+        """A move into a share is no mass removal. One out of a share is, for the colleagues."""
+        held = {step for step in self._removals.held[REMOTE] if isinstance(step, RemoveFile)}
+        if self._setup.is_share or not held or await self._crossings.moves_among(held) != held:
+            return False
+        self._removals.confirm([0, len(held)])
+        return True
 
     async def _carry_out(self, due: list[Step], seconds: float) -> list[Step]:
         """Returns the steps that were tried. Folders get their modes before they may move."""
@@ -392,6 +408,7 @@ class Engine:
         self._state.saved_with_events.clear()
         if not self._planned:
             self._sums.clear()
+            self._crossings.rest()
             self._remote.unmovable.clear()
             self._state.in_the_way.clear()
             self._state.tidy_notes()

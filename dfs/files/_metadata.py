@@ -107,6 +107,6 @@ async def own_key(client: Client, original: Attributes, directory: int, copy: At
 async def keep_own_key(
     client: Client, original: Attributes, directory: int, copy: Attributes
 ) -> None:
-    """Give an empty directory the class of `own_key`."""
+    """Give a copy the class of `own_key`."""
     if storage_class := await own_key(client, original, directory, copy):
         await set_class(client, copy.inode, storage_class, ROOT)

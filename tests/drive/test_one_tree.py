@@ -9,6 +9,8 @@ from unittest.mock import patch
 import pytest
 
 from dfs.drive._team_modes import TeamModes
+from dfs.drive.engine import HELD
+from dfs.drive.mass_removals import FILES_MIN
 from dfs.drive.real.machine import Connection
 from dfs.errors import Code, Failure
 from tests.across.office import TEAM, Person
@@ -177,6 +179,55 @@ def test_a_synced_namesake_delays_no_removal_and_gets_no_link(laptop, home, plan
     (here / "b").unlink()
     laptop.sync()
     assert home.names() == []
+
+
+def test_a_moved_file_leaves_its_link_to_no_new_file_with_its_name(office, laptop, home):
+    home.write("report", b"public")
+    file = office.bob.rest("GET", f"/files?path={home.path}/report")["file_id"]
+    [link] = office.bob.rest("POST", f"/files/{file}/share", link=True)["shares"]
+    team = accepted(laptop, "sales")
+    (laptop.folder / "report").rename(team / "last report")
+    (laptop.folder / "report").write_bytes(b"secret")
+    laptop.ok("status", "--wait")
+    assert home.read("report") == b"secret"
+    assert office.ask("GET", link["url"] + "?download").data == b"public"
+
+
+@pytest.mark.long
+def test_files_swap_their_places_across_the_border(laptop, home, plans):
+    home.write("a", b"mine")
+    here, theirs = accepted(laptop, "plans"), plans.read("a")
+    aside = (laptop.folder / "a").rename(laptop.folder / "aside")
+    (here / "a").rename(laptop.folder / "a")
+    aside.rename(here / "a")
+    laptop.ok("status", "--wait")
+    assert (home.read("a"), plans.read("a")) == (theirs, b"mine")
+
+
+@pytest.mark.long
+def test_only_a_move_out_of_a_share_is_a_mass_removal(laptop, home, plans):
+    (laptop.folder / "many").mkdir()
+    for number in range(FILES_MIN):
+        (laptop.folder / f"many/{number}").write_text(str(number))
+    here = accepted(laptop, "plans")
+    (laptop.folder / "many").rename(here / "many")
+    laptop.ok("status", "--wait")
+    assert (home.names(), plans.read("many/7")) == ([], b"7")
+    (here / "many").rename(laptop.folder / "many")
+    assert HELD in [one["reason"] for one in laptop.sync()["plans"]["unsynced"]]
+
+
+@pytest.mark.long
+def test_a_folder_takes_its_key_into_a_share(office, laptop, home):
+    office.dfs("class", "key", "moving")
+    office.dfs("class", "create", "keyed", "--key", "moving", "--force")
+    Folder(office.bob, "pay", home).write("list", b"1")
+    office.dfs("class", "set", "-r", "keyed", f"{home.path}/pay")
+    team = accepted(laptop, "sales")
+    (laptop.folder / "pay").rename(team / "pay")
+    laptop.ok("status", "--wait")
+    for path in ("pay", "pay/list"):
+        assert "keyed" in office.dfs("class", "list", f"{TEAM}/{path}")
 
 
 def test_a_teams_files_stay_private_in_a_folder_that_cannot_be_closed(office, laptop):

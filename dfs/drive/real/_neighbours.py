@@ -21,6 +21,7 @@ import trio
 
 from dfs.drive._crossings import Crossing, Identity, Missing
 from dfs.drive.engine import ENDED
+from dfs.drive.names import is_scratch_name_of
 from dfs.drive.real import renames
 from dfs.drive.real.births import birth_of
 from dfs.drive.real.settings import Order, Own
@@ -149,6 +150,25 @@ class Neighbours:
                 self._checks[folder] = _Check(Own(folder))
             found = await self._crossings(missing)
         await self._remember(found)
+        return found
+
+    async def moved(self, missing: Missing) -> set[Identity]:
+        """See `Finder`."""
+        if not self._outer.shares():
+            return set()
+        return await trio.to_thread.run_sync(self._moved, missing)
+
+    def _moved(self, missing: Missing) -> set[Identity]:
+        """Without a birth time an inode may have been reused. An editor's backup is no move."""
+        found = {one for one, at in self._pending.items() if one in missing and at.exists()}
+        wanted = {one[0]: one for one in missing if one[1] and one not in found}
+        for _, entry in self._entries() if wanted else ():
+            with suppress(OSError):
+                one = wanted.get(entry.inode() & _NUMBER_MASK)
+                if one is None or is_scratch_name_of(os.fsencode(entry.name), missing[one]):
+                    continue
+                if one[1] == _birth(entry.path):
+                    found.add(one)
         return found
 
     async def _remember(self, found: dict[Identity, Crossing]) -> None:

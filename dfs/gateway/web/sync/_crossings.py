@@ -1,4 +1,4 @@
-"""Lets links, comments and favourites follow a file that a device has moved to another synced top.
+"""Lets links, comments, favourites and keys follow a file that a device has moved to another top.
 
 The device has uploaded it there, and now removes the original. Its word counts only where the same
 person could have done the move in the browser. What a share's receiver takes out stays behind.
@@ -7,6 +7,7 @@ person could have done the move in the browser. What a share's receiver takes ou
 from __future__ import annotations
 
 from dfs.errors import Code, ignoring
+from dfs.files._metadata import keep_own_key
 from dfs.files.user_files import CHANGE
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import move_by_copy
@@ -14,16 +15,22 @@ from dfs.gateway.web.job_steps import item_of
 from dfs.gateway.web.sync.scope import Scope
 from dfs.namespace.permissions import READ, WRITE
 from dfs.namespace.shard_inodes import shard_of
+from dfs.namespace.storage_classes import key_of
 from dfs.sync.messages import Destination
 
 
 async def follow(scope: Scope, removed: Node, to: Destination) -> None:
-    """Pass on the identity of a file or folder that has just been removed, if it has one."""
+    """Pass on the identity of what has just been removed, and a key that its top lacks."""
     parts = scope.call.parts
     identity = await parts.share_rights.identities.held_by(removed.inode)
     with ignoring(Code.ERRNO):
-        new = await _at(scope, to) if identity.number else None
+        has_key = key_of(removed.attributes.storage_class)
+        new = await _at(scope, to) if identity.number or has_key else None
         if new is None or not _may_succeed(removed, new):
+            return
+        with ignoring(Code.ERRNO):  # the other shard may lack the class
+            await keep_own_key(parts.client, removed.attributes, scope.top.inode, new.attributes)
+        if not identity.number:
             return
         if shard_of(new.inode) == shard_of(removed.inode):
             await parts.share_rights.identities.pass_if_deleted(identity, new.inode, new.directory)
