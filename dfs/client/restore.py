@@ -236,6 +236,7 @@ class Restore:
 
     async def _ask(self, path: bytes, step: RestoreStep, answers: list[StepTaken]) -> None:
         asked = RestorePage(step, self._caller, self._since_ns, self._removed_only)
+        asked = replace(asked, asked_ns=self._client.now_ns())
         if self._explain is not None:
             asked = replace(asked, hints=tuple(map(self._explain, step.to_explain)))
         with naming(path or b"/"):

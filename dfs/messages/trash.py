@@ -203,7 +203,8 @@ class RestorePage(Message, tag=402):
     It brings back what restored directories still lack. With `since_ns` it also undoes all losses
     from then on; with `removed_only` not those of files that exist. What was lost before
     `earliest_ns` is left alone in any case. `hints` is None, unless the client has the key of an
-    encrypted folder. An older leader ignores it, and never asks for any.
+    encrypted folder. An older leader ignores it, and never asks for any. `asked_ns` is the same
+    in all attempts at one request, so that the answer counts what the earlier ones have restored.
     """
 
     step: RestoreStep
@@ -212,6 +213,7 @@ class RestorePage(Message, tag=402):
     removed_only: bool = False
     earliest_ns: int = 0
     hints: tuple[NameHint, ...] | None = None
+    asked_ns: int = 0
 
 
 class Why(enum.IntEnum):

@@ -289,6 +289,7 @@ _classify(
     caller=CALLER,
     since_ns=MOMENT,
     earliest_ns=MOMENT,
+    asked_ns=MOMENT,
 )
 
 

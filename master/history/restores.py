@@ -13,12 +13,14 @@ import copy
 import errno
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 import trio
 from msgspec.structs import replace
 
 from dfs.errors import Code, Failure, os_failure
+from dfs.lru import LruCache
 from dfs.messages.common import Refused
 from dfs.messages.trash import (
     BringBack,
@@ -34,6 +36,7 @@ from dfs.rpc.service import at_work
 from master.history.restore_choice import Scope
 from master.history.restore_steps import Restoring, StepWork, inode_at
 from master.leases.leases import Leases
+from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.state import trash
 from master.state.commands import RestoreName
@@ -41,6 +44,9 @@ from master.state.level import level_at_least
 from master.state.trash import TREES_LEVEL, Lost, Note, trees
 from master.state.trash.trees import PART_NS, Restored
 from master.tables import Tables
+
+_REQUESTS_KEPT = 256
+_Submitted = list[tuple[bool, Waiter]]  # commands, and whether each replaces a file
 
 
 class Restores:
@@ -50,6 +56,8 @@ class Restores:
         self._tables, self._retention_ns, self._leases = shared.tables, shared.retention_ns, leases
         self._clock = shared.env.clock
         self._is_limited = False
+        self._requests = LruCache[tuple[int, int], _Submitted](most_entries=_REQUESTS_KEPT)
+        self._submitted: _Submitted | None = None  # by all attempts at the present request
 
     def handlers(self) -> Handlers:
         return {BringBack: self._bring_back, RestorePage: self._restore_page}
@@ -120,8 +128,24 @@ class Restores:
     async def _restore_page(self, request: Request) -> StepTaken:
         if not level_at_least(self._tables, TREES_LEVEL):
             raise os_failure(errno.EBUSY, "the upgrade is not finished")
-        # A repeated request would find the work done, and count nothing.
-        return await at_work(self._clock, request, self._take(request.message))
+        take = self._take_counting_all if request.message.asked_ns else self._take
+        return await at_work(self._clock, request, take(request.message))
+
+    async def _take_counting_all(self, asked: RestorePage) -> StepTaken:
+        """A request that is repeated after a stall finds the work done, and would count nothing."""
+        request, attempt = (asked.asked_ns, asked.step.directory), copy.copy(self)
+        earlier = self._requests.get(request)
+        attempt._submitted = submitted = [] if earlier is None else earlier
+        self._requests.put(request, submitted)
+        taken = await attempt._take(asked)
+        if earlier is None:
+            return taken
+        replaced = []
+        for replaces, waiter in submitted:
+            with suppress(Failure):
+                if not isinstance(await waiter.wait(), Refused):
+                    replaced.append(replaces)
+        return replace(taken, names=replaced.count(False), reverted=replaced.count(True))
 
     async def _take(self, asked: RestorePage) -> StepTaken:
         """Take a step. A record that has gone meanwhile may have been restored by another step."""
@@ -161,12 +185,18 @@ class Restores:
             replaced = [self._replaced_by(command) for _, command in wanted]
             await self._clear(set(replaced) - changing - {0}, busy)
             waiters = [
-                self._leases.submit(command, {lost.inode, command.to_directory, other} - {0})
+                self._submit(command, {lost.inode, command.to_directory, other} - {0})
                 for (lost, command), other in zip(wanted, replaced, strict=True)
             ]
             return [await waiter.wait() for waiter in waiters]
         finally:
             self._leases.release(busy)
+
+    def _submit(self, command: RestoreName, inodes: set[int]) -> Waiter:
+        waiter = self._leases.submit(command, inodes)
+        if self._submitted is not None:
+            self._submitted.append((command.replaces, waiter))
+        return waiter
 
     def _replaced_by(self, command: RestoreName) -> int:
         at = command.to_directory, command.to_name

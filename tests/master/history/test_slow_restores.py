@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dfs.client.restore import Restore
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, Unlink
@@ -9,7 +11,11 @@ from master.history.restores import Restores
 from tests.gateway.web.site import ANN, on_site
 
 
-def test_a_page_that_outlasts_a_request_keeps_its_counts(tmp_path, monkeypatch):
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_page_that_outlasts_a_request_keeps_its_counts(tmp_path, monkeypatch, is_silent):
+    if is_silent:  # as a leader whose process stalls
+        monkeypatch.setattr("master.history.restores.at_work", lambda clock, request, work: work)
+
     async def work(site):
         async def slowly(self, wanted, commit=Restores.commit):
             answers = await commit(self, wanted)
