@@ -26,11 +26,13 @@ class Crossing(NamedTuple):
     """What has become of a move. With a `problem`, waiting does not help.
 
     `destination` is None if the gateway must not learn it, or it may be another file.
+    `is_mutual`: the other engine also waits for a move, so the two may wait for each other.
     """
 
     has_arrived: bool = False
     problem: str = ""
     destination: Destination | None = None
+    is_mutual: bool = False
 
 
 class Finder(Protocol):
@@ -86,15 +88,19 @@ class Crossings:
         if self._finder is None:
             return due
         removals = self._removals(due)
-        missing = dict(_missing(removals))
+        missing, yielding = dict(_missing(removals)), set[Identity]()
         for step, identity in removals.items():
             # Two engines must not wait for each other's names, as after a swap. In any such
             # cycle some file was replaced by an older one, and that removal goes first.
             if step.at.spot in replaced and (successor := self._state.local.get(step.at.local)):
                 missing[identity] = b""
                 if successor.birth <= identity[1]:
-                    del missing[identity]
-        found = await self._finder.find(missing)
+                    yielding.add(identity)
+        found = {
+            identity: crossing
+            for identity, crossing in (await self._finder.find(missing)).items()
+            if not (crossing.is_mutual and identity in yielding)
+        }
         self._known = {step: found[one] for step, one in removals.items() if one in found}
         waiting = {step: one for step, one in self._known.items() if not one.has_arrived}
         delays_s = (BLOCKED_S if one.problem else UNDER_WAY_S for one in waiting.values())

@@ -194,9 +194,25 @@ def test_a_moved_file_leaves_its_link_to_no_new_file_with_its_name(office, lapto
 
 
 @pytest.mark.long
-def test_files_swap_their_places_across_the_border(laptop, home, plans):
-    home.write("a", b"mine")
+def test_a_removal_waits_also_if_an_older_file_takes_the_name(laptop, home, plans, tmp_path):
+    (older := tmp_path / "older").write_bytes(b"older")
+    view_only(plans)
+    home.write("mine", b"mine")
+    here = accepted(laptop, "plans")
+    (laptop.folder / "mine").rename(here / "mine")
+    older.rename(laptop.folder / "mine")
+    laptop.sync()
+    assert home.read("mine") == b"mine"
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_mine_older", [False, True])
+def test_files_swap_their_places_across_the_border(laptop, home, plans, is_mine_older):
+    if is_mine_older:
+        home.write("a", b"mine")
     here, theirs = accepted(laptop, "plans"), plans.read("a")
+    (laptop.folder / "a").write_bytes(b"mine")
+    laptop.sync()
     aside = (laptop.folder / "a").rename(laptop.folder / "aside")
     (here / "a").rename(laptop.folder / "a")
     aside.rename(here / "a")

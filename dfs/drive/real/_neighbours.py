@@ -76,7 +76,8 @@ class _Check:
 class _Answer:
     """What a neighbour has said. `top` is 0 if the gateway must not learn of moves there."""
 
-    def __init__(self, status: Status, top: int) -> None:
+    def __init__(self, status: Status, top: int, *, awaits_moves: bool) -> None:
+        self._awaits_moves = awaits_moves
         self._status, self._top = status, top
         self._unsynced = {one.path: one for one in status.unsynced}
 
@@ -84,7 +85,7 @@ class _Answer:
         crossing = self._about(place, f"its move to {os.path.basename(place.folder)}")
         if crossing.has_arrived and self._top and is_certain:
             return crossing._replace(destination=Destination(self._top, place.path))
-        return crossing
+        return crossing._replace(is_mutual=self._awaits_moves and not crossing.has_arrived)
 
     def about_namesake(self, place: _Place) -> Crossing:
         if self._status.message == ENDED and self._listed(place) is None:
@@ -216,7 +217,8 @@ class Neighbours:
             top = 0 if theirs.encrypted or self._own.read().encrypted else theirs.top
             if folder not in self._waiting:
                 status = await self._checks[folder].status(self._sync)
-        return _Answer(status, top)
+        awaits_moves = folder in self._waiting or bool(Own(folder).pending_moves())
+        return _Answer(status, top, awaits_moves=awaits_moves)
 
     def _all_places(self) -> Iterator[_Place]:
         yield from filter(None, self._places.values())
