@@ -63,7 +63,7 @@ VIEW_ONLY = "the folder is shared for viewing only"
 HELD = "its removal waits for `dfs drive confirm` or `dfs drive undo`"
 ENDED = (
     "it is no longer shared with you, or was removed. Your files stay, and syncing continues "
-    "if it returns; `dfs drive remove` gives it up. If it was moved and `dfs drive shared` "
+    "if it returns; `dfs drive remove` gives it up. If it was moved and `dfs drive shares` "
     "lists it, accept it again"
 )
 
