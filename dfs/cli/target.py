@@ -268,7 +268,8 @@ def shard_options(command: Command[P], *, repeats: bool = False) -> Callable[P, 
     def directly(target: Target, /, *args: P.args, **kwargs: P.kwargs) -> int:
         target = dataclasses.replace(target, is_direct=True)
         # A program that names a server means one, and a deletion has to name its shard.
-        names_server = kwargs.get("as_json") and kwargs.get("server") is not None
+        is_strict = kwargs.get("as_json") or "clear" in kwargs
+        names_server = is_strict and kwargs.get("server") is not None
         covers_all = repeats and not names_server and not kwargs.get("clear")
         if covers_all and kwargs.get("as_json") and target.shard is None:
             return _json_of_each_shard(target, lambda one: command(one, *args, **kwargs))
@@ -305,9 +306,10 @@ def _json_of_each_shard(target: Target, command: Callable[[Target], int | None])
         with collecting_json() as results:
             exit_code = command(target) or Exit.OK
         others = target.other_shards() if results else []
-        if others and not click.get_current_context().meta.get(_ALL_SHARDS, True):
+        wants_all = click.get_current_context().meta.get(_ALL_SHARDS)  # None: no such option
+        if others and wants_all is False:
             remark(f"note: this was shard 0 of {len(others) + 1}; --all-shards adds the others")
-        elif others:
+        elif others or (wants_all and results):
             answers = [_json_of(dataclasses.replace(target, shard=one), command) for one in others]
             results[0] = _combined(results[0], answers)
             exit_code = exit_code or next((one.code for one in answers if one.code), Exit.OK)

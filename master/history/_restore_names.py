@@ -10,10 +10,12 @@ restrict the sizes of both. Whatever fits stays in the trash, and is named.
 
 from __future__ import annotations
 
+import heapq
 import stat
 from collections.abc import Iterable
 from functools import cached_property
 from itertools import islice
+from typing import NamedTuple
 
 from dfs.crypt.contents import plain_size
 from dfs.crypt.marks import MARK, looks_encrypted
@@ -26,11 +28,21 @@ from dfs.namespace.records import Inode, decode_entry, range_of
 from dfs.namespace.tables import DENTRIES
 from master.history.restore_choice import LOCK_LIFETIME_NS, is_transient
 from master.state.trash import Lost, records
+from master.state.trash.trees import RUN_GAP_NS
 from master.tables import Tables
 
 NEIGHBOURS_MAX = 4096  # present names, and lost ones; among more, a database is assumed
+DATABASES_MAX = 64  # those written last; the leader compares each possible log with each of them
 COMMIT_NS = 60 * 10**9  # from a database's last write until its journal is gone
 PAGE_BYTES, LOG_UNIT_BYTES = 512, 8  # the sizes of databases and of logs are multiples of these
+PAGE_SIZES = tuple(PAGE_BYTES << shift for shift in range(8))
+WAL_HEADER_BYTES, FRAME_HEADER_BYTES = 32, 24
+
+
+class _File(NamedTuple):
+    name: bytes
+    row: Inode
+    lost: Lost | None  # None: it is present
 
 
 class RestoreNames:
@@ -74,38 +86,64 @@ class RestoreNames:
             return False
         return file.btime_ns > max(self._asked.since_ns, lost.lost_ns - LOCK_LIFETIME_NS)
 
-    def may_be_stale_log(self, name: bytes, lost: Lost) -> bool:
-        """Whether an unexplained encrypted file could roll back a database beside it.
+    def is_in_doubt(self, name: bytes, lost: Lost) -> bool:
+        """Whether only the folder's key could tell if restoring that file damages a database."""
+        if name in self._hints or not looks_encrypted(name):
+            return False
+        file = find_inode(self._tables, lost.inode)
+        if file is None or not _consists_of(file, LOG_UNIT_BYTES) or not self._is_encrypted:
+            return False
+        return self._may_be_stale_log(_File(name, file, lost)) or self._may_lack_its_log(file, lost)
 
-        SQLite replaces no log. Whoever does so replaces the database too, and both go back.
-        """
-        if name in self._hints or lost.how == How.REPLACED or not looks_encrypted(name):
+    def _may_be_stale_log(self, log: _File) -> bool:
+        """SQLite replaces no log. Whoever does so replaces the database too, and both go back."""
+        if log.lost is None or log.lost.how == How.REPLACED:
             return False
-        log = find_inode(self._tables, lost.inode)
-        if log is None or not _consists_of(log, LOG_UNIT_BYTES) or not self._is_encrypted:
-            return False
-        if self._databases is None:
-            return True
-        earliest_ns = max(log.mtime_ns, lost.lost_ns - COMMIT_NS)
+        recently_ns = log.lost.lost_ns - COMMIT_NS
+        if self._neighbours is None:
+            return log.row.mtime_ns >= recently_ns or _has_size_of_wal(log.row)
         return any(
             # A younger file that was removed too is rather the `-shm` of a removed database.
-            other != name and (one.nlink or one.btime_ns <= log.btime_ns)
-            for other, one in self._databases
-            if one.mtime_ns >= earliest_ns
+            name != log.name and (row.nlink or row.btime_ns <= log.row.btime_ns)
+            for name, row, _ in self._databases
+            if row.mtime_ns >= max(log.row.mtime_ns, recently_ns)
         )
 
+    def _may_lack_its_log(self, database: Inode, lost: Lost) -> bool:
+        """A log that was removed with its database may be needed. So both stay, or neither."""
+        if lost.how != How.REMOVED or not _consists_of(database, PAGE_BYTES):
+            return False
+        return any(abs(at_ns - lost.lost_ns) <= RUN_GAP_NS for at_ns in self._logs_removed_ns)
+
     @cached_property
-    def _databases(self) -> list[tuple[bytes, Inode]] | None:
-        """The directory's present and lost files that may be one; None if there are too many."""
+    def _logs_removed_ns(self) -> list[int]:
+        """When those files were removed that stay in the trash as possible logs."""
+        return [
+            one.lost.lost_ns
+            for one in self._neighbours or ()
+            if one.lost and one.lost.how == How.REMOVED and self._may_be_stale_log(one)
+        ]
+
+    @cached_property
+    def _databases(self) -> list[_File]:
+        fitting = (one for one in self._neighbours or () if _consists_of(one.row, PAGE_BYTES))
+        return heapq.nlargest(DATABASES_MAX, fitting, key=lambda one: one.row.mtime_ns)
+
+    @cached_property
+    def _neighbours(self) -> list[_File] | None:
+        """The directory's possible databases and logs; None if it has too many names."""
         tables, directory = self._tables, self._asked.step.directory
         entries = islice(tables.scan(DENTRIES, *range_of(directory)), NEIGHBOURS_MAX)
-        present = [(at[8:], decode_entry(entry)[0]) for at, entry in entries]
+        present = [(at[8:], decode_entry(entry)[0], None) for at, entry in entries]
         found = records.in_directory(tables, self._asked.step.source or directory, b"")
-        lost = [(name, one.inode) for name, _, one in islice(found, NEIGHBOURS_MAX)]
-        if NEIGHBOURS_MAX in (len(present), len(lost)):
+        gone = [(name, one.inode, one) for name, _, one in islice(found, NEIGHBOURS_MAX)]
+        if NEIGHBOURS_MAX in (len(present), len(gone)):
             return None
-        files = ((name, find_inode(tables, inode)) for name, inode in present + lost)
-        return [(name, file) for name, file in files if file and _consists_of(file, PAGE_BYTES)]
+        return [
+            _File(name, row, lost)
+            for name, inode, lost in (*present, *gone)
+            if (row := find_inode(tables, inode)) and _consists_of(row, LOG_UNIT_BYTES)
+        ]
 
     @cached_property
     def _is_encrypted(self) -> bool:
@@ -118,6 +156,11 @@ class RestoreNames:
                 return True
             number = directory.parent
         return False
+
+
+def _has_size_of_wal(file: Inode) -> bool:
+    frames_bytes = plain_size(file.size_bytes) - WAL_HEADER_BYTES
+    return any(frames_bytes % (page + FRAME_HEADER_BYTES) == 0 for page in PAGE_SIZES)
 
 
 def _consists_of(file: Inode, unit_bytes: int) -> bool:

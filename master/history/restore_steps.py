@@ -203,7 +203,7 @@ class StepWork:
         """Whether a file stays in the trash for lack of its folder's key. Notes that."""
         if scope.in_tree(choice.id, choice.lost):
             return False
-        if is_left := self._meanings.may_be_stale_log(name, choice.lost):
+        if is_left := self._meanings.is_in_doubt(name, choice.lost):
             self.missing.append(Missing(name, Why.LEFT, errno.ENOKEY))
         return is_left
 

@@ -85,7 +85,10 @@ def test_without_the_key_no_old_log_rolls_a_database_back(tmp_path, monkeypatch,
         entries = Files(client.shared.env, client, ROOT).listed(top)
         back = {NAMES.decrypt(one.name) async for one in entries if one.attributes.size_bytes}
         left = {NAMES.decrypt(path.removeprefix(b"/hr/")) for path in report.missing}
-        assert left == sizes.keys() - back == ({b"db-wal", b"db-journal"} if is_stale else set())
+        in_doubt = {b"db-wal", b"db-journal"} if is_stale else set()
+        if case == "removed later":  # a crash during a checkpoint looks the same
+            in_doubt.add(b"db")
+        assert left == sizes.keys() - back == in_doubt
         assert all("crypt://" in _reason(one) for one in report.missing.values())
 
     on_site(tmp_path, work, masters=1)

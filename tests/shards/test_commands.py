@@ -99,9 +99,10 @@ def test_a_status_as_json_covers_all_shards(cluster: Sharded):
 def test_arrays_as_json_cover_all_shards(cluster: Sharded):
     cluster.ok("up", "--shards", 2, "--masters", 1, "--chunkservers", 1)
     with_ids = [f"{what} list --all-shards" for what in ("node", "disk", "session", "master")]
-    for command in (*with_ids, "key list", "meta dumps", "scrub status", "scrub quarantine"):
+    with_ids += ["scrub status --all-shards", "scrub quarantine --all-shards"]
+    for command in (*with_ids, "key list", "meta dumps"):
         assert {one["shard"] for one in cluster.json(*command.split())} == {0, 1}, command
-    assert len(cluster.json("scrub", "status", "--server", 1)) == 1
+    assert len(cluster.json("scrub", "status")) == 1
     assert len(cluster.json("scrub", "quarantine", "--clear", "--yes")) == 1
     cluster.kill_shard(1)
     done = cluster.attempt("node", "list", "--all-shards", "--json", "--timeout", 5)

@@ -261,7 +261,10 @@ def _print_report(path: bytes, report: Report, options: Options) -> None:
 def _reason(missing: Missing) -> str:
     what = "" if missing.name else "names in it: "
     if missing.why.name == "LEFT" and missing.errno:  # only the folder's key could tell
-        return f"{_REASONS['LEFT']}, or repeat the command on crypt://NAME"
+        return (
+            "left in the trash, as it may be a stale journal or its database; "
+            "repeat the command on crypt://NAME, or restore it by its name"
+        )
     if missing.why.name in _REASONS:
         return what + _REASONS[missing.why.name]
     remedy = _REMEDIES.get(missing.errno)

@@ -18,7 +18,7 @@ from dfs.cli import output
 from dfs.cli.exits import exit_for_answers
 from dfs.cli.numbers import ID
 from dfs.cli.operators.chunkserver_queries import ServerReply, ask_servers
-from dfs.cli.target import Target, each_shard_options, shard_options
+from dfs.cli.target import Target, all_shards_option, each_shard_options, shard_options
 from dfs.client.paging import Pages
 from dfs.errors import printable
 from dfs.messages.scrubbing import (
@@ -59,6 +59,7 @@ def command() -> None:
 
 @command.command()
 @each_shard_options
+@all_shards_option
 @_server_option
 @_json_option
 def status(target: Target, server: int | None, as_json: bool) -> int:
@@ -95,6 +96,7 @@ def resume(target: Target, server: int | None, as_json: bool) -> int:
 
 @command.command()
 @each_shard_options
+@all_shards_option
 @_server_option
 @_json_option
 @click.option("--clear", is_flag=True, help="Delete all that is set aside.")

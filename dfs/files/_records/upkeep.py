@@ -156,8 +156,10 @@ class Records:
         for key in map(kind.index.key_of_identity, copies.identities):
             names = None
             with self._unless_damaged(kind.index.folder, key):
-                names = await lists.read(key)
-            for name in names or ():
+                names = await lists.read(key) or []
+            if names is None:  # the index is damaged, but its records may be intact
+                names = await documents.names()
+            for name in names:
                 if listed := await self._read(documents, kind, name):
                     yield listed
 
