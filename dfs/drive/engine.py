@@ -156,6 +156,7 @@ class Engine:
         self._planned: list[Step] = []
         self._has_backlog = False
         self._held: set[Step] = set()
+        self._held_moves: set[Step] = set()
         if state.setting(RULES, bytes, b"") != setup.rules.fingerprint:
             state.set_setting(RULES, setup.rules.fingerprint)
             self._follower.list_all_soon()
@@ -326,18 +327,27 @@ class Engine:
             due = self._plan()
         if not self._is_undoing and await self._confirmations.ask():
             due = self._plan()
-        if not self._is_undoing and await self._confirm_moves():
+        replaced = self._saves.replaced_spots()
+        self._held_moves = moves = await self._moves_among_held()
+        if moves:
+            admitted = await self._crossings.admit([*due, *moves], replaced)
+            if not all(self._crossings.of(step).has_arrived for step in moves):
+                return [step for step in admitted if step not in moves]
+            self._removals.confirm([0, len(moves)])
             due = self._plan()
         await self._confirmations.tell(due)
-        return await self._crossings.admit(due, self._saves.replaced_spots())
+        return await self._crossings.admit(due, replaced)
 
-    async def _confirm_moves(self) -> bool:
-        """A move into a share is no mass removal. One out of a share is, for the colleagues."""
+    async def _moves_among_held(self) -> set[Step]:
+        """Return the held removals of files if all are moves into shares.
+
+        Once these have arrived, they are no mass removal. One out of a share is, for colleagues.
+        """
         held = {step for step in self._removals.held[REMOTE] if isinstance(step, RemoveFile)}
-        if self._setup.is_share or not held or await self._crossings.moves_among(held) != held:
-            return False
-        self._removals.confirm([0, len(held)])
-        return True
+        if self._setup.is_share or self._is_undoing or not held:
+            return set()
+        moves = await self._crossings.moves_among(held)
+        return moves if moves == held else set()
 
     async def _carry_out(self, due: list[Step], seconds: float) -> list[Step]:
         """Returns the steps that were tried. Folders get their modes before they may move."""
@@ -491,7 +501,7 @@ class Engine:
             return step.reason
         if self._is_view_only(step):
             return VIEW_ONLY
-        if step in self._held:
+        if step in self._held and step not in self._held_moves:
             return HELD
         reason = self._crossings.of(step).problem
         return reason or self._outcomes.reason(step) or self._restless.reason(step)

@@ -35,8 +35,6 @@ NEIGHBOURS_MAX = 4096  # present names, and lost ones; among more, a database is
 DATABASES_MAX = 64  # those written last; the leader compares each possible log with each of them
 COMMIT_NS = 60 * 10**9  # from a database's last write until its journal is gone
 PAGE_BYTES, LOG_UNIT_BYTES = 512, 8  # the sizes of databases and of logs are multiples of these
-PAGE_SIZES = tuple(PAGE_BYTES << shift for shift in range(8))
-WAL_HEADER_BYTES, FRAME_HEADER_BYTES = 32, 24
 
 
 class _File(NamedTuple):
@@ -99,14 +97,14 @@ class RestoreNames:
         """SQLite replaces no log. Whoever does so replaces the database too, and both go back."""
         if log.lost is None or log.lost.how == How.REPLACED:
             return False
-        recently_ns = log.lost.lost_ns - COMMIT_NS
-        if self._neighbours is None:
-            return log.row.mtime_ns >= recently_ns or _has_size_of_wal(log.row)
+        if self._neighbours is None:  # so its database, whose size fits too, stays with it
+            return True
+        earliest_ns = max(log.row.mtime_ns, log.lost.lost_ns - COMMIT_NS)
         return any(
             # A younger file that was removed too is rather the `-shm` of a removed database.
             name != log.name and (row.nlink or row.btime_ns <= log.row.btime_ns)
             for name, row, _ in self._databases
-            if row.mtime_ns >= max(log.row.mtime_ns, recently_ns)
+            if row.mtime_ns >= earliest_ns
         )
 
     def _may_lack_its_log(self, database: Inode, lost: Lost) -> bool:
@@ -156,11 +154,6 @@ class RestoreNames:
                 return True
             number = directory.parent
         return False
-
-
-def _has_size_of_wal(file: Inode) -> bool:
-    frames_bytes = plain_size(file.size_bytes) - WAL_HEADER_BYTES
-    return any(frames_bytes % (page + FRAME_HEADER_BYTES) == 0 for page in PAGE_SIZES)
 
 
 def _consists_of(file: Inode, unit_bytes: int) -> bool:

@@ -234,6 +234,20 @@ def test_only_a_move_out_of_a_share_is_a_mass_removal(laptop, home, plans):
 
 
 @pytest.mark.long
+def test_a_mass_move_that_has_not_arrived_confirms_no_removal(laptop, home, plans):
+    view_only(plans)
+    (laptop.folder / "many").mkdir()
+    for number in range(FILES_MIN):
+        (laptop.folder / f"many/{number}").write_text(str(number))
+    moved = accepted(laptop, "plans") / "many"
+    (laptop.folder / "many").rename(moved)
+    laptop.sync()
+    shutil.rmtree(moved)
+    assert HELD in [one["reason"] for one in laptop.sync()["Drive"]["unsynced"]]
+    assert home.read("many/7") == b"7"
+
+
+@pytest.mark.long
 def test_a_folder_takes_its_key_into_a_share(office, laptop, home):
     office.dfs("class", "key", "moving")
     office.dfs("class", "create", "keyed", "--key", "moving", "--force")

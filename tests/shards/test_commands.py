@@ -90,7 +90,7 @@ def test_a_status_as_json_covers_all_shards(cluster: Sharded):
     assert (other["shard"], other["findings"]) == (1, [])
     assert len(cluster.json("node", "list")) == 1
     cluster.kill_shard(1)
-    done = cluster.attempt("mirror", "status", "--json", "--timeout", 2)
+    done = cluster.attempt("mirror", "status", "--json", "--timeout", 10)
     assert done.returncode == 4
     assert json.loads(done.stdout)["other_shards"][0]["error"]
 

@@ -6,7 +6,9 @@ from random import Random
 import pytest
 import trio
 
+from dfs.admin import quota_trees
 from dfs.client import classes
+from dfs.client.trash import TrashCan
 from dfs.errors import Failure
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
@@ -141,3 +143,39 @@ def test_random_changes_during_a_move_arrive(seed, tmp_path, monkeypatch):
             is_moved.set()
 
     play(tmp_path, scenario)
+
+
+@pytest.mark.long
+@case(logs=".")
+async def test_a_rename_between_quotas_and_a_move_get_through_on_slow_disks(rig: Rig):
+    client, root, command = rig.client, rig.roots[0], await rig.command()
+    old, new = await mkdir(client, root, b"old"), await mkdir(client, root, b"new")
+    file = await put(client, await mkdir(client, old, b"tree"), b"file", LARGE)
+    for path in (b"/v/0/old", b"/v/0/new"):
+        await quota_trees.set_quota(command, path, None, 100)
+    for media in rig.world._media.values():
+        media.sync_delay_s = 0.4
+
+    async def rename() -> None:
+        await client.perform(ops.Rename(old, b"tree", new, b"tree", 0, ROOT))
+        assert (await rig.tree.find(b"/v/0/new/tree/file")).inode == file
+
+    with before(Side, "hold", rename):
+        await move_and_compare(rig, command)
+
+
+@pytest.mark.long
+@case()
+async def test_the_trash_keeps_a_moved_file_as_long_as_one_of_its_age(rig: Rig):
+    async def kept_ns(name: bytes) -> int:
+        await discard(rig.client, (await rig.tree.find(b"/v/0")).inode, name)
+        await rig.client.commit()
+        (found,) = await TrashCan(rig.client, ROOT).versions(b"/v/0/" + name)
+        return found.lost.ends_ns - found.lost.lost_ns
+
+    for name in (b"before", b"after"):
+        await put(rig.client, rig.roots[0], name)
+    await rig.clock.sleep(45)
+    before_ns = await kept_ns(b"before")
+    await steps.move(await rig.command(), b"/v/0", 1)
+    assert await kept_ns(b"after") >= before_ns > 0

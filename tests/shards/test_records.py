@@ -10,7 +10,7 @@ from dfs.client import snapshots
 from dfs.client.trash import TrashCan
 from dfs.errors import Code, Failure
 from dfs.files._records.catalogue import KINDS, SHARES
-from dfs.files._records.schema import DOCUMENT_NAME, WHOLE
+from dfs.files._records.schema import DOCUMENT_NAME, WHOLE, Copies
 from dfs.files._records.upkeep import Records
 from dfs.files.identities import IdentityFinder
 from dfs.messages import operations as ops
@@ -79,6 +79,21 @@ async def test_records_end_with_their_account(rig: Rig):
     await assert_gone(records, lambda _: False)
     await records.forget_account(UID)
     await assert_gone(records, lambda kind: kind.ends_with_account)
+
+
+@pytest.mark.long
+@case(logs="is damaged")
+async def test_intact_records_behind_a_damaged_index_follow_a_copy(rig: Rig):
+    records, identities = await add_samples(rig, rig.roots[1]), IdentityFinder(rig.client)
+    kind = next(one for one in KINDS if one.index and one.index.key_of_identity)
+    (old,) = [one.files[0].identity async for one in records.each(kind)]
+    index = await rig.tree.find(f"/.dfs-s3/{kind.index.folder}".encode())
+    await put(rig.client, index.inode, kind.index.key_of_identity(old).encode(), b"{?")
+    copy = await put(rig.client, rig.roots[1], b"copy")
+    await rig.client.commit()
+    new = await identities.assign(copy, rig.roots[1])
+    await records.follow(Copies({}, {old: await identities.locate(new)}))
+    assert [one.files[0].identity async for one in records.each(kind)] == [new]
 
 
 @case(logs="is damaged")

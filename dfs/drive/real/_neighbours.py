@@ -35,6 +35,7 @@ from dfs.sync.messages import Destination
 ORDER_AGAIN_S = 30.0  # a client may have taken the order, and then ended
 _NUMBER_MASK = 2**63 - 1  # as in `RealFolder`
 _ARRIVED = Crossing(has_arrived=True)
+_STAYS = "it stays at the cluster"
 
 
 class _Place(NamedTuple):
@@ -85,7 +86,14 @@ class _Answer:
         crossing = self._about(place, f"its move to {os.path.basename(place.folder)}")
         if crossing.has_arrived and self._top and is_certain:
             return crossing._replace(destination=Destination(self._top, place.path))
-        return crossing._replace(is_mutual=self._awaits_moves and not crossing.has_arrived)
+        return crossing._replace(is_mutual=not crossing.has_arrived and self._may_wait_too(place))
+
+    def _may_wait_too(self, place: _Place) -> bool:
+        """Whether the upload may be waiting for a move in the other direction, and nothing else."""
+        listed = self._listed(place)
+        is_refused = listed and listed.is_problem and not listed.reason.startswith(_STAYS)
+        is_away = self._status.phase in ("offline", "paused") or self._status.message == ENDED
+        return self._awaits_moves and not (is_refused or is_away)
 
     def about_namesake(self, place: _Place) -> Crossing:
         if self._status.message == ENDED and self._listed(place) is None:
@@ -95,7 +103,7 @@ class _Answer:
 
     def _about(self, place: _Place, what: str) -> Crossing:
         status, listed = self._status, self._listed(place)
-        stays = f"it stays at the cluster until {what} is synced"
+        stays = f"{_STAYS} until {what} is synced"
         if status.phase in ("offline", "stopped", "paused"):
             return Crossing(problem=f"{stays}: that folder is {status.phase}")
         if listed is not None and listed.is_problem:
