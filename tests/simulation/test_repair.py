@@ -268,10 +268,17 @@ def test_writers_hear_at_once_that_no_disk_has_room(
 
 
 def test_a_copy_over_a_slow_link_is_made_at_the_first_attempt(
-    tmp_path: Path, expected_logs: ExpectedLogs
+    tmp_path: Path, expected_logs: ExpectedLogs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """However long it takes: a copy that fails says so in the log, and fails this test."""
     expected_logs("not resynced")  # that begins with new connections, which may have to wait
+
+    def with_long_handshakes(cluster, number, usual=SimCluster._chunkserver_config):
+        """A packet of another copy delays each message of a handshake by 1.3 s on this link."""
+        config = usual(cluster, number)
+        return replace(config, rpc=replace(config.rpc, handshake_timeout_s=10.0))
+
+    monkeypatch.setattr(SimCluster, "_chunkserver_config", with_long_handshakes)
 
     async def scenario(cluster: SimCluster, client: Client) -> None:
         inodes = [await write_file(client, b"f%d" % n, content(n, 12 << 20)) for n in range(4)]
