@@ -10,9 +10,9 @@ import pytest
 
 from tests.across.office import BUCKET, TEAM, Office
 from tests.files.access_methods import command, session_of
-from tests.files.test_copies import CIPHERTEXT, TOP, make_awkward_tree
 from tests.gateway.web.site import ANN, on_site
 from tests.local.driver import Local
+from tests.support.awkward_tree import CIPHERTEXT, TOP, make_awkward_tree
 
 pytestmark = [
     pytest.mark.long,
