@@ -9,6 +9,7 @@ replica. The old file is deleted next, durably, and then the copy is renamed int
 So a starting server finds one of these cases (`take_in`):
   - there is a replica of that version on a disk: the old file was not deleted, the copy is dropped;
   - there is none, and the copy is not JOINING: the copy is the replica, and is renamed;
+  - the copy cannot be read: it goes into the quarantine;
   - otherwise the replica was deleted for another reason, and the copy is dropped.
 Never are there two files in DIR/replicas, of which a later stop could make the wrong one look
 better.

@@ -92,8 +92,8 @@ class Pool:
     ) -> Received:
         """Get the connection and make a call on it, both within the timeout.
 
-        With `silence_s` the connection must be made within that time, too. If the peer then stays
-        silent, the next call uses a new connection (`doubting`).
+        With `silence_s` the connection must be made within that time, too, and counts as progress.
+        If the peer then stays silent, the next call uses a new connection (`doubting`).
 
         A call that exceeds a credential's rate limit is repeated for `throttled_s`. The timeout
         applies to each attempt.
