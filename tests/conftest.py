@@ -28,6 +28,7 @@ from pathlib import Path
 import hypothesis
 import pytest
 
+from tests import seeds
 from tests.marks import mark_long_cases
 from tests.progress import Progress
 from tests.skips import ListedSkips
@@ -66,6 +67,8 @@ CLUSTER_FOLDERS = (
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    seeds.pytest_addoption(parser)
+    parser.addoption("--record-seeds", action="store_true", help="see tests/mutant_seeds.py")
     parser.addoption(
         "--listed-skips", choices=("usual", "all"), help="fail on skips that tests/skips.py lacks"
     )
@@ -73,6 +76,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    seeds.pytest_configure(config)
     if run := config.getoption("listed_skips"):
         config.pluginmanager.register(ListedSkips(run))
     if path := config.getoption("progress"):

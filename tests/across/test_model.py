@@ -1,7 +1,7 @@
 """The model test across features: faults lie where two of them meet.
 
 Several people use every way in, in an order that a seed decides. After each action the model checks
-contents, who may read, what is attached to each file, and the audit trail. `DFS_SEEDS=100-120` runs
+contents, who may read, what is attached to each file, and the audit trail. `--seed 100-120` runs
 other seeds. `-k shards` runs them on three shards.
 """
 
@@ -13,7 +13,6 @@ from random import Random
 
 import pytest
 
-from tests import marks
 from tests.across.actions import Actions
 from tests.across.model import Model
 from tests.across.office import ENCRYPTED, TEAM, Office
@@ -21,8 +20,6 @@ from tests.across.ways import Dav, Device, Mount, Pages
 from tests.local.driver import Local
 from tests.support.saves import DOCUMENT, SAVES
 
-FIRST, LAST = map(int, os.environ.get("DFS_SEEDS", "1-6").split("-"))
-FRESH = [] if "DFS_SEEDS" in os.environ else marks.fresh_seeds(3)
 LAYOUTS = {
     "team-in-one": {TEAM: 1},
     "team-in-all": {f"{TEAM}/limited": 1, f"{TEAM}/plans": 2},
@@ -47,20 +44,20 @@ def office(tmp_path, request):
         local("down", "--force", "--purge", "--yes")
 
 
-@pytest.mark.parametrize("seed", [*marks.seeds(range(FIRST, LAST + 1)), *FRESH])
+@pytest.mark.seeds(1, weight=8)
 def test_files_stay_what_people_expect(office, seed):
     _play(office, seed)
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("office", LAYOUTS.values(), ids=LAYOUTS, indirect=True)
-@pytest.mark.parametrize("seed", [FIRST, marks.FRESH_SEED] if FRESH else range(FIRST, LAST + 1))
+@pytest.mark.seeds(1, weight=8)
 def test_files_stay_what_people_expect_on_three_shards(office, seed):
     _play(office, seed)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [FIRST, marks.FRESH_SEED] if FRESH else range(FIRST, LAST + 1))
+@pytest.mark.seeds(1, weight=8)
 @pytest.mark.parametrize(
     "office", [None, *LAYOUTS.values()], ids=["one-shard", *LAYOUTS], indirect=True
 )

@@ -49,9 +49,7 @@ async def change(client: Client, uid: int, top: int, chance: Random) -> list[tup
     return done
 
 
-@pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(one, marks=pytest.mark.long) for one in range(2, 61))]
-)
+@pytest.mark.seeds(1)
 def test_failovers_neither_drop_nor_double_a_record(
     tmp_path: Path, monkeypatch, expected_logs, seed: int
 ) -> None:

@@ -18,7 +18,6 @@ from dfs.crypt.contents import stored_size
 from tests.across.office import TEAM
 from tests.drive.laptops import files_below
 from tests.library.conftest import get, put
-from tests.marks import seeds
 
 pytestmark = pytest.mark.mount
 LARGE = Random(0).randbytes((2 << 20) + 5)
@@ -165,7 +164,7 @@ def test_a_quota_counts_ciphertext_and_loses_nothing(desk, clinic):
     assert desk.get("f") == b"old"
 
 
-@pytest.mark.parametrize("seed", seeds(range(5)))
+@pytest.mark.seeds(0)
 def test_open_files_are_like_local_ones(fs, tmp_path, seed):
     random, local = Random(seed), tmp_path / "local"
     for mode in ("xb", "r+b", "ab", "w+b", "a+b", "r+b", "rb"):

@@ -23,14 +23,12 @@ from dfs.runtime.real.tls import CompiledTlsStream
 from tests.across.office import TEAM
 from tests.drive.laptops import files_below
 from tests.library.conftest import get, put
-from tests.marks import fresh_seeds, seeds
 from tests.simulation.taps import Taps
 
 pytestmark = [
     pytest.mark.mount,
     pytest.mark.skipif(not shutil.which("gocryptfs"), reason="gocryptfs is not installed"),
 ]
-SEEDS = [*seeds(range(6)), *fresh_seeds(4)]
 SIZES = 0, 1, 4095, 4096, 4097, 20_000, (1 << 20) - 1, (1 << 20) + 4097
 LETTERS = [one.encode() for one in "abZ09 -_äß€李😀\n"] + [b"\xff"]
 
@@ -74,7 +72,7 @@ def mounted(desk):
         subprocess.run(["fusermount3", "-uqz", desk.home / "mnt"], check=False)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(0)
 def test_gocryptfs_reads_what_dfs_wrote(ann, desk_of, seed):
     operator = desk_of(None).unlock(ann)
     trees = {way: random_tree(ann.home / way, 3 * seed + n) for n, way in enumerate(("web", "key"))}
@@ -94,7 +92,7 @@ def test_gocryptfs_reads_what_dfs_wrote(ann, desk_of, seed):
         assert os.getxattr(plain / "library", "user.note") == b"value"
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(0)
 def test_dfs_reads_what_gocryptfs_wrote(desk_of, clinic, seed):
     ann, operator = desk_of(clinic.ann), desk_of(None)
     operator.path, operator.passphrase = f"{TEAM}/theirs-{seed}", ann.home / "pass"

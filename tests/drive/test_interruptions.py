@@ -107,8 +107,8 @@ PLAYS = {
 
 
 @pytest.mark.long
+@pytest.mark.seeds(0, weight=2)
 @pytest.mark.parametrize("victim", PLAYS)
-@pytest.mark.parametrize("seed", range(20))
 def test_a_client_recognizes_its_own_steps(victim, seed, tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(mass_removals, "FILES_MIN", 9999)
     with_drives(tmp_path, partial(PLAYS[victim], seed=seed))

@@ -254,12 +254,11 @@ def test_planning_ends_with_equal_trees_and_every_edit(check, random) -> None:
     check(random)
 
 
-@pytest.mark.long
-@pytest.mark.timeout(1800)
+@pytest.mark.seeds(0)
 @pytest.mark.parametrize("check", [check_two_edits, check_lone_writer, check_identity])
-def test_many_seeds(check) -> None:
-    for seed in range(10_000):
-        check(Random(seed))
+def test_many_seeds(check, seed: int) -> None:
+    for number in range(20):
+        check(Random(f"{seed}/{number}"))
 
 
 @pytest.mark.parametrize("side", SIDES)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -15,21 +16,20 @@ from dfs.gateway.web.sync import batches, stamps
 from tests.conftest import EVEN_BUGS
 from tests.drive import simulate
 from tests.drive.shared_run import SharedRun
-from tests.marks import always, fresh_seeds
+from tests.mutant_seeds import find_mutant
 from tests.simulation.taps import Taps
 
 KINDS = len(simulate.KINDS)
 
 
 @pytest.mark.long_except("3")
-@pytest.mark.parametrize("seed", [*range(40 * KINDS), *fresh_seeds(5 * KINDS)])
+@pytest.mark.seeds(*range(KINDS), weight=8)
 def test_a_seed_passes(seed: int, expected_logs) -> None:
     expected_logs("")
     assert simulate.run(seed) == ""
 
 
-@pytest.mark.long_except("0")
-@pytest.mark.parametrize("seed", [*range(24), *fresh_seeds(8)])
+@pytest.mark.seeds(0, weight=2)
 def test_a_seed_with_an_accepted_share_passes(seed: int, expected_logs) -> None:
     expected_logs("")
     assert simulate.run(seed, kind=SharedRun) == ""
@@ -79,14 +79,15 @@ BY_SEEDS = {
 }
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("name", BY_SEEDS)
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("name", always(BY_SEEDS, "trust_the_trash"))
-def test_seeds_find_a_mutant(name: str, expected_logs) -> None:
+def test_seeds_find_a_mutant(name: str, request, expected_logs) -> None:
     expected_logs(EVEN_BUGS)
     tried, beginnings = BY_SEEDS[name]
     with Taps() as taps:
         globals()[name](taps)
-        assert any(simulate.run(seed).startswith(beginnings) for seed in tried)
+        find_mutant(request, simulate.run, tried, found_by=beginnings)
 
 
 @pytest.mark.long
@@ -96,8 +97,8 @@ def test_seeds_find_a_mutant(name: str, expected_logs) -> None:
     [(scanner.Scanner, "_is_share", "leaked"), (mass_removals.MassRemovals, "set_wary", "lost")],
     ids=["D14", "D16"],
 )
-def test_seeds_with_a_share_find_a_mutant(owner, method, failure, expected_logs) -> None:
+def test_seeds_with_a_share_find_a_mutant(owner, method, failure, request, expected_logs) -> None:
     expected_logs(EVEN_BUGS)
     with Taps() as taps:
         taps.replace(owner, method, lambda *_: False)
-        assert any(simulate.run(seed, kind=SharedRun).startswith(failure) for seed in range(40))
+        find_mutant(request, partial(simulate.run, kind=SharedRun), range(40), found_by=failure)

@@ -14,7 +14,6 @@ from master.raft import RaftNode
 from master.state.erasure import commands
 from tests.erasure.histories import is_below, run_seed, run_seed_with_mirror
 from tests.erasure.rig import Site, marked, play
-from tests.marks import fresh_seeds, seeds
 from tests.simulation.cluster import Knobs
 from tests.simulation.taps import Taps
 from tests.support.sim_recovery import make_dump
@@ -22,15 +21,17 @@ from tests.support.sim_recovery import make_dump
 SECRET = b"s3cret"
 
 
+@pytest.mark.seeds(0, 1, weight=4)
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("seed", [*seeds(range(20), every_time=2), *fresh_seeds(30)])
 def test_only_the_erased_files_leave_a_random_history(seed, tmp_path, expected_logs):
     expected_logs("")
     run_seed(tmp_path, seed)
 
 
+@pytest.mark.long
+@pytest.mark.seeds(0, weight=2)
+@pytest.mark.seeds(0, weight=2)
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("seed", [*seeds(range(5), every_time=0), *fresh_seeds(10)])
 def test_they_leave_a_mirrors_history_too(seed, tmp_path, expected_logs):
     expected_logs("")
     run_seed_with_mirror(tmp_path, seed)

@@ -21,7 +21,7 @@ from tests.support.scenarios import simulate
 from tests.support.sim_files import make, mkdir
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.seeds(0)
 def test_who_owns_what_others_only_look_at_goes_on_changing_it(tmp_path: Path, seed: int) -> None:
     """A rename looks at all directories above, for one that would end up in itself."""
 

@@ -21,7 +21,6 @@ from dfs.messages.operations import (
     Unlink,
 )
 from tests.leases.locking_kernel import LockingKernel
-from tests.marks import seeds
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
 from tests.support.sim_files import make, mkdir
@@ -90,14 +89,14 @@ def mixed(directory: int, other: int, number: int) -> Operation:
 WINNERS: dict[Change, int] = {same: 1, move: 1, create: 1, remove_directory: 1}
 
 
-@pytest.mark.long_except("1-create-2", "1-different-3")
+@pytest.mark.long_except("create-2-1", "different-3-1")
+@pytest.mark.seeds(1, weight=2)
 @pytest.mark.parametrize("mounts", [2, 3])
 @pytest.mark.parametrize(
     "change",
     [same, different, replace, move, there_and_back, create, remove_directory, mixed],
     ids=lambda change: str(change.__name__),
 )
-@pytest.mark.parametrize("seed", seeds(range(1, 31)))
 def test_changes_at_one_moment(tmp_path: Path, change: Change, mounts: int, seed: int) -> None:
     async def one_round(cluster: SimCluster, kernels: list[LockingKernel], name: bytes) -> None:
         client = kernels[0].client

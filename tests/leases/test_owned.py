@@ -27,7 +27,6 @@ from dfs.messages.operations import (
 )
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.marks import seeds
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import names, simulate, write_file
 from tests.support.sim_files import exists, make, mkdir
@@ -273,7 +272,7 @@ def test_an_open_file_without_a_name_is_kept(tmp_path: Path) -> None:
     simulate(tmp_path, scenario)
 
 
-@pytest.mark.parametrize("seed", seeds(range(4), 2))
+@pytest.mark.seeds(0, 1)
 def test_two_clients_and_one_model_agree(tmp_path: Path, seed: int) -> None:
     """Random operations dealt to two clients: each sees what one file system would have."""
 
@@ -375,7 +374,7 @@ def test_two_questions_at_once_both_wait_for_what_another_has_changed(tmp_path: 
     simulate(tmp_path, scenario)
 
 
-@pytest.mark.parametrize("seed", seeds(range(2)))
+@pytest.mark.seeds(0)
 def test_nobody_is_told_old_things_while_leaders_come_and_go(
     tmp_path: Path, expected_logs: ExpectedLogs, seed: int
 ) -> None:

@@ -19,7 +19,6 @@ from dfs.messages.operations import (
 )
 from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
-from tests.marks import seeds
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.support.scenarios import read_file, simulate, write_file
 from tests.support.sim_files import exists, make
@@ -175,7 +174,7 @@ def test_a_client_that_was_cut_off_believes_nothing_that_it_knew(
     simulate(tmp_path, scenario)
 
 
-@pytest.mark.parametrize("seed", seeds(range(3)))
+@pytest.mark.seeds(0)
 def test_a_storm_of_changes_from_three_clients_agrees_with_one_order(
     tmp_path: Path, seed: int
 ) -> None:

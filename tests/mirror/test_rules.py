@@ -6,7 +6,7 @@ import pytest
 
 from dfs.errors import Failure
 from tests.conftest import EVEN_BUGS
-from tests.marks import always, seeds
+from tests.marks import always
 from tests.mirror.rules import MUTANTS, SCENES
 from tests.mirror.sites import play
 from tests.mirror.storm import run_seed
@@ -41,8 +41,10 @@ def test_a_mutant_is_found(name, tmp_path, expected_logs):
     assert BaseExceptionGroup("", [caught.value]).split(noticed)[1] is None, caught.value
 
 
+@pytest.mark.long
+@pytest.mark.seeds(0, weight=4)
+@pytest.mark.seeds(0, weight=4)
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("seed", seeds(range(50), every_time=0))
 def test_a_storm_of_changes_faults_and_roles(seed, tmp_path, expected_logs):
     expected_logs("")
     run_seed(tmp_path, seed)

@@ -97,8 +97,7 @@ async def test_only_what_has_changed_is_copied_while_the_volume_is_read_only(rig
     assert last_pass == [(2, len(b"new"))]  # the file and its directory
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.seeds(0)
 def test_random_changes_during_a_move_arrive(seed, tmp_path, monkeypatch):
     monkeypatch.setattr(steps, "SHORT_PASS_S", 0)
     chance = Random(seed)

@@ -19,7 +19,6 @@ from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_repair import located, simulate
 
 STALL_MAX_S = 2.0  # of virtual time: what failed says so at once, there is nothing to wait for
-SEEDS = range(1, 5)
 
 
 async def write_and_sync(cluster: SimCluster, file: OpenFile, offset: int, data: bytes) -> float:
@@ -32,7 +31,7 @@ async def write_and_sync(cluster: SimCluster, file: OpenFile, offset: int, data:
 
 
 @pytest.mark.long_except("read-5-4", "sync-5-3")
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(3, 4)
 @pytest.mark.parametrize(
     ("operation", "code"),
     [("read", errno.EIO), ("write", errno.EIO), ("sync", errno.EIO), ("write", errno.EROFS)],

@@ -10,7 +10,6 @@ import pytest
 from chunkserver.disk.format import DATA_OFFSET
 from dfs.messages.common import ROOT
 from tests.conftest import ExpectedLogs
-from tests.marks import seeds
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
 
@@ -30,7 +29,8 @@ def data_on(cluster: SimCluster, name: str) -> bytes:
     return media.inode(path).read_all()[DATA_OFFSET:]
 
 
-@pytest.mark.parametrize("seed", seeds([0, 1, 3, 13], 2))
+@pytest.mark.long_except("0", "1")
+@pytest.mark.seeds(0, 1, 3, 13)
 def test_what_a_failed_sync_lost_is_not_taken_for_durable_after_a_restart(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:

@@ -27,7 +27,6 @@ from master.history.snapshots.taking import AT_REST_S
 from master.state import queries
 from tests.client.doors import Doors
 from tests.conftest import ExpectedLogs
-from tests.marks import seeds
 from tests.simulation.cluster import SimCluster
 from tests.simulation.mutants.kinds import DIRECTED
 from tests.simulation.taps import Taps
@@ -411,7 +410,7 @@ def test_a_write_without_a_task_does_not_overtake_the_chunks_turn(tmp_path: Path
     play(tmp_path, main)
 
 
-@pytest.mark.parametrize("seed", seeds(range(24)))
+@pytest.mark.seeds(0)
 def test_no_synced_write_is_lost_wherever_faults_strike(tmp_path: Path, seed: int) -> None:
     """The simulator's own faults seldom meet a write that fans out."""
     chance, synced = random.Random(seed), list[bytes]()

@@ -26,7 +26,6 @@ from master import tables as names
 from master.check.findings import Kind
 from master.state import queries
 from tests.conftest import ExpectedLogs
-from tests.marks import seeds
 from tests.simulation.cluster import SYNC, SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
 from tests.support.sim_replicas import (
@@ -423,7 +422,7 @@ def test_a_check_goes_on_under_another_leader(
 # -- a live cluster
 
 
-@pytest.mark.parametrize("seed", seeds(range(3)))
+@pytest.mark.seeds(0)
 def test_files_that_come_and_go_raise_no_alarm(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:

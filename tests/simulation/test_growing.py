@@ -38,7 +38,7 @@ async def writes_and_never_commits(
 
 
 @pytest.mark.long_except("truncate-0")
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.seeds(0)
 @pytest.mark.parametrize("how", ["write", "truncate", "leader"])
 def test_what_a_dead_client_wrote_beyond_the_end_does_not_appear_in_a_gap(
     tmp_path: Path, how: str, seed: int, expected_logs: ExpectedLogs
@@ -72,7 +72,7 @@ def test_what_a_dead_client_wrote_beyond_the_end_does_not_appear_in_a_gap(
     simulate(tmp_path, scenario, seed, knobs=SYNC)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.seeds(0)
 def test_what_a_living_client_has_not_committed_yet_survives_anothers_gap(
     tmp_path: Path, seed: int
 ) -> None:

@@ -12,7 +12,6 @@ from dfs.upgrade.levels import HIGHEST
 from master.raft import formats
 from master.store import META
 from tests.conftest import ExpectedLogs
-from tests.marks import seeds
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
 
@@ -32,7 +31,7 @@ async def exchange_all(cluster: SimCluster, operator: Client) -> None:
         await cluster.until_leader()
 
 
-@pytest.mark.parametrize("seed", seeds(range(3)))
+@pytest.mark.seeds(0)
 def test_clients_and_servers_follow_masters_that_their_configuration_does_not_name(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:
@@ -55,7 +54,7 @@ def test_clients_and_servers_follow_masters_that_their_configuration_does_not_na
     simulate(tmp_path, scenario, seed)
 
 
-@pytest.mark.parametrize("seed", seeds(range(3)))
+@pytest.mark.seeds(0)
 def test_clients_and_servers_follow_masters_that_move(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:

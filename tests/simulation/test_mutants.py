@@ -8,9 +8,10 @@ from __future__ import annotations
 import pytest
 
 from tests.conftest import EVEN_BUGS, ExpectedLogs
-from tests.simulation.mutants import CATALOGUE, Mutant
+from tests.mutant_seeds import find_mutant
+from tests.simulation.mutants import CATALOGUE
 from tests.simulation.mutants.kinds import DIRECTED
-from tests.simulation.runner import Job, Result, run_here
+from tests.simulation.runner import Job, run_here
 from tests.simulation.taps import Taps
 
 AT_LEAST = 25
@@ -35,16 +36,11 @@ def test_every_mutant_still_fits_the_source() -> None:
 @pytest.mark.long_except("freeze_no_chunks")
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", CATALOGUE)
-def test_a_mutant_is_found(name: str, expected_logs: ExpectedLogs) -> None:
+def test_a_mutant_is_found(name: str, request, expected_logs: ExpectedLogs) -> None:
     expected_logs(EVEN_BUGS)  # it is broken, and says so
     mutant = CATALOGUE[name]
-    told: list[str] = []
-    for seed in range(mutant.most_seeds):
-        told.append(_run(mutant, seed).rule)
-        if mutant.is_found(told[-1]):
-            return
-    pytest.fail(f"not found by any of {mutant.found_by}: {told}")
 
+    def run(seed: int) -> str:
+        return run_here(Job(mutant.profile, seed, mutant.seconds, name)).rule
 
-def _run(mutant: Mutant, seed: int) -> Result:
-    return run_here(Job(mutant.profile, seed, mutant.seconds, mutant.name))
+    find_mutant(request, run, range(mutant.most_seeds), mutant.found_by)

@@ -325,7 +325,7 @@ def test_a_check_mends_nothing_while_the_cluster_recovers(
     simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.seeds(0)
 def test_one_surviving_master_is_made_a_cluster_again(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:

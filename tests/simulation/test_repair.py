@@ -24,7 +24,6 @@ from dfs.messages.metadata import ChunkLocation
 from dfs.messages.operations import AllocateChunks, Create, DropReplicas, Unlink
 from master.state import queries
 from tests.conftest import ExpectedLogs
-from tests.marks import seeds
 from tests.simulation.cluster import SYNC_CHUNKS, Knobs, SimCluster
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_repair import located, simulate
@@ -53,7 +52,7 @@ async def until_all(
         await cluster.check_replicas(client, inode, 8)
 
 
-@pytest.mark.parametrize("seed", seeds(range(2)))
+@pytest.mark.seeds(0)
 def test_the_chunks_of_a_dead_server_are_copied_while_a_client_writes(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:

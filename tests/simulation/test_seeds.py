@@ -1,6 +1,6 @@
 """The simulator's seeds: fixed ones, fresh ones, and the plans that once found bugs.
 
-A failure shows its seed. `scripts/simulate --profile P --seed S` repeats it.
+A failure shows its seed. `scripts/simulate --profile P --seed S --seconds 12` shrinks it.
 """
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ from collections import Counter
 import pytest
 
 from tests.conftest import ExpectedLogs
-from tests.marks import always, fresh_seeds
 from tests.simulation import report
 from tests.simulation.faults import KINDS
 from tests.simulation.profiles import PROFILES, draw
@@ -19,7 +18,6 @@ from tests.simulation.runner import Job, run_here, run_plan
 
 pytestmark = pytest.mark.timeout(600)  # a run bounds itself, by processor time
 
-FIXED, FRESH = 3, 3  # seeds of each profile
 SECONDS = 12.0
 
 
@@ -29,29 +27,25 @@ def _hold(job: Job) -> None:
     assert result.reach
 
 
+@pytest.mark.seeds(0, weight=30)
 @pytest.mark.long_except("double-losses-0", "namespace-0", "streams-0")
-@pytest.mark.parametrize("seed", range(FIXED))
 @pytest.mark.parametrize("profile", sorted(PROFILES))
-def test_a_fixed_seed_holds(profile: str, seed: int, expected_logs: ExpectedLogs) -> None:
+def test_a_seed_holds(profile: str, seed: int, expected_logs: ExpectedLogs) -> None:
     """Seed 0 packs only in the profile `packs`, since that takes half as long again."""
     expected_logs("")  # the monitor of logs is stricter
     _hold(Job(profile, seed, SECONDS, packs=seed != 0 or profile == "packs"))
 
 
-@pytest.mark.parametrize("seed", fresh_seeds(FRESH))
-@pytest.mark.parametrize("profile", sorted(PROFILES))
-def test_a_fresh_seed_holds(profile: str, seed: int, expected_logs: ExpectedLogs) -> None:
+@pytest.mark.seeds(1, weight=10)
+def test_a_seed_holds_with_a_second_site(seed: int, expected_logs: ExpectedLogs) -> None:
+    """The fixed seed has the profile `packs`; fresh seeds take the profiles in turn."""
     expected_logs("")
-    _hold(Job(profile, seed, SECONDS))
-
-
-@pytest.mark.parametrize("profile", always(sorted(PROFILES.keys() - {"shards"}), "packs"))
-def test_a_seed_holds_with_a_second_site(profile: str, expected_logs: ExpectedLogs) -> None:
-    expected_logs("")
-    result = run_here(Job(profile, 1, SECONDS, mirror=True))
+    profiles = sorted(PROFILES.keys() - {"shards"})
+    profile = "packs" if seed == 1 else profiles[seed % len(profiles)]
+    result = run_here(Job(profile, seed, SECONDS, mirror=True))
     assert not result.failure, "\n".join(result.failure)
     assert result.reach["mirror.landings"]
-    assert result.reach["mirror.packs"] or profile != "packs"
+    assert result.reach["mirror.packs"] or seed != 1
 
 
 @pytest.mark.long_except("trees-730007")

@@ -166,6 +166,11 @@ def test_the_index_agrees_with_the_headers_after_any_crash(tmp_path):
         crash_again_and_again(seed)
 
 
+@pytest.mark.seeds(25)
+def test_the_index_survives_more_crashes(seed):
+    crash_again_and_again(seed)
+
+
 def test_a_replica_from_a_batch_does_not_inherit_a_record(tmp_path):
     world = World(1)
 
@@ -177,12 +182,6 @@ def test_a_replica_from_a_batch_does_not_inherit_a_record(tmp_path):
         check_against_headers(await started(world))
 
     world.run(main)
-
-
-@pytest.mark.long
-def test_the_index_survives_many_more_crashes():
-    for seed in range(25, 600):
-        crash_again_and_again(seed)
 
 
 def test_a_record_that_a_killed_process_has_erased_does_not_return(tmp_path):

@@ -14,7 +14,6 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.metadata import ChunkMap
 from dfs.messages.operations import AllocateChunks, Create, SetAttributes, Unlink
 from tests.conftest import ExpectedLogs
-from tests.marks import seeds
 from tests.simulation.cluster import SYNC_CHUNKS, SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
 from tests.support.sim_files import open_named
@@ -132,7 +131,7 @@ def test_a_partition_of_one_server_from_the_master_does_not_delay_another_ones_l
     simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
-@pytest.mark.parametrize("seed", seeds(range(2)))
+@pytest.mark.seeds(0)
 def test_an_open_file_unlinked_by_another_survives_failovers(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:

@@ -39,7 +39,7 @@ def test_the_same_seed_replays_the_same_run(tmp_path: Path, expected_logs: Expec
     assert simulate(tmp_path, scenario, seed=6).trace_hash() != first
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.seeds(0)
 def test_the_leader_dies_while_files_are_created(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:
@@ -63,7 +63,7 @@ def test_the_leader_dies_while_files_are_created(
     simulate(tmp_path, scenario, seed, knobs=SYNC)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.seeds(0)
 def test_a_new_leader_gives_out_no_chunk_before_the_servers_are_back(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:
@@ -81,7 +81,7 @@ def test_a_new_leader_gives_out_no_chunk_before_the_servers_are_back(
 
 
 @pytest.mark.long_except("2-0")
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.seeds(0)
 @pytest.mark.parametrize("victim", [1, 2, 3])
 def test_a_chunkserver_dies_in_the_middle_of_a_stream(
     tmp_path: Path, victim: int, seed: int, expected_logs: ExpectedLogs
@@ -108,7 +108,7 @@ def test_a_chunkserver_dies_in_the_middle_of_a_stream(
     simulate(tmp_path, scenario, seed)
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.seeds(0)
 def test_everything_synced_survives_the_kill_of_all_processes(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:

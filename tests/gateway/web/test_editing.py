@@ -136,9 +136,7 @@ async def append(site: Site, path: str, data: bytes, open_for_s: float = 0) -> N
     await file.close()
 
 
-@pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(one, marks=pytest.mark.long) for one in range(2, 41))]
-)
+@pytest.mark.seeds(1)
 def test_nothing_is_lost_or_doubled_while_savers_die(tmp_path: Path, seed: int) -> None:
     chance, words = Random(seed), []
 

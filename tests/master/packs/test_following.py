@@ -133,9 +133,7 @@ def test_truncated_overwritten_and_punched_data_is_erased(tmp_path, is_asked: bo
     simulate(tmp_path, 3, scenario, knobs=knobs)
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 40))]
-)
+@pytest.mark.seeds(0)
 def test_after_any_history_all_files_leave_their_old_key(tmp_path, expected_logs, seed) -> None:
     expected_logs("dfs.client")
     chance = random.Random(seed)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 from contextlib import suppress
 from dataclasses import replace
@@ -23,8 +22,6 @@ from tests.support.sim_packs import BUCKETS_DIR, CHUNKS, DATA_OFFSET, KEYS_DIR, 
 SERVERS = 5
 NOTICED_S = 15.0  # servers look at their keys and buckets every ten seconds
 READ_S = 20.0
-FIRST_SEED = int(os.environ.get("DFS_FIRST_SEED", "2"))
-LONG_SEEDS = [pytest.param(FIRST_SEED + n, marks=pytest.mark.long) for n in range(40)]
 
 
 @pytest.fixture(autouse=True)
@@ -178,7 +175,7 @@ class Breaker:
         return len(read) == len(self.contents)
 
 
-@pytest.mark.parametrize("seed", [0, 1, *LONG_SEEDS])
+@pytest.mark.seeds(0, 1)
 def test_status_says_unreadable_exactly_when_a_file_is(tmp_path, seed: int) -> None:
     async def scenario(p: Packs) -> None:
         breaker = Breaker(p, await in_bucket(p), seed)

@@ -2,13 +2,12 @@
 
 Each seed takes a random subset of the faults and random limits, so that rare combinations are
 reached (a batch of a few commands, a log of a few entries). The monitors of `cluster` watch all
-the while; `DFS_SEEDS` makes more seeds, of which all but the first are `long`.
+the while.
 """
 
 from __future__ import annotations
 
 import contextlib
-import os
 import random
 from collections import Counter
 
@@ -19,11 +18,9 @@ from dfs.config import Raft
 from dfs.errors import Failure
 from master.raft import RaftNode
 from tests.conftest import ExpectedLogs
-from tests.marks import fresh_seeds, seeds
 from tests.master.raft.cluster import Broken, Cluster, address_of, name_of
 from tests.master.raft.ledger import Add
 
-SEEDS = range(int(os.environ.get("DFS_SEEDS", "8")))
 FAULTY_S = 12.0
 FAULTS = (
     "crash",
@@ -209,7 +206,7 @@ class Storm:
                 assert made == b"1", f"addition {number} of client {client} made {made!r} times"
 
 
-@pytest.mark.parametrize("seed", [*seeds(SEEDS), *fresh_seeds(8)])
+@pytest.mark.seeds(0, weight=4)
 def test_nothing_acknowledged_is_lost_or_doubled(seed: int, expected_logs: ExpectedLogs) -> None:
     expected_logs("no snapshot")  # the source dies in the middle: the next attempt succeeds
     expected_logs("has gone silent|cannot be reached|it hands over")

@@ -11,8 +11,7 @@ from tests.master.raft.cluster import Cluster, name_of
 from tests.master.raft.ledger import Add
 
 
-@pytest.mark.long_except("93")
-@pytest.mark.parametrize("seed", range(90, 110))
+@pytest.mark.seeds(93)
 def test_a_cluster_is_founded_although_its_masters_dial_each_other_at_once(seed: int) -> None:
     """Of two connections between the same masters one is closed, with what was sent on it."""
     cluster, random = Cluster(seed), Random(seed)

@@ -60,17 +60,9 @@ def play(seed: int, steps: int) -> None:
     assert snapshots.catalog(history.tables).contents_bytes == 0
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.seeds(*range(10))
 def test_snapshots_equal_their_copies_in_random_histories(seed: int) -> None:
     play(seed, 250)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("first", range(100, 500, 50))
-def test_snapshots_equal_their_copies_in_many_random_histories(first: int) -> None:
-    for seed in range(first, first + 50):
-        print(f"seed {seed}")
-        play(seed, 300)
 
 
 def test_an_older_snapshot_gets_the_rows_of_a_removed_one(state: Snapshotting) -> None:

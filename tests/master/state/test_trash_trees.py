@@ -16,8 +16,6 @@ from tests.master.state import invariants
 from tests.master.state.machine_driver import BOB
 from tests.master.state.trees import HOUR_NS, SECOND_NS, Trees
 
-SEEDS = [*range(12), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(12, 400))]
-
 
 def assert_all_ends(state: Trees) -> None:
     """In the end the trash leaves no record behind, and no inode."""
@@ -31,7 +29,7 @@ def assert_all_ends(state: Trees) -> None:
     invariants.check(state.tables)
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.seeds(*range(12))
 def test_a_random_tree_of_mixed_ages_comes_back_as_it_was(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
