@@ -38,6 +38,7 @@ nav:
       - use/python.md
       - use/s3.md
       - use/sftp-smb-nfs.md
+      - use/migrating.md
   - Operate:
       - operate/install.md
       - operate/kubernetes.md

@@ -34,7 +34,7 @@ class Minio:
     def __init__(self, directory: Path, *, tls: bool, environment: dict[str, str]) -> None:
         program = shutil.which(os.environ.get("DFS_MINIO", "minio"))
         if program is None:
-            pytest.skip("needs MinIO: `minio` on the PATH, or its path in DFS_MINIO")
+            pytest.skip("minio is not installed")
         address, certificates = f"127.0.0.1:{free_port()}", directory / "certificates"
         certificates.mkdir(parents=True)
         settings = BucketSettings(f"http://{address}", "cold", "access", "very-secret", "here-1")
