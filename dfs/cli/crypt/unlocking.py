@@ -77,6 +77,9 @@ def passwd(name: str, new_file: str | None, passphrase_file: str | None) -> None
     """Give an unlocked folder a new passphrase.
 
     The key stays the same, so unlocked devices keep working, and nobody is locked out.
+
+    If the folder has no files yet, other devices have to unlock it again. Prefer this command to
+    `gocryptfs -passwd`, which makes gocryptfs.conf unreadable for colleagues.
     """
     folder = keyring.get(name.removeprefix(SCHEME))
     where, passphrase = location.locate(folder.label), _new_passphrase(new_file, passphrase_file)
@@ -133,6 +136,12 @@ def unlock(
     """Store the key of the encrypted folder at PATH on this device, as crypt://NAME.
 
     It stays until `dfs crypt lock`. Without an option the passphrase is asked for.
+
+    crypt://NAME keeps using the cluster or gateway of this command, whatever is configured later.
+    The token is DFS_WEB_TOKEN if DFS_WEB_URL names that gateway, or else that of `dfs drive login`.
+
+    gocryptfs takes a byte order mark or CRLF in a passphrase file for a part of the passphrase. dfs
+    unlocks with either form.
     """
     if (path is None) == (share is None):
         raise click.UsageError("Give a PATH or --share.")

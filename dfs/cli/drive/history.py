@@ -142,7 +142,11 @@ async def _removed(rest: RestClient, own: Own, inner: bytes) -> list[Any]:
 @_local_option
 @click.option("--to", metavar="NEW_PATH", help="With --local: not to the old path.")
 def restore(path: str, id: str | None, local: bool, to: str | None) -> int:
-    """Bring a removed file or folder back. Nothing is replaced."""
+    """Bring a removed file or folder back. Nothing is replaced.
+
+    --local works offline, and creates missing folders as private. If no cluster or gateway is
+    configured, `dfs trash` and `dfs versions` take local paths too.
+    """
     if to is not None and not local:
         raise click.UsageError("--to needs --local.")
     own, inner = folders.containing(path)

@@ -39,7 +39,12 @@ def _exit_for(statuses: Sequence[Status]) -> int:
 @click.option("--quiet", "-q", is_flag=True, help="Show no progress.")
 @click.option("--no-notifications", is_flag=True, help="Show none on the desktop.")
 def run(once: bool, quiet: bool, no_notifications: bool = False) -> None:
-    """Sync all folders of this machine."""
+    """Sync all folders of this machine.
+
+    With --once, the exit code is 0 if all is synced, 4 if some files cannot be, 3 without a
+    gateway, and 1 if a folder is stopped or paused. A second `run` waits, and takes over when the
+    first ends. To act as a second device, set another XDG_CONFIG_HOME.
+    """
     logging.basicConfig(format="dfs: %(message)s")
     gc.freeze()  # imported objects stay for ever
     gc.set_threshold(20_000, 20, 20)  # a plan has several objects for each file, in no cycle
@@ -110,7 +115,11 @@ def _awaited(own: Own, show: process.Show, inner: bytes) -> Status | None:
 @click.option("--wait", is_flag=True, help="First sync all that has changed before this call.")
 @click.option("--json", "as_json", is_flag=True, help="For programs.")
 def status(path: str | None, wait: bool, as_json: bool) -> None:
-    """Show what is not synced, and why. With PATH only that, and all that is below it."""
+    """Show what is not synced, and why. With PATH only that, and all that is below it.
+
+    With --wait, the exit codes are those of `run --once`. Conflict copies do not change them:
+    scripts find those in "conflicts" of --json.
+    """
     found = folders.below(path)
     show, results = reports.Progress(quiet=as_json, once=True), []
     for own, inner in found:

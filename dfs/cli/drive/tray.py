@@ -38,7 +38,10 @@ _SUMMARIES: dict[Look, str] = {
 
 @click.command()
 def tray() -> None:
-    """Show an icon with the state and recent activity, on a Linux desktop."""
+    """Show an icon with the state and recent activity, on a Linux desktop.
+
+    The panel must support StatusNotifierItem. On GNOME, install the AppIndicator extension.
+    """
     desktop.require_linux()
     from dfs.drive.desktop import bus
     from dfs.drive.desktop.tray import Tray

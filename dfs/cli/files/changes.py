@@ -40,6 +40,11 @@ def command(target: Target, directory: str, since: str | None, follow: bool, off
     along, and may have no lines. So keep a copy by "parent" and name (docs/use/changes.md). A
     cursor is good for up to a week. Masters note changes from the first use of this command on.
     Only root may use it, or any account through a gateway.
+
+    A line also has ctime_ns, mode, uid, gid, and a symlink's target. Equal inode and data_version
+    mean equal bytes, unless `dfs fsck --repair` has changed the file. Each hard link has a line,
+    and names that are gone come first. DIRECTORY need not exist yet, and symlinks in it are not
+    followed.
     """
     if off and (follow or since is not None):
         raise click.UsageError("--off reads no changes: leave out --since and --follow")

@@ -35,6 +35,9 @@ def command(target: Target, path: str, id: int | str | None, as_json: bool) -> i
     The trash has a version for each time that the file was removed, replaced or cut to nothing, as
     most programs do when they save. Snapshots also have what was overwritten in place. The present
     file goes to the trash when another version is brought back.
+
+    A state that several snapshots have is listed once, under the newest. In JSON it has "how":
+    "snapshot", the snapshot's time as "lost_ns", and null as "uid" and "ends_ns".
     """
     if synced_paths.are_meant(target, path):
         chosen = None if id is None else str(id)

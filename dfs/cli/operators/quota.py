@@ -44,8 +44,8 @@ def command() -> None:
 def set_command(target: Target, path: str, size_bytes: int | None, files: int | None) -> int:
     """Give a directory a quota, or change it. Limits that are not given stay unchanged.
 
-    A directory that has more already keeps it, and gets no more. Files do not move from one quota
-    to another by a rename: `mv` copies them.
+    A directory that has more already keeps it, and gets no more. A new quota walks the tree, some
+    thousand directories a second. If `dfs quota list` says that this was interrupted, repeat it.
     """
     if size_bytes is None and files is None:
         raise click.UsageError("Say --bytes, --files or both.")

@@ -159,6 +159,10 @@ def schedule_command(
 
     `--every 1h --keep 24` takes a snapshot at each full hour, and removes the oldest one of 25.
     When space is short, scheduled snapshots are removed earlier.
+
+    Times are in UTC, so 1d is due at midnight. Only the default schedule counts from the creation
+    of the cluster. A second snapshot in one minute ends in -2. A failed snapshot is tried again
+    after a minute, and one is taken in place of all that were missed without a leader.
     """
     if (keep is not None) + off != (every is not None):
         raise click.UsageError("Say --every TIME with either --keep N or --off.")
@@ -234,6 +238,13 @@ async def diff_command(
     """List the paths that differ from snapshot A to snapshot B, or to the present.
 
     + is added, - removed, M changed. What was renamed is removed at one path and added at another.
+
+    A directory counts as changed if its owner, permissions or attributes have. A comparison with
+    the present is not atomic, and misses uncommitted changes. If files were changed in place, all
+    names are scanned to find their paths.
+
+    Ranges are blocks of 64 KiB; in JSON, pairs of offset and length. After a volume has moved, all
+    its files count as changed, and have no ranges.
     """
     _must_be_root(session, "compares snapshots")
     client = session.client
