@@ -41,7 +41,6 @@ from tests.drive.devices import Device, Drives, MortalGateway, reasons, with_dri
 from tests.drive.fake_folder import FLAVOURS, Inode
 from tests.drive.users import HELD_S, DeviceUser, Edits, MountUser, S3User, lines_of
 from tests.simulation.taps import Taps
-from tests.simulation.world.timeline import skip_idle_polls
 from tests.simulation.world.world import World
 from tests.support import sim_recovery
 
@@ -316,7 +315,6 @@ def _short(tree):
 
 
 async def _play(drives: Drives, seed: int, story: bool = False, kind: type[Run] = Run) -> None:
-    skip_idle_polls()
     with Taps() as taps:
         taps.replace(trash, "AGAIN_NS", int(1.2e9 * HELD_S))
         taps.replace(mass_removals, "FILES_MIN", 999)

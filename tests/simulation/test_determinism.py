@@ -6,6 +6,7 @@ import math
 import os
 import subprocess
 import sys
+from contextlib import nullcontext
 
 import pytest
 import trio
@@ -34,6 +35,14 @@ def test_a_seed_is_replayed_exactly(profile: str, expected_logs: ExpectedLogs) -
     assert printed[0] == here.line
     reached = ", ".join(f"{name} {here.reach[name]}" for name in sorted(here.reach))
     assert f"reached: {reached}" in printed
+
+
+def test_the_shortcuts_around_trio_change_no_run(monkeypatch, expected_logs) -> None:
+    expected_logs("")
+    job = Job("double-losses", SEED, 2.0)
+    quick = run_here(job)
+    monkeypatch.setattr("tests.simulation.world.world.shortcuts", nullcontext)
+    assert run_here(job).trace_hash == quick.trace_hash
 
 
 @pytest.mark.parametrize("by", ["one scope", "nested scopes", "equal deadlines"])

@@ -77,54 +77,34 @@ class SimEnv:
     ) -> None:
         self.dead = False
         self.scopes: list[trio.CancelScope] = []  # of the node's tasks, cancelled by a crash
-        self._name = name
-        self._clock = clock
+        self.name = name
+        self.clock = clock
         self._timeline = timeline
         self._end = end
-        self._random = SimRandom(seed)
+        self.random = SimRandom(seed)
         self._chance = random.Random(f"{seed}/blocking")  # apart from what the node draws
         self._lanes: dict[str, trio.CapacityLimiter] = {}
         self._blocking_cost_s: float | None = None  # of the inline call that runs just now
-        self._network: SimNetwork
-        self._disk: SimDisk
+        self.network: SimNetwork
+        self.disk: SimDisk
 
     def attach(self, network: SimNetwork, disk: SimDisk) -> None:
         """Give it its network and disk, which need it themselves."""
-        self._network, self._disk = network, disk
-
-    @property
-    def name(self) -> str:
-        return self._name
-
-    @property
-    def clock(self) -> NodeClock:
-        return self._clock
-
-    @property
-    def network(self) -> SimNetwork:
-        return self._network
-
-    @property
-    def disk(self) -> SimDisk:
-        return self._disk
-
-    @property
-    def random(self) -> SimRandom:
-        return self._random
+        self.network, self.disk = network, disk
 
     def check_alive(self) -> None:
         if self.dead:
-            raise NodeEnded(self._name)
+            raise NodeEnded(self.name)
 
     def crash(self, reason: str, *, power_loss: bool = True) -> NoReturn:
         """End in the middle of what this node does just now."""
         self._end(self, reason, power_loss)
-        raise NodeEnded(self._name)
+        raise NodeEnded(self.name)
 
     def charge(self, seconds: float, at_most_s: float = math.inf) -> None:
         """The call that runs just now takes this long, all in all `at_most_s` because of this."""
         if self._blocking_cost_s is None:
-            self._clock.charge(seconds)
+            self.clock.charge(seconds)
         else:
             cost_s = min(self._blocking_cost_s + seconds, at_most_s)
             self._blocking_cost_s = max(self._blocking_cost_s, cost_s)
@@ -135,7 +115,7 @@ class SimEnv:
 
     def show_cost(self) -> None:
         """Let the blocking work that runs just now read on the clock what it has taken so far."""
-        self._clock.thread_ahead_s = self._blocking_cost_s or 0.0
+        self.clock.thread_ahead_s = self._blocking_cost_s or 0.0
 
     async def run_blocking(self, work: Callable[[], T], lane: str = "") -> T:
         """Inline, between a random virtual delay and the time that its syncs take."""
@@ -145,7 +125,7 @@ class SimEnv:
         async with self._lanes[lane]:
             with trio.CancelScope(shield=True):
                 await self._timeline.sleep(self._chance.uniform(_BLOCKING_MIN_S, _BLOCKING_MAX_S))
-                await self._disk.until_it_works(lane)
+                await self.disk.until_it_works(lane)
                 self.check_alive()
                 result, cost_s = self._inline(work)
                 if cost_s > 0:
@@ -159,7 +139,7 @@ class SimEnv:
     async def run_abandonable(self, work: Callable[[], T], lane: str = "") -> T:
         """As `run_blocking`, but its waits can be cancelled."""
         await self._timeline.sleep(self._chance.uniform(_BLOCKING_MIN_S, _BLOCKING_MAX_S))
-        await self._disk.until_it_works(lane)
+        await self.disk.until_it_works(lane)
         self.check_alive()
         result, cost_s = self._inline(work)
         if cost_s > 0:
@@ -175,7 +155,7 @@ class SimEnv:
             return outcome.capture(work), self._blocking_cost_s
         finally:
             self._blocking_cost_s = None
-            self._clock.thread_ahead_s = 0.0
+            self.clock.thread_ahead_s = 0.0
 
     async def run_beside(self, task: Callable[[], Awaitable[None]]) -> None:
         self.check_alive()
@@ -187,6 +167,6 @@ class SimEnv:
 
     def fatal(self, reason: str) -> NoReturn:
         """Like SIGKILL at this point: the page cache survives."""
-        log.critical("%s ends at once: %s", self._name, reason)
+        log.critical("%s ends at once: %s", self.name, reason)
         self._end(self, f"fatal: {reason}", False)
-        raise NodeEnded(self._name)
+        raise NodeEnded(self.name)

@@ -21,8 +21,6 @@ from trio._core._run import Runner
 
 from dfs.runtime.current import current_env
 
-_original = Runner.reschedule
-
 # Whether a task belongs to an event loop beside the node's own (`Env.run_beside`).
 runs_beside: ContextVar[bool] = ContextVar("runs_beside", default=False)
 
@@ -34,6 +32,7 @@ class Holding:
         self._held: dict[str, list[tuple[trio.lowlevel.Task, tuple[Any, ...]]]] = {}
         self._hung: dict[str, None] = {}  # nodes of which only the main event loop stands still
         self._countdowns: dict[str, Countdown] = {}
+        self._original: Callable[..., None] | None = None  # while the hook is in place
 
     def pause(self, node: str) -> None:
         """Hold back the node's tasks from now on."""
@@ -72,7 +71,10 @@ class Holding:
 
     def _place(self) -> None:
         """Put the hook in place, or take it away."""
-        setattr(Runner, "reschedule", self._hook() if self._held else _original)  # noqa: B010
+        if self._held and self._original is None:
+            self._original, Runner.reschedule = Runner.reschedule, self._hook()
+        elif not self._held and self._original is not None:
+            self._original, Runner.reschedule = None, self._original
 
     def _hook(self) -> Callable[..., None]:
         def reschedule(runner: Runner, task: trio.lowlevel.Task, *value: Any) -> None:
@@ -84,7 +86,7 @@ class Holding:
         node = _node_of(task)
         held = self._held.get(node)
         if held is None or (node in self._hung and task.context.get(runs_beside)):
-            _original(runner, task, *value)
+            self._original(runner, task, *value)
             return
         task._abort_func = None  # it has its wake-up already
         held.append((task, value))

@@ -125,13 +125,9 @@ class SimStream:
         if self._error:
             raise _os_error(self._error)
         room = WINDOW_BYTES - self.out.unread_bytes
-        taken: list[memoryview] = []
-        for buffer in buffers:
-            if room <= 0:
-                break
-            taken.append(memoryview(buffer)[:room])
-            room -= len(taken[-1])
-        segment = b"".join(taken)
+        if sum(map(len, buffers)) > room:
+            buffers = _first_bytes(buffers, room)
+        segment = b"".join(buffers)
         if segment:
             self.out.send(segment)
         return len(segment)
@@ -524,6 +520,16 @@ class SimNetwork:
     async def own_host(self, towards: str) -> str:
         await trio.lowlevel.checkpoint()
         return self._env.name
+
+
+def _first_bytes(buffers: Sequence[Buffer], count: int) -> list[memoryview]:
+    taken: list[memoryview] = []
+    for buffer in buffers:
+        if count <= 0:
+            break
+        taken.append(memoryview(buffer)[:count])
+        count -= len(taken[-1])
+    return taken
 
 
 def _os_error(code: int) -> OSError:

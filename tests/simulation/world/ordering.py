@@ -18,7 +18,7 @@ import trio
 from trio._core._run import CancelStatus, Deadlines
 
 
-class _OrderedSet(dict[object, None]):
+class OrderedSet(dict[object, None]):
     """The part of `set` that `CancelStatus` uses, in the order of insertion."""
 
     __slots__ = ()
@@ -32,7 +32,7 @@ def ordered_cancellation() -> Iterator[None]:
     attach, numbers = CancelStatus.__attrs_post_init__, itertools.count()
 
     def begin(status: Any) -> None:
-        status._children, status._tasks = _OrderedSet(), _OrderedSet()
+        status._children, status._tasks = OrderedSet(), OrderedSet()
         attach(status)
 
     def add(deadlines: Deadlines, deadline: float, scope: trio.CancelScope) -> None:

@@ -10,11 +10,12 @@ from __future__ import annotations
 import contextlib
 import heapq
 import math
-from collections.abc import Callable, Iterator
-from types import SimpleNamespace
+import types
+from collections.abc import Awaitable, Callable, Iterator
 
 import trio
 from trio._core._run import GLOBAL_RUN_CONTEXT
+from trio._core._traps import WaitTaskRescheduled
 from trio.testing import MockClock
 
 # A clock read advances at least this much, or a loop that waits for time to pass would hang.
@@ -49,7 +50,7 @@ class Timeline:
         self.limit_s = math.inf
         self.clock = MockClock(autojump_threshold=0)
         # MockClock is final: its instance gets our jump, and a cheaper reading of its own base.
-        setattr(self.clock, "_autojump", self._jump)  # noqa: B010  mypy refuses the assignment
+        setattr(self.clock, "_autojump", self.jump)  # noqa: B010  mypy refuses the assignment
         setattr(self.clock, "current_time", lambda: self.now_s)  # noqa: B010
         self._heap: list[tuple[float, int, Timer]] = []
         self._sequence = 0
@@ -57,9 +58,11 @@ class Timeline:
 
     def call_at(self, due_s: float, callback: Callable[[], None]) -> Timer:
         """Run the callback at that time, after those scheduled for it earlier."""
-        timer = Timer(max(due_s, self.now_s), callback)
+        if due_s < self.now_s:
+            due_s = self.now_s
+        timer = Timer(due_s, callback)
         self._sequence += 1
-        heapq.heappush(self._heap, (timer.due_s, self._sequence, timer))
+        heapq.heappush(self._heap, (due_s, self._sequence, timer))
         return timer
 
     def call_in(self, delay_s: float, callback: Callable[[], None]) -> Timer:
@@ -71,39 +74,35 @@ class Timeline:
             await trio.lowlevel.checkpoint()
             return
         park = Park()
-        timer = self.call_in(delay_s, park.wake)
+        timer = self.call_at(self.now_s + delay_s, park.wake)
         try:
             await park.wait()
         finally:
             timer.cancel()
 
-    def _jump(self) -> None:
+    def jump(self) -> None:
         """Every task waits: go to the next event and let it happen. Called by trio."""
-        while self._heap and self._heap[0][2].callback is None:
-            heapq.heappop(self._heap)
-        deadline_s = GLOBAL_RUN_CONTEXT.runner.deadlines.next_deadline()
-        due_s = min(deadline_s, self._heap[0][0] if self._heap else math.inf)
+        heap = self._heap
+        while heap and heap[0][2].callback is None:
+            heapq.heappop(heap)
+        due_s = GLOBAL_RUN_CONTEXT.runner.deadlines.next_deadline()
+        if heap and heap[0][0] < due_s:
+            due_s = heap[0][0]
         if due_s == math.inf or due_s > self.limit_s:
             self._on_stuck(due_s)
             return
-        self.now_s = max(self.now_s, due_s)
-        while self._heap and self._heap[0][0] <= self.now_s:
-            callback = heapq.heappop(self._heap)[2].callback
+        if due_s > self.now_s:
+            self.now_s = due_s
+        while heap and heap[0][0] <= self.now_s:
+            callback = heapq.heappop(heap)[2].callback
             if callback is not None:
                 callback()
 
 
-def skip_idle_polls() -> None:
-    """Spare this run's loop its `epoll` calls. A world has no real descriptor but trio's own."""
-    runner = GLOBAL_RUN_CONTEXT.runner
-    epoll, entries = runner.io_manager._epoll, runner.entry_queue
-
-    def poll(timeout_s: float, events_max: int) -> list[tuple[int, int]]:
-        is_due = timeout_s or entries.queue or entries.idempotent_queue
-        return epoll.poll(timeout_s, events_max) if is_due else []
-
-    rest = {name: getattr(epoll, name) for name in ("register", "modify", "unregister", "close")}
-    runner.io_manager._epoll = SimpleNamespace(poll=poll, **rest)
+@types.coroutine
+def suspend(abort: Callable[[object], trio.lowlevel.Abort]):
+    """`trio.lowlevel.wait_task_rescheduled`, with one frame instead of two."""
+    (yield WaitTaskRescheduled(abort)).unwrap()
 
 
 class Park:
@@ -114,21 +113,21 @@ class Park:
     def __init__(self) -> None:
         self._task: trio.lowlevel.Task | None = None
 
-    async def wait(self) -> None:
+    def wait(self) -> Awaitable[None]:
+        """The result must be awaited at once."""
         if self._task is not None:
             raise trio.BusyResourceError("another task waits here already")
-        self._task = trio.lowlevel.current_task()
+        self._task = GLOBAL_RUN_CONTEXT.task
+        return suspend(self._abort)
 
-        def abort(_: object) -> trio.lowlevel.Abort:
-            self._task = None
-            return trio.lowlevel.Abort.SUCCEEDED
-
-        await trio.lowlevel.wait_task_rescheduled(abort)
+    def _abort(self, _: object) -> trio.lowlevel.Abort:
+        self._task = None
+        return trio.lowlevel.Abort.SUCCEEDED
 
     def wake(self) -> None:
-        task, self._task = self._task, None
-        if task is not None:
-            trio.lowlevel.reschedule(task)
+        if (task := self._task) is not None:
+            self._task = None
+            task._runner.reschedule(task)
 
 
 class NodeClock:
@@ -156,7 +155,8 @@ class NodeClock:
         if self._readings > READINGS_MAX:
             raise Standstill(f"its clock was read {self._readings} times at {now_s:.3f} s")
         true_s = self._offset_s + now_s * self._rate
-        self._last_s = max(true_s, self._last_s + _READ_STEP_S)
+        least_s = self._last_s + _READ_STEP_S
+        self._last_s = true_s if true_s > least_s else least_s  # `max` would double the cost
         return self._last_s + self.thread_ahead_s
 
     def boottime(self) -> float:
@@ -178,8 +178,12 @@ class NodeClock:
             await trio.sleep_forever()
         await self._timeline.sleep(seconds / self._rate)
 
+    def deadline_in(self, seconds: float) -> float:
+        """The world's time when that many seconds have passed on this clock."""
+        return self._timeline.now_s + max(0.0, seconds) / self._rate
+
     def move_on_after(self, seconds: float) -> trio.CancelScope:
-        return trio.CancelScope(deadline=self._timeline.now_s + max(0.0, seconds) / self._rate)
+        return trio.CancelScope(deadline=self.deadline_in(seconds))
 
     @contextlib.contextmanager
     def fail_after(self, seconds: float) -> Iterator[trio.CancelScope]:

@@ -12,6 +12,7 @@ import contextvars
 import logging
 import math
 import random
+import struct
 from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, TypeVar
@@ -27,6 +28,7 @@ from tests.simulation.world.env import NodeEnded, SimEnv
 from tests.simulation.world.holding import Holding
 from tests.simulation.world.network import ANY, Fabric, SimNetwork
 from tests.simulation.world.ordering import ordered_cancellation
+from tests.simulation.world.shortcuts import shortcuts
 from tests.simulation.world.timeline import NodeClock, Timeline
 
 log = logging.getLogger(__name__)
@@ -38,6 +40,7 @@ NodeMain = Callable[..., Awaitable[None]]
 
 DRIFT = 1e-3  # clock rates lie within 1 +- this
 LIMIT_S = 3600.0  # virtual; a run that takes longer is stuck
+_TIME = struct.Struct("d")
 
 
 class Deadlock(Exception):
@@ -80,7 +83,7 @@ class World:
         self.timeline.limit_s = limit_s
         # In a context of its own: the caller may be a node, whose pauses would hold `main` back.
         begin = partial(trio.run, self._run, main, clock=self.timeline.clock)
-        with ordered_cancellation():
+        with ordered_cancellation(), shortcuts(self.timeline):
             result: outcome.Maybe[T] = contextvars.Context().run(begin)
         if self._failure is not None:
             raise self._failure
@@ -349,7 +352,7 @@ class World:
     def trace(self, kind: str, *fields: object) -> None:
         """Add an event to the trace; tests add what their nodes do."""
         self._events += 1
-        self._hash.update(repr((self.timeline.now_s, kind, fields)).encode())
+        self._hash.update(_TIME.pack(self.timeline.now_s) + f"{kind}{fields}".encode())
 
     def tell(self, kind: str, *fields: object) -> None:
         """Add an event to the trace and to the chronicle."""
