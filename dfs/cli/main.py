@@ -67,35 +67,43 @@ SECTIONS: dict[str, dict[str, str]] = {
         "user": "Accounts: create, invite, disable, export.",
         "search": "Find files by their contents; run the process that indexes them.",
     },
-    "For operators": {
+    "Health and load": {
         "status": "Is the data safe, why not, and what is being done about it.",
         "top": "The busiest clients, volumes and kinds of requests, live.",
-        "node": "Chunkservers: list, drain, maintenance, back, remove.",
-        "disk": "Their disks: list, drain, back, accept.",
-        "clock": "The cluster's time: set it back after the clocks were ahead.",
+        "usage": "Who fills the cluster, and when it will be full.",
         "session": "Clients: list, drop one that does not answer.",
         "lease": "What clients hold, and what they fight over.",
-        "quota": "Limit what directories may have.",
-        "volume": "Directories that a client can be limited to: create, list, remove.",
-        "shard": "More groups of masters under the same namespace: add, list.",
-        "usage": "Who fills the cluster, and when it will be full.",
-        "snapshot": "The whole file system at one moment: create, list, diff, schedule.",
-        "mirror": "A read-only copy at a second site: run, follow, status, promote.",
-        "class": "Storage classes: deduplicate, compress, code and encrypt data at rest.",
-        "audit": "Who did what to which path, when and from where.",
-        "erase": "Remove a path or a person from the present and all history, for good.",
-        "erasure": "What erasures have done, and what is left.",
-        "credential": "Keys for one volume or one role: create, list, limit, revoke.",
-        "key": "The cluster's keys: which process uses which.",
-        "kms": "Keys that Vault or OpenBao wraps: add, rotate, status.",
         "info": "Where a file's chunks are, and whether its replicas agree.",
         "fsck": "Check that all is sound and fully redundant; --repair fixes it.",
         "scrub": "The background verification of all replicas; the quarantine.",
+    },
+    "Servers": {
         "master": "Run and manage master servers.",
         "chunkserver": "Run chunkservers.",
+        "node": "Chunkservers: list, drain, maintenance, back, remove.",
+        "disk": "Their disks: list, drain, back, accept.",
+        "shard": "More groups of masters in one namespace: add, list, sync, remove.",
+        "clock": "The cluster's time: set it back after the clocks were ahead.",
         "linger": "At a shutdown, wait until mounts no longer need this machine's servers.",
-        "meta": "Dump, check and load the metadata; recovery.",
         "upgrade": "Convert data of the release before 0.1.",
+    },
+    "Tenants and space": {
+        "volume": "Directories for tenants and shards: create, list, move, remove.",
+        "credential": "Keys for one volume or one role: create, list, limit, revoke.",
+        "quota": "Limit what directories may have.",
+        "class": "Storage classes: deduplicate, compress, code and encrypt data at rest.",
+    },
+    "Backup and recovery": {
+        "snapshot": "The whole file system at one moment: create, list, diff, schedule.",
+        "meta": "Dump, check and load the metadata; recovery.",
+        "mirror": "A read-only copy at a second site: run, follow, status, promote.",
+    },
+    "Keys, audit and erasure": {
+        "key": "The cluster's keys: which process uses which.",
+        "kms": "Keys that Vault or OpenBao wraps: add, rotate, status.",
+        "audit": "Who did what to which path, when and from where.",
+        "erase": "Remove a path or a person from the present and all history, for good.",
+        "erasure": "What erasures have done, and what is left.",
     },
     "The shell": {
         "completion": "Print the completion script of a shell.",
@@ -104,7 +112,11 @@ SECTIONS: dict[str, dict[str, str]] = {
 # The packages of the sections' commands. Other sections are in `dfs.cli` itself.
 PACKAGES = {
     "Files, without a mount": "dfs.cli.files",
-    "For operators": "dfs.cli.operators",
+    "Health and load": "dfs.cli.operators",
+    "Servers": "dfs.cli.operators",
+    "Tenants and space": "dfs.cli.operators",
+    "Backup and recovery": "dfs.cli.operators",
+    "Keys, audit and erasure": "dfs.cli.operators",
     "S3": "dfs.cli.operators",
     "In the browser": "dfs.cli.operators",
 }
@@ -148,7 +160,7 @@ class LazyGroup(click.Group):
         package = PACKAGES.get(section, "dfs.cli")
         module = importlib.import_module(f"{package}.{MODULES.get(cmd_name, cmd_name)}")
         command: click.Command = module.command
-        return command
+        return _with_whole_summaries(command)
 
     def invoke(self, ctx: click.Context) -> object:
         try:
@@ -172,12 +184,21 @@ class LazyGroup(click.Group):
         return found + click.Command.shell_complete(self, ctx, incomplete)
 
 
+def _with_whole_summaries(command: click.Command) -> click.Command:
+    """Have a group list the whole first sentence of each subcommand, which click would truncate."""
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            subcommand.short_help = subcommand.get_short_help_str(limit=sys.maxsize)
+            _with_whole_summaries(subcommand)
+    return command
+
+
 def _from_entry_points(name: str) -> click.Command | None:
     from importlib.metadata import entry_points
 
     for entry in entry_points(group=ENTRY_POINTS, name=name):
         command: click.Command = entry.load()
-        return command
+        return _with_whole_summaries(command)
     raise click.ClickException(f"the command {name!r} is not installed: pip install the package")
 
 

@@ -80,6 +80,21 @@ def test_every_listed_command_exists_with_the_help_that_is_listed() -> None:
             assert command.help
 
 
+def truncated_summaries(name: str, group: click.Command | None) -> list[str]:
+    if not isinstance(group, click.Group):
+        return []
+    context = click.Context(group, info_name=name, terminal_width=78)
+    listing = group.get_help(context).partition("Commands:")[2]
+    found = [f"{name}: {line}" for line in listing.splitlines() if line.endswith("...")]
+    for verb in group.list_commands(context):
+        found += truncated_summaries(f"{name} {verb}", group.get_command(context, verb))
+    return found
+
+
+def test_no_summary_of_a_subcommand_is_truncated() -> None:
+    assert truncated_summaries("dfs", main.cli) == []
+
+
 def test_an_unknown_command_is_one_line_and_a_usage_error() -> None:
     done = dfs("nonsense")
     assert done.returncode == Exit.USAGE
