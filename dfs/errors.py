@@ -168,5 +168,5 @@ def unknown_format(what: str, found: str) -> Failure:
     Such data is not damaged, and is left as it is. `found` says what is unknown about it.
     """
     text = f"{what} was written by another version of dfs: {found}. Nothing was changed"
-    remedy = "Start the version that wrote it; docs/operate/operations.md says how to migrate"
+    remedy = "Start the version that wrote it; docs/operate/upgrading.md says how to migrate"
     return Failure(Code.CONFIG, f"{text}. {remedy}")

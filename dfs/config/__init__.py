@@ -1,7 +1,7 @@
 """The keys of the configuration files of masters, chunkservers and clients, as dataclasses.
 
-Their limits, timeouts and batch sizes have their fields and defaults here (C9), and not in the code
-that uses them. A name ends with the unit. A field's comment is its reference documentation.
+The limits, timeouts and batch sizes that operators can set have their fields and defaults here
+(C9). A name ends with the unit. A field's comment is its reference documentation.
 
 There are three kinds of files: `client.toml` (Client), a master's (Master) and a chunkserver's
 (Chunkserver). The cluster's key is in a separate file, and the others have its path. So a
