@@ -14,7 +14,7 @@ from tests.packaging.machines import LAYERS, Machine, run
 from tests.waiting import pause, until
 
 PROGRAMS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "coredns")
-PROGRAMS += ("kubelet", "kubectl", "helm", "containerd", "buildah", "debootstrap", "busybox")
+PROGRAMS += ("kubelet", "kubectl", "helm", "containerd")
 HERE, SERVICE, PATIENCE_S = "10.0.0.254", "10.96.0.1", 600.0
 CONTAINERD = """version = 2
 [plugins."io.containerd.grpc.v1.cri"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from tests.kubernetes.cluster import Kubernetes
@@ -24,6 +24,8 @@ class Story:
         for machine in on.values():
             machine.do("mkdir -m 777 /srv/progress")
             self.k.install(machine, archives)
+        code = Path(__file__).with_name("writer.py").read_text()
+        self.k.apply("ConfigMap", "code", data={"writer.py": code})
         if sidecars:
             self.k.kubectl("apply", f"--filename={sidecars}/crds")
             self.k.start(sidecars / "snapshot-controller", f"--kubeconfig={self.k.config}")
@@ -141,8 +143,6 @@ class Story:
         del self.writers[name]
 
     def two_pods_write_to_one_volume(self) -> None:
-        code = Path(__file__).with_name("writer.py").read_text()
-        self.k.apply("ConfigMap", "code", data={"writer.py": code})
         if self.sidecars:
             self.claim("shared")
         else:
@@ -158,6 +158,9 @@ class Story:
     def static(self, name: str, mode: str = "ReadWriteMany") -> None:
         self.dfs("mkdir", f"/{name}")
         self.dfs("quota", "set", f"/{name}", "--bytes", "1G")
+        self.claim_directory(name, mode)
+
+    def claim_directory(self, name: str, mode: str = "ReadWriteMany") -> None:
         spec = {"capacity": {"storage": "1Gi"}, "accessModes": [mode]}
         spec |= {"csi": {"driver": "csi.dfs", "volumeHandle": f"/{name}"}}
         self.k.apply("PersistentVolume", name, spec=spec)
@@ -237,11 +240,11 @@ class Story:
         assert len(before - self.uids()) == 1
 
     def a_shard_is_added_in_its_region(self) -> None:
-        self.disks(2, ("eu-master", "eu-1", "eu-2"))
+        self.disks(2, ("eu-master", "eu-1", "eu-2", "eu-3"))
         self.k.kubectl("label", "node/machine-2", "topology.kubernetes.io/region=eu")
         before, there = self.uids(), {"nodeSelector": {HOST: "machine-2"}}
         shard = {"number": 1, "region": "eu", "masters": there | {"ids": [1]}}
-        shard |= {"chunkservers": there | {"replicas": 2}}
+        shard |= {"chunkservers": there}
         values = f"--set-json=shards={json.dumps([shard])}"
         self.k.helm("upgrade", "dfs", CHART, "--reuse-values", values, "--wait", WAIT)
         assert before <= self.uids()
@@ -287,16 +290,20 @@ STEPS = (
 )
 
 
-def main(archives: str, sidecars: str = "", *only: str) -> None:
+def play(steps: Iterable[Callable[[Story], None]], archives: Path, sidecars: str = "") -> None:
     with machines.made((1, 2), keeps="mknod") as on:
-        story = Story(on, Path(archives), Path(sidecars) if sidecars else None)
+        story = Story(on, archives, Path(sidecars) if sidecars else None)
         try:
-            for step in (step for step in STEPS if not only or step.__name__ in only):
+            for step in steps:
                 print(run("date", "+%T"), step.__name__.replace("_", " "))
                 step(story)
         except BaseException:
             story.k.tell()
             raise
+
+
+def main(archives: str, sidecars: str = "", *only: str) -> None:
+    play([step for step in STEPS if not only or step.__name__ in only], Path(archives), sidecars)
 
 
 if __name__ == "__main__":
