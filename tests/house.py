@@ -10,9 +10,10 @@ from __future__ import annotations
 import ast
 import io
 import tokenize
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cache, cached_property
 from pathlib import Path
 
 from dfs.aliases import present_name
@@ -205,6 +206,7 @@ _MUTATORS = frozenset(
     }
 )
 _LOG_METHODS = frozenset({"debug", "info", "warning", "error", "exception", "critical", "log"})
+_IMPORTS = (ast.Import, ast.ImportFrom)
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
 
@@ -234,9 +236,21 @@ class Module:
         return ast.parse(self.source)
 
     @cached_property
-    def nodes(self) -> list[ast.AST]:
-        """All of the tree. Every rule goes over them: walking it once is most of their time."""
-        return list(ast.walk(self.tree))
+    def _by_type(self) -> dict[type, list[ast.AST]]:
+        """One walk serves all rules. This loop is faster than `ast.walk`."""
+        found, waiting = defaultdict(list), [self.tree]
+        for node in waiting:
+            if isinstance(node, list):
+                waiting += node
+            elif isinstance(node, ast.AST):
+                found[type(node)].append(node)
+                if not isinstance(node, (ast.Name, ast.Constant)):
+                    waiting += [getattr(node, name) for name in node._fields]
+        return found
+
+    def nodes(self, *types: type) -> list[ast.AST]:
+        """All nodes of these types."""
+        return [node for one in types for node in self._by_type[one]]
 
     def at(self, node: ast.AST, text: str) -> Violation:
         return Violation(self.path, getattr(node, "lineno", 1), text)
@@ -244,7 +258,7 @@ class Module:
     def aliases(self) -> dict[str, str]:
         """Local name -> dotted name, of everything imported anywhere in the module."""
         names: dict[str, str] = {}
-        for node in self.nodes:
+        for node in self.nodes(*_IMPORTS):
             if isinstance(node, ast.Import):
                 for alias in node.names:
                     first = alias.name.split(".")[0]
@@ -278,7 +292,7 @@ def import_direction(module: Module) -> Iterator[Violation]:
     home = module.path.split("/")[0]
     if home not in MAY_IMPORT:
         return
-    for node in module.nodes:
+    for node in module.nodes(*_IMPORTS):
         for name in _imported(node):
             top = name.split(".")[0]
             if top in MAY_IMPORT and top != home and top not in MAY_IMPORT[home]:
@@ -290,19 +304,20 @@ def import_direction(module: Module) -> Iterator[Violation]:
 def import_layers(module: Module) -> Iterator[Violation]:
     """Within dfs: the core, the client, files, then the gateways, and last the commands."""
     home = _layer(module.path.replace("/", "."))
-    for node in module.nodes if module.path.startswith("dfs/") else ():
+    for node in module.nodes(*_IMPORTS) if module.path.startswith("dfs/") else ():
         for name in _imported_names(node):
             if (layer := _layer(name)) and layer not in (home, *LAYERS.get(home, ())):
                 yield module.at(node, f"{module.path} must not import {name}")
 
 
+@cache
 def _layer(name: str) -> str:
     return next((layer for layer in LAYERS if f"{name}.".startswith(f"dfs.{layer}.")), "")
 
 
 def old_names(module: Module) -> Iterator[Violation]:
     """The aliases are for other people's programs."""
-    for node in module.nodes:
+    for node in module.nodes(*_IMPORTS):
         for name in _imported_names(node):
             if present_name(name) != name:
                 yield module.at(node, f"{name} is {present_name(name)} now")
@@ -312,7 +327,7 @@ def import_cycles(modules: Iterable[Module]) -> list[list[str]]:
     """The groups of more than `CYCLE_MODULES` that import each other, for types alone, too."""
     imports = {
         module.path[:-3].replace("/", ".").removesuffix(".__init__"): [
-            name for node in module.nodes for name in _imported_names(node)
+            name for node in module.nodes(*_IMPORTS) for name in _imported_names(node)
         ]
         for module in modules
     }
@@ -352,11 +367,10 @@ def _imported(node: ast.AST) -> list[str]:
 
 
 def function_length(module: Module) -> Iterator[Violation]:
-    for node in module.nodes:
-        if isinstance(node, _FUNCTIONS):
-            lines = (node.end_lineno or node.lineno) - node.lineno + 1
-            if lines > FUNCTION_LINES:
-                yield module.at(node, f"{node.name} has {lines} lines, over {FUNCTION_LINES}")
+    for node in module.nodes(*_FUNCTIONS):
+        lines = (node.end_lineno or node.lineno) - node.lineno + 1
+        if lines > FUNCTION_LINES:
+            yield module.at(node, f"{node.name} has {lines} lines, over {FUNCTION_LINES}")
 
 
 def module_length(module: Module) -> Iterator[Violation]:
@@ -382,7 +396,7 @@ def seams(module: Module) -> Iterator[Violation]:
     if module.path.startswith(SEAM):
         return
     aliases = module.aliases()
-    for node in module.nodes:
+    for node in module.nodes(*_IMPORTS, ast.Attribute, ast.Call):
         for name in _reached(node, aliases):
             if not allowed(module.path, name):
                 yield module.at(node, f"{name} reaches around the seams of dfs/runtime")
@@ -407,6 +421,8 @@ def _reached(node: ast.AST, aliases: dict[str, str]) -> Iterator[str]:
 
 
 def _forbidden(name: str) -> Iterator[str]:
+    if not name.startswith(BEHIND_THE_SEAMS):
+        return
     for entry in BEHIND_THE_SEAMS:
         if name == entry or name.startswith(entry + "."):
             yield entry
@@ -427,9 +443,10 @@ def mutable_globals(module: Module) -> Iterator[Violation]:
     if allowed(module.path, "registry"):
         return
     names = _mutable_names(module.tree)
-    for function in module.nodes:
-        if not isinstance(function, _FUNCTIONS):
-            continue
+    mutated = map(_mutated, module.nodes(ast.Call, ast.Subscript))
+    if not module.nodes(ast.Global) and not any(name in names for name in mutated):
+        return
+    for function in module.nodes(*_FUNCTIONS):
         for node in ast.walk(function):
             if isinstance(node, ast.Global):
                 yield module.at(node, f"{function.name} rebinds the global {', '.join(node.names)}")
@@ -482,7 +499,7 @@ def _bound_in(function: ast.FunctionDef | ast.AsyncFunctionDef) -> list[str]:
 def set_order(module: Module) -> Iterator[Violation]:
     """The order of a set depends on the process's hash seed: sort it first."""
     known = _set_names(module)
-    for node in module.nodes:
+    for node in module.nodes(ast.For, ast.AsyncFor, ast.ListComp, ast.DictComp, ast.Call):
         iterated: list[ast.expr] = []
         if isinstance(node, (ast.For, ast.AsyncFor)):
             iterated = [node.iter]
@@ -498,7 +515,7 @@ def set_order(module: Module) -> Iterator[Violation]:
 def _set_names(module: Module) -> frozenset[str]:
     """Variables and attributes (`self.x`) that the module declares or makes as sets."""
     names = []
-    for node in module.nodes:
+    for node in module.nodes(ast.AnnAssign, ast.Assign):
         if isinstance(node, ast.AnnAssign):
             annotation = ast.unparse(node.annotation)
             if annotation.split("[")[0] in ("set", "frozenset"):
@@ -516,7 +533,7 @@ def _is_set(expression: ast.expr, known: frozenset[str]) -> bool:
         return _called(expression) in ("set", "frozenset")
     if isinstance(expression, ast.BinOp):
         return _is_set(expression.left, known) or _is_set(expression.right, known)
-    return ast.unparse(expression) in known
+    return bool(known) and ast.unparse(expression) in known
 
 
 def _called(call: ast.Call) -> str:
@@ -527,18 +544,18 @@ def identity_order(module: Module) -> Iterator[Violation]:
     """`id()` and `hash()` differ from run to run."""
     exempt = [
         node
-        for function in module.nodes
-        if isinstance(function, _FUNCTIONS) and function.name == "__hash__"
+        for function in module.nodes(*_FUNCTIONS)
+        if function.name == "__hash__"
         for node in ast.walk(function)
     ]
-    for node in module.nodes:
-        if isinstance(node, ast.Call) and _called(node) in ("id", "hash") and node not in exempt:
+    for node in module.nodes(ast.Call):
+        if _called(node) in ("id", "hash") and node not in exempt:
             yield module.at(node, f"{_called(node)}() differs from run to run")
 
 
 def broad_except(module: Module) -> Iterator[Violation]:
     """Whoever catches everything raises it again, or logs it and says in a comment why."""
-    broad = [n for n in module.nodes if isinstance(n, ast.ExceptHandler) and _is_broad(n)]
+    broad = [n for n in module.nodes(ast.ExceptHandler) if _is_broad(n)]
     if not broad:
         return
     comments = _comment_lines(module.source)
@@ -558,9 +575,7 @@ def broad_except(module: Module) -> Iterator[Violation]:
 def _logging_functions(module: Module) -> list[str]:
     """Functions and methods of this module that log."""
     return [
-        node.name
-        for node in module.nodes
-        if isinstance(node, _FUNCTIONS) and any(_logs(n) for n in ast.walk(node))
+        node.name for node in module.nodes(*_FUNCTIONS) if any(_logs(n) for n in ast.walk(node))
     ]
 
 
@@ -602,18 +617,18 @@ def test_sleeps(module: Module) -> Iterator[Violation]:
         return
     aliases = module.aliases()
     real = any(name.startswith("dfs.runtime.real") for name in aliases.values())
-    for node in module.nodes:
-        if not isinstance(node, ast.Call):
+    for node in module.nodes(ast.Call):
+        if not _calls(node, ["sleep"]):
             continue
         text = ast.unparse(node.func)
         virtual = text.endswith("clock.sleep") and not real
-        if (text == "sleep" or text.endswith(".sleep")) and not virtual:
+        if not virtual:
             yield module.at(node, f"{text}() in a test: wait for the condition instead")
 
 
 def test_imports(module: Module) -> Iterator[Violation]:
     """Nothing imports a test module: what several need is in `tests/support`."""
-    for node in module.nodes:
+    for node in module.nodes(*_IMPORTS):
         names = _imported_names(node)
         if isinstance(node, ast.ImportFrom) and not node.module:
             names = [alias.name for alias in node.names]

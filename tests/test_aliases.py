@@ -22,7 +22,7 @@ from dfs.gateway.accounts.principal import Principal
 from dfs.messages.operations import Create
 from tests.files.access_methods import session_of
 from tests.gateway.web.site import ANN, on_site
-from tests.house import PACKAGES, ROOT
+from tests.house import PACKAGES, ROOT, tree_modules
 
 RELEASE = "07e69c4f"  # the first of which all names and signatures are kept
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
@@ -40,21 +40,51 @@ REBUILT = {
     ),
 }
 pytestmark = pytest.mark.xdist_group("aliases")
+# Modules that are meant for other people's programs, and that no release has had yet.
+NEW_PUBLIC_MODULES = ()
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _forget_the_trees():
+    """They are millions of objects, which each later garbage collection would visit."""
+    yield
+    for cached in (released_sources, parsed, compared_modules, present_definitions):
+        cached.cache_clear()
+
+
+def public_module(path):
+    """The name of the module in that file; None for a private one, and for other files."""
+    if path.endswith(".py") and not re.search(r"/_[a-z]", path):
+        return path.removesuffix(".py").replace("/", ".").removesuffix(".__init__")
+    return None
 
 
 @cache
-def released_modules(release):
+def released_sources(release):
+    """The text of each public module."""
     archive = subprocess.run(["git", "archive", release, *PACKAGES], cwd=ROOT, capture_output=True)
     if archive.returncode:
         pytest.skip(f"needs the history of this repository, with {release}")
+    sources = {}
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
-        return {
-            file.name[:-3].replace("/", ".").removesuffix(".__init__"): ast.parse(
-                tar.extractfile(file).read()
-            )
-            for file in tar
-            if file.name.endswith(".py") and not re.search(r"/_[a-z]", file.name)
-        }
+        for file in tar:
+            if module := public_module(file.name):
+                sources[module] = tar.extractfile(file).read()
+    return sources
+
+
+@cache
+def parsed(source):
+    """Many releases have the same file. Bodies without public attributes are dropped."""
+    tree = ast.parse(source)
+    lines = source.splitlines()
+    for top in tree.body:
+        for node in top.body if isinstance(top, ast.ClassDef) else [top]:
+            if isinstance(node, FUNCTIONS):
+                text = b"".join(lines[node.lineno - 1 : node.end_lineno])
+                if not re.search(rb"self\.[^_]", text):
+                    node.body = []
+    return tree
 
 
 def public_names(tree):
@@ -85,8 +115,8 @@ def find(module, dotted):
 @pytest.mark.parametrize("release", RELEASES)
 def test_public_names_are_found_by_their_old_paths(release):
     missing = []
-    for module, tree in released_modules(release).items():
-        for name in ("__name__", *dict(public_names(tree))):
+    for module, source in released_sources(release).items():
+        for name in ("__name__", *dict(public_names(parsed(source)))):
             try:
                 find(module, name)
             except (ImportError, AttributeError):
@@ -103,14 +133,23 @@ def removed_names():
     return {f"{module}:{name}" for module, *names in rows for name in names}
 
 
+def test_a_new_module_is_private_unless_it_is_listed():
+    """Once it is released, all of its names have to stay."""
+    present = {public_module(module.path) for module in tree_modules(*PACKAGES)} - {None}
+    new = present - released_sources(RELEASES[0]).keys()
+    assert new == set(NEW_PUBLIC_MODULES), "begin its name with an underscore, or list it"
+
+
 def test_no_old_module_hides_a_present_one():
     paths = (ROOT / name.replace(".", "/") for name in aliases.MODULES)
     assert not [p for p in paths if p.with_suffix(".py").exists() or (p / "__init__.py").exists()]
 
 
+@cache
 def compared_modules():
     """Those of the releases whose signatures are compared."""
-    return [item for one in (RELEASE, *RELEASES[:2]) for item in released_modules(one).items()]
+    versions = (item for one in (RELEASE, *RELEASES[:2]) for item in released_sources(one).items())
+    return [(module, parsed(source)) for module, source in dict.fromkeys(versions)]
 
 
 def definitions(*kinds):
@@ -188,9 +227,8 @@ def with_self(function):
     return method
 
 
-@cache
 def present_tree(module):
-    return ast.parse(Path(importlib.import_module(module).__file__).read_text())
+    return parsed(Path(importlib.import_module(module).__file__).read_bytes())
 
 
 @cache

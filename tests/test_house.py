@@ -36,9 +36,14 @@ def violations(rules: tuple[Rule, ...], *tops: str) -> dict[Rule, list[str]]:
     return found
 
 
+@pytest.fixture(scope="module")
+def code() -> list[Module]:
+    return list(house.tree_modules(*PACKAGES))
+
+
 @pytest.mark.parametrize("rule", CODE_RULES, ids=lambda rule: rule.__name__)
-def test_the_code_keeps(rule: Rule) -> None:
-    found = violations(CODE_RULES, *PACKAGES)[rule]
+def test_the_code_keeps(rule: Rule, code: list[Module]) -> None:
+    found = [str(violation) for module in code for violation in rule(module)]
     assert not found, "\n" + "\n".join(found)
 
 
@@ -54,8 +59,8 @@ def test_the_simulated_world_keeps(rule: Rule) -> None:
     assert not found, "\n" + "\n".join(found)
 
 
-def test_import_cycles_are_short() -> None:
-    assert house.import_cycles(house.tree_modules(*PACKAGES)) == []
+def test_import_cycles_are_short(code: list[Module]) -> None:
+    assert house.import_cycles(code) == []
     ring = [Module(f"dfs/m{n}.py", f"from dfs import m{(n + 1) % 4}") for n in range(4)]
     assert house.import_cycles(ring) == [["dfs.m0", "dfs.m1", "dfs.m2", "dfs.m3"]]
 

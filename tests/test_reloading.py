@@ -61,7 +61,6 @@ def test_a_mistake_changes_nothing(
     assert [record.levelno for record in caplog.records] == [logging.ERROR]
 
 
-@pytest.mark.xdist_group("house")
 def test_changeable_keys_are_read_at_each_use() -> None:
     """Whoever keeps a value from the beginning would not hear of the new one."""
     known = {
@@ -72,8 +71,10 @@ def test_changeable_keys_are_read_at_each_use() -> None:
     }
     assert known >= CHANGEABLE
     for module in house.tree_modules(*house.PACKAGES):
-        for function in module.nodes:
-            if isinstance(function, ast.FunctionDef) and function.name == "__init__":
+        if "__init__" not in module.source or not any(key in module.source for key in CHANGEABLE):
+            continue
+        for function in module.nodes(ast.FunctionDef):
+            if function.name == "__init__":
                 kept = {n.attr for n in ast.walk(function) if isinstance(n, ast.Attribute)}
                 assert not kept & CHANGEABLE, f"{module.path}: {kept & CHANGEABLE}"
 
