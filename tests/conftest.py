@@ -1,8 +1,5 @@
 """What every test gets: hypothesis profiles, and failure on a log line that nobody expected.
 
-Where several processes run tests (`scripts/test`), those that may take longest begin first, and at
-most three have clusters of real processes.
-
 A warning or error of our own loggers means that something went wrong that the test did not ask
 for. A test that provokes one says so with the fixture `expected_logs`:
 
@@ -21,6 +18,7 @@ import os
 import posixpath
 import re
 import signal
+import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -28,7 +26,7 @@ from pathlib import Path
 import hypothesis
 import pytest
 
-from tests import seeds
+from tests import scheduling, seeds
 from tests.marks import mark_long_cases
 from tests.progress import Progress
 from tests.skips import ListedSkips
@@ -55,28 +53,20 @@ hypothesis.settings.register_profile(
 hypothesis.settings.load_profile(os.environ.get("DFS_HYPOTHESIS_PROFILE", "default"))
 
 
-# One process runs all tests of real clusters that are in these folders, one after the other: each
-# cluster is eight processes or so, and more at a time would wait for processor time, not for us.
-# So those that share a cluster also find it there. These groups begin first and take about as long
-# as each other, so that none goes on alone when all else is done.
-CLUSTER_FOLDERS = (
-    ("acceptance", "crash", "disks", "whole"),
-    ("cli", "local", "gateway/s3"),
-    ("leases", "library", "gateway/web"),
-)
-
-
 def pytest_addoption(parser: pytest.Parser) -> None:
     seeds.pytest_addoption(parser)
     parser.addoption("--record-seeds", action="store_true", help="see tests/mutant_seeds.py")
     parser.addoption(
         "--listed-skips", choices=("usual", "all"), help="fail on skips that tests/skips.py lacks"
     )
+    parser.addoption("--part", type=scheduling.part, help="K/N: only one of N parts of the tests")
     parser.addoption("--progress", help="a file of tests that have passed, and are not repeated")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     seeds.pytest_configure(config)
+    config.pluginmanager.register(scheduling)
+    config.pluginmanager.register(GarbageCollection())
     if run := config.getoption("listed_skips"):
         config.pluginmanager.register(ListedSkips(run))
     if path := config.getoption("progress"):
@@ -109,27 +99,22 @@ def pytest_runtest_call():
         raise
 
 
-@pytest.hookimpl(tryfirst=True)  # before xdist looks at the marks
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """No process is to begin a long test when the others have nothing left to do."""
-    if not hasattr(config, "workerinput"):
-        return
-    for item in items:
-        path = item.path.relative_to(Path(__file__).parent)
-        for together in CLUSTER_FOLDERS:
-            if item.get_closest_marker("mount") and any(map(path.is_relative_to, together)):
-                item.add_marker(pytest.mark.xdist_group(together[0]))
-    items.sort(key=_timeout_s, reverse=True)
-
-
 def pytest_collection_finish() -> None:
     gc.freeze()  # the tests and all that they import stay to the end
 
 
-def _timeout_s(item: pytest.Item) -> float:
-    """What a test asks for where the usual time is not enough; 0 for most."""
-    marker = item.get_closest_marker("timeout")
-    return float(marker.args[0]) if marker else 0.0
+class GarbageCollection:
+    """A plugin that frees the clusters of finished tests. Python's own full pass is too rare."""
+
+    INTERVAL_S = 10  # of processor time
+
+    def __init__(self) -> None:
+        self._collected_at = time.process_time()
+
+    def pytest_runtest_logfinish(self) -> None:
+        if time.process_time() - self._collected_at > self.INTERVAL_S:
+            gc.collect()
+            self._collected_at = time.process_time()
 
 
 def pytest_terminal_summary(terminalreporter, config: pytest.Config) -> None:

@@ -23,7 +23,6 @@ class Progress:
     def pytest_configure_node(self, node) -> None:
         node.workerinput["passed"] = self._passed
 
-    @pytest.hookimpl(trylast=True)  # xdist has added the groups to the ids by then
     def pytest_collection_modifyitems(
         self, config: pytest.Config, items: list[pytest.Item]
     ) -> None:

@@ -23,10 +23,9 @@ OF_THE_MACHINE = (
     "queue of events is too long",
     "loop devices|overlay mounts|cgroup2|this root lacks capabilities|network namespaces",
 )
-SET_UP_BY_HAND = ("needs (fsx|pjdfstest)", "needs root, systemd")  # the second is Kubernetes
+SET_UP_BY_HAND = ("needs (fsx|pjdfstest)", "(buildah|debootstrap|busybox) is not installed")
 INSTALLED_ONLY_FOR_ALL = (
-    "(sshd|testparm|promtool|actionlint|vault) is not installed",
-    "needs helm",
+    "(sshd|testparm|vault) is not installed",
     "iproute2",
     "modelled hardware needs the packages",
 )
@@ -53,6 +52,9 @@ def allowed_reasons(run: str) -> list[str]:
     reasons = [*OF_THE_MACHINE, *SET_UP_BY_HAND]
     if run != "all":
         reasons += INSTALLED_ONLY_FOR_ALL
+        # scripts/setup names the programs that it has tried to install, and could not.
+        for program in os.environ.get("DFS_UNAVAILABLE", "").split():
+            reasons.append(f"{program} is not installed")
     if os.geteuid() != 0:
         reasons += WITHOUT_ROOT
     if platform.freedesktop_os_release()["ID"] != "debian":

@@ -56,7 +56,7 @@ import logging, pytest
 @pytest.mark.parametrize("case", range(4))
 def test_chosen(case): ...
 
-@pytest.mark.skip(reason="needs helm")
+@pytest.mark.skip(reason="needs fsx")
 def test_listed_skip(): ...
 
 def test_other_skip():
@@ -84,3 +84,40 @@ def test_a_run_fails_on_what_is_hidden_and_continues_with_what_has_not_passed(tm
         assert "2 errors" in done.stdout
     noted = (tmp_path / "passed").read_text().split()
     assert noted == [f"test_sample.py::test_chosen[{case}]" for case in (1, 3)]
+
+
+SHARING = """
+import pytest
+
+def note(text):
+    with open("noted", "a") as file:
+        print(text, file=file)
+
+@pytest.fixture(scope="module")
+def shared():
+    note("built")
+
+@pytest.mark.parametrize("case", range(8))
+def test_together(case, shared):
+    note(case)
+
+@pytest.mark.parametrize("case", range(8, 16))
+def test_apart(case):
+    note(case)
+"""
+
+
+@pytest.mark.parametrize(
+    "runs",
+    [["--part=1/2", "--part=2/2"], ["-p xdist.plugin -n 2 --dist loadgroup"]],
+    ids=["parts", "workers"],
+)
+def test_a_divided_run_has_each_test_once_and_builds_a_fixture_once(runs, tmp_path) -> None:
+    (tmp_path / "test_sample.py").write_text(SHARING)
+    environment = {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    for options in runs:
+        command = [sys.executable, "-m", "pytest", "-p", "tests.conftest", *options.split()]
+        printed = subprocess.check_output(command, cwd=tmp_path, env=environment, text=True)
+        assert " passed" in printed
+    noted = (tmp_path / "noted").read_text().split()
+    assert sorted(noted) == sorted(["built", *map(str, range(16))])

@@ -1,5 +1,6 @@
-# The tests run as root in Debian 12, the system of the package. They mount file systems, so the
-# containers are privileged, and /tmp is a volume rather than an overlay.
+# The tests run as root in Debian 12, the system of the package. The usual ones also run in Debian 13,
+# with libfuse 3.17 and Python 3.14. They mount file systems, so the containers are privileged, and
+# /tmp is a volume rather than an overlay. All jobs of a run check out the same commit.
 name: tests
 
 on:
@@ -13,52 +14,62 @@ on:
 permissions:
   contents: read
 
-jobs:
-  usual:
-    if: github.event_name == 'push' || github.event_name == 'pull_request'
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.14"]
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    container:
-      image: python:${{ matrix.python }}-bookworm
-      options: --privileged --init --volume /tmp
-    env:
-      PYTHON: /usr/local/bin/python3
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0 # tests compare with earlier releases
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+env:
+  PYTHON: /usr/local/bin/python3
 
-  all:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+jobs:
+  static:
     runs-on: ubuntu-24.04
+    timeout-minutes: 150
     container:
       image: python:3.11-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0
+          fetch-depth: 0 # tests compare with earlier releases
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
-      # A job has six hours. What is left then continues in the next night.
-      - uses: actions/cache/restore@v4
+      - run: scripts/test --static
+
+  usual:
+    if: github.event_name != 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [1, 2, 3, 4]
+        system: [3.11-bookworm, 3.14-trixie]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    container:
+      image: python:${{ matrix.system }}
+      options: --privileged --init --volume /tmp
+    steps:
+      - uses: actions/checkout@v5
         with:
-          path: .pytest_cache
-          key: all-${{ github.run_id }}
-          restore-keys: all-
-      - run: scripts/test --all
-        timeout-minutes: 340
-      - uses: actions/cache/save@v4
-        if: always()
+          fetch-depth: 0 # tests compare with earlier releases
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+      - run: scripts/test --part ${{ matrix.part }}/4
+
+  all:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [1, 2, 3, 4]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    container:
+      image: python:3.11-bookworm
+      options: --privileged --init --volume /tmp
+    steps:
+      - uses: actions/checkout@v5
         with:
-          path: .pytest_cache
-          key: all-${{ github.run_id }}
+          fetch-depth: 0 # tests compare with earlier releases
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: mamba-org/setup-micromamba@v2
+      - run: scripts/test --all --part ${{ matrix.part }}/4
 
   coverage:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

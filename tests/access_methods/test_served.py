@@ -86,7 +86,8 @@ def server(words: str, *command: object) -> Iterator[subprocess.Popen[str]]:
 @pytest.fixture(scope="module")
 def place() -> Iterator[Path]:
     """Root's alone, all the way up: sshd wants that."""
-    path = Path(tempfile.mkdtemp(prefix="dfs-doors-", dir="/run"))
+    run_name = Path(tempfile.gettempdir()).name  # by which tests/supervisor.py finds the mounts
+    path = Path(tempfile.mkdtemp(prefix=f"{run_name}-served-", dir="/run"))
     path.chmod(0o755)
     yield path
     shutil.rmtree(path)

@@ -14,7 +14,7 @@ from dfs import config
 from fuse.csi.volumes import Settings
 from tests.kubernetes.images import ROOT
 
-pytestmark = pytest.mark.skipif(not shutil.which("helm"), reason="needs helm")
+pytestmark = pytest.mark.skipif(not shutil.which("helm"), reason="helm is not installed")
 
 
 def rendered(values: str) -> dict[tuple[str, str], Any]:

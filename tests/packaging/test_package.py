@@ -30,7 +30,7 @@ mount --rbind /dev /mnt/root/dev
 mount -t proc proc /mnt/root/proc
 mount -t tmpfs tmpfs /mnt/root/run
 cp "$0" /mnt/root/root/
-exec chroot /mnt/root bash -euxc "$1"
+exec env -u TMPDIR chroot /mnt/root bash -euxc "$1"
 """
 LIFE = """
 cd /root
