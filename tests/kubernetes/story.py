@@ -61,13 +61,13 @@ class Story:
             text = self.k.helm("template", "dfs", CHART, self.values(**more), *known)
             self.k.kubectl("apply", "--dry-run=server", "--validate=strict", "-f-", text=text)
 
-    def disks(self, machine: int, names: Iterable[object]) -> None:
+    def disks(self, machine: int, names: Iterable[object], storage_class: str = "") -> None:
         for number in names:
             self.on[machine].do(f"mkdir /srv/disk-{number}")
             host = {"key": HOST, "operator": "In", "values": [f"machine-{machine}"]}
             node = {"matchExpressions": [host]}
             spec = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"]}
-            spec |= {"local": {"path": f"/srv/disk-{number}"}}
+            spec |= {"local": {"path": f"/srv/disk-{number}"}, "storageClassName": storage_class}
             spec |= {"nodeAffinity": {"required": {"nodeSelectorTerms": [node]}}}
             self.k.apply("PersistentVolume", f"disk-{number}", spec=spec)
 

@@ -14,11 +14,18 @@ SAMPLE = "/usr/bin/bash"  # large enough to be stored in chunks
 
 
 def helm_installs_each_shard_in_its_region(story: Story) -> None:
+    story.k.apply(
+        "StorageClass",
+        "local",
+        "storage.k8s.io/v1",
+        provisioner="kubernetes.io/no-provisioner",
+        volumeBindingMode="WaitForFirstConsumer",  # or a pod may get a disk in the other region
+    )
     for number, region in REGIONS.items():
-        story.disks(number, (f"{region}-{disk}" for disk in range(1 + CHUNKSERVERS)))
+        story.disks(number, (f"{region}-{disk}" for disk in range(1 + CHUNKSERVERS)), "local")
         label = f"topology.kubernetes.io/region={region}"
         story.k.kubectl("label", f"node/machine-{number}", label)
-    small = {"size": "1Gi", "resources": None}
+    small = {"size": "1Gi", "storageClass": "local", "resources": None}
     servers = {"masters": small | {"ids": [1]}, "chunkservers": small | {"replicas": CHUNKSERVERS}}
     servers["masters"]["config"] = f"limits.chunk_replicas = {CHUNKSERVERS}"
     values = story.values(region="us", shards=[{"number": 1, "region": "eu"} | servers], **servers)
