@@ -8,6 +8,7 @@ these packages.
 
 from __future__ import annotations
 
+import gc
 import importlib
 import os
 import signal
@@ -26,6 +27,8 @@ from dfs.errors import Code, Failure
 
 DEBUG_VARIABLE = "DFS_DEBUG"
 ENTRY_POINTS = "dfs.commands"
+# New objects until Python looks for reference cycles. Imports make many, and no garbage.
+_GARBAGE_OBJECTS = 20_000
 
 SECTIONS: dict[str, dict[str, str]] = {
     "A whole cluster on this machine": {
@@ -222,7 +225,10 @@ def cli(ctx: click.Context, config: str | None, debug: bool) -> None:
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run the program and exit with a code of `dfs.cli.exits`."""
     output.open_missing()
-    sys.exit(run(arguments))
+    gc.set_threshold(_GARBAGE_OBJECTS)
+    code = run(arguments)
+    gc.freeze()  # at its exit, Python would search all objects for cycles several times
+    sys.exit(code)
 
 
 def run(arguments: Sequence[str] | None = None) -> int:

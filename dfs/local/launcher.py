@@ -15,6 +15,7 @@ it has started continue.
 
 from __future__ import annotations
 
+import gc
 import json
 import os
 import subprocess
@@ -92,12 +93,14 @@ class Child:
 def main() -> int:
     """Answer requests. In a forked process, run the requested command."""
     hangups.hold()  # the processes inherit this, until they have a handler
+    gc.disable()  # imports make many objects, and no garbage
     while line := sys.stdin.readline():
         request = json.loads(line)
         if "pid" in request:
             answer = os.waitstatus_to_exitcode(os.waitpid(request["pid"], 0)[1])
         else:
             _import(request["arguments"][0])
+            gc.freeze()  # a collection in a fork would copy all pages
             answer = os.fork()
             if not answer:
                 return _become(request["arguments"], request["log"])
@@ -116,6 +119,7 @@ def _import(name: str) -> None:
 
 
 def _become(arguments: list[str], log: str) -> int:
+    gc.enable()
     os.setsid()
     os.chdir("/")
     nothing = os.open(os.devnull, os.O_RDONLY)
