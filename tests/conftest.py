@@ -33,6 +33,8 @@ from tests.skips import ListedSkips
 
 pytest.register_assert_rewrite("tests.support")
 
+from tests.support import fork_server  # noqa: E402
+
 ExpectedLogs = Callable[..., None]
 EVEN_BUGS = "^(WARNING|ERROR|CRITICAL) "
 OWN_LOGGERS = frozenset({"dfs", "master", "chunkserver", "fuse"})
@@ -195,6 +197,17 @@ def expected_logs() -> Iterator[ExpectedLogs]:
     for pattern in wanted:
         if not any(re.search(pattern, _line(record)) for record in collector.records):
             pytest.fail(f"no warning matches {pattern!r}", pytrace=False)
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _with_a_fork_server() -> None:
+    fork_server.install()
+
+
+@pytest.fixture
+def new_interpreters(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Start commands without the fork server, for a test of their start or their memory."""
+    monkeypatch.setenv(fork_server.OFF_VARIABLE, "1")
 
 
 @pytest.fixture

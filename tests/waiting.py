@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 
-_PAUSE_S = 0.02
+_PAUSE_S, _PAUSE_MAX_S = 0.02, 0.5
 
 
 def until(condition: Callable[[], object], patience_s: float = 60.0):
@@ -17,7 +17,8 @@ def until(condition: Callable[[], object], patience_s: float = 60.0):
         if result := condition():
             return result
         assert time.monotonic() - began < patience_s, "it did not come about"
-        pause(max(_PAUSE_S, time.monotonic() - looked_at))
+        backoff_s = min((looked_at - began) / 5, _PAUSE_MAX_S)
+        pause(max(_PAUSE_S, backoff_s, time.monotonic() - looked_at))
 
 
 def pause(seconds: float) -> None:

@@ -36,6 +36,7 @@ def dfs(*arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.usefixtures("new_interpreters")
 def test_help_answers_at_once() -> None:
     """By processor time: what else the machine does is not the program's."""
     took_s = []
@@ -159,6 +160,7 @@ def test_every_failure_code_has_an_exit_code() -> None:
     }
 
 
+@pytest.mark.usefixtures("new_interpreters")
 def test_a_closed_pipe_ends_quietly() -> None:
     command = [sys.executable, "-m", "dfs.cli.main"]
     reader, writer = os.pipe()
@@ -170,6 +172,7 @@ def test_a_closed_pipe_ends_quietly() -> None:
     assert (done.returncode, done.stderr) == (Exit.PIPE, b"")
 
 
+@pytest.mark.usefixtures("new_interpreters")
 def test_a_full_disk_under_the_output_is_not_taken_for_the_cluster_s() -> None:
     with open("/dev/full", "wb") as full:
         command = [sys.executable, "-m", "dfs.cli.main"]

@@ -61,7 +61,9 @@ class Cluster:
     def dfs(self, *arguments: object, accept: Sequence[int] = (0,)) -> str:
         """Run `dfs` and give its output. Unmet when it ends with another exit code."""
         words = [sys.executable, "-m", "dfs.cli.main", *map(str, arguments)]
-        environment = {**self._environment, "DFS_CONFIG": self.root.client_config}
+        # Only servers need the faults, with which a command cannot use the fork server.
+        variables = self._environment if arguments[:2] == ("local", "up") else os.environ
+        environment = {**variables, "DFS_CONFIG": self.root.client_config}
         done = subprocess.run(words, capture_output=True, text=True, env=environment, check=False)
         if done.returncode not in accept:
             told = (done.stderr or done.stdout)[-1000:]
@@ -210,7 +212,7 @@ def until(condition: Callable[[], bool], what: str, patience_s: float = PATIENCE
     while not condition():
         if time.monotonic() - began > patience_s:
             raise Unmet(f"{what}: not within {patience_s:.0f} s")
-        pause(0.05)
+        pause(min(0.05 + (time.monotonic() - began) / 5, 0.5))
     return time.monotonic() - began
 
 

@@ -42,9 +42,11 @@ class Copy:
 class Rig:
     """One mount, four chunkservers; `path` is the file under test, meant where none is named."""
 
-    def __init__(self, base: Path, *, disks: bool = False) -> None:
+    def __init__(self, base: Path, *, disks: bool = False, failing_calls: bool = True) -> None:
         self._faults = base / "faults"
-        environment = {"LD_PRELOAD": str(build(base)), "DFS_FAULTS": str(self._faults)}
+        environment = {"DFS_FAULTS": str(self._faults)}
+        if failing_calls:
+            environment["LD_PRELOAD"] = str(build(base))
         self.cluster = Cluster(base, mounts=1, environment=environment, disks=disks)
         self.path = self.cluster.mounts[0] / NAME
 

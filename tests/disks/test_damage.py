@@ -27,7 +27,7 @@ UNDER_A_SERVER = ("flipped data", "zeroed data", "truncated", "vanished")
 
 @pytest.fixture(scope="module")
 def cluster_rig(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
-    made = Rig(tmp_path_factory.mktemp("damage"))
+    made = Rig(tmp_path_factory.mktemp("damage"), failing_calls=False)
     made.up()
     yield made
     made.cluster.end()

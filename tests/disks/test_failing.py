@@ -49,7 +49,7 @@ def impatient(tmp_path: Path) -> Iterator[Rig]:
 
 @pytest.fixture
 def rig_with_disks(tmp_path: Path) -> Iterator[Rig]:
-    made = Rig(tmp_path, disks=True)
+    made = Rig(tmp_path, disks=True, failing_calls=False)
     made.up()
     yield made
     made.cluster.end()

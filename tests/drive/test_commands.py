@@ -27,7 +27,7 @@ HOME = "/home/admin"
 def gateway(tmp_path_factory):
     local = Local(tmp_path_factory.mktemp("drive"))
     try:
-        printed = local.ok("up", "--web", "--masters", 1)
+        printed = local.ok("up", "--web", "--masters", 1, "--chunkservers", 1)
         yield re.findall(r"^export DFS_WEB_(?:URL|TOKEN)=(\S+)$", printed, re.MULTILINE)
     finally:
         local("down", "--force", "--purge", "--yes")

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import json
 import os
+import select
+import signal
 import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +17,7 @@ from tests.local.ports import base_port
 from tests.waiting import until
 
 PATIENCE_S = 100.0
+ENDING_S = 20.0
 COMMAND_S = (
     240.0  # no command takes so long; after a test has failed nothing else ends one that hangs
 )
@@ -28,7 +32,10 @@ class Local:
         self.base_port = base_port()
 
     def dfs(self, *arguments: object) -> subprocess.CompletedProcess[str]:
-        """Run `dfs` with these arguments."""
+        """Run `dfs` with these arguments, once the processes that were killed have ended."""
+        for pattern in ("run/*.json", "shard-*/run/*.json"):
+            for pid_file in self.root.glob(pattern):
+                _wait_if_ending(pid_file)
         words = [sys.executable, "-m", "dfs.cli.main", *(str(word) for word in arguments)]
         environment = {**os.environ, "PYTHONPATH": str(self.source)} if self.source else None
         return subprocess.run(
@@ -61,3 +68,16 @@ class Local:
     def until(self, condition: Callable[[], bool]) -> None:
         """Wait until the condition is true for the real processes. Fails after a long time."""
         until(condition, PATIENCE_S)
+
+
+def _wait_if_ending(pid_file: Path) -> None:
+    """A process keeps its ports and locks for a moment after SIGKILL, and may still look alive."""
+    with suppress(OSError, ValueError, KeyError):  # it has ended, or a test has damaged the file
+        pid = json.loads(pid_file.read_text())["pid"]
+        status = Path(f"/proc/{pid}/status").read_text()
+        pending = int(status.partition("ShdPnd:")[2].split()[0], 16)
+        if pending & 1 << (signal.SIGKILL - 1) or "(zombie)" in status:
+            descriptor, poller = os.pidfd_open(pid), select.poll()
+            poller.register(descriptor, select.POLLIN)
+            poller.poll(ENDING_S * 1000)
+            os.close(descriptor)

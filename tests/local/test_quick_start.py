@@ -25,7 +25,7 @@ pytestmark = pytest.mark.mount
 
 PAGES = ("README.md", "docs/start/quickstart.md")
 # A server that other tests keep from the processor for a second gets its copies only later.
-UNTIL_REPAIRED = "until dfs status --check >/dev/null; do :; done"
+UNTIL_REPAIRED = "until dfs status --check >/dev/null; do sleep 1; done"
 
 
 def commands_of(page: str, port: int) -> Iterator[str]:

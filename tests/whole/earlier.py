@@ -17,13 +17,21 @@ from typing import Any
 
 import pytest
 
+from dfs.local import processes
+from dfs.local.layout import Member, Root
 from tests.local.driver import Local
 
 REPOSITORY = Path(__file__).parents[2]
+_built: dict[str, Path] = {}  # by commit
 
 
 def source_of(commit: str, directory: Path) -> Path:
-    """A copy of that commit; the test is skipped where there is no history."""
+    """A copy of that commit: an earlier test's, or a new one in the directory.
+
+    The test is skipped where there is no history.
+    """
+    if commit in _built and _built[commit].exists():
+        return _built[commit]
     if not shutil.which("git") or not (REPOSITORY / ".git").exists():
         pytest.skip("needs git and the history of this repository")
     git = ("git", f"--git-dir={REPOSITORY / '.git'}")
@@ -34,6 +42,7 @@ def source_of(commit: str, directory: Path) -> Path:
     subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
     build = [sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"]
     subprocess.run(build, cwd=directory, capture_output=True, check=True)
+    _built[commit] = directory
     return directory
 
 
@@ -47,9 +56,9 @@ class Cluster(Local):
         self.ok("up")
 
     def stop(self, role: str, id: int) -> None:
-        pid = self.pids()[role, id]
-        os.kill(pid, signal.SIGTERM)
-        self.until(lambda: (role, id) not in self.pids())
+        process = processes.running(Root(str(self.root)), Member(role, id))
+        os.kill(process.pid, signal.SIGTERM)
+        self.until(lambda: not process.alive)
 
     def overview(self, *options: str) -> Any:
         """What `dfs status` of this release says."""

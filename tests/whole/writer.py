@@ -15,6 +15,7 @@ from typing import ParamSpec, TypeVar
 FILES = 16
 LOG = "log"
 LOG_ROUNDS = 50  # for as many the log stays open
+PAUSE_S = 0.05  # between rounds, which leaves processor time for what happens meanwhile
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -97,7 +98,7 @@ class Writer:
                 with self._progress:
                     self.rounds = number + 1
                     self._progress.notify_all()
-                if self._ends.is_set():
+                if self._ends.wait(PAUSE_S):
                     break
             self._close_log()
         except BaseException as problem:  # noqa: BLE001  raised again at the end of the block

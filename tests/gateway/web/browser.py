@@ -29,7 +29,8 @@ PRESSES_MAX = 60  # of one key, on the way to an element
 NODE_MODULES = Path(sys.prefix) / "node/node_modules"  # scripts/test installs them
 AXE = NODE_MODULES / "axe-core/axe.min.js"
 PICTURES = os.environ.get("DFS_SCREENSHOTS")  # a directory for what `Tab.judge` sees
-CHROMIUM = shutil.which("chromium")
+# The headless shell has the same engine, but draws no toolbars and tabs for each window.
+CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium")
 LOOKS = [("light", 1100), ("dark", 390), ("dark", 1100), ("light", 390)]
 OURS = {"sec-fetch-site": "same-origin"}
 WITH_AXE = pytest.mark.skipif(not AXE.exists(), reason="axe-core is not installed")
