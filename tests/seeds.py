@@ -19,6 +19,7 @@ import subprocess
 import time
 from collections import defaultdict
 from collections.abc import Sequence
+from pathlib import Path
 
 import pytest
 
@@ -69,13 +70,19 @@ class SeedBudget:
     """A plugin. One item stands for all cases of a test, so xdist deals out whole shares."""
 
     def __init__(self, config: pytest.Config) -> None:
-        workers = getattr(config, "workerinput", {}).get("workercount", 1)
-        self._budget_s = 60 * config.option.seed_minutes * workers
+        self._workers = getattr(config, "workerinput", {}).get("workercount", 1)
+        self._budget_s = 60 * config.option.seed_minutes
         self._share_s = 0.0
         self._cases: dict[pytest.Item, list[pytest.Function]] = {}
         self._tried: dict[str, list[int]] = defaultdict(list)
         self._failed: dict[str, str] = {}  # for each test, the command that repeats its failure
         self._commit = _commit(config)
+
+    def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
+        """Importing all tests would take half a minute."""
+        if collection_path.match("test_*.py") and "mark.seeds" not in collection_path.read_text():
+            return True
+        return None
 
     @pytest.hookimpl(wrapper=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]):
@@ -86,7 +93,7 @@ class SeedBudget:
                 by_test[item.parent, item.originalname].append(item)
         self._cases = {_with_seed(cases[0], FRESH): cases for cases in by_test.values()}
         items[:] = sorted(self._cases, key=_weight, reverse=True)
-        self._share_s = self._budget_s / max(1, sum(map(_weight, items)))
+        self._share_s = self._workers * self._budget_s / max(1, sum(map(_weight, items)))
         for item in items:
             item.add_marker(pytest.mark.timeout(0), append=False)  # each run has its own limit
 
@@ -97,7 +104,7 @@ class SeedBudget:
         first = secrets.randbelow(FIRST_SEED_MAX)
         cases = self._cases[item]
         random.Random(first).shuffle(cases)  # the share may be too short for all of them
-        deadline = time.monotonic() + self._share_s * _weight(item)
+        deadline = time.monotonic() + min(self._share_s * _weight(item), self._budget_s)
         for seed, case in enumerate(itertools.cycle(cases), start=first):
             began = time.monotonic()
             item.ihook.pytest_runtest_protocol(item=_with_seed(case, seed), nextitem=nextitem)
