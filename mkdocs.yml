@@ -78,6 +78,7 @@ nav:
       - reference/s3-compatibility.md
       - reference/posix.md
       - reference/metrics.md
+      - reference/checks.md
       - reference/performance.md
       - reference/release-notes.md
   - Internals:
