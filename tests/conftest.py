@@ -26,7 +26,7 @@ from pathlib import Path
 import hypothesis
 import pytest
 
-from tests import scheduling, seeds
+from tests import master_count, scheduling, seeds, time_limits
 from tests.marks import mark_long_cases
 from tests.progress import Progress
 from tests.skips import ListedSkips
@@ -67,6 +67,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     seeds.pytest_configure(config)
+    config.pluginmanager.register(master_count)
+    config.pluginmanager.register(time_limits)
     config.pluginmanager.register(scheduling)
     config.pluginmanager.register(GarbageCollection())
     if run := config.getoption("listed_skips"):

@@ -109,7 +109,7 @@ def play(
     *,
     seed: int = 1,
     knobs: Knobs | None = None,
-    masters: int = 3,
+    masters: int | None = None,
 ) -> None:
     """Run a test on a new cluster with all its servers."""
     doors = Doors()

@@ -37,6 +37,7 @@ async def stream(file: OpenFile, data: bytes, start: int = 0) -> None:
 # -- masters
 
 
+@pytest.mark.three_masters
 def test_a_new_leader_is_found_and_told_what_is_open(tmp_path: Path) -> None:
     async def scene(s: Scene) -> None:
         async with s.mount() as client:
@@ -53,6 +54,7 @@ def test_a_new_leader_is_found_and_told_what_is_open(tmp_path: Path) -> None:
     play(tmp_path, scene)
 
 
+@pytest.mark.three_masters
 def test_the_log_tells_once_that_nobody_leads_and_once_who_does(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -76,6 +78,7 @@ def test_the_log_tells_once_that_nobody_leads_and_once_who_does(
     assert "the leading master is" in back
 
 
+@pytest.mark.three_masters
 def test_what_may_be_old_is_answered_while_no_master_leads(tmp_path: Path) -> None:
     """And as it is now when one does, however long that takes."""
 
@@ -155,6 +158,7 @@ def test_a_refusal_for_now_is_only_a_stall(tmp_path: Path) -> None:
     play(tmp_path, scene, knobs=SYNC_CHUNKS)
 
 
+@pytest.mark.three_masters
 def test_a_silent_leader_is_left(tmp_path: Path) -> None:
     async def scene(s: Scene) -> None:
         async with s.command() as client:
@@ -647,6 +651,7 @@ def test_a_writer_cancelled_while_it_waits_for_room_leaves_no_trace(tmp_path: Pa
     play(tmp_path, scene)
 
 
+@pytest.mark.three_masters
 def test_a_cancelled_create_is_not_left_open(tmp_path: Path) -> None:
     async def scene(s: Scene) -> None:
         async with s.command() as client:
@@ -679,6 +684,7 @@ def test_what_the_users_block_raises_is_not_wrapped(tmp_path: Path) -> None:
     assert caught.value.errno == errno.ENOENT
 
 
+@pytest.mark.three_masters
 def test_without_masters_opening_fails_in_time(tmp_path: Path) -> None:
     async def scene(s: Scene) -> None:
         s.kill(s.masters)

@@ -63,6 +63,7 @@ def test_small_files_stay_rows_whatever_part_of_them_is_cleared(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("grows", [False, True])
 def test_room_in_a_small_file_stays_when_the_masters_take_no_more(
     tmp_path: Path, grows: bool

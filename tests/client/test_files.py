@@ -304,6 +304,7 @@ def test_the_master_hears_of_the_last_close(tmp_path: Path) -> None:
     play(tmp_path, scene, knobs=SYNC)
 
 
+@pytest.mark.three_masters
 def test_no_flush_returns_before_the_data_it_waits_for_is_committed(tmp_path: Path) -> None:
     """Also when another handle's flush has the commit under way."""
 

@@ -218,6 +218,7 @@ def test_a_file_is_what_was_written_to_it(
     run(directory, files, seed)
 
 
+@pytest.mark.three_masters
 @FEWER
 @given(histories(st.one_of(CALM, CALM, CALM, FAULTS)), st.integers(0, 1000))
 def test_a_file_is_what_was_written_to_it_whatever_fails(

@@ -18,6 +18,8 @@ from tests.simulation.cluster import Knobs, SimCluster
 from tests.support.scenarios import simulate
 from tests.support.sim_files import exists, make, mkdir
 
+pytestmark = pytest.mark.three_masters
+
 OTHER_KEY = b"the key of another cluster"
 STRANGER = "stranger:7000"
 

@@ -47,6 +47,7 @@ def no_master_knows_a_server(s: Scene) -> Callable[[], None]:
     return s.world.heal
 
 
+@pytest.mark.three_masters
 @pytest.mark.long_except("masters_end")
 @pytest.mark.parametrize("leave", [masters_end, chunkservers_stop, no_master_knows_a_server])
 def test_nothing_is_lost_and_no_error_told_while_servers_are_away(

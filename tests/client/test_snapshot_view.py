@@ -201,6 +201,7 @@ def test_old_programs_have_no_rights_and_root_may_keep_others_out(tmp_path: Path
     with_snapshot(tmp_path, check)
 
 
+@pytest.mark.three_masters
 def test_a_clone_restores_a_file_and_outlives_its_snapshot(tmp_path: Path) -> None:
     async def check(s: Scene, mount: Client, command: Client) -> None:
         source = await opened(mount, b"/.snapshots/one/file")
@@ -221,6 +222,7 @@ def test_a_clone_restores_a_file_and_outlives_its_snapshot(tmp_path: Path) -> No
     with_snapshot(tmp_path, check)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("trouble", ["none", "new leader", "silent", "same slot"])
 def test_an_open_file_of_a_removed_snapshot_is_stale(
     tmp_path: Path, trouble: str, monkeypatch: pytest.MonkeyPatch

@@ -286,6 +286,7 @@ def test_an_error_after_the_last_close_is_left_to_the_next_fsync(tmp_path: Path)
     play(tmp_path, scene, knobs=CHUNKS)
 
 
+@pytest.mark.three_masters
 def test_a_cancelled_flush_loses_neither_data_nor_error(tmp_path: Path) -> None:
     async def scene(s: Scene) -> None:
         async with s.mount() as client:

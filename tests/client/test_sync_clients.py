@@ -22,6 +22,8 @@ from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
 
+pytestmark = pytest.mark.three_masters
+
 SIZE = 100_000
 
 

@@ -94,6 +94,7 @@ def test_a_new_file_that_takes_one_operation_is_like_any_other(tmp_path) -> None
     on_site(tmp_path, work)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("limit", ["files", "bytes", "masters"])
 def test_a_small_file_beyond_a_limit_is_refused_and_leaves_nothing(tmp_path, limit) -> None:
     async def work(site: Site) -> None:

@@ -18,6 +18,7 @@ from tests.support.scenarios import read_file, simulate, write_file
 from tests.support.sim_files import make
 
 
+@pytest.mark.three_masters
 def test_a_mount_outlives_its_session_whatever_its_kernel_knows(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

@@ -16,6 +16,7 @@ from tests.support.scenarios import simulate
 from tests.support.sim_files import make, mkdir
 
 
+@pytest.mark.three_masters
 def test_a_new_leader_does_not_wait_for_sessions_that_the_old_one_was_just_opening(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, expected_logs: ExpectedLogs
 ) -> None:

@@ -18,6 +18,7 @@ from tests.support.scenarios import simulate, write_file
 from tests.support.write_failures import opened
 
 
+@pytest.mark.three_masters
 def test_a_clone_behind_the_end_shows_nothing_that_a_lost_writer_left(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 import trio
 
 from tests.simulation.cluster import CHUNKS, SimCluster
@@ -11,6 +12,7 @@ from tests.support.scenarios import read_file, simulate, write_file
 from tests.support.write_failures import Disks, is_told, opened
 
 
+@pytest.mark.three_masters
 def test_a_write_that_fails_does_not_have_the_next_one_replace_what_is_being_committed(
     tmp_path: Path,
     disks: Disks,

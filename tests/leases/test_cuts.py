@@ -47,6 +47,7 @@ def test_a_late_cut_takes_nothing_from_the_next_owner(
     play(tmp_path, scene)
 
 
+@pytest.mark.three_masters
 def test_what_a_lost_owner_wrote_behind_its_cut_does_not_stand_in_a_gap(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -73,6 +74,7 @@ def test_what_a_lost_owner_wrote_behind_its_cut_does_not_stand_in_a_gap(
     play(tmp_path, scene)
 
 
+@pytest.mark.three_masters
 def test_what_an_earlier_session_lost_does_not_fail_a_write_behind_a_cut(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

@@ -216,6 +216,7 @@ def test_written_and_not_closed_data_is_read_elsewhere(
     simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("behind", [False, True])
 @pytest.mark.parametrize("small", [False, True])
 def test_appends_from_three_clients_are_all_there(
@@ -273,6 +274,7 @@ def test_a_file_cut_short_by_another_has_that_size(tmp_path: Path, small: bool) 
     simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
 
 
+@pytest.mark.three_masters
 def test_a_file_renamed_over_another_is_whole_after_a_loss_of_all_power(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -418,6 +420,7 @@ def test_a_recall_that_was_broken_off_gives_nothing_up(tmp_path: Path) -> None:
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_each_fsync_that_waits_is_told_of_a_loss(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -452,6 +455,7 @@ def test_each_fsync_that_waits_is_told_of_a_loss(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("small", [True, False])
 def test_an_open_file_is_not_read_from_memory_once_the_right_has_run_out(
     tmp_path: Path, expected_logs: ExpectedLogs, small: bool
@@ -544,6 +548,7 @@ def test_who_waits_for_each_commit_does_not_wait_for_ever(
     simulate(tmp_path, scenario, knobs=Knobs(small_files=small), masters=1)
 
 
+@pytest.mark.three_masters
 def test_small_files_do_not_fill_the_disks_of_the_masters(tmp_path: Path) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("a", sync=False) as client:

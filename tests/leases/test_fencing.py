@@ -16,6 +16,8 @@ from tests.support.scenarios import read_file, simulate
 from tests.support.sim_files import make
 from tests.support.write_failures import is_told
 
+pytestmark = pytest.mark.three_masters
+
 OLD, NEW = b"old" * 1000, b"new" * 1000
 
 

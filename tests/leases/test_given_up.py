@@ -34,6 +34,7 @@ class Told(NoCaches):
         self.forgotten += [rows.inode for rows in changing]
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("seed", [2, 4, 7])
 def test_what_is_synced_after_a_truncate_was_given_up_is_there(
     tmp_path: Path, expected_logs: ExpectedLogs, seed: int
@@ -58,6 +59,7 @@ def test_what_is_synced_after_a_truncate_was_given_up_is_there(
     simulate(tmp_path, scenario, seed)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("size", [0, 20_000])
 def test_what_another_mount_syncs_after_a_truncate_was_given_up_is_there(
     tmp_path: Path, expected_logs: ExpectedLogs, size: int
@@ -156,6 +158,7 @@ def test_the_kernel_forgets_what_was_zeroed_before_room_was_lacking(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_a_hole_that_was_given_up_before_it_was_begun_is_never_made(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

@@ -20,6 +20,8 @@ from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
 from tests.support.sim_files import make, mkdir
 
+pytestmark = pytest.mark.three_masters
+
 
 @pytest.mark.seeds(0)
 def test_who_owns_what_others_only_look_at_goes_on_changing_it(tmp_path: Path, seed: int) -> None:

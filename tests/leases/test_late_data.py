@@ -20,6 +20,7 @@ SIZE = 1 << 20
 OLD, NEW = b"old" * 1000, b"new" * 1000
 
 
+@pytest.mark.three_masters
 def test_late_data_of_a_client_that_was_cut_off_does_not_replace_what_others_have_synced_since(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -53,6 +54,7 @@ def test_late_data_of_a_client_that_was_cut_off_does_not_replace_what_others_hav
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("closed", [True, False])
 @pytest.mark.parametrize("behind", [True, False])
 def test_what_was_written_before_the_session_was_lost_does_not_grow_a_file_that_others_have_cut(

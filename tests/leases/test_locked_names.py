@@ -167,6 +167,7 @@ def suppress_gone() -> Iterator[None]:
             raise
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("mounts", [2, 3])
 @pytest.mark.usefixtures("even_links")
 def test_a_tree_that_several_remove_at_once(tmp_path: Path, mounts: int) -> None:

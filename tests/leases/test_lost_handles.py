@@ -32,6 +32,7 @@ async def clear(file: OpenFile) -> None:
     await file.clear(0, 3 * SIZE, Clearing.ROOM, grows=True)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("change", [write, clear])
 def test_a_lost_handle_changes_nothing_in_the_next_session(
     tmp_path: Path, expected_logs: ExpectedLogs, change: Callable[[OpenFile], Awaitable[None]]

@@ -16,6 +16,7 @@ from tests.support.sim_files import make
 from tests.support.write_failures import is_told, opened
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("small", [True, False])
 def test_a_write_of_a_lost_session_does_not_undo_what_others_have_synced_since(
     tmp_path: Path, expected_logs: ExpectedLogs, small: bool
@@ -65,6 +66,7 @@ def test_a_write_of_a_lost_session_does_not_undo_what_others_have_synced_since(
     simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
 
 
+@pytest.mark.three_masters
 def test_what_a_lost_session_was_giving_up_is_not_claimed_by_the_next_one(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

@@ -14,6 +14,7 @@ from tests.support.scenarios import simulate
 from tests.support.sim_files import exists, make, mkdir
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("after_s", [0.0001, 0.0002])
 def test_what_is_answered_after_a_session_was_lost_is_not_lost_with_it(
     tmp_path: Path, expected_logs: ExpectedLogs, after_s: float
@@ -47,6 +48,7 @@ def test_what_is_answered_after_a_session_was_lost_is_not_lost_with_it(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("after_s", [0.0001, 0.0005, 0.001])
 def test_a_client_goes_on_that_loses_its_session_while_it_tells_a_leader_of_it(
     tmp_path: Path, expected_logs: ExpectedLogs, after_s: float

@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 from pathlib import Path
 
+import pytest
+
 from dfs.client import Client
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
@@ -35,6 +37,7 @@ async def lock_all(client: Client) -> int:
     return count
 
 
+@pytest.mark.three_masters
 def test_a_client_with_many_locks_goes_on_with_the_next_leader(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from dfs.client import Client
 from dfs.messages.common import ROOT
 from tests.simulation.cluster import SimCluster
@@ -59,6 +61,7 @@ def test_what_got_none_is_gone_with_its_last_handle(tmp_path: Path) -> None:
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_it_outlives_the_leader_and_gets_its_name_from_the_next(tmp_path: Path) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("a", sync=False) as one:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 
+import pytest
 import trio
 
 from dfs.client import open_client
@@ -14,6 +15,8 @@ from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
 from tests.support.sim_files import make, mkdir
+
+pytestmark = pytest.mark.three_masters
 
 
 def test_a_client_that_died_with_the_leader_holds_up_only_who_wants_what_it_had(

@@ -16,6 +16,7 @@ from tests.support.scenarios import simulate
 from tests.support.sim_files import change_mode, mkdir, mode
 
 
+@pytest.mark.three_masters
 def test_a_new_leader_waits_for_who_came_back_while_the_log_was_full(
     tmp_path: Path, expected_logs: ExpectedLogs, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from pathlib import Path
 
+import pytest
 import trio
 import trio.testing
 
@@ -18,6 +19,7 @@ from tests.support.sim_files import make, mkdir
 from tests.support.sim_leases import let_leader_decide
 
 
+@pytest.mark.three_masters
 def test_a_change_is_not_repeated_because_another_one_came_too_late(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

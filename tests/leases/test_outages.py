@@ -47,6 +47,7 @@ def restart(cluster: SimCluster, *, masters: bool) -> None:
         cluster.world.restart(node)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("masters", [False, True])
 def test_minutes_without_servers_lose_nothing_and_tell_no_error(
     tmp_path: Path, expected_logs: ExpectedLogs, masters: bool

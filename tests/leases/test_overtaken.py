@@ -57,6 +57,7 @@ def test_who_writes_gets_a_lease_however_many_there_are(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_an_fsync_that_waits_for_a_suspect_server_syncs_after_all(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, expected_logs: ExpectedLogs
 ) -> None:
@@ -102,6 +103,7 @@ def test_an_fsync_that_waits_for_a_suspect_server_syncs_after_all(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_fsync_covers_what_others_wrote_though_nobody_tells_of_them(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

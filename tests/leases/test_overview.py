@@ -85,6 +85,7 @@ def test_what_clients_take_from_each_other_is_told_with_its_path(tmp_path: Path)
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("leader_dies", [False, True])
 def test_nobody_relies_on_the_end_of_a_dropped_session_while_its_client_may_answer(
     tmp_path: Path, expected_logs: ExpectedLogs, leader_dies: bool
@@ -157,6 +158,7 @@ class HungKernel(NoCaches):
         await trio.sleep_forever()
 
 
+@pytest.mark.three_masters
 def test_a_client_that_lives_and_does_not_let_go_is_shown_and_can_be_dropped(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

@@ -167,6 +167,7 @@ def test_a_client_that_dies_loses_the_end_of_what_it_did(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_what_was_committed_survives_and_the_rest_is_told_when_a_session_is_lost(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -239,6 +240,7 @@ def test_the_log_of_a_refused_change_has_no_contents(tmp_path, expected_logs, ca
     assert "zqxjk" not in caplog.text + for_log(small)
 
 
+@pytest.mark.three_masters
 def test_changes_go_on_over_a_failover(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs("chunkserver-")
 
@@ -348,6 +350,7 @@ async def step(
             raise
 
 
+@pytest.mark.three_masters
 def test_two_questions_at_once_both_wait_for_what_another_has_changed(tmp_path: Path) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with (

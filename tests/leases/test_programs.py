@@ -123,6 +123,7 @@ async def chmod_and_append(cluster: SimCluster, one: Client, two: Client, number
 RACES = (read_and_append, cut_and_append, cut_and_open, rewrite_and_read, chmod_and_append)
 
 
+@pytest.mark.three_masters
 @pytest.mark.long_except("cut_and_append-chunks")
 @pytest.mark.parametrize("small", [True, False], ids=["small", "chunks"])
 @pytest.mark.parametrize("race", RACES, ids=lambda race: race.__name__)
@@ -139,6 +140,7 @@ def test_programs(tmp_path: Path, race: Race, small: bool) -> None:
     simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
 
 
+@pytest.mark.three_masters
 def test_times_that_are_set_after_a_close_stay_though_rows_are_asked_for(tmp_path: Path) -> None:
     """cp -p, while another program looks up names in the same large directory."""
 

@@ -216,6 +216,7 @@ def test_an_exchange_needs_space_only_for_the_difference(run):
     run(case)
 
 
+@pytest.mark.three_masters
 @small
 def test_of_renames_at_the_same_time_only_those_succeed_that_fit(run):
     async def case(s):
@@ -246,6 +247,7 @@ def test_a_tree_above_the_limit_is_left_to_a_copy(run, monkeypatch):
     run(case)
 
 
+@pytest.mark.three_masters
 @large
 @pytest.mark.parametrize("last", [TemporaryStep.BEGIN, TemporaryStep.REMOVE])
 def test_the_next_leader_finishes_for_a_client_that_has_gone(run, monkeypatch, last):
@@ -378,6 +380,7 @@ def test_a_rename_that_is_cancelled_in_its_first_step_leaves_no_quota(run, monke
     run(case)
 
 
+@pytest.mark.three_masters
 def test_the_leader_renames_what_a_distant_sender_has_open(run):
     async def case(s):
         s.cluster.world.delay_link("a", s.cluster.leader(), 2 * HELD_UP_S)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 import trio
 
 from dfs.client import Client
@@ -30,6 +31,7 @@ def promised(cluster: SimCluster, directory: int) -> int:
     return quota.promised_files
 
 
+@pytest.mark.three_masters
 def test_room_that_a_killed_program_has_asked_for_is_given_back(tmp_path: Path) -> None:
     async def scenario(cluster: SimCluster) -> None:
         clock = cluster.world.clock
@@ -58,6 +60,7 @@ def test_room_that_a_killed_program_has_asked_for_is_given_back(tmp_path: Path) 
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_room_is_given_back_though_a_program_is_killed_that_waits_for_that(tmp_path: Path) -> None:
     """It needs room itself that others might give back; the masters do not answer just now."""
 

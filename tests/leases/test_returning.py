@@ -20,6 +20,7 @@ from tests.support.scenarios import simulate
 from tests.support.sim_files import change_mode, make, mkdir, mode
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("owns", [True, False])
 def test_a_client_that_returns_while_its_leases_are_being_ended_believes_nothing_old(
     tmp_path: Path, expected_logs: ExpectedLogs, owns: bool
@@ -108,6 +109,7 @@ def test_a_client_that_was_stopped_returns_while_its_silence_is_being_noted(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("seed", range(3))
 def test_what_is_changed_in_a_new_session_is_not_lost_with_the_old_one(
     tmp_path: Path, expected_logs: ExpectedLogs, seed: int

@@ -135,6 +135,7 @@ def test_a_client_that_died_is_waited_for_until_its_leases_are_over(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_leases_outlive_the_leader(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     """They are told to the next one, which has them given back before it changes anything."""
     expected_logs("chunkserver-")
@@ -157,6 +158,7 @@ def test_leases_outlive_the_leader(tmp_path: Path, expected_logs: ExpectedLogs) 
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_a_client_that_was_cut_off_believes_nothing_that_it_knew(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

@@ -15,6 +15,8 @@ from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
 from tests.support.sim_files import make, mkdir
 
+pytestmark = pytest.mark.three_masters
+
 
 def cut_off(cluster: SimCluster, client: str) -> None:
     for name in cluster.running:

@@ -20,6 +20,8 @@ from tests.simulation.taps import Taps
 from tests.support.scenarios import simulate, write_file
 from tests.support.write_failures import opened
 
+pytestmark = pytest.mark.three_masters
+
 
 class Scene(NoCaches):
     """A writer has a file of four bytes open. This is the cache of a follower."""

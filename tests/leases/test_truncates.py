@@ -80,6 +80,7 @@ def test_what_is_written_behind_a_cut_is_there_for_others(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_nothing_is_written_behind_a_cut_that_may_not_happen(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 import trio
 
 from dfs.client import Client
@@ -57,6 +58,7 @@ def test_names_of_a_directory_that_is_ours_are_learnt_though_none_was_known(tmp_
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_two_who_create_in_one_directory_take_turns(tmp_path: Path) -> None:
     async def scenario(cluster: SimCluster) -> None:
         clock = cluster.world.clock
@@ -84,6 +86,7 @@ def test_two_who_create_in_one_directory_take_turns(tmp_path: Path) -> None:
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_who_appends_is_hardly_held_up_by_those_who_look(tmp_path: Path) -> None:
     """Who lists a directory asks for the attributes of the file each time."""
     appended, seconds = 0, 2

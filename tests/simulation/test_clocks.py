@@ -14,6 +14,8 @@ from tests.simulation.cluster import SYNC, SimCluster
 from tests.support.scenarios import content, simulate, write_file
 from tests.support.sim_files import make
 
+pytestmark = pytest.mark.three_masters
+
 DAY_S = 86_400.0
 
 

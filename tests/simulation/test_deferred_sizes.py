@@ -22,6 +22,8 @@ from tests.support import sim_recovery
 from tests.support.deferred_sizes import FIRST, Log, kill_writer, run
 from tests.support.scenarios import names, simulate, write_file
 
+pytestmark = pytest.mark.three_masters
+
 
 def test_another_client_sees_the_end_while_the_writer_lives(
     tmp_path: Path, expected_logs: ExpectedLogs

@@ -108,6 +108,7 @@ def test_the_other_disk_of_a_server_takes_over_where_no_other_server_can(
     simulate(tmp_path, scenario, masters=1)
 
 
+@pytest.mark.three_masters
 def test_a_master_that_starts_on_a_disk_that_refuses_ends_and_says_so(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

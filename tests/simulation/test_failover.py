@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+import pytest
 import trio
 from msgspec.structs import replace
 
@@ -18,6 +19,8 @@ from master.state.commands import KeepLost
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import CHUNKS, SYNC, SYNC_CHUNKS, SimCluster
 from tests.support.scenarios import simulate
+
+pytestmark = pytest.mark.three_masters
 
 STALL_MAX_S = 3.0
 RETURNS_S = 1.6

@@ -265,6 +265,7 @@ def test_what_is_damaged_on_every_replica_is_listed_by_file_and_range(
     with_client(tmp_path, work)
 
 
+@pytest.mark.three_masters
 def test_a_check_leaves_the_master_room_for_its_log(tmp_path: Path) -> None:
     async def work(cluster: SimCluster, client: Client) -> None:
         media = cluster.world.disk(cluster.leader())
@@ -307,6 +308,7 @@ def test_of_many_findings_of_a_kind_only_some_are_listed(tmp_path: Path) -> None
 # -- metadata, through the log
 
 
+@pytest.mark.three_masters
 def test_metadata_are_mended_on_every_master_alike(tmp_path: Path) -> None:
     async def work(cluster: SimCluster, client: Client) -> None:
         made = await client.perform(MakeDirectory(client.root_inode, b"dir", 0o755, ROOT))
@@ -330,6 +332,7 @@ def test_metadata_are_mended_on_every_master_alike(tmp_path: Path) -> None:
     with_client(tmp_path, work)
 
 
+@pytest.mark.three_masters
 def test_mending_what_has_changed_meanwhile_is_refused_and_told(tmp_path: Path) -> None:
     async def work(cluster: SimCluster, client: Client) -> None:
         for server in cluster.running.values():
@@ -371,6 +374,7 @@ def test_a_check_waits_for_the_one_before(tmp_path: Path) -> None:
     with_client(tmp_path, work)
 
 
+@pytest.mark.three_masters
 def test_a_check_that_nobody_follows_is_given_up(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -387,6 +391,7 @@ def test_a_check_that_nobody_follows_is_given_up(
     with_client(tmp_path, work)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("seed", range(3))
 def test_a_check_goes_on_under_another_leader(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs

@@ -37,6 +37,7 @@ async def make_until_refused(cluster: SimCluster, client: Client) -> int:
     raise AssertionError("nothing is refused")
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("sync", [True, False])
 def test_what_needs_room_is_refused_and_removals_make_some(tmp_path: Path, *, sync: bool) -> None:
     async def scenario(cluster: SimCluster) -> None:

@@ -24,6 +24,8 @@ from tests.simulation.taps import Taps
 from tests.simulation.world import World, disk
 from tests.support.scenarios import content, simulate
 
+pytestmark = pytest.mark.three_masters
+
 STALL_MAX_S = 3.0
 LOST = "chunkserver-1"
 OLD, NEW = content(1, 300_000), content(2, 100_000)

@@ -60,6 +60,7 @@ async def all_work(cluster: SimCluster, rounds: int) -> None:
     assert max(took_s) < STALL_MAX_S
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("rounds", [1, pytest.param(20, marks=pytest.mark.long)])
 def test_nobody_starves_among_many_clients(tmp_path: Path, rounds: int) -> None:
     async def scenario(cluster: SimCluster) -> None:

@@ -242,6 +242,7 @@ def test_the_masters_keep_the_map_of_a_frozen_overlay_and_refuse_bad_maps(tmp_pa
     with_frozen_file(tmp_path, body)
 
 
+@pytest.mark.three_masters
 def test_fsck_repairs_borrowers_and_names_all_files_of_a_lost_base(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -274,6 +275,7 @@ def test_fsck_repairs_borrowers_and_names_all_files_of_a_lost_base(
     with_frozen_file(tmp_path, body)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("loses_base", [False, True])
 def test_a_recovery_finds_later_writes_and_freezes_all_chunks(
     tmp_path: Path, loses_base: bool, expected_logs: ExpectedLogs

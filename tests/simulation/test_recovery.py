@@ -41,6 +41,8 @@ from tests.support.sim_recovery import (
 )
 from tests.support.sim_replicas import chunks, overwrite
 
+pytestmark = pytest.mark.three_masters
+
 
 async def lose_all_but_a_dump(cluster: SimCluster) -> bytes:
     """It has `file`; the masters' disks are gone, the chunkservers live."""

@@ -35,6 +35,8 @@ from tests.simulation.world.disk import SimDisk, SimFile
 from tests.simulation.world.env import NodeEnded
 from tests.support.scenarios import content, read_file, simulate, write_file
 
+pytestmark = pytest.mark.three_masters
+
 NODE = "node"
 INDEX = "/a/arriving/0"
 GIB = 1 << 30

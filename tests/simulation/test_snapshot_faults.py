@@ -55,6 +55,7 @@ def first_replica(s: Scene, server: str) -> bytes:
     return media.inode(path).read_all()[DATA_OFFSET:]
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("is_reset", [False, True], ids=["packet arrives late", "packet is lost"])
 def test_a_write_that_only_a_cut_off_primary_has_changes_no_snapshot(
     tmp_path: Path, expected_logs: ExpectedLogs, is_reset: bool
@@ -169,6 +170,7 @@ def test_an_old_client_that_has_missed_a_snapshot_loses_its_session(
     play(tmp_path, main)
 
 
+@pytest.mark.three_masters
 def test_a_location_that_was_told_before_a_snapshot_is_not_believed_after_it(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -221,6 +223,7 @@ def test_no_snapshot_is_taken_while_nobody_can_sync_a_chunk(
     play(tmp_path, main, knobs=SYNC)
 
 
+@pytest.mark.three_masters
 def test_a_leader_ends_while_it_commits_a_change_of_the_snapshots(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

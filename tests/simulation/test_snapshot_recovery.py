@@ -59,6 +59,7 @@ async def read_all(s: Scene, snapshot: Snapshot, names: dict[bytes, bytes]) -> d
     return found
 
 
+@pytest.mark.three_masters
 def test_snapshots_read_as_before_after_a_recovery(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -139,6 +140,7 @@ def test_fsck_names_the_snapshot_that_has_a_lost_replica(tmp_path: Path) -> None
     play(tmp_path, main)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("is_deleted", [False, True], ids=["chunk is there", "chunk is deleted"])
 def test_a_removed_snapshot_that_a_dump_brings_back_has_no_later_bytes(
     tmp_path: Path, expected_logs: ExpectedLogs, is_deleted: bool

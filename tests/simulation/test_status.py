@@ -5,6 +5,8 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
+import pytest
+
 from dfs.messages.cluster import ClusterStatus
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import content, simulate, until, write_file
@@ -30,6 +32,7 @@ def test_chunks_with_one_living_copy_or_none_are_counted(tmp_path: Path) -> None
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_a_new_leader_awaits_the_servers_it_knows_for_a_while(tmp_path: Path) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client() as client:

@@ -88,6 +88,7 @@ def test_what_is_written_after_anothers_truncate_is_kept(tmp_path: Path, seed: i
     simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
+@pytest.mark.three_masters
 def test_a_close_lost_with_its_connection_does_not_keep_the_file_for_ever(
     tmp_path: Path,
 ) -> None:
@@ -108,6 +109,7 @@ def test_a_close_lost_with_its_connection_does_not_keep_the_file_for_ever(
     simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
+@pytest.mark.three_masters
 def test_a_partition_of_one_server_from_the_master_does_not_delay_another_ones_loss(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -155,6 +157,7 @@ def test_an_open_file_unlinked_by_another_survives_failovers(
     simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("seed", range(2))
 def test_a_session_that_expired_is_replaced_and_its_handles_are_stale(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
@@ -188,6 +191,7 @@ def test_a_session_that_expired_is_replaced_and_its_handles_are_stale(
     simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("seed", range(2))
 def test_a_server_that_left_a_chunk_and_returns_is_neither_read_nor_kept(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
@@ -219,6 +223,7 @@ def test_a_server_that_left_a_chunk_and_returns_is_neither_read_nor_kept(
     simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("seed", range(2))
 def test_a_version_that_could_not_be_told_is_told_later(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
@@ -248,6 +253,7 @@ def test_a_version_that_could_not_be_told_is_told_later(
     simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("seed", range(2))
 def test_a_leader_change_in_the_middle_of_allocations_loses_no_chunk(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
@@ -331,6 +337,7 @@ def test_a_replica_made_by_a_packet_that_came_late_is_deleted(
     simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("seed", range(2))
 def test_synced_data_survives_the_power_loss_of_everything(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
+import pytest
 import trio
 
 from dfs.client import Client, OpenFile
@@ -79,6 +80,7 @@ def shown(row: Attributes) -> tuple[int, ...]:
     return row.size_bytes, row.mode, row.uid, row.mtime_ns, row.ctime_ns
 
 
+@pytest.mark.three_masters
 def test_a_time_or_set_id_bits_that_were_set(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs("")
     stories = [(*OFTEN, "append", change) for change in ("utime", "touch", "setuid")]

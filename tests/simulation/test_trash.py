@@ -111,6 +111,7 @@ def test_a_removed_tree_comes_back_as_it_was(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("directory", [0, 2])
 def test_the_leader_dies_while_it_brings_a_tree_back(
     tmp_path: Path, directory: int, monkeypatch: pytest.MonkeyPatch, expected_logs: ExpectedLogs
@@ -415,6 +416,7 @@ def test_emptying_a_directory_forgets_the_earlier_contents_of_its_files(tmp_path
     simulate(tmp_path, scenario, knobs=SLOW)
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("by_fsck", [False, True])
 def test_the_leader_changes_no_rows_that_a_client_may_cache(
     tmp_path: Path, *, by_fsck: bool
@@ -457,6 +459,7 @@ def test_the_leader_changes_no_rows_that_a_client_may_cache(
     simulate(tmp_path, scenario, knobs=SLOW)
 
 
+@pytest.mark.three_masters
 def test_purging_one_name_leaves_the_earlier_contents_of_a_file_with_another(tmp_path):
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client() as client:

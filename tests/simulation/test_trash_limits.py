@@ -123,6 +123,7 @@ def test_nothing_goes_for_a_writer_if_that_frees_nothing(
     play(tmp_path, main, knobs=SLOW)
 
 
+@pytest.mark.three_masters
 def test_writers_wait_while_the_trash_makes_room_on_the_masters(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

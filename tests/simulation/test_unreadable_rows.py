@@ -38,6 +38,8 @@ from tests.support.scenarios import simulate, write_file
 from tests.support.sim_leases import let_leader_decide
 from tests.support.sim_trash import until_kept
 
+pytestmark = pytest.mark.three_masters
+
 
 async def spoil(cluster: SimCluster, inode: int, *masters: str) -> None:
     """The inode is of no format that these know."""

@@ -24,6 +24,7 @@ def test_what_one_client_closed_another_reads(tmp_path: Path) -> None:
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.three_masters
 def test_the_same_seed_replays_the_same_run(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs("chunkserver-")
 

@@ -10,6 +10,7 @@ from dfs.client import Client
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
+from tests import master_count
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.world import World
 
@@ -22,20 +23,26 @@ def simulate(
     seed: int = 1,
     knobs: Knobs | None = None,
     chunkservers: int = 3,
-    masters: int = 3,
+    masters: int | None = None,
 ) -> World:
     """Run the scenario on a fresh cluster; the world, for its trace."""
     world = World(seed)
 
     async def main() -> None:
         cluster = SimCluster(
-            world, directory, knobs=knobs or Knobs(), chunkservers=chunkservers, masters=masters
+            world,
+            directory,
+            knobs=knobs or Knobs(),
+            chunkservers=chunkservers,
+            masters=masters or master_count.default,
         )
         await cluster.start()
         await cluster.until_leader()
         await scenario(cluster)
 
     world.run(main)
+    if masters is None:
+        master_count.check_faults(world.chronicle)
     return world
 
 

@@ -59,6 +59,7 @@ def about(seconds: float) -> tuple[object, list[str]]:
     return pytest.approx(seconds, abs=1.5), []
 
 
+@pytest.mark.three_masters
 def test_a_single_machine_waits_only_for_its_own_mounts(tmp_path: Path) -> None:
     assert waits(tmp_path, REMOTE) == [about(GATHER_S)]
     assert waits(tmp_path, LOCAL) == [about(MOUNTED_S)]

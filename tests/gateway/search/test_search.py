@@ -204,6 +204,7 @@ def test_the_index_follows_moves_removals_and_what_is_ignored(
     searching(tmp_path, engine, work)
 
 
+@pytest.mark.three_masters
 def test_the_index_resumes_and_is_rebuilt_when_it_must(tmp_path: Path, engine: Engine) -> None:
     async def work(site: Site) -> None:
         ann, world, cleared, clear = await site.user(ANN), site.scene.world, [], engine.clear

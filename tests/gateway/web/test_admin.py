@@ -34,6 +34,7 @@ async def post(user: User, page: str, do: str, **fields: object) -> Answer:
     return await user.ask("POST", f"/admin/{page}", urlencode({"do": do} | fields).encode())
 
 
+@pytest.mark.three_masters
 def test_only_an_administrators_browser_gets_in(tmp_path: Path, expected_logs) -> None:
     expected_logs("chunkserver.1")
 

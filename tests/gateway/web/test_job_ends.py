@@ -38,6 +38,7 @@ def slow_down(site: Site, gateway: str = "web-1") -> None:
         site.scene.world.delay_link(gateway, master, 0.04)
 
 
+@pytest.mark.three_masters
 def test_a_job_ends_with_the_right_by_which_it_works(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, parts, jobs = await site.user(ANN, 1), site.gateways[1].parts, Jobs(site)
@@ -85,6 +86,7 @@ def test_work_stops_before_other_gateways_take_it_for_stopped(tmp_path: Path) ->
     on_site(tmp_path, work)
 
 
+@pytest.mark.three_masters
 def test_a_move_whose_gateway_has_died_cannot_replace_its_own_copy(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -113,6 +115,7 @@ def test_a_move_whose_gateway_has_died_cannot_replace_its_own_copy(
     on_site(tmp_path, work)
 
 
+@pytest.mark.three_masters
 def test_deleting_one_folder_can_be_stopped(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, there, jobs = await site.user(ANN), await site.user(ANN, 1), Jobs(site)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
+import pytest
+
 from chunkserver.data_path import DataPath
 from chunkserver.leader import ControlConnection
 from dfs.messages.chunks import ReplicaState
@@ -21,6 +23,8 @@ from tests.simulation.cluster import SYNC_CHUNKS, SimCluster
 from tests.support import fake_repair, scenarios
 from tests.support.scenarios import read_file, write_file
 from tests.volumes.rig import case
+
+pytestmark = pytest.mark.three_masters
 
 NEVER = 1e-5  # pages a second
 LIMITS = replace(fake_repair.LIMITS, report_pages_per_s=NEVER)

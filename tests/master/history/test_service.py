@@ -51,6 +51,7 @@ def test_a_cluster_that_has_just_started_takes_a_snapshot(tmp_path: Path) -> Non
     play(tmp_path, main)
 
 
+@pytest.mark.three_masters
 def test_schedules_go_on_side_by_side_and_with_the_next_leader(tmp_path: Path) -> None:
     async def main(s: Scene) -> None:
         async with s.command() as client:
@@ -75,6 +76,7 @@ def test_schedules_go_on_side_by_side_and_with_the_next_leader(tmp_path: Path) -
     play(tmp_path, main, knobs=SLOW)
 
 
+@pytest.mark.three_masters
 def test_overdue_schedules_take_one_each_and_an_ended_one_keeps_its_own(tmp_path: Path) -> None:
     async def main(s: Scene) -> None:
         async with s.command() as client:
@@ -93,6 +95,7 @@ def test_overdue_schedules_take_one_each_and_an_ended_one_keeps_its_own(tmp_path
     play(tmp_path, main, knobs=SLOW)
 
 
+@pytest.mark.three_masters
 def test_a_request_that_the_next_leader_gets_again_takes_no_second_one(tmp_path: Path) -> None:
     async def main(s: Scene) -> None:
         async with s.command() as client:
@@ -186,6 +189,7 @@ def test_a_rewrite_that_does_not_fit_ends_at_once_and_the_snapshot_stays(
     play(tmp_path, main, knobs=SLOW)
 
 
+@pytest.mark.three_masters
 def test_a_dump_follows_the_removal_of_a_snapshot(tmp_path: Path) -> None:
     async def main(s: Scene) -> None:
         async with s.command() as client:

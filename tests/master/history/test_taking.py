@@ -26,6 +26,7 @@ async def content(client: Client, snapshot: Snapshot, name: bytes) -> bytes:
     return data
 
 
+@pytest.mark.three_masters
 @pytest.mark.parametrize("is_foreseen", [True, False], ids=["slow before", "slow in the pause"])
 def test_a_slow_client_holds_up_others_for_under_a_second(
     tmp_path: Path, is_foreseen: bool

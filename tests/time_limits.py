@@ -1,0 +1,29 @@
+"""A plugin that makes a test's timeout count processor time, unless it starts real processes.
+
+So a simulated test fails when it computes for too long, and not when the machine is busy. A test
+that blocks uses no processor time; a much longer limit of elapsed time ends it.
+"""
+
+from __future__ import annotations
+
+import signal
+
+import pytest
+
+BLOCKED_FACTOR = 10
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_timeout_set_timer(item: pytest.Item, settings):
+    result = yield
+    is_armed = signal.getitimer(signal.ITIMER_REAL)[0] > 0  # else pytest-timeout uses a thread
+    if is_armed and not item.get_closest_marker("mount"):
+        signal.signal(signal.SIGPROF, signal.getsignal(signal.SIGALRM))
+        signal.setitimer(signal.ITIMER_PROF, settings.timeout)
+        signal.setitimer(signal.ITIMER_REAL, settings.timeout * BLOCKED_FACTOR)
+    return result
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_timeout_cancel_timer() -> None:
+    signal.setitimer(signal.ITIMER_PROF, 0)
