@@ -2,21 +2,43 @@
 
 To its user, a synced folder and its accepted shares are one tree. Each has an engine of its own,
 so a move across their border is a removal for one, and something new for the other.
+
+If something else has taken its name, the original *makes way*: it is renamed at the cluster, by an
+ordinary move that survives a crash (D4), and removed under that name. So the newcomer inherits
+nothing, and engines never wait for each other's names, as they would after a swap. Unless they may
+be doing that, the original keeps its name until it has arrived.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Collection, Container, Iterable, Mapping
+from posixpath import splitext
 from typing import NamedTuple, Protocol
 
-from dfs.drive.nodes import REMOTE, Spot
+from msgspec.structs import replace
+
+from dfs.crypt.marks import NAME_MAX_BYTES
+from dfs.drive.names import ENDING_MAX_BYTES
+from dfs.drive.nodes import LOCAL, REMOTE, Spot
+from dfs.drive.outcomes import Outcomes
 from dfs.drive.seams import Clock
 from dfs.drive.state import State
-from dfs.drive.steps import RemoveFile, RemoveFolder, Step, Wait
+from dfs.drive.steps import (
+    At,
+    MoveFile,
+    MoveFolder,
+    RemoveFile,
+    RemoveFolder,
+    RenewFolder,
+    Step,
+    Wait,
+)
 from dfs.sync.messages import Destination
 
 UNDER_WAY_S, BLOCKED_S = 0.5, 5.0  # until the other engine's status is read again
+# With its id, in the name of what has made way. That is not hidden, since it may have to stay.
+MOVED_MARK = b" (moved %d)"
 
 Identity = tuple[int, int]  # inode and birth time
 Missing = Mapping[Identity, bytes]  # with the name of a file; b"" if its namesakes do not count
@@ -52,12 +74,16 @@ class Finder(Protocol):
 class Crossings:
     """Without a `finder` there are no other engines."""
 
-    def __init__(self, clock: Clock, state: State, finder: Finder | None) -> None:
+    def __init__(
+        self, clock: Clock, state: State, outcomes: Outcomes, finder: Finder | None
+    ) -> None:
         self._clock = clock
         self._state = state
+        self._outcomes = outcomes
         self._finder = finder
         self._known: dict[Step, Crossing] = {}
         self._not_moved: set[Identity] = set()  # so that no round repeats the search
+        self.renames: dict[Step, Step] = {}  # that make way, by the removals that they precede
         self.due_s = math.inf
 
     async def moves_among(self, steps: Iterable[Step]) -> set[Step]:
@@ -81,31 +107,60 @@ class Crossings:
             await self._finder.note(_missing(self._removals(planned)))
 
     async def admit(self, due: list[Step], replaced: Container[Spot]) -> list[Step]:
-        """Return the steps without the removals that have to wait.
+        """Return the steps without the removals that have to wait, and with the `renames`.
 
         At the spots in `replaced`, the upload of another file waits for the removal.
         """
         if self._finder is None:
             return due
         removals = self._removals(due)
-        missing, yielding = dict(_missing(removals)), set[Identity]()
-        for step, identity in removals.items():
-            # Two engines must not wait for each other's names, as after a swap. In any such
-            # cycle some file was replaced by an older one, and that removal goes first.
-            if step.at.spot in replaced and (successor := self._state.local.get(step.at.local)):
-                missing[identity] = b""
-                if successor.birth <= identity[1]:
-                    yielding.add(identity)
-        found = {
-            identity: crossing
-            for identity, crossing in (await self._finder.find(missing)).items()
-            if not (crossing.is_mutual and identity in yielding)
-        }
+        missing = dict(_missing(removals))
+        missing.update((one, b"") for step, one in removals.items() if step.at.spot in replaced)
+        found = await self._finder.find(missing)
         self._known = {step: found[one] for step, one in removals.items() if one in found}
+        self.renames = {step: one for step in self._known if (one := self._rename_before(step))}
+        for step in self.renames:  # or the planner takes the newcomer for its next version
+            self._state.saved_here.pop(removals[step], None)
         waiting = {step: one for step, one in self._known.items() if not one.has_arrived}
         delays_s = (BLOCKED_S if one.problem else UNDER_WAY_S for one in waiting.values())
         self.due_s = self._clock.monotonic() + min(delays_s, default=math.inf)
-        return [step for step in due if step not in waiting] if waiting else due
+        if not self._known:
+            return due
+        admitted = [step for step in due if step not in waiting and step not in self.renames]
+        return admitted + list(filter(self._outcomes.is_due, dict.fromkeys(self.renames.values())))
+
+    def _rename_before(self, removal: Step) -> Step | None:
+        crossing, at = self._known[removal], removal.at
+        if not (crossing.has_arrived or crossing.is_mutual):
+            return None
+        if isinstance(removal, RenewFolder):
+            return self._rename_folder(removal.key)
+        if isinstance(removal, RemoveFile) and self._state.local.get(at.local):
+            id = removal.synced.remote.id
+            return MoveFile(at, REMOTE, id, _aside(at, id), home=at.spot, synced=removal.synced)
+        if crossing.has_arrived:
+            return None
+        return self._rename_folder(removal.key if isinstance(removal, RemoveFolder) else at.pair)
+
+    def _rename_folder(self, key: int) -> Step | None:
+        """From that pair upwards, find a folder that is gone here and whose name is taken."""
+        state = self._state
+        for id in state.remote.above(state.pairs[key].keys[REMOTE]) if key else ():
+            key = state.paired[REMOTE].get(id, 0)
+            if not key or state.pairs[key].keys[LOCAL] in state.local.folders:
+                break
+            parent, name = state.pairs[key].home
+            if parent in state.pairs:
+                at = At(parent, state.pairs[parent].keys, name)
+                if state.local.get(at.local):
+                    return MoveFolder(at, REMOTE, key, _aside(at, id))
+        return None
+
+    def problem(self, step: Step) -> str:
+        """Return why waiting does not help a removal, or ""."""
+        if self.renames and step in self.renames:
+            return self._outcomes.reason(self.renames[step])
+        return self.of(step).problem
 
     def of(self, step: Step) -> Crossing:
         return self._known.get(step, _NONE) if self._known else _NONE
@@ -121,14 +176,31 @@ class Crossings:
                 return synced.local.identity
             case RemoveFolder(litter=b"") if step.side == REMOTE:
                 return self._state.pairs[step.key].identity
+            case RenewFolder():
+                return self._state.pairs[step.key].identity
         return None
 
 
 def _missing(removals: dict[Step, Identity]) -> Missing:
-    return {
-        identity: b"" if isinstance(step, RemoveFolder) else step.at.name
-        for step, identity in removals.items()
-    }
+    return {identity: _file_name(step) for step, identity in removals.items()}
+
+
+def _file_name(removal: Step) -> bytes:
+    """Return the name that a file had here; b"" for a folder."""
+    if isinstance(removal, RemoveFile):
+        return removal.at.name.replace(MOVED_MARK % removal.synced.remote.id, b"")
+    return removal.at.name if isinstance(removal, Wait) else b""
+
+
+def _aside(at: At, id: int) -> At:
+    """Return `a (moved ID).txt`, short enough even for an encrypted folder."""
+    stem, extension = splitext(at.name)
+    if len(extension) > ENDING_MAX_BYTES:
+        stem, extension = at.name, b""
+    ending = MOVED_MARK % id + extension
+    if len(stem + ending) > NAME_MAX_BYTES:
+        stem = stem[: NAME_MAX_BYTES - len(ending)].decode(errors="ignore").encode()
+    return replace(at, name=stem + ending)
 
 
 _NONE = Crossing()

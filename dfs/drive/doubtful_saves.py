@@ -97,7 +97,7 @@ class DoubtfulSaves:
             similar = [place for place in nearest if shares[place] >= SIMILAR]
             own_share = sample.share_in(head(step.at.local))
             is_edit = own_share >= SIMILAR
-            if not old.has_usual_acl and is_private(self._state, old.permissions, step.at.pair):
+            if not old.has_usual_readers and is_private(self._state, old.permissions, step.at.pair):
                 self._restrict(similar if similar or is_edit else others, old)
             has_moved = bool(similar) and max(shares.values()) > own_share + MARGIN
             was_seen = synced.local.identity in self._state.saved_with_events

@@ -147,7 +147,7 @@ class Engine:
         self._removals = MassRemovals(env.clock, state)
         self._confirmations = Confirmations(env.clock, api, self._removals)
         self._delay = RemovalDelay()
-        self._crossings = Crossings(env.clock, state, setup.finder)
+        self._crossings = Crossings(env.clock, state, self._outcomes, setup.finder)
         self._remote.destination_of = lambda step: self._crossings.of(step).destination
         self._team_modes = TeamModes(state, folder, self._scanner)
         self._saves = DoubtfulSaves(state, folder, api)
@@ -395,7 +395,7 @@ class Engine:
         if not self._follower.may_change:
             self._planned = [undone(s) if self._is_view_only(s) else s for s in steps]
             steps = [step for step in self._planned if not self._is_view_only(step)]
-        outcomes.keep_only(self._planned)
+        outcomes.keep_only([*self._planned, *self._crossings.renames.values()])
         steps = self._removals.admit(steps)
         if self._setup.is_share:
             steps = self._delay.admit(steps, self._clock.monotonic())
@@ -503,7 +503,7 @@ class Engine:
             return VIEW_ONLY
         if step in self._held and step not in self._held_moves:
             return HELD
-        reason = self._crossings.of(step).problem
+        reason = self._crossings.problem(step)
         return reason or self._outcomes.reason(step) or self._restless.reason(step)
 
     def status(self) -> Status:

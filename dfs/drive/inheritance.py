@@ -31,7 +31,7 @@ def inherited(state: State, dirty: list[Seen], moves: FileMoves) -> Iterator[Inh
         if found := moves.new_name(LOCAL, seen.synced):
             known.add(found.at.local)
             yield from _restrict(state, found.at, original.permissions)
-        elif not original.has_usual_acl:
+        elif not original.has_usual_readers:
             is_missing = seen.local is None or seen.local.key
             if is_missing and is_private(state, original.permissions, seen.at.pair):
                 missing.append(original.permissions)
@@ -79,7 +79,7 @@ def _missing_folders(state: State) -> Iterator[tuple[Pair, Permissions]]:
         pair = state.pairs[key]
         remote = state.remote.folders.get(pair.keys[REMOTE])
         is_present = state.local.is_attached(pair.keys[LOCAL]) and not _successor(state, pair)
-        if is_present or (remote and remote.has_usual_acl):
+        if is_present or (remote and remote.has_usual_readers):
             continue
         permissions = remote.permissions if remote else pair.permissions
         if permissions and is_private(state, permissions, pair.home[0]):

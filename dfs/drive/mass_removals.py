@@ -18,7 +18,7 @@ from dfs.drive.local_steps import agree
 from dfs.drive.nodes import REMOTE, SIDES, Place, Record
 from dfs.drive.seams import Clock
 from dfs.drive.state import State
-from dfs.drive.steps import RemoveFile, RemoveFolder, Step, Wait
+from dfs.drive.steps import RemoveFile, RemoveFolder, Step, Upload, Wait
 
 FILES_MAX, FILES_MIN = 1000, 20  # between these, half of all files are the limit
 WINDOW_NS = 600 * 10**9
@@ -38,6 +38,12 @@ class _Count(Record, frozen=True):
 def ids_of(steps: Iterable[Step]) -> list[int]:
     """Return the cluster's ids of the files that these steps remove."""
     return sorted(step.synced.remote.id for step in steps if isinstance(step, RemoveFile))
+
+
+def _may_remove(steps: Iterable[Step]) -> bool:
+    """Whether an upload may yet turn out to be no save (`dfs.drive.doubtful_saves`)."""
+    uploads = (step for step in steps if isinstance(step, Upload) and step.replaces)
+    return any(one.synced and not one.local.may_be(one.synced.local) for one in uploads)
 
 
 class MassRemovals:
@@ -66,7 +72,9 @@ class MassRemovals:
             else:
                 is_held = count.is_held or self._is_mass(count, files - count.allowed)
                 is_held |= self._is_wary and side == REMOTE
-            allowed = count.allowed if files or is_listing else 0
+            allowed = count.allowed
+            if allowed and not (files or is_listing or (side == REMOTE and _may_remove(steps))):
+                allowed = 0
             self._set(side, replace(count, is_held=is_held, allowed=allowed))
             self.held[side] = removals if is_held else []
         waiting = {step for side in SIDES for step in self.held[side]}

@@ -97,6 +97,11 @@ class Remote(Record, frozen=True):
         return 0o777 if self.is_public or self.is_of_team else 0o700
 
     @property
+    def has_usual_readers(self) -> bool:
+        """Whether it is known to be no more private than its folder, whatever its mode says."""
+        return self.has_usual_acl or self.is_of_team
+
+    @property
     def is_public(self) -> bool:
         return self.permissions[0] & 0o044 == 0o044
 

@@ -17,6 +17,7 @@ Phase = Literal["synced", "syncing", "incomplete", "offline", "stopped", "paused
 
 BEHIND = "it waits for another name that cannot be synced"
 STUCK = "it waits for other changes that wait for it; give it another name"
+_OF_ONE_NAME = steps.Upload, steps.Download, steps.MakeFolder, steps.SetPair
 _DOING = {
     steps.Upload: "waits for its upload",
     steps.Download: "waits for its download",
@@ -106,7 +107,9 @@ def all_unsynced(
             found[one.path] = one
         else:
             waiting.append(one.path)
-    if not waiting and not is_at_rest:
+    # The steps of a move do not name a new file that waits for its old name.
+    names_all = all(isinstance(step, _OF_ONE_NAME) for step, _ in problems)
+    if names_all and not waiting and not is_at_rest:
         return found
     reason = (BEHIND if found else STUCK) if is_at_rest else _DOING[steps.Wait]
     listed = {above for path in found for above in _upwards(path)}

@@ -26,7 +26,7 @@ from dfs.drive.real import renames
 from dfs.drive.real.births import birth_of
 from dfs.drive.real.settings import Order, Own
 from dfs.drive.seams import OWN
-from dfs.drive.status import Status, Unsynced
+from dfs.drive.status import BEHIND, Status, Unsynced
 from dfs.errors import Failure, printable
 from dfs.namespace._program_names import document_of
 from dfs.namespace.paths import base_name
@@ -44,8 +44,12 @@ class _Place(NamedTuple):
     folder: str
     path: bytes
 
+    @property
+    def full_path(self) -> str:
+        return os.path.join(self.folder, os.fsdecode(self.path))
+
     def exists(self) -> bool:
-        return os.path.lexists(os.path.join(self.folder, os.fsdecode(self.path)))
+        return os.path.lexists(self.full_path)
 
 
 class _Check:
@@ -81,17 +85,18 @@ class _Answer:
         self._awaits_moves = awaits_moves
         self._status, self._top = status, top
         self._unsynced = {one.path: one for one in status.unsynced}
+        self._below = {path: one for one in status.unsynced for path in _upwards(one.path)}
 
     def about_move(self, place: _Place, *, is_certain: bool) -> Crossing:
         crossing = self._about(place, f"its move to {os.path.basename(place.folder)}")
         if crossing.has_arrived and self._top and is_certain:
             return crossing._replace(destination=Destination(self._top, place.path))
-        return crossing._replace(is_mutual=not crossing.has_arrived and self._may_wait_too(place))
+        return crossing
 
     def _may_wait_too(self, place: _Place) -> bool:
         """Whether the upload may be waiting for a move in the other direction, and nothing else."""
         listed = self._listed(place)
-        is_refused = listed and listed.is_problem and not listed.reason.startswith(_STAYS)
+        is_refused = listed and listed.is_problem and not listed.reason.startswith((_STAYS, BEHIND))
         is_away = self._status.phase in ("offline", "paused") or self._status.message == ENDED
         return self._awaits_moves and not (is_refused or is_away)
 
@@ -104,15 +109,20 @@ class _Answer:
     def _about(self, place: _Place, what: str) -> Crossing:
         status, listed = self._status, self._listed(place)
         stays = f"{_STAYS} until {what} is synced"
+        waiting = Crossing(is_mutual=self._may_wait_too(place))
         if status.phase in ("offline", "stopped", "paused"):
-            return Crossing(problem=f"{stays}: that folder is {status.phase}")
+            return waiting._replace(problem=f"{stays}: that folder is {status.phase}")
         if listed is not None and listed.is_problem:
-            return Crossing(problem=f"{stays}: {listed.reason}")
+            return waiting._replace(problem=f"{stays}: {listed.reason}")
         is_looking = status.phase == "syncing" and not status.is_exhaustive
-        return Crossing() if listed is not None or is_looking else _ARRIVED
+        return waiting if listed is not None or is_looking else _ARRIVED
 
     def _listed(self, place: _Place) -> Unsynced | None:
-        return next(filter(None, map(self._unsynced.get, _upwards(place.path))), None)
+        """For a file that has taken a folder's name, a status lists what was in the folder."""
+        listed = next(filter(None, map(self._unsynced.get, _upwards(place.path))), None)
+        if listed is None and place.path in self._below and not os.path.isdir(place.full_path):
+            return self._below[place.path]
+        return listed
 
 
 class Neighbours:
