@@ -19,7 +19,14 @@ from dfs.files.user_files import Files, attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes, SetXattr
 from dfs.namespace import acls
-from dfs.namespace._copies import Metadata, Policy, no_acls, without_set_id
+from dfs.namespace._copies import (
+    Metadata,
+    Policy,
+    no_acls,
+    with_group_write,
+    without_acl,
+    without_set_id,
+)
 from dfs.namespace.permissions import in_group, owns
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of
@@ -89,6 +96,19 @@ async def _set_xattrs(files: Files, inode: int, xattrs: dict[bytes, bytes]) -> N
     for name in acls.NAMES:
         if name in xattrs:
             await files.perform(SetXattr(inode, name, xattrs[name], 0, files.caller))
+
+
+async def mode_of_duplicate(client: Client, original: Attributes, directory: int) -> int:
+    """Return the mode with which to create a copy that does not keep the permissions.
+
+    A group that may read also gets to write, where a default ACL takes the umask's place.
+    """
+    mode = original.mode & 0o777
+    if original.acl:
+        default = await attribute_of(client, directory, acls.DEFAULT, ROOT)
+        if not default or acls.is_a_mode(acls.parse(default)):  # the copy will have no mask
+            mode = without_acl(mode, original.acl)
+    return with_group_write(mode | stat.S_IRWXU if stat.S_ISDIR(original.mode) else mode)
 
 
 async def own_key(client: Client, original: Attributes, directory: int, copy: Attributes) -> int:

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Sequence
 from dfs.client import OpenFile
 from dfs.client.classes import number_in, set_class
 from dfs.errors import os_failure
-from dfs.files._metadata import apply_metadata, read_metadata
+from dfs.files._metadata import apply_metadata, mode_of_duplicate, read_metadata
 from dfs.files._tree_copy import TreeCopy
 from dfs.files.content import Version
 from dfs.files.replacing import PRIVATE, FinalName, Namer, NewFile
@@ -22,8 +22,7 @@ from dfs.files.user_files import Files
 from dfs.files.user_files import attribute_of as attribute_of
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeSymlink
-from dfs.namespace import acls
-from dfs.namespace._copies import DUPLICATED, MOVED, with_group_write, without_acl
+from dfs.namespace._copies import DUPLICATED, MOVED
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of, when_restored
 
@@ -151,12 +150,6 @@ class Copier(TreeCopy):
         await apply_metadata(self._writer, inode, original, self._policy)
 
     async def _first_mode(self, like: Attributes, directory: int) -> int:
-        """A group that may read also gets to write, where a default ACL takes the umask's place."""
         if self._policy.permissions:
             return PRIVATE  # until it has them
-        mode = like.mode & 0o777
-        if like.acl:
-            default = await attribute_of(self._client, directory, acls.DEFAULT, ROOT)
-            if not default or acls.is_a_mode(acls.parse(default)):  # the copy will have no mask
-                mode = without_acl(mode, like.acl)
-        return with_group_write(mode | stat.S_IRWXU if stat.S_ISDIR(like.mode) else mode)
+        return await mode_of_duplicate(self._client, like, directory)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from urllib.parse import quote
 
 import pytest
 
@@ -15,6 +16,8 @@ from dfs.crypt.marks import MARK
 from dfs.errors import Failure
 from dfs.files._walk import Walk, bottom_up
 from dfs.gateway.accounts.team_folders import open_to_group
+from dfs.gateway.s3 import xml
+from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.search.documents import IGNORE
 from dfs.library import cluster_history
 from dfs.library.cluster import ClusterBackend
@@ -22,9 +25,13 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, MakeSymlink, SetAttributes, SetXattr
 from dfs.moves.copying import Progress, ShardCopier
 from dfs.namespace import acls
+from dfs.namespace.permissions import READ, may
 from fuse.csi.copies import copy_tree
+from tests.drive.devices import reasons
+from tests.drive.virtual_laptop import with_laptop
 from tests.files.access_methods import command, session_of
 from tests.files.access_methods import stat as find
+from tests.gateway.s3.simulated import BUCKET, KEY, SECRET, Program
 from tests.gateway.web.site import ANN, BOB, EVE, on_site
 from tests.support.awkward_tree import CIPHERTEXT, TEAM, TOP, acl_for, files_of, make_awkward_tree
 from tests.support.sim_snapshots import take
@@ -180,6 +187,103 @@ def test_every_way_keeps_exactly_what_its_policy_says(tmp_path):
             changed = {key: copy[key] for key in copy if copy[key] != original[key]}
             assert {key: one for key, one in changed.items() if key[0] in kept} == {}, way
             assert {aspect for aspect, _ in changed} == ALL - kept, way
+
+    on_site(tmp_path, work, masters=1)
+
+
+async def readable_by_bob(site, path):
+    """Return the names in a folder that their own permissions let him read."""
+    entries = files_of(site).listed((await find(site, path)).inode)
+    return {one.name async for one in entries if may(one.attributes, BOB.credentials, READ)}
+
+
+async def make_tree_with_private_files(site):
+    await make_awkward_tree(site)
+    await site.put(ANN, f"{TOP}/private", b"private", 0o600)
+    await site.folder(ANN, f"{TOP}/closed", 0o700)
+    for name, acl in (("for eve", acl_for(EVE.uid, 6)), ("for her group", b"")):
+        file = int(await site.put(ANN, f"{TOP}/{name}", name.encode(), 0o640))
+        await site.mount.perform(SetXattr(file, acls.ACCESS, acl, 0, ROOT))
+    await site.mount.perform(SetAttributes((await find(site, f"{TOP}/own key")).inode, ROOT, 0o444))
+    return await described(site, TOP)
+
+
+def differences(original, copy):
+    """Return the paths that differ, by aspect."""
+    found = {}
+    for aspect, path in copy:
+        if copy[aspect, path] != original[aspect, path]:
+            found.setdefault(aspect, set()).add(path)
+    return found
+
+
+OPEN_FILES = {"Bu\u0308ro\n".encode(), b"large", b"own key"}
+
+
+def test_a_move_into_a_synced_team_folder_keeps_what_protects_the_tree(tmp_path):
+    async def work(laptop):
+        site = laptop.site
+        original = await make_tree_with_private_files(site)
+        await laptop.sync()
+        laptop.local(TOP).rename(laptop.local("/team/tree"))
+        statuses = await laptop.sync()
+        moved, left = await described(site, "/team/tree"), await described(site, TOP)
+        assert (moved | left).keys() == original.keys()
+        assert reasons(statuses["ann"]).keys() == {"tree/dangling", "tree/encrypted"}
+        stayed = {path.decode() for _, path in left}
+        assert stayed == {"", "dangling", "encrypted", f"encrypted/{CIPHERTEXT}"}
+
+        changed = differences(original, moved)
+        assert changed.keys() == {"owner", "mode", "acls", "links", "set-id", "mtime"}
+        assert {original["data", path] for path in changed["mtime"]} == {None}  # folders
+        assert await readable_by_bob(site, "/team/tree") == OPEN_FILES | {b"keyed"}
+        assert (await find(site, "/team/tree/program")).mode & stat.S_IXUSR
+
+    with_laptop(tmp_path, work)
+
+
+async def s3_copy(s3, source, target, **headers):
+    await s3.good("PUT", target, x_amz_copy_source=source, **headers)
+
+
+async def s3_copy_with_checksum(s3, source, target):
+    await s3_copy(s3, source, target, x_amz_checksum_algorithm="SHA256")
+
+
+async def s3_copy_in_parts(s3, source, target, attempts=1):
+    begun = xml.read(await s3.good("POST", f"{target}?uploads"), "InitiateMultipartUploadResult")
+    place = f"{target}?uploadId={begun['UploadId']}"
+    for _ in range(attempts):
+        answer = await s3.good("PUT", f"{place}&partNumber=1", x_amz_copy_source=source)
+    part = {"PartNumber": 1, "ETag": xml.read(answer, "CopyPartResult")["ETag"]}
+    await s3.good("POST", place, xml.write("CompleteMultipartUpload", {"Part": part}))
+
+
+async def s3_copy_in_joined_parts(s3, source, target):
+    await s3_copy_in_parts(s3, source, target, attempts=2)
+
+
+def test_s3_copies_are_new_files_and_private_ones_stay_so(tmp_path):
+    async def work(site):
+        original, s3 = await make_tree_with_private_files(site), Program(site.mount)
+        team = int(await site.folder(ANN, "/team", 0o700))
+        await open_to_group(files_of(site), await find(site, "/team"), TEAM)
+        parts = s3.gateway.parts
+        await parts.keys.create(Key(SECRET, ANN.uid, ANN.gid), None, KEY)
+        await parts.buckets.adopt("tree", (await find(site, TOP)).inode, ANN.uid)
+        await parts.buckets.adopt(BUCKET, team, ANN.uid)
+        modes = {path: int(one, 8) for (aspect, path), one in original.items() if aspect == "mode"}
+        files = {path for path, mode in modes.items() if stat.S_ISREG(mode)}
+        of_a_group = {b"program", b"for her group"}  # as with `cp`, they get the new place's
+        for way in (s3_copy, s3_copy_with_checksum, s3_copy_in_parts, s3_copy_in_joined_parts):
+            for path in map(quote, sorted(files)):
+                await way(s3, f"tree/{path}", f"/{way.__name__}/{path}")
+            top = f"/team/{way.__name__}"
+            copy = await described(site, top)
+            assert {path for _, path in copy} >= files
+            assert differences(original, copy).keys() == ALL - {"data"}, way
+            assert await readable_by_bob(site, top) & files == OPEN_FILES | of_a_group, way
+            assert stat.S_IMODE((await find(site, f"{top}/large")).mode) == 0o660
 
     on_site(tmp_path, work, masters=1)
 

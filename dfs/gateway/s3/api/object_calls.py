@@ -304,11 +304,13 @@ async def store(
     complete: Callable[[], Record],
     how: str,
     storage_class: int | None = None,
+    umask: int = 0,
 ) -> Found:
     """Put the object. The replaced version is kept if the bucket keeps versions."""
     async with call.notice(f"ObjectCreated:{how}") as notice:
+        rules = rules_of(call, notice, storage_class, umask)
         found = await call.parts.objects.put(
-            call.files, call.bucket, call.key, data, complete, rules_of(call, notice, storage_class)
+            call.files, call.bucket, call.key, data, complete, rules
         )
         await drop_null(call)
         return found
@@ -339,12 +341,18 @@ class _Archive:
         await call.files.set_record(new.attributes.inode, new.record.encode())
 
 
-def rules_of(call: Call, notice: Notice, storage_class: int | None = None) -> Rules:
+def rules_of(call: Call, notice: Notice, storage_class: int | None = None, umask: int = 0) -> Rules:
     """The checks and steps before a new object replaces an old one."""
     check = partial(headers.check_write, call) if headers.has_write_condition(call) else None
     taker = call.bucket.owner if call.bucket.ownership == "BucketOwnerPreferred" else None
     return Rules(
-        check, _Archive(call), notice, taker, still=call.request.still, storage_class=storage_class
+        check,
+        _Archive(call),
+        notice,
+        taker,
+        still=call.request.still,
+        storage_class=storage_class,
+        umask=umask,
     )
 
 
@@ -378,7 +386,10 @@ async def source_of(call: Call) -> Source:
         origin.must_object("s3:GetObjectTagging", "READ", found)
         call.must_not_be_denied("s3:PutObjectTagging", of_tags(found.record.tags))
     headers.check_read(call, found, "x-amz-copy-source-")
-    return Source(*await opened(call, found, "copy-source-"))
+    umask = 0
+    if origin.bucket.as_mounted and call.bucket.as_mounted:  # elsewhere S3's rules decide
+        umask = await call.parts.objects.umask_for_copy(found, call.bucket, call.key)
+    return Source(*await opened(call, found, "copy-source-"), umask=umask)
 
 
 def _copies_tags(call: Call) -> bool:
@@ -392,6 +403,7 @@ class Source:
 
     found: Found
     sealer: Sealer | None
+    umask: int = 0  # for the copy
 
     async def pieces(self, call: Call, start: int, stop: int) -> AsyncGenerator[Buffer, None]:
         """Its decrypted bytes."""
@@ -452,7 +464,7 @@ async def copy_object(call: Call) -> Response:
                 call.bucket,
                 call.key,
                 record,
-                rules_of(call, notice, record.storage_class),
+                rules_of(call, notice, record.storage_class, origin.umask),
             )
             await drop_null(call)
     else:
@@ -494,7 +506,7 @@ async def _copied_anew(
 
     async with aclosing(origin.pieces(call, 0, origin.found.size_bytes)) as data:
         written = hashed(data) if new is None else new.seal(hashed(data))
-        return await store(call, written, complete, "Copy", record.storage_class)
+        return await store(call, written, complete, "Copy", record.storage_class, origin.umask)
 
 
 def wanted_kind(call: Call) -> str:

@@ -118,6 +118,7 @@ async def copy_part(call: Call) -> Response:
         if int(last) >= source.size_bytes:
             raise S3Error("InvalidRange", f"the source has {source.size_bytes} bytes")
         start, stop = chosen
+    await call.parts.uploads.restrict(call.bucket, upload, origin.umask)
     async with aclosing(origin.pieces(call, start, stop)) as data:
         part = await call.parts.uploads.put_part(
             call.bucket, upload, number, data, stop - start, None, sealer
@@ -141,7 +142,7 @@ async def complete(call: Call) -> Response:
                 call.bucket,
                 upload,
                 wanted,
-                rules_of(call, notice, upload.record.storage_class),
+                rules_of(call, notice, upload.record.storage_class, upload.umask),
             )
             await drop_null(call)
     except S3Error as error:

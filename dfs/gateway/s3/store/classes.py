@@ -10,12 +10,9 @@ Classes are never removed or renamed, so only a name or number that is unknown n
 
 from __future__ import annotations
 
-import errno
-import stat
-
 from dfs.client import Client, classes
-from dfs.errors import ignoring
 from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.store import directories
 from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.paths import split
 from dfs.gateway.s3.store.record import Found, Record
@@ -106,14 +103,8 @@ class Classes:
 
     async def given(self, bucket: Bucket, key: str) -> int:
         """Return the class that the key's directory has, or would inherit."""
-        directory = await self._client.attributes(bucket.directory)
-        with ignoring(errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG):
-            for name in split(key)[0][:-1] if key else ():
-                below = await self._client.lookup(directory.inode, name)
-                if not stat.S_ISDIR(below.mode):
-                    break
-                directory = below
-        return directory.storage_class
+        names = split(key)[0] if key else []
+        return (await directories.nearest(self._client, bucket.directory, names)).storage_class
 
     # -- from numbers to names
 

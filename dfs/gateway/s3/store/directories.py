@@ -12,7 +12,8 @@ from __future__ import annotations
 import errno
 import stat
 
-from dfs.errors import Failure, os_failure
+from dfs.client import Client
+from dfs.errors import Failure, ignoring, os_failure
 from dfs.gateway.s3.auth.mount_access import WRITES
 from dfs.gateway.s3.store import record as records
 from dfs.gateway.s3.store.files import HIDDEN, Files, is_errno
@@ -37,6 +38,18 @@ async def above(files: Files, bucket: int, names: list[bytes]) -> int:
             raise os_failure(errno.ENOTDIR)
         at = found.inode
     return at
+
+
+async def nearest(client: Client, bucket: int, names: list[bytes]) -> Attributes:
+    """The directory that is to contain the last name, or the one from which it would inherit."""
+    directory = await client.attributes(bucket)
+    with ignoring(errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG):
+        for name in names[:-1]:
+            below = await client.lookup(directory.inode, name)
+            if not stat.S_ISDIR(below.mode):
+                break
+            directory = below
+    return directory
 
 
 async def _make(files: Files, at: int, name: bytes, top: Attributes) -> None:

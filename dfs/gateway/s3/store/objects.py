@@ -19,6 +19,7 @@ import msgspec
 from dfs.client import Client, OpenFile, origin
 from dfs.client.tree import require
 from dfs.errors import Failure, ignoring, os_failure
+from dfs.files._metadata import mode_of_duplicate
 from dfs.files.content import ChangedError, Content, Span, Version, whole
 from dfs.files.inheritance import take_after
 from dfs.files.replacing import PRIVATE as PRIVATE
@@ -81,6 +82,7 @@ class Rules:
     still: Callable[[], Awaitable[None]] = nothing  # has the client wait during long work
     storage_class: int | None = None  # None: that of the directory
     prepare: Callable[[Found], Awaitable[None]] | None = None  # gets the file while it is hidden
+    umask: int = 0  # the permissions that a new file must not get
 
     async def are_idle(self) -> bool:
         """Whether the object may get its name without any check."""
@@ -182,7 +184,9 @@ class Objects:
         """
         if split(key)[1]:
             return await self._put_directory(files, bucket, key, data, describe, rules)
-        new = await self.begin(files, bucket, key, storage_class=rules.storage_class)
+        new = await self.begin(
+            files, bucket, key, storage_class=rules.storage_class, umask=rules.umask
+        )
         try:
             offset = 0
             async for piece in data:
@@ -201,6 +205,7 @@ class Objects:
         *,
         lasts: bool = False,
         storage_class: int | None = None,
+        umask: int = 0,
     ) -> NewFile:
         """Create a hidden file in the object's directory. One that `lasts` outlives the gateway.
 
@@ -211,7 +216,13 @@ class Objects:
                 names = split(key)[0]
                 directory = await directories.above(files, bucket.directory, names)
                 return await self.create(
-                    files, bucket, directory, names[-1], lasts=lasts, storage_class=storage_class
+                    files,
+                    bucket,
+                    directory,
+                    names[-1],
+                    lasts=lasts,
+                    storage_class=storage_class,
+                    umask=umask,
                 )
             except Failure as failure:
                 if not is_errno(failure, errno.ENOENT):
@@ -234,6 +245,7 @@ class Objects:
         *,
         lasts: bool = False,
         storage_class: int | None = None,
+        umask: int = 0,
     ) -> NewFile:
         """Create a hidden file that will get that name.
 
@@ -252,7 +264,7 @@ class Objects:
             return files.hidden_name()
 
         namer = lasting_name if lasts else None
-        mode = await self._mode_in(bucket, directory)
+        mode = await self._mode_in(bucket, directory) & ~umask
         new = await NewFile.begin(files, directory, mode, replaces=old is not None, namer=namer)
         if storage_class is not None:
             async with new:
@@ -361,7 +373,7 @@ class Objects:
         self, files: Files, bucket: Bucket, new: Found, name: bytes, rules: Rules
     ) -> None:
         """Check the file under that name, and replace it if it has not changed since."""
-        mode = await self._mode_in(bucket, new.directory)
+        mode = await self._mode_in(bucket, new.directory) & ~rules.umask
         file = NewFile(files, new.directory, new.name, new.attributes, mode)
         for _ in range(ATTEMPTS):
             current = await self.find(files, bucket, new.key)
@@ -538,6 +550,14 @@ class Objects:
 
     # -- copying
 
+    async def umask_for_copy(self, source: Found, bucket: Bucket, key: str) -> int:
+        """A copy is closed to the group and to others, if they may not read its source."""
+        directory = await directories.nearest(self._client, bucket.directory, split(key)[0])
+        mode = await mode_of_duplicate(self._client, source.attributes, directory.inode)
+        of_group = 0 if mode & stat.S_IRGRP else stat.S_IRWXG
+        of_others = 0 if mode & stat.S_IROTH else stat.S_IRWXO
+        return of_group | of_others
+
     async def copy(
         self, files: Files, source: Found, bucket: Bucket, key: str, record: Record, rules: Rules
     ) -> Found:
@@ -546,7 +566,9 @@ class Objects:
             content = await self.content(files, source, 0, source.size_bytes)
             async with aclosing(content):
                 return await self.put(files, bucket, key, content, lambda: record, rules)
-        new = await self.begin(files, bucket, key, storage_class=rules.storage_class)
+        new = await self.begin(
+            files, bucket, key, storage_class=rules.storage_class, umask=rules.umask
+        )
         try:
             is_sure = await self.copy_bytes(files, source, new.file)
             return await self._end(files, bucket, key, new, record, rules, is_sure=is_sure)

@@ -48,6 +48,7 @@ from dfs.gateway.s3.store.paths import split
 from dfs.gateway.s3.store.record import Found, Record, stamp_of
 from dfs.gateway.s3.store.sections import Section
 from dfs.messages.common import ROOT
+from dfs.messages.operations import SetAttributes
 from dfs.runtime import Buffer, Env
 
 PARTS_MAX = 10_000
@@ -81,6 +82,7 @@ class Upload(msgspec.Struct, omit_defaults=True):
     holder: str = ""  # the request that completes or ends it
     until_ns: int = 0  # until when that request has it
     joined: str = ""  # the new file that it writes, which will become the object
+    umask: int = 0  # the permissions that the sources of copied parts deny
 
 
 class Part(msgspec.Struct, omit_defaults=True):
@@ -193,6 +195,22 @@ class Uploads:
         return uploads
 
     # -- parts
+
+    async def restrict(self, bucket: Bucket, upload: Upload, umask: int) -> None:
+        """Take permissions from the future object, before a part of a private file is copied.
+
+        The upload's file becomes private. It gets its mode when it gets its name.
+        """
+        if not umask & ~upload.umask:
+            return
+        files = self._files.anew()
+        if found := await files.child(upload.directory, upload.file.encode()):
+            await files.change(SetAttributes(found.inode, ROOT, mode=PRIVATE))
+
+        def restricted(known: Upload) -> Upload:
+            return msgspec.structs.replace(known, umask=known.umask | umask)
+
+        await (await self._documents(bucket, upload.key)).change(upload.id, restricted)
 
     async def put_part(
         self,
@@ -481,6 +499,7 @@ class Uploads:
             own_name,
             lasts=True,
             storage_class=upload.record.storage_class,
+            umask=upload.umask,
         )
         name, target = new.temporary, new.file
         try:

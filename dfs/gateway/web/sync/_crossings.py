@@ -1,4 +1,4 @@
-"""Lets links, comments, favourites and keys follow a file that a device has moved to another top.
+"""Lets links, comments, keys and attributes follow a file that a device has moved to another top.
 
 The device has uploaded it there, and now removes the original. Its word counts only where the same
 person could have done the move in the browser. What a share's receiver takes out stays behind.
@@ -6,30 +6,46 @@ person could have done the move in the browser. What a share's receiver takes ou
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
+from dfs.crypt.marks import MARK
 from dfs.errors import Code, ignoring
-from dfs.files._metadata import keep_own_key
+from dfs.files._metadata import keep_own_key, read_metadata
 from dfs.files.user_files import CHANGE
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import move_by_copy
 from dfs.gateway.web.job_steps import item_of
 from dfs.gateway.web.sync.scope import Scope
-from dfs.namespace.permissions import READ, WRITE
+from dfs.messages.operations import SetXattr
+from dfs.namespace._copies import DUPLICATED
+from dfs.namespace.permissions import READ, WRITE, owns
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.storage_classes import key_of
 from dfs.sync.messages import Destination
 
 
-async def follow(scope: Scope, removed: Node, to: Destination) -> None:
-    """Pass on the identity of what has just been removed, and a key that its top lacks."""
+async def xattrs_of(scope: Scope, original: Node) -> Mapping[bytes, bytes]:
+    """Return the extended attributes that follow. Without a trash they go with the removal."""
+    metadata = await read_metadata(scope.root, original.attributes, DUPLICATED)
+    return {name: value for name, value in metadata.xattrs.items() if name != MARK}
+
+
+async def follow(
+    scope: Scope, removed: Node, to: Destination, xattrs: Mapping[bytes, bytes]
+) -> None:
+    """Pass on identity and attributes of what was just removed, and a key that its top lacks."""
     parts = scope.call.parts
     identity = await parts.share_rights.identities.held_by(removed.inode)
     with ignoring(Code.ERRNO):
         has_key = key_of(removed.attributes.storage_class)
-        new = await _at(scope, to) if identity.number or has_key else None
+        new = await _at(scope, to) if identity.number or has_key or xattrs else None
         if new is None or not _may_succeed(removed, new):
             return
         with ignoring(Code.ERRNO):  # the other shard may lack the class
             await keep_own_key(parts.client, removed.attributes, scope.top.inode, new.attributes)
+        for name, value in xattrs.items():
+            with ignoring(Code.ERRNO):  # the identity follows even so
+                await scope.root.perform(SetXattr(new.inode, name, value, 0, new.caller_for(WRITE)))
         if not identity.number:
             return
         if shard_of(new.inode) == shard_of(removed.inode):
@@ -54,5 +70,6 @@ def _may_succeed(old: Node, new: Node) -> bool:
     if new.parent is None:
         return False
     stays_same = mover.actor is None or mover in new.parent.callers_for(CHANGE)
-    may_change = all(one.right_to(READ | WRITE) for one in (old, new))
+    is_owner = mover.actor is None and owns(old.attributes, mover)  # who could make it writable
+    may_change = bool((is_owner or old.right_to(READ | WRITE)) and new.right_to(READ | WRITE))
     return stays_same and may_change and old.is_folder == new.is_folder

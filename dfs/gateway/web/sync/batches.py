@@ -320,6 +320,7 @@ async def _remove(scope: Scope, remove: Remove) -> None:
     if node.inode != remove.version[0]:
         raise os_failure(errno.ESTALE)
     await scope.call.require_removable(node)
+    xattrs = await _crossings.xattrs_of(scope, node) if remove.moved_to else {}
     if node.is_folder:
         must_have_no_volume([item_of(node)])
         await _clear_hidden(scope, node.inode)
@@ -330,7 +331,7 @@ async def _remove(scope: Scope, remove: Remove) -> None:
     else:
         await scope.root.perform(Unlink(remove.folder, remove.name, remover, remove.version, keep))
     if remove.moved_to is not None:
-        await _crossings.follow(scope, node, remove.moved_to)
+        await _crossings.follow(scope, node, remove.moved_to, xattrs)
 
 
 async def _clear_hidden(scope: Scope, folder: int) -> None:
