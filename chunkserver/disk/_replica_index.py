@@ -2,6 +2,9 @@
 
 `Store` extends it, and makes all changes. A chunk has at most one entry. If it has files on several
 disks, the entry is that of the newest, and the others are spares.
+
+A move between disks keeps the version. So if an old copy of the first disk is put back, two files
+look equally new. The spare is then a *rival*: it gets the entry if the leader finds the other old.
 """
 
 from __future__ import annotations
@@ -19,6 +22,14 @@ from dfs.messages.cluster import DiskState, ReplicaReport
 _PLACED_MAX = 32_768  # new replicas whose disks are remembered before they are listed
 
 
+def _is_old(entry: ReplicaEntry) -> bool:
+    return entry.is_lost and entry.handle in entry.directory.old
+
+
+def _rank(entry: ReplicaEntry) -> tuple[int, int, bool]:
+    return entry.version, -entry.state, not _is_old(entry)
+
+
 class ReplicaIndex:
     """The entries of one server, by handle. `address` is used in errors."""
 
@@ -28,6 +39,7 @@ class ReplicaIndex:
         self._index: dict[int, ReplicaEntry] = {}
         # Handle -> disks with an older replica of the chunk.
         self._spares: dict[int, list[DataDir]] = {}
+        self._rivals: dict[int, ReplicaEntry] = {}
         self.turns = ChunkQueues()
         self.moving_to: dict[int, DataDir] = {}  # by handle, while a move holds the chunk's turn
         self._placed: LruCache[int, DataDir] = LruCache(most_entries=_PLACED_MAX)
@@ -39,6 +51,23 @@ class ReplicaIndex:
             text = f"{self._address} has no replica of chunk {handle:x}"
             raise Failure(Code.NO_REPLICA, text, detail=self._address)
         return entry
+
+    def _choose(self, listed: ReplicaEntry, found: ReplicaEntry) -> ReplicaEntry:
+        """Return the better of a chunk's two replicas, and note the other as a spare."""
+        better, spare = (found, listed) if _rank(found) > _rank(listed) else (listed, found)
+        self._spares.setdefault(spare.handle, []).append(spare.directory)
+        is_usable = spare.state is not ReplicaState.JOINING and not _is_old(spare)
+        if is_usable and spare.version == better.version:
+            self._rivals[spare.handle] = spare
+        return better
+
+    def _take_rival(self, entry: ReplicaEntry) -> ReplicaEntry | None:
+        """Return the spare that may replace an entry, which must not have served since."""
+        rival = self._rivals.pop(entry.handle, None)
+        if rival is None or entry.directory.vouched or self._index.get(entry.handle) is not entry:
+            return None
+        is_there = rival.directory in self._spares.get(entry.handle, ())
+        return rival if is_there and rival.version == entry.version else None
 
     def has(self, handle: int) -> bool:
         return handle in self._index
@@ -95,7 +124,7 @@ class ReplicaIndex:
                 e.length_bytes,
                 e.state,
                 damaged=bool(self.damage.blocks(e.handle)),
-                old=e.is_lost and e.handle in e.directory.old,
+                old=_is_old(e),
                 disk=e.directory.state,
                 is_unpacked=e.generation in (UNPACKED_GENERATION, CUT_GENERATION),
                 is_cut=e.generation == CUT_GENERATION,

@@ -121,18 +121,7 @@ class Store(ReplicaIndex):
                 self._add(header, directory)
 
     def _add(self, header: Header, directory: DataDir) -> None:
-        old = self._index.get(header.handle)
-        if old is not None:
-            name, paths = self._env.name, (old.directory.path, directory.path)
-            log.error("%s: replica %x stands in both %s and %s", name, header.handle, *paths)
-            is_newer = (old.version, -old.state) < (header.version, -header.state)
-            spare = old.directory if is_newer else directory
-            self._spares.setdefault(header.handle, []).append(spare)
-            if not is_newer:
-                return
-            self._give_up(old)
-        directory.replicas += 1
-        self._index[header.handle] = ReplicaEntry(
+        new = ReplicaEntry(
             header.handle,
             directory,
             header.version,
@@ -141,7 +130,16 @@ class Store(ReplicaIndex):
             header.state,
         )
         if header.handle in directory.old:
-            _distrust(self._index[header.handle])
+            _distrust(new)
+        old = self._index.get(header.handle)
+        if old is not None:
+            name, paths = self._env.name, (old.directory.path, directory.path)
+            log.error("%s: replica %x stands in both %s and %s", name, header.handle, *paths)
+            if self._choose(old, new) is old:
+                return
+            self._give_up(old)
+        directory.replicas += 1
+        self._index[header.handle] = new
         if header.intent:
             self._uses(header.handle)
 
@@ -163,9 +161,12 @@ class Store(ReplicaIndex):
 
     async def distrust(self, directory: DataDir) -> None:
         """The disk is an old copy: its replicas become LOST, whatever their headers say."""
+        self._rivals = {h: e for h, e in self._rivals.items() if e.directory is not directory}
         for entry in self.on(directory, 0):
             async with self.turns.enter(entry.handle):
-                if entry.replica is None:
+                if rival := self._take_rival(entry):
+                    self._list_again(rival, in_place_of=entry)
+                elif entry.replica is None:
                     _distrust(entry)
                 elif entry.state is not ReplicaState.JOINING:
                     await self.run(entry, lambda r: r.distrust(), waits=True)
@@ -475,6 +476,7 @@ class Store(ReplicaIndex):
                     await self._delete_spares(entry)
 
     async def _delete_spares(self, entry: ReplicaEntry) -> None:
+        self._rivals.pop(entry.handle, None)
         for directory in self._spares.pop(entry.handle, ()):
             if directory is entry.directory:
                 continue  # the replica was created again on that disk

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from chunkserver.disk.moving import ReplicaMover
 from dfs.errors import Failure
 from dfs.messages.cluster import ServerMode, SetServerMode
 from tests.conftest import ExpectedLogs
@@ -43,6 +44,11 @@ async def put_back(cluster: SimCluster, server: int, old: Snapshot, *disks: str)
     name = f"chunkserver-{server}"
     await cluster.stop(name)
     cluster.world.crash(name, power_loss=False)
+    start_with(cluster, server, old, *disks)
+
+
+def start_with(cluster: SimCluster, server: int, old: Snapshot, *disks: str) -> None:
+    name = f"chunkserver-{server}"
     disk = cluster.world.disk(name)
     disk._unsynced_names.clear()
     for each in disks:
@@ -263,3 +269,39 @@ def test_a_disk_that_was_away_does_not_bring_old_data_back(
         assert not any(c.losses for c in chunks(cluster))
 
     simulate(tmp_path, scenario, masters=1, knobs=NO_OPERATOR)
+
+
+@pytest.mark.long_except("moved")
+@pytest.mark.parametrize("how", ["moved", "made anew"])
+def test_an_old_disk_does_not_displace_the_last_good_replica_on_another_disk(
+    tmp_path: Path, expected_logs: ExpectedLogs, how: str
+) -> None:
+    """The old one is SETTLED, and the good one UNSETTLED. After a move they have one version."""
+    expected_logs("")
+
+    async def scenario(cluster: SimCluster) -> None:
+        world, after = cluster.world, content(100, SIZE_BYTES)
+        async with cluster.client() as client:
+            await cluster.until_registered(client, 3)
+            await write_file(client, FILES[0], content(0, SIZE_BYTES), sync=True)
+            await world.clock.sleep(EPOCHS_S)
+            store = cluster.storing["chunkserver-3"].store
+            [entry] = map(store.find, store.handles())
+            first = entry.directory
+            old = snapshot(cluster, 3, first.path)
+            if how == "moved":
+                [other] = [one for one in store.directories if one is not first]
+                await ReplicaMover(store.env, store._limits, store)._move(entry, first, other)
+            else:
+                await put_back(cluster, 3, Snapshot(), first.path)
+            await world.clock.sleep(EPOCHS_S)
+            store = cluster.storing["chunkserver-3"].store
+            assert store.find(entry.handle).directory.path != first.path
+            await overwrite(client, FILES[0], after)
+        for server in (1, 2, 3):
+            world.crash(f"chunkserver-{server}", power_loss=False)
+        start_with(cluster, 3, old, first.path)
+        await world.clock.sleep(30.0)
+        await read_all(cluster, [after])
+
+    simulate(tmp_path, scenario, masters=1, knobs=SYNC)
