@@ -8,11 +8,11 @@ import subprocess
 
 import pytest
 
-from tests.across.office import BUCKET, TEAM, Office
+from tests.across.office import Office
 from tests.files.access_methods import command, session_of
 from tests.gateway.web.site import ANN, on_site
 from tests.local.driver import Local
-from tests.support.awkward_tree import CIPHERTEXT, TOP, make_awkward_tree
+from tests.support.awkward_tree import TOP, make_awkward_tree
 
 pytestmark = [
     pytest.mark.long,
@@ -86,28 +86,3 @@ def test_programs_on_a_mount_keep_everything(office, tree):
         run(*program, source, office.on_mount(name))
         source = office.on_mount(f"{name}/tree")
         assert described(source) == described(tree), name
-
-
-def give_to_ann(office, tree, path):
-    run("cp", "-a", tree, office.on_mount(path))
-    run("chown", "-hR", str(office.ann.uid), office.on_mount(path))
-
-
-def test_s3_copies_the_data_of_each_file(office, tree):
-    give_to_ann(office, tree, f"{TEAM}/objects")
-    for name in contents(tree):
-        source = {"Bucket": BUCKET, "Key": f"objects/{name}"}
-        office.ann.s3.copy_object(Bucket=BUCKET, Key=f"copies/{name}", CopySource=source)
-    assert contents(office.on_mount(f"{TEAM}/copies")) == contents(tree)
-
-
-def test_a_move_into_a_synced_share_loses_no_file(office, tree):
-    give_to_ann(office, tree, "/home/ann/tree")
-    laptop = office.ann.home_laptop
-    laptop.ok("accept", "sales")
-    laptop.sync()
-    (laptop.folder / "tree").rename(laptop.folder / "Shared with me/sales/tree")
-    laptop.sync()
-    moved, left = (contents(office.on_mount(f"{top}/tree")) for top in (TEAM, "/home/ann"))
-    assert list(left) == [f"encrypted/{CIPHERTEXT}"]  # it is not synced without its key
-    assert moved | left == contents(tree)

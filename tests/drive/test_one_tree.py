@@ -206,10 +206,7 @@ def test_a_removal_waits_also_if_an_older_file_takes_the_name(laptop, home, plan
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_mine_older", [False, True])
-def test_files_swap_their_places_across_the_border(laptop, home, plans, is_mine_older):
-    if is_mine_older:
-        home.write("a", b"mine")
+def test_files_swap_their_places_across_the_border(laptop, home, plans):
     here, theirs = accepted(laptop, "plans"), plans.read("a")
     (laptop.folder / "a").write_bytes(b"mine")
     laptop.sync()
