@@ -18,6 +18,7 @@ from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
 
 _ASK_TIMEOUT_S = 2.0
+_LEVEL_S = 10.0  # a cluster whose level cannot rise works nevertheless
 _LAST_LINES = 4
 _REASON = "dfs: "  # the prefix of the line in which a process says why it ends
 
@@ -30,14 +31,31 @@ class Cluster:
         self.lacking = "nothing has been asked yet"
 
     async def ready(self) -> None:
-        """Return when every master answers, one leads, and all chunkservers are registered."""
+        """Return when every master answers, one leads, and all chunkservers are registered.
+
+        This also waits for the level, without which a new cluster refuses snapshots and volumes.
+        """
         backoff = Backoff(self._env, self._settings.rpc)
         while True:
             answers = await ask_all(self._env, self._settings, _ASK_TIMEOUT_S)
             self.lacking = lacking(answers, self._wanted.chunkservers)
             if not self.lacking:
-                return
+                break
             await backoff.wait()
+        self.lacking = "the cluster's level is still rising"
+        backoff = Backoff(self._env, self._settings.rpc, for_s=_LEVEL_S)
+        while not _has_final_level(answers) and not backoff.is_over:
+            await backoff.wait()
+            answers = await ask_all(self._env, self._settings, _ASK_TIMEOUT_S)
+
+
+def _has_final_level(answers: list[Answer]) -> bool:
+    """Whether the level is as high as the releases of all nodes allow."""
+    leader = leader_among(answers)
+    if leader is None or leader.status is None:
+        return False
+    status = leader.status
+    return status.level >= status.release.level or bool(status.level_awaits)
 
 
 def lacking(answers: list[Answer], chunkservers: int) -> str:

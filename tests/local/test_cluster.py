@@ -17,6 +17,7 @@ import trio
 from dfs.local import mounts, processes
 from dfs.local.layout import MASTER, Member, Root
 from dfs.runtime.real import RealEnv
+from dfs.upgrade.levels import HIGHEST
 from tests.local.driver import Local
 from tests.metrics.scraping import Scrape
 from tests.support.endpoints import asked
@@ -51,6 +52,12 @@ def test_up_brings_back_exactly_what_was_killed(local: Local) -> None:
         ("mount", 1),
     }
     assert (local.mount / "file").read_text() == "kept"
+
+
+def test_a_new_cluster_has_all_features_when_up_returns(local: Local) -> None:
+    local.ok("up", "--masters", 1, "--chunkservers", 1)
+    done = local.dfs("status", "--json", "--config", local.root / "client.toml")
+    assert json.loads(done.stdout)["leader"]["level"] == HIGHEST
 
 
 def test_status_says_what_runs_where(local: Local) -> None:

@@ -6,6 +6,7 @@ import contextlib
 import datetime
 import json
 import os
+import shlex
 import shutil
 import sqlite3
 import subprocess
@@ -16,10 +17,9 @@ from random import Random
 
 import pytest
 
-from dfs.upgrade.levels import HIGHEST
 from master.state.trash import LEAST_NS, LEAST_REMOVED_NS
 from tests.local.driver import Local
-from tests.support.mounted_trash import Sides, described, dfs, until_kept
+from tests.support.mounted_trash import Sides, described, until_kept
 from tests.support.syscalls import READ_BY_BOB
 
 pytestmark = pytest.mark.mount
@@ -33,14 +33,6 @@ REMOVING = {
 }
 
 
-@pytest.fixture(autouse=True)
-def _upgraded(cluster: Local) -> None:
-    """A new cluster takes a few seconds to reach its level."""
-    cluster.until(
-        lambda: json.loads(dfs(cluster, "status", "--json"))["leader"]["level"] == HIGHEST
-    )
-
-
 def shell(cluster: Local, where: Path, line: str, code: int = 0) -> str:
     """Run a command line in a directory. Returns all that it has printed."""
     environment = os.environ | {
@@ -51,7 +43,10 @@ def shell(cluster: Local, where: Path, line: str, code: int = 0) -> str:
     for role in ("AUTHOR", "COMMITTER"):
         environment |= {f"GIT_{role}_NAME": "test", f"GIT_{role}_EMAIL": "test@example.org"}
     how = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-    done = subprocess.run(line, shell=True, cwd=where, env=environment, check=False, **how)
+    words = ["sh", "-c", line]
+    if line.startswith("dfs ") and not set(line) & set("&;|"):  # so the fork server starts it
+        words = [sys.executable, "-m", "dfs.cli.main", *shlex.split(line)[1:]]
+    done = subprocess.run(words, cwd=where, env=environment, check=False, **how)
     assert done.returncode == code, done.stdout
     return done.stdout
 
