@@ -179,7 +179,8 @@ def photos(on: Cluster, chosen: argparse.Namespace) -> Iterator[Row]:
         return took_s
 
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        program = shutil.which("chromium") or shutil.which("chromium-headless-shell")
+        browser = playwright.chromium.launch(executable_path=program)
         first, second = (browser.new_context(base_url=on.url) for _ in range(2))
         for context in (first, second):
             form = {"name": "pia", "password": PASSWORD}

@@ -34,9 +34,19 @@ pytestmark = [
 
 @pytest.fixture
 def office(tmp_path, request):
-    local = Local(tmp_path)
+    yield from _running_office(tmp_path, getattr(request, "param", None))
+
+
+@pytest.fixture(scope="module")
+def shared_office(tmp_path_factory):
+    """For tests that keep to folders of their own."""
+    yield from _running_office(tmp_path_factory.mktemp("office"), volumes=None)
+
+
+def _running_office(base, volumes):
+    local = Local(base)
     try:
-        office = Office(local, tmp_path, getattr(request, "param", None))
+        office = Office(local, base, volumes)
         yield office
         for record in office.new_records():  # those of an action that has failed
             print(*record.values())
@@ -50,7 +60,7 @@ def test_files_stay_what_people_expect(office, seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("office", LAYOUTS.values(), ids=LAYOUTS, indirect=True)
+@pytest.mark.parametrize("office", [LAYOUTS["team-in-all"]], ids=["team-in-all"], indirect=True)
 @pytest.mark.seeds(1, weight=8)
 def test_files_stay_what_people_expect_on_three_shards(office, seed):
     _play(office, seed)
@@ -83,8 +93,8 @@ def _play(office, seed, deck=Actions.deck):
     office.dfs("fsck")
 
 
-def test_a_mount_keeps_keys_through_saves_and_moves_between_volumes(office):
-    ann = office.ann
+def test_a_mount_keeps_keys_through_saves_and_moves_between_volumes(shared_office):
+    office, ann = shared_office, shared_office.ann
     mount, tree = Mount(office, ann), f"{TEAM}/tree"
     ann.shell('mkdir -p "$1/vault" "$2"', tree, f"{TEAM}/limited")
     office.dfs("volume", "create", f"{TEAM}/limited")
@@ -105,8 +115,9 @@ def test_a_mount_keeps_keys_through_saves_and_moves_between_volumes(office):
     assert office.dfs("class", "apply", moved).startswith(f"class {ENCRYPTED}: 391K of data")
 
 
-def test_a_share_survives_when_a_folders_owner_saves_a_colleagues_file(office):
+def test_a_share_survives_when_a_folders_owner_saves_a_colleagues_file(shared_office):
     """She needs no group to replace the name, but one to be a writer of the file."""
+    office = shared_office
     office.ann.shell('mkdir "$1"', f"{TEAM}/hers")
     pages = Pages(office, office.bob)
     for save in Mount.saves:

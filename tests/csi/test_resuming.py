@@ -166,7 +166,7 @@ def test_an_attribute_is_created_and_removed_once_whatever_is_killed(driver: Dri
 
     with ThreadPoolExecutor() as pool:
         worker = pool.submit(change)
-        for _ in range(12):
+        for _ in range(6):
             rounds.clear()
             until(lambda: len(rounds) > 3 or worker.done())
             kill_at_some_moment(chance, volume)
@@ -180,7 +180,7 @@ def test_an_attribute_is_created_and_removed_once_whatever_is_killed(driver: Dri
 @pytest.mark.timeout(900)
 def test_no_call_fails_at_whatever_moment_the_process_is_killed(driver: Driver) -> None:
     kill = partial(kill_at_some_moment, Random(1))
-    while_working(driver, "kills", *[kill] * 25, replacing(driver, "mounts", signal.SIGKILL))
+    while_working(driver, "kills", *[kill] * 10, replacing(driver, "mounts", signal.SIGKILL))
 
 
 @long

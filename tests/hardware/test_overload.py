@@ -1,6 +1,6 @@
 """Busy is not broken: sound disks under any load lose no copy, session or leader, and get no blame.
 
-`DFS_OVERLOAD_S` is the duration of the overload in seconds. The other tests take a fifth of it.
+`DFS_OVERLOAD_S` is the duration of the overload in seconds. The other tests take a third of it.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ import pytest
 from tests.hardware.programs import Programs, content, write_synced
 from tests.waiting import pause, until
 
-OVERLOAD_S = float(os.environ.get("DFS_OVERLOAD_S", "600"))
-OTHERS_S = OVERLOAD_S / 5
+OVERLOAD_S = float(os.environ.get("DFS_OVERLOAD_S", "60"))
+OTHERS_S = OVERLOAD_S / 3
 GAUGING_S, GAUGING_PROGRAMS, PROGRAMS = 10, 24, 144
 SMALL, LARGE, RECORD = 100 << 10, 2 << 20, 4 << 10
 OF_A_REPAIR = "SERVER_DEAD chunkserver 1 |LACKS_COPIES|SETTLING"

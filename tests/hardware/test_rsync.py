@@ -9,12 +9,13 @@ import pytest
 from tests.house import ROOT
 from tests.waiting import until
 
-pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.alone, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.timeout(600)]
 
 
 def test_rsync_copies_a_tree_there_and_back_while_a_disk_hangs(start_cluster, tmp_path):
     tree, back = tmp_path / "tree", tmp_path / "back"
-    subprocess.run(["rsync", "-a", ROOT / "dfs", ROOT / "docs", ROOT / "master", tree], check=True)
+    sources = ROOT / "dfs", ROOT / "docs", ROOT / "master"
+    subprocess.run(["rsync", "-a", "--exclude=__pycache__", *sources, tree], check=True)
     cluster = start_cluster(chunkservers=4, disks={"c1": 2})
     cluster.spin()
     disk = cluster.disks["c1"][0]

@@ -101,6 +101,11 @@ def test_the_units_reach_a_key_management_service(package: Path) -> None:
 
 
 @needs_systemd
-@pytest.mark.parametrize("networking", [machines.IFUPDOWN, machines.NETWORKD])
-def test_reboots_and_power_offs_lose_nothing(package: Path, networking: str) -> None:
-    machines.play("tests.packaging.shutdowns", package, networking)
+def test_reboots_and_power_offs_lose_nothing(package: Path) -> None:
+    machines.play("tests.packaging.shutdowns", package, machines.IFUPDOWN)
+
+
+@needs_systemd
+def test_systemd_networkd_also_keeps_the_network_for_the_last_writes(package: Path) -> None:
+    events = "reboot_after_mounting_in_a_session", "power_off_all_at_once"
+    machines.play("tests.packaging.shutdowns", package, machines.NETWORKD, *events)

@@ -14,11 +14,12 @@ from tests.drive.laptops import files_below
 from tests.gateway.web.browser import CHROMIUM, NEEDS, PATIENCE_MS, Tab
 from tests.shards.real import Sharded
 from tests.support.scenarios import content
+from tests.waiting import pause
 
 pytestmark = [pytest.mark.timeout(2400), pytest.mark.long, *NEEDS]
 
 FOLDERS = {f"{TEAM}/{shard}": shard for shard in range(3)}
-KILLS = 6
+CALM_S = 3.0  # between kills
 
 
 @pytest.fixture
@@ -61,6 +62,7 @@ def test_s3_the_browser_and_a_laptop_go_on_while_leaders_are_killed(
         for shard in itertools.takewhile(lambda _: not is_done, itertools.cycle(range(3))):
             killed.extend([shard] * cluster.kill_leader(shard))
             cluster.ok("up")
+            pause(CALM_S)
 
     def use_own_bucket(name: str, data: bytes) -> None:
         s3.create_bucket(Bucket=name)
@@ -100,7 +102,7 @@ def test_s3_the_browser_and_a_laptop_go_on_while_leaders_are_killed(
         try:
             for turn in itertools.count():
                 work(turn)
-                if killing.done() or (turn >= 2 and len(killed) >= KILLS):
+                if killing.done() or (turn >= 2 and set(killed) == {0, 1, 2}):
                     break
         finally:
             is_done = True

@@ -23,7 +23,7 @@ from tests.whole.earlier import source_of
 pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(2400)]
 
 LISTING = "find . -type f -exec md5sum {} + | sort -k2; find . -printf '%y %m %p %l\\n' | sort"
-KILLS = 6
+CALM_S = 3.0  # between kills
 LEASE_S = config.MasterLimits().lease_ttl_s
 
 
@@ -57,7 +57,7 @@ def test_rsync_mv_and_find_go_on_while_leaders_are_killed(cluster: Sharded, tmp_
             for copy in (f"{there}/tree", f"{third}/copy"):
                 assert cluster.sh(LISTING, cluster.mount / copy) == expected
             cluster.sh(f"rm -r {third}/copy/d{turn % 7}")
-            if len(killed) >= KILLS and turn >= 2:
+            if set(killed) == {0, 1, 2} and turn >= 2:
                 return
 
     with ThreadPoolExecutor() as threads:
@@ -65,6 +65,7 @@ def test_rsync_mv_and_find_go_on_while_leaders_are_killed(cluster: Sharded, tmp_
         while not working.done():
             killed += [shard := next(shards)] * cluster.kill_leader(shard)
             cluster.ok("up")
+            pause(CALM_S)
         working.result()
     assert set(killed) == {0, 1, 2}
     cluster.until(lambda: cluster.attempt("fsck").returncode == 0)

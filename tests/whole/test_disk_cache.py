@@ -22,11 +22,13 @@ import pytest
 
 from dfs.runtime.real.private_files import open_private
 from tests.local.driver import Local
+from tests.waiting import pause
 
 pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
 
 FILE_BYTES, STEP_BYTES = 3 << 20, 150_000
 ROUNDS = 5  # of snapshots and packing
+WORK_S = 2.0  # before each round
 
 
 @dataclass
@@ -45,6 +47,7 @@ def rig(local: Local, tmp_path: Path, request: pytest.FixtureRequest) -> Iterato
     def archive() -> None:
         try:
             for number in range(ROUNDS):
+                pause(WORK_S)
                 ok("a", "snapshot", "create", f"round-{number}")
                 ok("a", "class", "apply", "/")
                 if number == 1:

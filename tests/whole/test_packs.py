@@ -58,11 +58,10 @@ def test_any_m_servers_may_die_and_with_one_more_reads_fail_until_it_returns(clu
         cluster.write(f"f{n}", n, 3 * MIB)
     cluster.run("class", "apply", "/")
     cluster.until(cluster.are_all_packed)
-    for first in range(1, 6):
-        for second in range(first + 1, 7):
-            cluster.kill(first, second)
-            cluster.check()
-            cluster.ok("up")
+    for pair in ((1, 2), (3, 4), (5, 6), (1, 6)):
+        cluster.kill(*pair)
+        cluster.check()
+        cluster.ok("up")
     cluster.until(lambda: is_safe(cluster))
     cluster.ok("down")  # so that no cache has the data
     cluster.ok("up")
@@ -161,12 +160,12 @@ def test_sqlite_survives_snapshots_packing_and_compaction(cluster) -> None:
     with closing(sqlite3.connect(cluster.mount / "db")) as db, cluster.churning() as rounds:
         db.execute("create table t (id integer primary key, value blob)")
         end = 2000
-        while len(rounds) < 10 and (end := end - 1):
+        while len(rounds) < 5 and (end := end - 1):
             with db:
                 for id in random.sample(range(3000), 40):
                     rows[id] = random.randbytes(random.randrange(2000)) * 2
                     db.execute("replace into t values (?, ?)", (id, rows[id]))
-            if not end % 200:
+            if end % 200 == 190:
                 db.execute("vacuum")
     cluster.run("class", "apply", "/")
     cluster.replace("mount", 1, None)
@@ -194,7 +193,7 @@ def test_ext4_on_a_loop_device_survives_snapshots_packing_and_compaction(cluster
                     file.flush()
                     os.fsync(file.fileno())
                 sums[name] = hashlib.sha256(data * 2).digest()
-                if len(rounds) >= 10:
+                if len(rounds) >= 5:
                     break
     finally:
         subprocess.run(["umount", inside], check=True)

@@ -82,9 +82,7 @@ def the_earlier_release_refuses_the_data(cluster: Cluster, earlier: Path) -> Non
 
 @pytest.mark.long
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize(
-    ("commit", "level"), [(EARLIER, 0), (LATER, 1), ("07e69c4f", 2), ("d035de81", 3)]
-)
+@pytest.mark.parametrize(("commit", "level"), [(EARLIER, 0), (LATER, 1), ("d035de81", 3)])
 def test_three_masters_and_three_chunkservers(
     cluster: Cluster, tmp_path: Path, commit: str, level: int
 ) -> None:

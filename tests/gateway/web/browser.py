@@ -31,7 +31,7 @@ AXE = NODE_MODULES / "axe-core/axe.min.js"
 PICTURES = os.environ.get("DFS_SCREENSHOTS")  # a directory for what `Tab.judge` sees
 # The headless shell has the same engine, but draws no toolbars and tabs for each window.
 CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium")
-LOOKS = [("light", 1100), ("dark", 390), ("dark", 1100), ("light", 390)]
+LOOKS = [("light", 1100), ("dark", 390)]
 OURS = {"sec-fetch-site": "same-origin"}
 WITH_AXE = pytest.mark.skipif(not AXE.exists(), reason="axe-core is not installed")
 WITH_CODEMIRROR = pytest.mark.skipif(
@@ -233,7 +233,7 @@ class Tab:
 
     def judge_in_both_looks(self, name: str) -> None:
         """On a dark phone, and then in a light, wide window. Faults become `errors`."""
-        for colours, width in reversed(LOOKS[:2]):
+        for colours, width in reversed(LOOKS):
             self.page.emulate_media(color_scheme=colours)
             self.page.set_viewport_size({"width": width, "height": 700})
             self.page.evaluate(

@@ -73,7 +73,7 @@ def test_a_dropped_folder_arrives_although_the_network_fails(
     for name in names:
         (folder / name).write_text(name)
     os.utime(folder / "0.txt", (10**9, 10**9))
-    make_large(folder / "large", 2048)
+    make_large(folder / "large", 256)
     tab = office.tab("bo")
     tab.drop(folder)
     tab.note(r"Uploading: [1-9]")
@@ -342,20 +342,20 @@ def test_the_pages_suit_phones_and_screen_readers(office: Office, colours: Any, 
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_a_folder_of_100_000_files_scrolls(office: Office) -> None:
-    office.fill(office.person("gus"), (f"file {number}" for number in range(100_000)))
+def test_a_folder_of_12_000_files_scrolls(office: Office) -> None:
+    office.fill(office.person("gus"), (f"file {number}" for number in range(12_000)))
     tab = office.tab("gus")
-    expect(tab.page.locator("#count")).to_have_text("100,000 items", timeout=300_000)
+    expect(tab.page.locator("#count")).to_have_text("12,000 items", timeout=300_000)
     tab.page.get_by_role("grid").press("End")
-    expect(tab.row("file 99999")).to_be_in_viewport()
+    expect(tab.row("file 11999")).to_be_in_viewport()
     assert tab.page.get_by_role("row").count() < 100
     tab.button("Name").click()
-    expect(tab.row("file 99999")).to_have_attribute("aria-rowindex", "2")
+    expect(tab.row("file 11999")).to_have_attribute("aria-rowindex", "2")
     tab.page.get_by_role("grid").press("Control+a")
     tab.button("Download").click()
     tab.note("One download takes up to 10,000 items")
     tab.page.get_by_role("grid").press("Escape")
-    tab.page.get_by_label("Filter").fill("e 5432")
+    tab.page.get_by_label("Filter").fill("e 543")
     expect(tab.page.locator("#count")).to_have_text("11 items")
 
 

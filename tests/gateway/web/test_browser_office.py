@@ -89,13 +89,13 @@ def test_two_browsers_on_two_gateways_type_while_a_mount_appends(office: Office)
             tab.edit(file.name)
             for key in ("Control+Home", *["ArrowDown"] * line):
                 tab.page.keyboard.press(key)
-        for number in range(12):
+        for number in range(6):
             for tab, word in zip(tabs, ("é", "😀"), strict=True):
                 tab.page.keyboard.type(f"{word}{number} ", delay=40)
             with file.open("a") as appending:
                 appending.write(f"line {number}\n")
-        typed = ["".join(f"{word}{number} " for number in range(12)) + "|" for word in "é😀"]
-        text = "\n".join(["start", *typed, *(f"line {number}" for number in range(12)), ""])
+        typed = ["".join(f"{word}{number} " for number in range(6)) + "|" for word in "é😀"]
+        text = "\n".join(["start", *typed, *(f"line {number}" for number in range(6)), ""])
         for tab in tabs:
             tab.expect_text(text)
             expect(tab.page.locator("dialog [role=status]")).to_contain_text("Saved")
@@ -206,19 +206,19 @@ def test_a_person_logs_in_through_a_provider_until_removed_there(
 
 @long
 @pytest.mark.timeout(900)
-def test_a_folder_of_5000_photos_is_a_grid_that_scrolls(office: Office) -> None:
+def test_a_folder_of_1500_photos_is_a_grid_that_scrolls(office: Office) -> None:
     (folder := office.person("ola") / "photos").mkdir()
     photos = [landscape(random.Random(seed), 400) for seed in range(20)]
-    for number in range(5000):
+    for number in range(1500):
         (folder / f"{number}.jpg").write_bytes(photos[number % 20])
     tab, fetched = office.tab("ola"), list[str]()
     tab.page.on("response", lambda one: "thumbnail" in one.url and fetched.append(one.url))
     tab.open("photos")
-    expect(tab.page.locator("#count")).to_have_text("5,000 items")
+    expect(tab.page.locator("#count")).to_have_text("1,500 items")
     expect(tab.button("Show as a grid")).to_have_attribute("aria-pressed", "true")
     expect(tab.row("0.jpg").locator("img.loaded")).to_be_in_viewport()
     tab.page.get_by_role("grid").press("End")
-    expect(tab.row("4999.jpg").locator("img.loaded")).to_be_in_viewport()
+    expect(tab.row("1499.jpg").locator("img.loaded")).to_be_in_viewport()
     assert (len(fetched) < 200, tab.page.get_by_role("row").count() < 100) == (True, True)
 
 

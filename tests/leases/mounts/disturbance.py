@@ -17,19 +17,23 @@ DEAD_S = 1.0
 
 
 @contextmanager
-def disturbed(cluster: Local) -> Iterator[None]:
-    """Meanwhile the leading master or a chunkserver is killed every few seconds."""
-    over = Event()
+def disturbed(cluster: Local) -> Iterator[Event]:
+    """Meanwhile the leading master or a chunkserver is killed every few seconds.
+
+    The event is set once the first one is back, or the killing has failed.
+    """
+    over, is_back = Event(), Event()
     with ThreadPoolExecutor(1) as pool:
-        killing = pool.submit(_kill, cluster, over)
+        killing = pool.submit(_kill, cluster, over, is_back)
+        killing.add_done_callback(lambda _: is_back.set())
         try:
-            yield
+            yield is_back
         finally:
             over.set()
             killing.result()
 
 
-def _kill(cluster: Local, over: Event) -> None:
+def _kill(cluster: Local, over: Event, is_back: Event) -> None:
     while not over.wait(EVERY_S):
         processes = cluster.status()["processes"]
         leaders = [p["pid"] for p in processes if p.get("leader")]
@@ -39,3 +43,5 @@ def _kill(cluster: Local, over: Event) -> None:
             os.kill(pid, signal.SIGKILL)
         over.wait(DEAD_S)
         cluster.ok("up")
+        if chosen:
+            is_back.set()

@@ -1,8 +1,12 @@
-"""Two real mounts race, and nobody is told anything old or wrong; see `races`."""
+"""Two real mounts race, and nobody is told anything old or wrong; see `races`.
+
+`DFS_RACE_FACTOR=60` multiplies the rounds, to hunt a rare race. Add `--timeout 0` then.
+"""
 
 from __future__ import annotations
 
-import time
+import os
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -15,7 +19,7 @@ from tests.local.driver import Local
 
 pytestmark = pytest.mark.mount
 
-QUIET_S = 2.0  # for these rounds of a race, on a quiet machine
+FACTOR = int(os.environ.get("DFS_RACE_FACTOR", "1"))
 ROUNDS: dict[races.Race, int] = {
     races.write_then_read: 100,
     races.write_then_read_chunks: 60,
@@ -35,7 +39,6 @@ ROUNDS: dict[races.Race, int] = {
     races.git_in_turn: 6,
     deal: 500,
 }
-LONG_ROUNDS = {race: 60 * rounds for race, rounds in ROUNDS.items()} | {deal: 100_000}
 RACES = [pytest.param(race, id=race.__name__) for race in ROUNDS]
 DISTURBED_S = 30.0
 
@@ -43,7 +46,7 @@ DISTURBED_S = 30.0
 @pytest.mark.long_except("attributes", "create_exclusively")
 @pytest.mark.parametrize("race", RACES)
 def test_race(sides: tuple[Path, Path], race: races.Race) -> None:
-    race(*sides, Pace(ROUNDS[race], HANG_S))
+    race(*sides, Pace(ROUNDS[race] * FACTOR, HANG_S))
 
 
 def test_one_mount_alone_behaves_as_a_local_directory(sides: tuple[Path, Path]) -> None:
@@ -51,27 +54,16 @@ def test_one_mount_alone_behaves_as_a_local_directory(sides: tuple[Path, Path]) 
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("race", RACES)
-def test_long_race(sides: tuple[Path, Path], race: races.Race) -> None:
-    """Each pass is twice as long as the last. A busy machine can take twenty times as long for a
-    round, so the passes also end after about the time that a quiet machine needs for all."""
-    rounds = ROUNDS[race]
-    left = LONG_ROUNDS[race]
-    last_start_s = time.monotonic() + QUIET_S * left / rounds / 2
-    while left > 0 and time.monotonic() < last_start_s:
-        a, b = (side / str(rounds) for side in sides)
-        a.mkdir()
-        race(a, b, Pace(rounds, HANG_S))
-        left -= rounds
-        rounds *= 2
-
-
-@pytest.mark.long
-@pytest.mark.timeout(1800)
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("race", RACES)
 def test_race_while_servers_are_killed(
     cluster: Local, sides: tuple[Path, Path], race: races.Race
 ) -> None:
-    with disturbed(cluster):
-        race(*sides, Pace(ROUNDS[race] * 10, DISTURBED_S))
+    """The race is repeated until a server has died and come back."""
+    with disturbed(cluster) as is_back:
+        for number in count():
+            a, b = (side / str(number) for side in sides)
+            a.mkdir()
+            race(a, b, Pace(ROUNDS[race] * FACTOR, DISTURBED_S))
+            if is_back.is_set():
+                break
