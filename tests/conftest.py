@@ -27,7 +27,7 @@ import hypothesis
 import pytest
 
 from tests import master_count, scheduling, seeds, time_limits
-from tests.marks import mark_long_cases
+from tests.marks import UNEXPLAINED, mark_long_cases, unexplained
 from tests.progress import Progress
 from tests.skips import ListedSkips
 
@@ -90,6 +90,14 @@ def pytest_pycollect_makeitem():
     if made and isinstance(made, list):
         mark_long_cases(made)
     return made
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector):
+    report = yield
+    cases = [node for node in report.result if isinstance(node, pytest.Function)]
+    collector.config.stash.setdefault(UNEXPLAINED, []).extend(unexplained(cases))
+    return report
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,4 +1,12 @@
-"""Which cases of a test run every time, and which only with the long ones."""
+"""Which cases of a test run every time, and which only with the long ones.
+
+Every behaviour should have a case in the usual run. A test with only long cases needs a reason:
+- it plants a fault, and has `mutant` in its name;
+- it has real processes, a shared cluster or a `skipif`, or says `long(needs="PROGRAM")`;
+- `long(covered_by="NAME")`: it is a sweep, a variant or a large size of that usual test in its
+  module, or of tests in that file of its folder;
+- `long(too_slow=True)`: a known gap, until somebody makes the test cheaper.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +15,9 @@ from collections.abc import Iterable, Sequence
 import pytest
 from _pytest.mark.structures import ParameterSet
 
-from tests import seeds
+from tests import scheduling, seeds
+
+UNEXPLAINED = pytest.StashKey[list[str]]()
 
 
 def always(values: Iterable[str], *chosen: str) -> list[ParameterSet]:
@@ -31,3 +41,18 @@ def mark_long_cases(cases: Sequence[pytest.Item]) -> None:
     for id, case in by_id.items():
         if id not in mark.args:
             case.add_marker(pytest.mark.long)
+
+
+def unexplained(cases: Sequence[pytest.Item]) -> list[str]:
+    """The tests among these cases of one module that are wholly long without a valid reason."""
+    usual = {case.originalname for case in cases if not case.get_closest_marker("long")}
+    long = {case.originalname: case for case in cases if case.originalname not in usual}
+    return [case.nodeid for case in long.values() if not _has_reason(case, usual)]
+
+
+def _has_reason(case: pytest.Item, usual: set[str]) -> bool:
+    stated = case.get_closest_marker("long").kwargs
+    if other := stated.get("covered_by"):
+        return other in usual or case.path.with_name(other).is_file()
+    is_real = scheduling.group_of(case) or case.get_closest_marker("skipif") or stated.get("needs")
+    return bool(is_real or "mutant" in case.originalname or stated.get("too_slow"))

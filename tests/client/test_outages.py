@@ -110,7 +110,7 @@ def test_the_log_tells_when_writing_stalls_and_when_it_goes_on(
     assert "goes out again" in told[4]
 
 
-@pytest.mark.long
+@pytest.mark.long(too_slow=True)
 def test_the_log_tells_when_a_new_chunk_finds_too_few_servers(
     tmp_path: Path, expected_logs: ExpectedLogs, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -2,7 +2,6 @@
 
 from contextlib import suppress
 
-import pytest
 import trio
 
 from dfs.errors import THROTTLED, Failure
@@ -112,7 +111,6 @@ def test_a_new_limit_lets_clients_send_what_they_have_buffered(tmp_path):
     play(tmp_path, scenario)
 
 
-@pytest.mark.long
 def test_a_throttled_call_ends_but_an_answered_write_waits(tmp_path, expected_logs):
     expected_logs("rate limit|wait")
 

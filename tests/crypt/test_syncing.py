@@ -351,7 +351,7 @@ MUTANTS = {
 }
 
 
-@pytest.mark.parametrize("name", always(MUTANTS, "E4-remove_what_is_renamed"))
+@pytest.mark.parametrize("name", always(MUTANTS))
 def test_a_scenario_finds_a_mutant(name: str, tmp_path) -> None:
     scenario, edit = MUTANTS[name]
     with Taps() as taps:

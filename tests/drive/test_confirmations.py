@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import msgspec
-import pytest
 import trio
 
 from dfs.drive.confirmations import ASK_EVERY_S
@@ -32,7 +31,6 @@ async def test_own_devices_follow_and_a_colleagues_device_asks(drives):
     assert two.files() == await drives.files() == {"a/0": b"edited"}
 
 
-@pytest.mark.long
 @on_drives
 async def test_a_waiting_device_follows_a_later_confirmation(drives):
     one, two = await two_devices(drives, many("a"))
@@ -55,7 +53,6 @@ async def test_a_confirmation_does_not_cover_another_mass_removal(drives):
     assert (await two.sync("incomplete")).held == [46, 0]
 
 
-@pytest.mark.long
 @on_drives
 async def test_confirmations_are_exact_expire_and_need_a_full_token(drives):
     async def post(user, route: str, *ids: int):
@@ -74,7 +71,6 @@ async def test_confirmations_are_exact_expire_and_need_a_full_token(drives):
         assert await post(ann, "confirmed", *range(11)) == []
 
 
-@pytest.mark.long
 @on_drives
 async def test_a_confirmation_covers_what_went_before_the_removal_was_held(drives):
     one, two = await two_devices(drives, many("a", 21) | many("b"))

@@ -106,7 +106,7 @@ PLAYS = {
 }
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_a_scenario")
 @pytest.mark.seeds(0, weight=2)
 @pytest.mark.parametrize("victim", PLAYS)
 def test_a_client_recognizes_its_own_steps(victim, seed, tmp_path, monkeypatch) -> None:

@@ -764,7 +764,7 @@ BY_SCENARIO = {
 }
 
 
-@pytest.mark.long_except("hold_no_removal")
+@pytest.mark.long
 @pytest.mark.parametrize("plant", BY_SCENARIO, ids=lambda plant: plant.__name__)
 def test_a_scenario_finds_a_mutant(plant, tmp_path) -> None:
     with Taps() as taps:

@@ -249,7 +249,6 @@ async def test_a_file_that_is_made_at_the_path_much_later_stays(s: Site):
     assert (kept.path, kept.reason, await s.paths()) == (b"/file", Reason.STAYED, {b"/file"})
 
 
-@pytest.mark.long
 @scene(masters=3)
 async def test_a_master_that_is_away_is_pending_and_others_serve_meanwhile(s: Site):
     await s.write(b"/" + SECRET, SECRET)
@@ -285,7 +284,6 @@ async def test_a_master_that_is_away_is_pending_and_others_serve_meanwhile(s: Si
     assert await s.paths() >= set(written)
 
 
-@pytest.mark.long
 @scene
 async def test_a_bucket_that_refuses_deletions_is_pending(s: Site):
     packs = Packs(s.cluster, s.client, {})

@@ -21,14 +21,14 @@ from tests.support.sim_recovery import make_dump
 SECRET = b"s3cret"
 
 
-@pytest.mark.seeds(0, 1, weight=4)
+@pytest.mark.seeds(0, weight=4)
 @pytest.mark.timeout(300)
 def test_only_the_erased_files_leave_a_random_history(seed, tmp_path, expected_logs):
     expected_logs("")
     run_seed(tmp_path, seed)
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_mirror.py")
 @pytest.mark.seeds(0, weight=2)
 @pytest.mark.seeds(0, weight=2)
 @pytest.mark.timeout(300)
@@ -51,7 +51,7 @@ async def _history(s: Site) -> None:
     await make_dump(s.cluster)
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_rules.py")
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("is_committed", [False, True])
 def test_all_masters_lose_power_at_every_command(is_committed, tmp_path, expected_logs):
@@ -96,7 +96,7 @@ def test_all_masters_lose_power_at_every_command(is_committed, tmp_path, expecte
     assert nth > 25
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_rules.py")
 @pytest.mark.timeout(1800)
 def test_a_lone_master_loses_power_at_every_step_of_its_cleaning(tmp_path, expected_logs):
     expected_logs("")

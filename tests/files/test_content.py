@@ -81,7 +81,6 @@ def test_no_download_mixes_two_versions(tmp_path: Path, monkeypatch: pytest.Monk
     on_site(tmp_path, work)
 
 
-@pytest.mark.long
 def test_a_growing_log_can_be_downloaded(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, s3 = await site.user(ANN), await S3.at(site)

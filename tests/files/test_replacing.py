@@ -111,7 +111,7 @@ async def keep_writing(site: Site, path: str) -> None:
         await site.scene.clock.sleep(0.0005)
 
 
-@pytest.mark.long
+@pytest.mark.three_masters
 @pytest.mark.parametrize("killed", ["job", "command"])
 def test_a_killed_copy_leaves_no_incomplete_folder(
     tmp_path: Path, expected_logs: ExpectedLogs, killed: str

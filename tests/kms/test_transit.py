@@ -104,7 +104,7 @@ def transcript(service):
     return answers
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="vault")
 def test_the_fake_answers_as_vault_does(tmp_path):
     with running_vault(tmp_path / "vault") as vault:
         assert transcript(FakeService()) == transcript(vault)
@@ -169,7 +169,7 @@ def test_each_refusal_is_one_line_with_its_cause(service, tmp_path):
     trio.run(main)
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="vault")
 def test_unfit_keys_and_an_unknown_authority_are_refused(tmp_path):
     async def main(vault):
         vault.do("transit/keys/signs", type="ed25519")

@@ -367,7 +367,7 @@ def test_a_mirror_takes_a_missing_key_for_neither_loss_nor_damage(tmp_path, expe
 
 
 @pytest.mark.long
-def test_a_mirror_that_does_not_wait_is_noticed(tmp_path, expected_logs):
+def test_a_mutant_mirror_that_does_not_wait_is_noticed(tmp_path, expected_logs):
     expected_logs("")
 
     def plant(taps) -> None:

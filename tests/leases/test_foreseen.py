@@ -39,7 +39,7 @@ async def remove(client: Client, parent: int, name: bytes) -> bool:
     return False
 
 
-@pytest.mark.long
+@pytest.mark.three_masters
 def test_a_directory_goes_whose_last_file_its_owner_has_just_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

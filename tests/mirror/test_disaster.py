@@ -214,7 +214,7 @@ def test_a_promoted_site_gives_no_etag_of_a_lost_version_to_other_bytes(start):
         b.dfs("mirror", "demote")
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="real processes")
 @pytest.mark.timeout(900)
 def test_a_site_burns_down_comes_back_and_takes_over_again(start, tmp_path):
     a, b = start(100, 20, 0.01, "--masters=1")

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
 from dfs.client import classes, snapshots
 from dfs.messages.mirror import PauseMirror
 from tests.mirror.rules.common import mirrored
@@ -13,7 +11,6 @@ from tests.support.sim_packs import Packs
 from tests.support.sim_recovery import make_dump
 
 
-@pytest.mark.long
 def test_compact_names_a_paused_mirror_and_both_sites_erase_a_tail(tmp_path, expected_logs):
     expected_logs("")
 

@@ -14,7 +14,6 @@ from tests.mirror.sites import inode_at, make_directory, play, write
 from tests.support.sim_shards import Root
 from tests.volumes.rig import outcome
 
-pytestmark = pytest.mark.long
 NAMES = 4  # of the tree
 
 
@@ -37,6 +36,7 @@ def counted(site, rename: Rename) -> list[int]:
     return [quota_use.find(site.tables, top).files_used - 1 for top in tops]
 
 
+@pytest.mark.long(too_slow=True)
 @pytest.mark.parametrize("names_max", [2, NAMES], ids=["large", "small"])
 def test_each_state_of_a_rename_is_whole_at_both_sites(
     tmp_path, monkeypatch, expected_logs, names_max
@@ -76,6 +76,7 @@ def test_each_state_of_a_rename_is_whole_at_both_sites(
     assert states == [*midway, [0, NAMES]]
 
 
+@pytest.mark.long_except("2")
 @pytest.mark.parametrize("last", [TemporaryStep.BEGIN, TemporaryStep.COUNTED, TemporaryStep.REMOVE])
 def test_a_mirror_that_is_promoted_midway_counts_right_and_can_remove_the_quota(
     tmp_path, monkeypatch, expected_logs, last

@@ -29,7 +29,7 @@ def test_a_rule_holds(name, tmp_path, expected_logs):
     play(tmp_path, SCENES[name])
 
 
-@pytest.mark.parametrize("name", always(MUTANTS, "let_root_write"))
+@pytest.mark.parametrize("name", always(MUTANTS))
 def test_a_mutant_is_found(name, tmp_path, expected_logs):
     expected_logs(EVEN_BUGS)
     scene, plant = MUTANTS[name]
@@ -41,7 +41,7 @@ def test_a_mutant_is_found(name, tmp_path, expected_logs):
     assert BaseExceptionGroup("", [caught.value]).split(noticed)[1] is None, caught.value
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_a_rule_holds")
 @pytest.mark.seeds(0, weight=4)
 @pytest.mark.seeds(0, weight=4)
 @pytest.mark.timeout(300)

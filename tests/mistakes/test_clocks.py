@@ -165,8 +165,9 @@ def test_what_is_kept_does_not_age_by_a_leap_until_it_has_lasted(tmp_path: Path)
     at_site(tmp_path, scenario, masters=1)
 
 
-@pytest.mark.long
-def test_an_idle_cluster_makes_no_leap(tmp_path: Path) -> None:
+def test_an_idle_cluster_makes_no_leap(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(clock_jumps, "JUMP_NS", 60 * NS)
+
     async def scenario(site: Site) -> None:
         await site.wait(1.5 * clock_jumps.JUMP_NS / NS)
         assert clock_jumps.doubted(site.leading().tables, clock_ns(site), DAY_S) == (0, 0)

@@ -1,7 +1,5 @@
 """Older features of the gateways at the border of a shard, and beside a move's other copy."""
 
-import pytest
-
 from dfs.admin import volumes
 from dfs.files import trees
 from dfs.files.user_files import Files
@@ -168,7 +166,6 @@ async def test_gateways_do_not_list_an_incomplete_copy(rig: Rig):
     assert await listed(s3, "/all") == ["1/d/key"]
 
 
-@pytest.mark.long
 @case(logs=".")
 async def test_a_bucket_whose_move_shard_0_has_forgotten_waits_for_the_new_copy(rig: Rig):
     s3 = await s3_on(rig)

@@ -8,7 +8,7 @@ import dfs
 from tests.shards.real import Sharded
 from tests.support.scenarios import content
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.long(needs="real processes"), pytest.mark.timeout(900)]
 
 LARGE = content(1, 300_000)
 
@@ -95,7 +95,7 @@ def test_a_status_as_json_covers_all_shards(cluster: Sharded):
     assert json.loads(done.stdout)["other_shards"][0]["error"]
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="real processes")
 def test_arrays_as_json_cover_all_shards(cluster: Sharded):
     cluster.ok("up", "--shards", 2, "--masters", 1, "--chunkservers", 1)
     with_ids = [f"{what} list --all-shards" for what in ("node", "disk", "session", "master")]

@@ -2,8 +2,6 @@
 
 from dataclasses import replace
 
-import pytest
-
 from dfs.client.disk_cache import format as formats
 from dfs.client.shards.router import open_router
 from dfs.config import ClientLimits
@@ -31,13 +29,15 @@ def cached(rig: Rig):
     return open_router(rig.world.env(NODE), config, NODE, hard=True)
 
 
-@pytest.mark.long
 @case((formats.key_of, "location.founding,", "0,"))
 async def test_a_cached_block_is_never_taken_for_one_of_another_shard(rig: Rig):
     files, handles = {}, set()
+    # It preallocates no chunks, which would race with its first one for the handles.
+    config = replace(rig.home.client_config(), limits=ClientLimits(places=1))
+    writer = await rig.enter(open_router(rig.world.env("writer"), config, "writer"))
     for shard, root in enumerate(rig.roots):
         files[b"/v/%d/file" % shard] = data = noise(shard, SIZE_BYTES)
-        inode = await put(rig.client, root, b"file", data)
+        inode = await put(writer, root, b"file", data)
         (chunk,) = (await rig.client.cluster_call(GetChunks(inode, 0, 1))).chunks
         handles.add(chunk.handle)
     assert len(handles) == 1

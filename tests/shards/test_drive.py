@@ -133,7 +133,7 @@ test_a_volume_in_a_folder_outlives_the_restore_of_its_shard = case(
 )(restoring(spans=True))
 
 
-@pytest.mark.long
+@pytest.mark.long(too_slow=True)
 @case((following._Reading._leave, "raise other_history()", "return"), logs=".")
 async def test_files_stay_when_a_volume_that_a_restore_has_lost_is_removed(rig: Rig):
     command = await rig.command()
@@ -149,7 +149,7 @@ async def test_files_stay_when_a_volume_that_a_restore_has_lost_is_removed(rig: 
         assert one.files() == two.files() == await drives.files() == FILES
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_an_idle_device_notices_at_once_that_its_volume_is_out_of_reach")
 @case(logs=AWAY)
 async def test_an_idle_device_notices_that_the_shard_of_its_home_is_away(rig: Rig):
     async with drives_of(rig, spans=False) as drives:

@@ -1,7 +1,5 @@
 """An erasure reaches the shard of each path, and names what it cannot find by a path."""
 
-import pytest
-
 from dfs.admin import volumes
 from dfs.client.shards import erasures
 from dfs.client.shards.erasures import Erasing
@@ -45,7 +43,6 @@ async def test_each_shard_erases_its_paths(rig: Rig):
     assert "no leader of shard 1" in await refusal(erasures.report(rig.client, "case-1"))
 
 
-@pytest.mark.long
 @case((elsewhere.OtherShards.erase, "reference in self._erased", "False"))
 async def test_the_records_of_gateways_go_with_a_file_of_another_shard(rig: Rig):
     site, s3 = await site_on(rig), await s3_on(rig)

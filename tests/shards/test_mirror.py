@@ -35,7 +35,6 @@ from tests.support.sim_snapshots import take
 from tests.support.web_shares import share
 from tests.volumes.rig import get, outcome, put
 
-pytestmark = pytest.mark.long
 LARGE = content(1, 70_000)
 
 
@@ -100,6 +99,7 @@ async def test_a_shard_does_not_follow_another(rig: Rig):
     assert mirror.site.landed is None
 
 
+@pytest.mark.long(too_slow=True)
 @case(logs=".")
 async def test_a_mirror_follows_a_move_and_shows_no_stale_copy_while_a_shard_lags(rig: Rig):
     await put(rig.client, rig.roots[0], b"file", LARGE)
@@ -143,6 +143,7 @@ async def test_etags_follow_the_forced_promotion_of_their_own_shard(rig: Rig):
         now = (await ann.ask("PUT", target, b"new", if_match=now)).headers["ETag"]
 
 
+@pytest.mark.long(too_slow=True)
 @case(logs=".")
 async def test_a_sync_stream_ends_within_a_period_when_its_shard_is_demoted(rig: Rig):
     site = await site_on(rig)
@@ -160,6 +161,7 @@ async def test_a_sync_stream_ends_within_a_period_when_its_shard_is_demoted(rig:
     assert (await post(ann, "watch", asked)).status == 503
 
 
+@pytest.mark.long(too_slow=True)
 @case(
     (Router.lookup, "isolation.note_used(shard_of(entered.inode))", "pass"),
     (unless_behind, "except (Failure, Refusal):", "except ():"),
@@ -208,6 +210,7 @@ async def test_gateways_refuse_only_the_shard_whose_mirror_is_too_far_behind(rig
     assert (await bob.ask("GET", "files?path=/bob")).status == 503  # his account is in shard 0
 
 
+@pytest.mark.long(too_slow=True)
 @case(logs=".")
 async def test_volumes_and_old_copies_survive_a_switch_over(rig: Rig):
     for path in (b"/limited", b"/removed"):

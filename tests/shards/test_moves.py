@@ -227,7 +227,6 @@ async def test_what_writers_were_told_arrives_and_the_rest_is_refused(rig: Rig):
     assert await get(mount, b"/other/copy") == LARGE
 
 
-@pytest.mark.long
 @case((comparing.compare_one, "elif old.size_bytes and", "elif False and"))
 async def test_a_copy_that_differs_aborts_the_move(rig: Rig):
     await put(rig.client, rig.roots[1], b"file", LARGE)
@@ -244,7 +243,6 @@ async def test_a_copy_that_differs_aborts_the_move(rig: Rig):
     assert len(await names(await rig.client.client_in(2), b"/")) == 1
 
 
-@pytest.mark.long
 @case((OldCopies.twins, "if move.is_decided:", "if False:"), logs=AWAY)
 async def test_an_erasure_reaches_the_old_copies(rig: Rig):
     for name in (b"present", b"removed", b"later", b"stays"):
@@ -274,7 +272,6 @@ async def test_an_erasure_reaches_the_old_copies(rig: Rig):
     assert [one.name async for one in entries_of(rig.client, then.inode)] == [b"stays"]
 
 
-@pytest.mark.long
 @case(
     (crossings.Crossings.cross, "if why := await why_unusable(client, root)", "if why := b''"),
     (leftovers._was_never_used, "return is_empty and", "return True or"),
@@ -304,7 +301,6 @@ async def test_an_old_dump_of_shard_0_shows_no_stale_files_and_loses_no_new_ones
     assert await get(session.client, b"/newer/new") == LARGE
 
 
-@pytest.mark.long
 @case(logs=AWAY)
 async def test_the_old_copy_comes_back_if_the_target_has_lost_the_new_one(rig: Rig):
     for source in (0, 1):

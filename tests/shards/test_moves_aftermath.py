@@ -119,7 +119,6 @@ async def test_snapshots_that_need_a_shard_or_lack_one_are_named(rig: Rig):
     assert "in 1 snapshot, the latest whole" in warning
 
 
-@pytest.mark.long
 @case(logs=AWAY + "|credential")
 async def test_a_key_that_a_move_has_revoked_is_not_resumed_after_a_recovery(rig: Rig):
     await tenant(rig, 1)

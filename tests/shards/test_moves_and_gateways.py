@@ -94,7 +94,6 @@ async def test_shares_links_comments_and_tokens_follow(rig: Rig):
         assert await site.gateways[0].parts.teams.names() == [await id_at(ann, "/ann/team")]
 
 
-@pytest.mark.long
 @case(
     (RecordMover.follow, "await self._follow_backups()", "pass"),
     (StagedBackups._purge, "await self._is_moving(inode, backup)", "False"),
@@ -114,7 +113,6 @@ async def test_a_backup_of_a_shared_file_still_ends_with_the_share(rig: Rig):
     assert await names(rig.client, b"/bob/.webdav-saves") == []
 
 
-@pytest.mark.long
 @case()
 async def test_an_editor_that_opens_during_the_copy_aborts_the_move(rig: Rig):
     site = await site_on(rig)
@@ -232,7 +230,6 @@ async def test_a_bucket_moves_with_its_versions_and_uploads(rig: Rig):
     assert await s3.read(f"/one/held?versionId={held}") == b"held"
 
 
-@pytest.mark.long
 @case()
 async def test_a_volume_in_a_bucket_moves_with_its_versions_and_these_can_be_erased(rig: Rig):
     s3 = await s3_on(rig)
@@ -245,7 +242,6 @@ async def test_a_volume_in_a_bucket_moves_with_its_versions_and_these_can_be_era
         assert (b"key" in kept, b"key-sealed" in kept) == (True, False)
 
 
-@pytest.mark.long
 @case((BucketMover._copy_parts, ", without=document.inode", ""), logs=AWAY)
 async def test_no_snapshot_gets_the_key_of_an_upload_while_that_is_copied(rig: Rig):
     await begin_upload(await with_versions(rig), "/one/key", LARGE, "root")
@@ -281,7 +277,6 @@ async def abort_with_snapshot(rig: Rig, shard: int, snapshot: bytes) -> None:
         await refusal(steps.move(await rig.command(), b"/v/1", shard))
 
 
-@pytest.mark.long
 @case(logs=AWAY)
 async def test_an_erasure_reaches_the_versions_that_an_aborted_move_has_copied(rig: Rig):
     s3 = await with_versions(rig)
@@ -292,7 +287,7 @@ async def test_an_erasure_reaches_the_versions_that_an_aborted_move_has_copied(r
     assert await staged_in(rig, 2, b"one", "one") == [b"stays"]
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_an_erasure_reaches_the_versions_that_an_aborted_move_has_copied")
 @case(logs=AWAY)
 async def test_and_those_of_earlier_attempts_with_other_shards_and_buckets(rig: Rig):
     s3 = await s3_on(rig)
@@ -313,7 +308,6 @@ async def test_and_those_of_earlier_attempts_with_other_shards_and_buckets(rig: 
     assert await staged_in(rig, 2, b"two", "one") == [b"stays"]
 
 
-@pytest.mark.long
 @case(logs=AWAY)
 async def test_an_erasure_names_the_folder_of_a_move_that_shard_0_has_forgotten(rig: Rig):
     await with_versions(rig)
@@ -330,7 +324,6 @@ async def test_an_erasure_names_the_folder_of_a_move_that_shard_0_has_forgotten(
     assert folder.decode() not in str(await erasures.report(client, "one", with_files=True))
 
 
-@pytest.mark.long
 @case(logs=AWAY + "|revoked|refused")
 async def test_credentials_are_issued_anew(rig: Rig):
     old, secrets = await tenant(rig, 1), {}
@@ -351,7 +344,7 @@ async def test_credentials_are_issued_anew(rig: Rig):
     assert (await get(new, b"/file"), await get(rig.client, b"/v/1/more")) == (LARGE, b"x")
 
 
-@pytest.mark.long
+@pytest.mark.long_except("True")
 @pytest.mark.parametrize("spans", [True, False])
 def test_sync_clients_lose_nothing(spans: bool, tmp_path):
     async def scenario(rig: Rig) -> None:
@@ -380,7 +373,6 @@ def test_sync_clients_lose_nothing(spans: bool, tmp_path):
     play(tmp_path, scenario)
 
 
-@pytest.mark.long
 @case(logs=AWAY)
 async def test_searches_and_changes_show_a_moved_volume_once(rig: Rig):
     site = await site_on(rig)
@@ -476,7 +468,7 @@ CRASHES = {
 }
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_moves_interrupted.py")
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("victim", CRASHES)
 def test_a_move_that_crashes_can_be_repeated_or_aborted(victim: str, tmp_path, expected_logs):

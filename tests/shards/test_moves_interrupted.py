@@ -19,7 +19,6 @@ from tests.support import sim_recovery
 from tests.volumes.rig import discard, get, mkdir, outcome, put
 
 
-@pytest.mark.long
 @case(logs=AWAY)
 async def test_a_copy_whose_old_versions_are_not_in_place_counts_as_lost(rig: Rig):
     s3, dumps = await with_versions(rig), []
@@ -37,7 +36,6 @@ async def test_a_copy_whose_old_versions_are_not_in_place_counts_as_lost(rig: Ri
     assert await count_versions(s3) == 2
 
 
-@pytest.mark.long
 @case()
 async def test_an_abort_that_stalls_leaves_the_versions_of_a_later_move(rig: Rig):
     s3 = await with_versions(rig)
@@ -67,7 +65,6 @@ async def test_an_abort_that_stalls_does_not_take_a_bucket_back(rig: Rig):
     assert await leftovers.why_unusable(old, rig.roots[1]) == leftovers.MOVED
 
 
-@pytest.mark.long
 @case()
 async def test_a_move_whose_copied_versions_are_missing_can_only_be_aborted(rig: Rig):
     s3 = await with_versions(rig)
@@ -96,7 +93,6 @@ async def test_an_interrupted_discard_leaves_the_old_copy_read_only(rig: Rig):
         assert await get(mount, b"/v/%d/inner/file" % number) == b"x"
 
 
-@pytest.mark.long
 @case(logs=AWAY)
 async def test_a_half_discarded_copy_does_not_come_back(rig: Rig):
     await put(rig.client, rig.roots[1], b"file")
@@ -129,19 +125,17 @@ async def restored_while_switching(rig: Rig, owner, name: str) -> None:
     assert await get(session.client, b"/newer/shared") == b"private"
 
 
-@pytest.mark.long
 @case(logs=AWAY)
 async def test_records_do_not_follow_into_a_copy_that_has_been_in_use(rig: Rig):
     await restored_while_switching(rig, switching, "exchange")
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_records_do_not_follow_into_a_copy_that_has_been_in_use")
 @case(logs=AWAY)
 async def test_nor_do_they_if_the_name_leads_to_that_copy_already(rig: Rig):
     await restored_while_switching(rig, RecordMover, "follow")
 
 
-@pytest.mark.long
 @case(logs=AWAY)
 async def test_an_old_dump_does_not_make_an_abort_remove_a_copy_that_moves_on(rig: Rig):
     dumps = []
@@ -163,7 +157,7 @@ async def test_an_old_dump_does_not_make_an_abort_remove_a_copy_that_moves_on(ri
     await put(session.client, new, b"writable")
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_an_old_dump_does_not_make_an_abort_remove_a_copy_that_moves_on")
 @case(logs=AWAY)
 async def test_nor_one_that_has_all_its_files_in_the_trash(rig: Rig):
     await put(rig.client, rig.roots[1], b"file")

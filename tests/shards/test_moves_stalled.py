@@ -57,7 +57,6 @@ async def test_a_stalled_abort_leaves_the_mark_of_a_later_move(rig: Rig):
     assert await why_unusable(await rig.client.client_in(1), rig.roots[1]) == MOVED
 
 
-@pytest.mark.long
 @case()
 async def test_a_stalled_abort_does_not_take_the_name_of_the_copy_that_was_kept(rig: Rig):
     done = await steps.move(rig, PATH, 2)
@@ -72,7 +71,6 @@ async def test_a_stalled_abort_does_not_take_the_name_of_the_copy_that_was_kept(
     assert await outcome(root_of(rig, b"/kept")) == "ok"
 
 
-@pytest.mark.long
 @case((Side.remove_found, ", ROOT, expects)", ", ROOT)"))
 async def test_a_stalled_abort_leaves_the_empty_root_of_a_later_move(rig: Rig):
     await interrupt(rig, 0)
@@ -126,7 +124,7 @@ def stalling(node: str, moment: int, work):
         yield
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_a_stalled_abort_leaves_the_mark_of_a_later_move")
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("prepare", "is_half_done"), [(interrupt, False), (interrupt, True), (lose_copy, False)]

@@ -74,7 +74,6 @@ async def test_changes_after_the_first_copy_arrive(rig: Rig):
     await change_one_of_everything(rig, Side, "hold")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("step", [(ShardCopier, "copy_one"), (comparing, "compare_one")])
 def test_changes_in_the_middle_of_a_pass_arrive(step, tmp_path):
     play(tmp_path, lambda rig: change_one_of_everything(rig, *step))
@@ -144,7 +143,6 @@ def test_random_changes_during_a_move_arrive(seed, tmp_path, monkeypatch):
     play(tmp_path, scenario)
 
 
-@pytest.mark.long
 @case(logs=".")
 async def test_a_rename_between_quotas_and_a_move_get_through_on_slow_disks(rig: Rig):
     client, root, command = rig.client, rig.roots[0], await rig.command()
@@ -163,7 +161,6 @@ async def test_a_rename_between_quotas_and_a_move_get_through_on_slow_disks(rig:
         await move_and_compare(rig, command)
 
 
-@pytest.mark.long
 @case()
 async def test_the_trash_keeps_a_moved_file_as_long_as_one_of_its_age(rig: Rig):
     async def kept_ns(name: bytes) -> int:

@@ -61,13 +61,12 @@ async def test_full_chunkservers_abort_a_move(rig: Rig):
     await is_aborted(rig, 2, fill_chunkservers, "chunkserver")
 
 
-@pytest.mark.long
 @case(logs=FULL)
 async def test_full_masters_abort_a_move(rig: Rig):
     await is_aborted(rig, 2, fill_masters, "the masters' disks are full")
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_full_masters_abort_a_move")
 @case(logs=FULL)
 async def test_a_later_command_can_abort_while_all_masters_are_full(rig: Rig):
     s3 = await with_versions(rig)
@@ -83,7 +82,7 @@ async def test_a_later_command_can_abort_while_all_masters_are_full(rig: Rig):
     assert await count_versions(s3) == 2
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_full_masters_abort_a_move")
 @case(logs=FULL)
 async def test_whenever_the_masters_fill_up_the_line_says_how_to_go_on(rig: Rig):
     s3, session = await with_versions(rig), await rig.command()

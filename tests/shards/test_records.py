@@ -2,8 +2,6 @@
 
 from unittest.mock import patch
 
-import pytest
-
 from dfs.admin import shards, volumes
 from dfs.cli.operators.user import people_of
 from dfs.client import snapshots
@@ -81,7 +79,6 @@ async def test_records_end_with_their_account(rig: Rig):
     await assert_gone(records, lambda kind: kind.ends_with_account)
 
 
-@pytest.mark.long
 @case(logs="is damaged")
 async def test_intact_records_behind_a_damaged_index_follow_a_copy(rig: Rig):
     records, identities = await add_samples(rig, rig.roots[1]), IdentityFinder(rig.client)
@@ -112,7 +109,6 @@ async def test_damaged_records_hold_up_neither_a_move_nor_the_end_of_an_account(
     )
 
 
-@pytest.mark.long
 @case((Finder._is_taken, "identity not in self._restorable and", ""), logs=AWAY)
 async def test_an_erasure_spares_the_share_of_a_file_that_was_deleted_elsewhere(rig: Rig):
     root, shares = rig.roots[1], Records(rig.client).documents("shares")

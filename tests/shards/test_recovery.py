@@ -144,4 +144,4 @@ test_shard_0_is_restored_alone = case(logs=".")(restoring(0))
 test_shard_1_is_restored_alone = case(
     (recovery.begin, "shard_inodes.recovery_jump(shard)", "0"), logs="."
 )(restoring(1))
-test_shard_2_is_restored_alone = pytest.mark.long(case(logs=".")(restoring(2)))
+test_shard_2_is_restored_alone = case(logs=".")(restoring(2))

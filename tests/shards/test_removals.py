@@ -83,7 +83,7 @@ def crashing(victim: str, stride: int):
     return scenario
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_a_move_may_end_early")
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("victim", ["mover", "s1-master-1", "s2-master-1"])
 def test_a_crash_at_every_step_of_a_move_leaves_the_file(victim, tmp_path, expected_logs):

@@ -159,7 +159,7 @@ def crashing(check, victim: str, stride: int):
     return scenario
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_a_creation_may_end_early")
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("victim", ["command", "master-1", "s1-master-1"])
 @pytest.mark.parametrize("check", [creation_crashes, removal_crashes])

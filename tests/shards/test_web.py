@@ -83,7 +83,7 @@ async def test_shares_comments_and_favourites_follow_a_move_into_another_shard(r
     assert [one["path"] for one in above] == ["/", "/to-0", "/to-0/d"]
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_mv_from_another_shard_is_a_save_only_if_a_rename_would_be_one")
 @case()
 async def test_a_file_from_another_shard_does_not_get_the_link_of_the_one_it_replaces(rig: Rig):
     site = await site_on(rig)
@@ -275,7 +275,7 @@ async def test_a_shard_that_is_away_shows_as_such_and_holds_up_nothing_else(rig:
     assert await dav_names(bob, "Shared with me/far") == ["a"]
 
 
-@pytest.mark.long
+@pytest.mark.long(too_slow=True)
 @case(logs=AWAY, masters=3)
 async def test_rest_and_webdav_go_on_while_leaders_are_killed(rig: Rig):
     site = await site_on(rig)
@@ -411,8 +411,8 @@ def following(top: bytes):
 
 test_the_changes_of_the_root_are_those_of_all_shards = case(logs=AWAY)(following(b"/"))
 test_the_changes_of_a_directory_are_those_of_its_volumes = pytest.mark.long(
-    case(logs=AWAY)(following(b"/v"))
-)
+    covered_by="test_the_changes_of_the_root_are_those_of_all_shards"
+)(case(logs=AWAY)(following(b"/v")))
 
 
 @case()

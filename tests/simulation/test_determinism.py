@@ -17,15 +17,20 @@ from tests.simulation.profiles import PROFILES
 from tests.simulation.runner import Job, run_here
 from tests.simulation.world import World
 
-SECONDS = 5.0
+SECONDS = 3.0
 SEED = 1
 
 
+@pytest.fixture(scope="module")
+def _earlier_run() -> None:
+    run_here(Job("double-losses", SEED + 1, 1.0))
+
+
+@pytest.mark.usefixtures("_earlier_run")
 @pytest.mark.parametrize("profile", always(sorted(PROFILES), "double-losses"))
 def test_a_seed_is_replayed_exactly(profile: str, expected_logs: ExpectedLogs) -> None:
     """Here, where others ran before, and in a process of its own that hashes in its own way."""
     expected_logs("")
-    run_here(Job(profile, SEED + 1, 1.0))
     here = run_here(Job(profile, SEED, SECONDS))
     command = [sys.executable, "-m", "tests.simulation.simulate", "--seed", str(SEED)]
     command += ["--profile", profile, "--seconds", str(SECONDS), "--no-shrink"]

@@ -53,7 +53,7 @@ def _servers_may_fail(expected_logs):
 # -- speed
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_limits_grow_with_the_disks_unless_they_are_set")
 @pytest.mark.timeout(0)  # the virtual time has a limit
 @pytest.mark.parametrize("servers", [10, 100])
 def test_a_hundred_disks_repair_one_of_them_in_five_hours(tmp_path, servers):
@@ -165,7 +165,7 @@ def test_replacements_keep_chunks_on_copysets(tmp_path):
     assert max(place_in_ranking(one, cluster.fleet) for one in cluster.sets()) <= _copysets.CHOICES
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_replacements_keep_chunks_on_copysets")
 @pytest.mark.timeout(1800)
 def test_the_number_of_sets_stays_bounded():
     cluster = AgingCluster(chunks=20_000)
@@ -196,7 +196,7 @@ def test_a_small_tier_of_a_large_cluster_is_rebalanced_as_a_whole():
     assert shift_for(shift, needs(261, 262, 263), fleet, 0.05) == Shift(263, 264)
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_status_estimates_durability_from_live_copies_and_pieces")
 @pytest.mark.timeout(600)
 def test_the_leader_of_a_large_cluster_fills_a_new_server_and_has_an_estimate(tmp_path):
     async def scenario(cluster, writer):

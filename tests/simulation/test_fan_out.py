@@ -217,7 +217,6 @@ def test_writes_fan_out_again_after_a_truncation(tmp_path: Path) -> None:
 # -- the writer dies
 
 
-@pytest.mark.long
 def test_what_was_synced_survives_a_power_loss_of_all(tmp_path: Path) -> None:
     async def main(db: Database) -> None:
         db.world.delay_link("writer", db.chain[0], 0.2)
@@ -381,7 +380,6 @@ def test_two_full_disks_give_enospc_and_equal_replicas(tmp_path: Path) -> None:
     play(tmp_path, main)
 
 
-@pytest.mark.long
 def test_a_write_waits_while_all_servers_are_away(tmp_path: Path) -> None:
     async def main(db: Database) -> None:
         await db.write_in_part()
@@ -479,7 +477,6 @@ def test_frozen_chunks_and_borrowed_blocks_are_copied_first(tmp_path: Path) -> N
     play(tmp_path, main)
 
 
-@pytest.mark.long
 def test_a_snapshot_does_not_show_replicas_that_await_a_size_recovery(tmp_path: Path) -> None:
     async def main(db: Database) -> None:
         await db.write_in_part()

@@ -1,6 +1,6 @@
 """Every planted fault is found by some seed, and by the rule that it breaks.
 
-`scripts/test` runs one of them, and `scripts/test --long` the others.
+`scripts/test --long` runs them. The usual run checks that they fit the source.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def test_every_mutant_still_fits_the_source() -> None:
     assert not outdated
 
 
-@pytest.mark.long_except("freeze_no_chunks")
+@pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", CATALOGUE)
 def test_a_mutant_is_found(name: str, request, expected_logs: ExpectedLogs) -> None:

@@ -146,7 +146,6 @@ def test_replicas_that_differ_are_not_packed(tmp_path: Path) -> None:
     play(tmp_path, 3, scenario)
 
 
-@pytest.mark.long
 def test_a_chunk_is_not_packed_while_a_replica_is_away(tmp_path: Path) -> None:
     async def scenario(p: Packs, _: Taps) -> None:
         inode = await p.write(b"f", text(1, 100 * KIB))
@@ -182,7 +181,6 @@ def test_a_chunk_with_a_deferred_size_is_not_packed(tmp_path: Path) -> None:
 # -- failed and slow jobs
 
 
-@pytest.mark.long
 def test_a_job_that_loses_its_leader_leaves_nothing_behind(tmp_path: Path) -> None:
     async def scenario(p: Packs, taps: Taps) -> None:
         outside = await use_a_bucket(p)
@@ -215,7 +213,6 @@ def test_a_slow_job_keeps_its_body_in_the_bucket(tmp_path: Path) -> None:
     play(tmp_path, 3, scenario)
 
 
-@pytest.mark.long
 def test_a_job_is_not_committed_if_a_server_has_lost_its_disks(tmp_path: Path) -> None:
     async def scenario(p: Packs, taps: Taps) -> None:
         gate = Gate(taps, Jobs, "commit")
@@ -236,7 +233,6 @@ def test_a_job_is_not_committed_if_a_server_has_lost_its_disks(tmp_path: Path) -
     play(tmp_path, 4, scenario, knobs=replace(CHUNKS, accept_empty_disks=True, sync=True))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("code", [(0, 0), (2, 2)])
 def test_damage_that_is_found_before_the_commit_is_not_forgotten(
     tmp_path: Path, code: tuple[int, int]
@@ -529,7 +525,6 @@ def test_scattered_damage_in_all_pieces_is_decoded(tmp_path: Path) -> None:
 # -- space, keys and classes
 
 
-@pytest.mark.long
 def test_a_full_cluster_compacts_and_keeps_its_snapshots(tmp_path: Path) -> None:
     async def scenario(p: Packs, taps: Taps) -> None:
         await p.write(b"held", content(1, 100 * KIB))
@@ -562,7 +557,6 @@ def test_a_full_cluster_compacts_and_keeps_its_snapshots(tmp_path: Path) -> None
     play(tmp_path, 3, scenario, knobs=replace(CHUNKS, pack_bytes=4 << 20))
 
 
-@pytest.mark.long
 def test_a_key_is_used_once_all_servers_have_it_and_hides_the_hooks(tmp_path: Path) -> None:
     async def scenario(p: Packs, _: Taps) -> None:
         p.put_key("key")
@@ -658,7 +652,6 @@ def test_an_overlay_keeps_what_was_written_after_the_dump(tmp_path: Path) -> Non
     play(tmp_path, 3, scenario, knobs=SYNC_CHUNKS)
 
 
-@pytest.mark.long
 def test_no_handle_gets_other_bytes_when_a_dump_is_loaded_twice(tmp_path: Path) -> None:
     async def scenario(p: Packs, _: Taps) -> None:
         handles = [(await chunk_of(p, await p.write(b"f", content(1, 20 * KIB)))).handle]
@@ -677,7 +670,6 @@ def test_no_handle_gets_other_bytes_when_a_dump_is_loaded_twice(tmp_path: Path) 
     play(tmp_path, 3, scenario, knobs=SYNC_CHUNKS)
 
 
-@pytest.mark.long
 def test_an_unknown_piece_waits_for_a_late_server(tmp_path: Path) -> None:
     async def scenario(p: Packs, _: Taps) -> None:
         await p.change(k=2, m=2)

@@ -165,13 +165,12 @@ async def test_a_server_with_a_slow_link_is_avoided(w):
         await is_avoided(w, "slow link", "SERVER_SUSPECT", "10 Mbit/s")
 
 
-@long
+@pytest.mark.long(covered_by="test_a_server_with_a_slow_link_is_avoided")
 @scenario()
 async def test_one_of_two_servers_that_are_cut_apart_is_avoided(w):
     await is_avoided(w, "cut from a peer", "SERVER_SUSPECT", "between it and chunkserver 1")
 
 
-@long
 @scenario()
 async def test_an_unsteady_server_is_named(w):
     async with ill(w.site, NODE, "unsteady process"):
@@ -179,7 +178,6 @@ async def test_an_unsteady_server_is_named(w):
     await w.recovers()
 
 
-@long
 @scenario()
 async def test_an_unsteady_disk_is_named(w):
     async with ill(w.site, NODE, "unsteady disk"):
@@ -272,7 +270,6 @@ async def test_a_hung_disk_is_repaired_and_taken_back(w):
     assert w.on_first_disk()
 
 
-@long
 @scenario(chunkservers=3)
 async def test_a_disk_that_has_hung_is_an_old_copy_after_a_reboot(w):
     async with ill(w.site, NODE, "hung disk"):
@@ -306,7 +303,6 @@ async def test_a_hung_disk_becomes_empty_although_its_replicas_are_in_use(w):
     assert not w.world.disk(NODE).files("/disk-a/replicas/")
 
 
-@long
 @scenario(chunkservers=3)
 async def test_a_last_copy_is_taken_back_although_its_replacement_had_begun(w):
     async with ill(w.site, NODE, "hung disk"):
@@ -433,7 +429,6 @@ async def test_a_write_that_was_stuck_is_not_forwarded_later(w):
     await w.recovers()
 
 
-@long
 @scenario(chunkservers=3)
 async def test_writers_wait_while_all_disks_hang(w):
     for name in w.site.storing:
@@ -448,7 +443,6 @@ async def test_writers_wait_while_all_disks_hang(w):
     await w.recovers()
 
 
-@long
 @scenario()
 async def test_a_server_whose_event_loop_hangs_is_repaired(w):
     async with ill(w.site, NODE, "hung process"):
@@ -480,7 +474,7 @@ async def test_a_writer_waits_for_a_resync_on_busy_disks(w):
     assert not w.client.shared.meter.dropped_replicas
 
 
-@long
+@pytest.mark.long(too_slow=True)
 @scenario(chunkservers=3)
 async def test_a_busy_ssd_does_not_count_as_spinning(w):
     disk = w.store.directories[0]
@@ -601,7 +595,6 @@ def test_full_chains_in_a_circle_do_not_wait_for_each_other(tmp_path, expected_l
     simulated_site().run(main)
 
 
-@long
 @scenario(chunkservers=3)
 async def test_equally_slow_disks_are_not_blamed(w):
     for name in w.site.storing:

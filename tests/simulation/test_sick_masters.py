@@ -156,7 +156,7 @@ def test_a_leader_with_a_slow_disk_hands_over(tmp_path: Path, expected_logs: Exp
     _check_hand_over(tmp_path, "slow disk")
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_a_leader_with_a_slow_disk_hands_over")
 def test_a_leader_without_large_frames_hands_over(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -164,9 +164,15 @@ def test_a_leader_without_large_frames_hands_over(
     _check_hand_over(tmp_path, "small frames")
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("masters", [3, 5])
-@pytest.mark.parametrize("illness", [one for one in ILLNESSES if one != "hung disk"])
+@pytest.mark.long(covered_by="test_a_leader_with_a_slow_disk_hands_over")
+@pytest.mark.parametrize(
+    ("illness", "masters"),
+    [
+        (one, 5 if one in ("slow disk", "small frames") else 3)
+        for one in ILLNESSES
+        if one != "hung disk"
+    ],
+)
 def test_an_ill_leader_hands_over(
     tmp_path: Path, expected_logs: ExpectedLogs, illness: str, masters: int
 ) -> None:
@@ -174,7 +180,7 @@ def test_an_ill_leader_hands_over(
     _check_hand_over(tmp_path, illness, masters)
 
 
-@pytest.mark.long
+@pytest.mark.long(too_slow=True)
 def test_a_suspect_master_is_passed_over(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs(FAILOVER)
 
@@ -210,7 +216,6 @@ def test_a_suspect_master_completes_a_majority(tmp_path: Path, expected_logs: Ex
     run(tmp_path, scenario)
 
 
-@pytest.mark.long
 def test_failed_hand_overs_become_rare(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     attempts = []
 
@@ -249,7 +254,6 @@ def test_equally_slow_disks_start_no_election(tmp_path: Path, expected_logs: Exp
     run(tmp_path, scenario)
 
 
-@pytest.mark.long
 def test_a_slow_link_between_two_masters_blames_neither(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

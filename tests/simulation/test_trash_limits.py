@@ -96,7 +96,6 @@ def test_only_files_go_that_free_room_and_no_more_than_are_needed(
     play(tmp_path, main, knobs=replace(SLOW, repair_grace_s=2 * SHORT_S))
 
 
-@pytest.mark.long
 def test_nothing_goes_for_a_writer_if_that_frees_nothing(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

@@ -18,7 +18,7 @@ from dfs.errors import Code, Failure
 from dfs.runtime.real import RealEnv
 from tests.support.real_bucket import Minio, minio, running  # noqa: F401
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long(needs="minio"), pytest.mark.timeout(300)]
 
 LARGEST_BYTES = 65 << 20
 

@@ -304,7 +304,7 @@ def test_texts_that_are_replaced_in_a_row_leave_the_disk_together(tmp_path: Path
     searching(tmp_path, Embedded(str(index)), work)
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="worker processes")
 def test_hostile_documents_cost_a_worker_and_nothing_else(tmp_path: Path, engine: Engine) -> None:
     async def work(site: Site) -> None:
         ann, files = await site.user(ANN), documents.hostile()

@@ -111,8 +111,9 @@ def test_a_schedule_is_set_and_ended(tmp_path: Path) -> None:
     on_site(tmp_path, work)
 
 
-@pytest.mark.long
-def test_grave_actions_ask_again_and_all_are_recorded(tmp_path: Path) -> None:
+def test_grave_actions_ask_again_and_all_are_recorded(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("dfs.gateway.web.admin.frame.PROVEN_NS", 20 * 10**9)
+
     async def work(site: Site) -> None:
         ann, accounts, sure = (
             await browser(site, ANN),
@@ -150,7 +151,7 @@ def test_grave_actions_ask_again_and_all_are_recorded(tmp_path: Path) -> None:
         )
         assert (await post(ann, "classes", "make", name="archive", after="7d")).status == 303
         assert (await post(ann, "servers", "maintenance", server=1)).status == 303
-        await site.scene.clock.sleep(601)
+        await site.scene.clock.sleep(21)
         assert b"Your password" in (await post(ann, "people/cem", "delete", **sure)).data
         assert b"are complete and unchanged" in (await post(ann, "audit", "verify")).data
 

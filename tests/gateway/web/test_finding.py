@@ -113,7 +113,7 @@ def test_search_and_previews(tmp_path: Path) -> None:
     on_site(tmp_path, work)
 
 
-@pytest.mark.long
+@pytest.mark.long(too_slow=True)
 def test_the_largest_markdown_is_shown_unless_it_swells(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, table = await site.user(ANN), b"|a" * 256 + b"\n" + b"|-" * 256 + b"\n" + b"a\n" * 255

@@ -6,7 +6,6 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import cast
 
-import pytest
 import trio
 
 from dfs.files.documents import Documents
@@ -145,7 +144,6 @@ def test_more_gateways_give_no_more_guesses(tmp_path: Path) -> None:
     on_site(tmp_path, work)
 
 
-@pytest.mark.long
 def test_stored_counts_outlive_neither_their_time_nor_a_wrong_clock(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         await with_passwords(site)

@@ -299,7 +299,7 @@ def test_a_former_file_is_linked_back_only_for_a_whole_file_and_within_reach(
     on_site(tmp_path, work)
 
 
-@pytest.mark.long
+@pytest.mark.long(too_slow=True)
 def test_versions_outlast_an_emptied_file_and_an_emptied_trash(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, file = await site.user(ANN), await site.put(ANN, "/ann/a", b"thesis")

@@ -165,7 +165,7 @@ def large(tmp_path: Path) -> Iterator[Store]:
     store.close()
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_a_dump_holds_the_state_and_its_digest")
 def test_a_large_state_is_dumped_and_read_in_little_memory(large: Store, tmp_path: Path) -> None:
     disk, path = RealEnv("test").disk, str(tmp_path / "dump")
 

@@ -234,7 +234,7 @@ def test_an_empty_state_can_be_loaded(tmp_path: Path) -> None:
     assert applied_index(store) == 3
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_the_state_is_consistent_and_nothing_old_can_be_mistaken")
 def test_a_large_dump_is_loaded_in_little_memory(tmp_path: Path) -> None:
     tables = MemoryTables()
     _write(tables, many_inodes(1, 27_000))

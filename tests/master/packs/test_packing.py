@@ -255,7 +255,7 @@ def test_status_forgets_a_failure_with_its_file(tmp_path, monkeypatch, expected_
     simulate(tmp_path, 3, scenario, knobs=replace(CHUNKS, pack_interval_s=600.0))
 
 
-@pytest.mark.long
+@pytest.mark.long(too_slow=True)
 def test_a_full_chunk_that_does_not_compress_takes_two_packs(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await p.write(b"f", content(1, CHUNK_BYTES))

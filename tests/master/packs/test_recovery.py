@@ -261,7 +261,6 @@ def test_what_the_dump_would_delete_stays_if_it_was_committed_since(
     simulate(tmp_path, 5, scenario)
 
 
-@pytest.mark.long
 def test_replicas_and_bodies_that_await_deletion_are_preferred(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await two_files(p)
@@ -372,7 +371,6 @@ def test_the_wait_for_unknown_servers_ends_when_the_lost_files_are_deleted(tmp_p
     simulate(tmp_path, 4, scenario, knobs=PATIENT_SEARCH)
 
 
-@pytest.mark.long
 def test_no_item_is_compacted_away_that_a_late_recipe_needs(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await p.write(b"old", content(1, 300_000), sync=True)
@@ -436,7 +434,6 @@ def test_a_dump_from_before_packs_existed_gets_their_level(tmp_path, monkeypatch
     world.run(main)
 
 
-@pytest.mark.long
 def test_a_surviving_master_that_lags_finds_the_packs(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await two_files(p)
@@ -548,7 +545,7 @@ BROKEN_RULES = {
 
 @pytest.mark.long
 @pytest.mark.parametrize("rule", BROKEN_RULES)
-def test_a_broken_rule_is_noticed(tmp_path, monkeypatch, expected_logs, rule) -> None:
+def test_a_mutant_is_found(tmp_path, monkeypatch, expected_logs, rule) -> None:
     expected_logs(EVEN_BUGS)
     *planted, test = BROKEN_RULES[rule]
     monkeypatch.setattr(*planted)

@@ -1,0 +1,10 @@
+"""No behaviour leaves the usual run unnoticed. This checks the modules that were collected."""
+
+import pytest
+
+from tests.marks import UNEXPLAINED
+
+
+def test_each_wholly_long_test_has_a_reason(pytestconfig: pytest.Config) -> None:
+    tests = pytestconfig.stash[UNEXPLAINED]
+    assert not tests, "\n".join(["these need a reason from tests/marks.py:", *tests])
