@@ -13,7 +13,7 @@ import pytest
 BLOCKED_FACTOR = 10
 
 
-@pytest.hookimpl(wrapper=True)
+@pytest.hookimpl(wrapper=True, optionalhook=True)
 def pytest_timeout_set_timer(item: pytest.Item, settings):
     result = yield
     is_armed = signal.getitimer(signal.ITIMER_REAL)[0] > 0  # else pytest-timeout uses a thread
@@ -24,6 +24,6 @@ def pytest_timeout_set_timer(item: pytest.Item, settings):
     return result
 
 
-@pytest.hookimpl(tryfirst=True)
+@pytest.hookimpl(tryfirst=True, optionalhook=True)
 def pytest_timeout_cancel_timer() -> None:
     signal.setitimer(signal.ITIMER_PROF, 0)
