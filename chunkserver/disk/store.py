@@ -488,6 +488,8 @@ class Store(ReplicaIndex):
             except Failure as error:
                 text = "%s: an older replica of %x stays: %s"
                 log.warning(text, self._env.name, entry.handle, error.message)
+                if directory.writable:  # its next epoch must still list the file as old
+                    self._spares.setdefault(entry.handle, []).append(directory)
 
     def _unlist(self, entry: ReplicaEntry) -> None:
         entry.directory.replicas -= 1

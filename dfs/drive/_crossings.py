@@ -5,8 +5,8 @@ so a move across their border is a removal for one, and something new for the ot
 
 If something else has taken its name, the original *makes way*: it is renamed at the cluster, by an
 ordinary move that survives a crash (D4), and removed under that name. So the newcomer inherits
-nothing, and engines never wait for each other's names, as they would after a swap. Unless they may
-be doing that, the original keeps its name until it has arrived.
+nothing from it. It makes way once its move has arrived. It does so earlier if the other engine may
+be waiting for that name, as after a swap.
 """
 
 from __future__ import annotations

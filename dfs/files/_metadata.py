@@ -22,6 +22,7 @@ from dfs.namespace import acls
 from dfs.namespace._copies import (
     Metadata,
     Policy,
+    may_keep_mask,
     no_acls,
     with_group_write,
     without_acl,
@@ -106,7 +107,7 @@ async def mode_of_duplicate(client: Client, original: Attributes, directory: int
     mode = original.mode & 0o777
     if original.acl:
         default = await attribute_of(client, directory, acls.DEFAULT, ROOT)
-        if not default or acls.is_a_mode(acls.parse(default)):  # the copy will have no mask
+        if not may_keep_mask(original.acl, default or b""):
             mode = without_acl(mode, original.acl)
     return with_group_write(mode | stat.S_IRWXU if stat.S_ISDIR(original.mode) else mode)
 

@@ -80,6 +80,24 @@ def without_acl(mode: int, acl: bytes) -> int:
     return mode
 
 
+def may_keep_mask(acl: bytes, default: bytes) -> bool:
+    """Whether a copy that gets its directory's default ACL may start from the original's mask.
+
+    A file that only named users may read must not become readable for anybody else.
+    """
+    if not default or acls.is_a_mode(acls.parse(default)):
+        return False  # the copy will have no mask
+    readers = _readers(acl)
+    is_for_named_users = all(tag == acls.USER for tag, _ in readers)
+    return not is_for_named_users or _readers(default) <= readers
+
+
+def _readers(acl: bytes) -> set[tuple[int, int]]:
+    """Return tag and id of the entries that allow reading, other than the owner's."""
+    entries = (one for one in acls.parse(acl) if one.tag not in (acls.OWNER, acls.MASK))
+    return {(one.tag, one.id) for one in entries if one.permissions & stat.S_IROTH}
+
+
 def with_group_write(mode: int) -> int:
     """Undo the umask for a group that may read. A read-only file stays so."""
     return mode | stat.S_IWGRP if mode & stat.S_IRGRP and mode & stat.S_IWUSR else mode

@@ -285,6 +285,15 @@ def test_s3_copies_are_new_files_and_private_ones_stay_so(tmp_path):
             assert await readable_by_bob(site, top) & files == OPEN_FILES | of_a_group, way
             assert stat.S_IMODE((await find(site, f"{top}/large")).mode) == 0o660
 
+        for_bob = int(await site.folder(ANN, "/team/for-bob", 0o770))
+        await site.mount.perform(SetXattr(for_bob, acls.DEFAULT, acl_for(BOB.uid, 7), 0, ROOT))
+        await s3_copy(s3, "tree/for%20eve", "/for-bob/hers")
+        await s3_copy(s3, "tree/large", "/for-bob/large")
+        await s3_copy(s3, f"{BUCKET}/for-bob/large", "/for-bob/again")
+        assert await readable_by_bob(site, "/team/for-bob") == {b"large", b"again"}
+        with pytest.raises(AssertionError, match="the source is private"):
+            await s3_copy(s3, "tree/private", "/folder/")
+
     on_site(tmp_path, work, masters=1)
 
 

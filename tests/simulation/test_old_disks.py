@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import errno
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -305,3 +306,39 @@ def test_an_old_disk_does_not_displace_the_last_good_replica_on_another_disk(
         await read_all(cluster, [after])
 
     simulate(tmp_path, scenario, masters=1, knobs=SYNC)
+
+
+def test_an_old_replica_that_cannot_be_deleted_stays_listed_as_old(
+    tmp_path: Path, expected_logs: ExpectedLogs, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It has the version of the current one, so the next start could not tell them apart."""
+    expected_logs("")
+    expected_logs("an older replica of .* stays", required=True)
+
+    def refuse(*_: object) -> None:
+        raise OSError(errno.EBUSY, "the file is busy")
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            await cluster.until_registered(client, 3)
+            await write_file(client, FILES[0], content(0, SIZE_BYTES), sync=True)
+            await cluster.world.clock.sleep(EPOCHS_S)
+            store = cluster.storing["chunkserver-3"].store
+            [entry] = map(store.find, store.handles())
+            first = entry.directory
+            [other] = [one for one in store.directories if one is not first]
+            old = snapshot(cluster, 3, first.path)
+            await ReplicaMover(store.env, store._limits, store)._move(entry, first, other)
+            await cluster.world.clock.sleep(EPOCHS_S)
+        monkeypatch.setattr(type(first), "remove", refuse)
+        await put_back(cluster, 3, old, first.path)
+        await cluster.world.clock.sleep(10.0)
+        store = cluster.storing["chunkserver-3"].store
+        [first] = [one for one in store.directories if one.path == first.path]
+        await store.delete_spares()
+        assert store.still_old(first) == {entry.handle}
+        monkeypatch.undo()
+        await store.delete_spares()
+        assert not store.still_old(first)
+
+    simulate(tmp_path, scenario, knobs=SYNC)

@@ -431,6 +431,9 @@ class Objects:
             if len(body) > DIRECTORY_BODY_MAX_BYTES:
                 text = f"an object whose key ends with / has {DIRECTORY_BODY_MAX_BYTES} bytes"
                 raise S3Error("EntityTooLarge", f"{text} at most: it is a directory")
+        if body and rules.umask & stat.S_IRGRP:
+            text = "the source is private, and an object whose key ends with / cannot be"
+            raise S3Error("InvalidRequest", f"{text}: copy it to another key")
         names, _ = split(key)
         for _ in range(ATTEMPTS):
             if rules.check is not None:
@@ -551,7 +554,7 @@ class Objects:
     # -- copying
 
     async def umask_for_copy(self, source: Found, bucket: Bucket, key: str) -> int:
-        """A copy is closed to the group and to others, if they may not read its source."""
+        """A copy is closed to its group and to others, if its source is closed to its own."""
         directory = await directories.nearest(self._client, bucket.directory, split(key)[0])
         mode = await mode_of_duplicate(self._client, source.attributes, directory.inode)
         of_group = 0 if mode & stat.S_IRGRP else stat.S_IRWXG
