@@ -17,6 +17,8 @@ from dfs.messages.shards import PutShard, Shard, Shards
 from dfs.runtime import Env
 from dfs.upgrade.levels import LEVELS, SHARDS
 
+_START_S, _LOOK_S = 10.0, 0.5
+
 
 def others_in(view: ClusterStatus | None) -> Shards:
     """Return the other shards that a master of shard 0 knows."""
@@ -93,6 +95,15 @@ async def _masters_of(client: Client) -> tuple[str, ...]:
 
 
 async def must_have_level(client: Client) -> None:
-    if not await has_level(client, SHARDS):
-        text = f"shards and regions begin when all servers of shard {client.shard} run dfs"
-        raise Failure(Code.CONFIG, f"{text} {LEVELS[SHARDS].release} or newer: see `dfs status`")
+    """Waits a little for servers that are away, since those of a new shard are still starting."""
+    clock = client.shared.env.clock
+    until_s = clock.monotonic() + _START_S
+    while not await has_level(client, SHARDS):
+        status = await client.cluster_call(GetClusterStatus(), ClusterStatus)
+        awaited = status.level_awaits
+        has_old = status.release.level < SHARDS or any("(away)" not in node for node in awaited)
+        if has_old or clock.monotonic() > until_s:
+            text = f"shards and regions begin when all servers of shard {client.shard} run dfs"
+            remedy = f"it waits for {', '.join(awaited)}" if awaited else "see `dfs status`"
+            raise Failure(Code.CONFIG, f"{text} {LEVELS[SHARDS].release} or newer: {remedy}")
+        await clock.sleep(_LOOK_S)
