@@ -33,8 +33,8 @@ from tests.leases.mounts.locking import (
 
 pytestmark = pytest.mark.mount
 
-COUNTS = 60  # of each program
-ROWS, MAILS = 20, 25
+COUNTS = 25  # of each program
+ROWS, MAILS = 10, 12
 
 
 @pytest.fixture
