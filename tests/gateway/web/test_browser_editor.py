@@ -138,6 +138,8 @@ def test_tasks_and_panels_show_on_a_phone_and_typing_outlasts_a_login(office: Of
     file = text_of(office, "planner", "Tasks for the harbour.md", "- [x] www.example.org\n- [ ] b")
     tab = office.tab("planner")
     page, recent = tab.page, tab.page.get_by_role("region", name="Recent")
+    office.local.until(lambda: file.name in page.request.get("/api/v1/recent").text())  # indexed
+    page.reload()
     tab.do("Favourite", file.name)
     expect(recent.locator("small")).to_have_attribute("data-text", re.compile("planner . planner"))
     tab.judge_in_both_looks("panels")
