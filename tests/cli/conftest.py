@@ -78,7 +78,7 @@ def local(*arguments: object) -> None:
     assert done.returncode == 0, done.stderr
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")  # even an idle cluster takes processor time
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """The root of a running cluster of one master and three chunkservers."""
     yield from running_cluster(tmp_path_factory.mktemp("cluster"))
