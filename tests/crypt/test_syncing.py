@@ -276,10 +276,7 @@ SCENARIOS = {
 }
 
 
-SLOW = "sizes_around_the_limits", "transfers_resume", "listings_in_pages"
-
-
-@pytest.mark.parametrize("name", always(SCENARIOS, *SCENARIOS.keys() - SLOW))
+@pytest.mark.parametrize("name", SCENARIOS)
 def test_a_scenario(name: str, tmp_path) -> None:
     with_drives(tmp_path, SCENARIOS[name])
 

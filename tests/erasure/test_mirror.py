@@ -114,7 +114,6 @@ MUTANTS = {
 }
 
 
-@pytest.mark.long_except("the_mirror_repeats_an_erasure")
 @pytest.mark.parametrize("scene", SCENES)
 def test_a_rule_holds(scene, tmp_path, expected_logs):
     expected_logs("")

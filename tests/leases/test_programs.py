@@ -124,7 +124,7 @@ RACES = (read_and_append, cut_and_append, cut_and_open, rewrite_and_read, chmod_
 
 
 @pytest.mark.three_masters
-@pytest.mark.long_except("cut_and_append-chunks")
+@pytest.mark.long_except(*(f"{race.__name__}-chunks" for race in RACES))
 @pytest.mark.parametrize("small", [True, False], ids=["small", "chunks"])
 @pytest.mark.parametrize("race", RACES, ids=lambda race: race.__name__)
 def test_programs(tmp_path: Path, race: Race, small: bool) -> None:

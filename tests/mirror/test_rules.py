@@ -14,15 +14,6 @@ from tests.simulation.taps import Taps
 from tests.simulation.violations import Violation
 
 
-@pytest.mark.long_except(
-    "m1_states_travel_with_their_numbers",
-    "m2_nobody_sees_half_a_round",
-    "m3_a_forged_checksum_lands_nothing",
-    "m4_a_mirror_refuses_all_changes",
-    "m6_a_source_without_the_mirrors_mark_is_not_followed",
-    "m7_a_dump_from_before_the_mirror_keeps_its_chunks",
-    "m8_a_mirror_compares_after_a_repair",
-)
 @pytest.mark.parametrize("name", SCENES)
 def test_a_rule_holds(name, tmp_path, expected_logs):
     expected_logs("")

@@ -485,14 +485,6 @@ async def a_schedule_cannot_take_its_snapshot(site: Site) -> None:
     await site.call(SetSchedule(Schedule(3600, 24, due_ns)))
 
 
-@pytest.mark.long_except(
-    "a_chunkserver_is_cloned_to_another_address",
-    "a_firewall_keeps_the_operator_from_the_leader",
-    "an_idle_disk_hangs",
-    "the_cluster_was_set_up_with_clocks_that_were_ahead",
-    "the_only_masters_disk_hangs",
-    "the_settings_of_a_bucket_are_gone",
-)
 @pytest.mark.parametrize("name", ROWS)
 def test_the_verdict_after(name: str, tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs("")

@@ -329,11 +329,12 @@ async def m4_a_demotion_loses_nothing_of_a_busy_mount(sites: Sites) -> None:
             async with trio.open_nursery() as nursery:
                 for _ in range(3):
                     nursery.start_soon(keep_creating, client)
+                while not made:
+                    await sites.world.clock.sleep(0.001)
                 await source_site.ask(Demote())
             await client.commit()
             assert not client.shared.meter.lost_sessions
         await sites.until(lambda site=mirror_site: site.site.landed.is_last)
         await mirror_site.ask(Promote())
-        assert made
         assert set(made) <= set(await mirror_site.files())
         await sites.until_current()
