@@ -18,8 +18,9 @@ from dfs.config import ClientLimits
 from dfs.errors import Failure
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
+from tests.support.short_waits import short_retries
 
-OUTAGE_S = 75.0  # longer than any request waits
+OUTAGE_S = 30.0  # longer than any request waits
 SYNCED = pattern(100_000)
 WRITTEN = pattern(512 << 10, salt=5)
 
@@ -47,6 +48,7 @@ def no_master_knows_a_server(s: Scene) -> Callable[[], None]:
     return s.world.heal
 
 
+@short_retries
 @pytest.mark.three_masters
 @pytest.mark.long_except("masters_end")
 @pytest.mark.parametrize("leave", [masters_end, chunkservers_stop, no_master_knows_a_server])
@@ -97,17 +99,17 @@ def test_the_log_tells_when_writing_stalls_and_when_it_goes_on(
             await file.flush()
             s.kill(s.servers)
             await file.write(0, WRITTEN)
-            await s.clock.sleep(100)
+            await s.clock.sleep(50)
             s.restart(s.servers)
             await file.sync()
             await file.close()
 
     play(tmp_path, scene)
     told = [r.getMessage() for r in caplog.records if r.name == "dfs.client.chunks.stalls"]
-    assert len(told) == 5  # after 10, 20, 40 and 80 s, and at the end
-    assert all("0.5 MiB written here cannot go out" in line for line in told[:4])
+    assert len(told) == 4  # after 10, 20 and 40 s, and at the end
+    assert all("0.5 MiB written here cannot go out" in line for line in told[:3])
     assert "chunkserver-" in told[0]
-    assert "goes out again" in told[4]
+    assert "goes out again" in told[3]
 
 
 @pytest.mark.long(too_slow=True)

@@ -22,6 +22,7 @@ from dfs.messages.operations import AllocateChunks, SetAttributes
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import CHUNKS, SYNC_CHUNKS
+from tests.support.short_waits import short_retries
 
 KIB = 1 << 10
 FULL = Failure(Code.DISK, "the disk is full", errno=errno.ENOSPC)
@@ -171,6 +172,7 @@ def test_a_failed_sync_leaves_the_chunk_unsynced(tmp_path: Path, by_a_reader: bo
     play(tmp_path, scene, knobs=CHUNKS)
 
 
+@short_retries
 def test_a_sync_that_would_succeed_where_one_has_failed_is_not_believed(tmp_path: Path) -> None:
     """A kernel reports a page that it could not write once, and then forgets it."""
 

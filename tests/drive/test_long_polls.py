@@ -12,19 +12,31 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from dfs.drive.long_poll import WAIT_S
+from dfs.drive import long_poll
 from dfs.drive.real.machine import Connection, Limit
 from dfs.errors import Code, Failure
 from dfs.gateway.accounts.tokens import digest_of
 from dfs.gateway.web.sync import waits
 from dfs.sync import messages
-from dfs.sync.messages import WAIT_MAX_S, Waited
+from dfs.sync.messages import Waited
 from tests.drive.calls import post, stamp
 from tests.drive.devices import Device, Drives, MortalGateway, chmod, on_drives, with_drives
 from tests.gateway.web.site import ANN, BOB, User
 from tests.support import web_shares
 
 WAIT, WATCH = "/sync/wait", "/sync/watch"
+WAIT_MAX_S = 10
+
+
+@pytest.fixture
+def _short_periods(monkeypatch):
+    scale = WAIT_MAX_S / messages.WAIT_MAX_S
+    monkeypatch.setattr(messages, "WAIT_MAX_S", WAIT_MAX_S)
+    for name in ("WAIT_S", "FALLBACK_S"):
+        monkeypatch.setattr(long_poll, name, scale * getattr(long_poll, name))
+
+
+short_periods = pytest.mark.usefixtures("_short_periods")
 
 
 async def started(drives: Drives, device: Device) -> None:
@@ -57,6 +69,7 @@ async def watched(drives: Drives, user: User, asked: messages.Wait, meanwhile=No
     return found
 
 
+@short_periods
 @on_drives
 async def test_each_period_brings_a_line_whose_cursor_has_passed_the_changes_of_others(drives):
     async def change_elsewhere() -> None:
@@ -73,6 +86,7 @@ async def test_each_period_brings_a_line_whose_cursor_has_passed_the_changes_of_
     assert lines[-1].cursor == await cursor_of(ann, drives.home)
 
 
+@short_periods
 def test_bad_requests_are_refused_before_a_stream_begins(tmp_path, monkeypatch) -> None:
     async def work(drives: Drives) -> None:
         ann, bob = await drives.site.user(ANN), await drives.site.user(BOB)
@@ -92,24 +106,26 @@ def test_bad_requests_are_refused_before_a_stream_begins(tmp_path, monkeypatch) 
     with_drives(tmp_path, work)
 
 
+@short_periods
 @on_drives
 async def test_a_change_in_a_later_period_ends_the_stream_at_once(drives):
     async def change() -> None:
-        await drives.clock.sleep(70)
+        await drives.clock.sleep(14)
         await drives.site.put(ANN, "/ann/f")
 
     ann = await drives.site.user(ANN)
     asked = messages.Wait(drives.home, await cursor_of(ann, drives.home))
     (_, first), (second_s, second) = await watched(drives, ann, asked, change)
     assert (first.has_changes, second.has_changes) == (False, True)
-    assert 70 < second_s < 71
+    assert 14 < second_s < 15
 
 
+@short_periods
 @pytest.mark.parametrize(("ended", "status"), [("token", 401), ("share", 404), ("permission", 404)])
 def test_a_stream_ends_with_its_right_and_reports_no_later_change(tmp_path, ended, status) -> None:
     async def work(drives: Drives) -> None:
         async def end() -> None:
-            await drives.clock.sleep(60)
+            await drives.clock.sleep(WAIT_MAX_S + 2)
             if ended == "token":
                 secret = bob.headers["authorization"].removeprefix("Bearer ")
                 await site.gateways[0].parts.tokens.documents.remove(digest_of(secret))
@@ -128,7 +144,7 @@ def test_a_stream_ends_with_its_right_and_reports_no_later_change(tmp_path, ende
         else:
             (share,) = (await ann.good("POST", f"files/{top}/share", {"users": ["bob"]}))["shares"]
         asked = messages.Wait(top, await cursor_of(bob, top))
-        with drives.clock.fail_after(62):
+        with drives.clock.fail_after(WAIT_MAX_S + 4):
             lines = await watched(drives, bob, asked, end)
         refusal = await post(bob, "watch", asked)
         assert refusal.status == status
@@ -138,17 +154,19 @@ def test_a_stream_ends_with_its_right_and_reports_no_later_change(tmp_path, ende
     with_drives(tmp_path, work)
 
 
+@short_periods
 @on_drives
 async def test_an_idle_device_notices_within_a_period_that_its_token_has_expired(drives):
     device = await drives.device()
-    device.link.user = await drives.site.user(ANN, expires_ns=drives.clock.wall_ns() + 70 * 10**9)
+    device.link.user = await drives.site.user(ANN, expires_ns=drives.clock.wall_ns() + 14 * 10**9)
     await started(drives, device)
-    await drives.clock.sleep(60)
+    await drives.clock.sleep(8)
     assert device.engine.phase == "synced"
     await drives.clock.sleep(WAIT_MAX_S)
     assert device.engine.phase == "stopped"
 
 
+@short_periods
 def test_an_idle_device_asks_again_only_when_the_stream_is_over(tmp_path, monkeypatch) -> None:
     async def work(drives: Drives) -> None:
         device = await drives.device()
@@ -156,7 +174,7 @@ def test_an_idle_device_asks_again_only_when_the_stream_is_over(tmp_path, monkey
         device.link.routes.clear()
         await drives.clock.sleep(3 * WAIT_MAX_S - 10)
         assert device.link.routes == []
-        await drives.clock.sleep(20)
+        await drives.clock.sleep(10)
         assert device.link.routes == [WATCH]
         await must_get_a_change(drives, device, "f")
 
@@ -164,6 +182,7 @@ def test_an_idle_device_asks_again_only_when_the_stream_is_over(tmp_path, monkey
     with_drives(tmp_path, work)
 
 
+@short_periods
 @on_drives
 async def test_a_device_waits_at_an_older_gateway_and_watches_once_that_is_upgraded(drives):
     device = await drives.device()
@@ -180,13 +199,14 @@ async def test_a_device_waits_at_an_older_gateway_and_watches_once_that_is_upgra
     assert WAIT not in device.link.routes
 
 
+@short_periods
 @on_drives
 async def test_behind_a_proxy_that_buffers_changes_arrive_at_once_and_streams_get_rare(drives):
     device = await drives.device()
     device.link.buffers = True
     await started(drives, device)
     await must_get_a_change(drives, device, "in a stream")
-    await drives.clock.sleep(WAIT_S + 5)
+    await drives.clock.sleep(long_poll.WAIT_S + 3)
     assert device.link.routes[-1] == WAIT
     await must_get_a_change(drives, device, "in a wait")
     device.link.routes.clear()
@@ -195,13 +215,14 @@ async def test_behind_a_proxy_that_buffers_changes_arrive_at_once_and_streams_ge
     assert device.engine.phase == "synced"
 
 
+@short_periods
 def test_a_device_watches_again_soon_after_its_gateway_was_killed(tmp_path, expected_logs) -> None:
     async def work(drives: Drives) -> None:
         device, gateway = await drives.device(), MortalGateway(drives.site, "web-3")
         device.link.user.gateway = gateway
         await drives.clock.sleep(2)
         await started(drives, device)
-        await drives.clock.sleep(60)
+        await drives.clock.sleep(WAIT_MAX_S + 2)
         gateway.restart()
         await drives.clock.sleep(20)
         await must_get_a_change(drives, device, "f")
@@ -212,6 +233,7 @@ def test_a_device_watches_again_soon_after_its_gateway_was_killed(tmp_path, expe
     with_drives(tmp_path, work)
 
 
+@short_periods
 @on_drives
 async def test_an_idle_device_finds_out_that_it_may_now_change_a_share(drives):
     top, ann = await drives.site.folder(ANN, "/ann/a"), await drives.site.user(ANN)
@@ -241,6 +263,7 @@ async def test_an_idle_device_finds_out_that_it_may_only_view_a_share_now(drives
     assert "/sync/batch" not in device.link.routes
 
 
+@short_periods
 def test_a_stream_ends_after_a_few_periods_if_a_hint_is_missed(tmp_path, monkeypatch) -> None:
     async def work(drives: Drives) -> None:
         top, bob = int(await drives.site.folder(ANN, "/ann/a")), await drives.site.user(BOB)

@@ -33,6 +33,7 @@ from tests.drive.kills import kill_at_batch
 from tests.gateway.web.site import ANN, BOB
 from tests.simulation.taps import Taps
 from tests.support import sim_recovery
+from tests.support.short_waits import advance_wall_time
 
 LARGE = Random(1).randbytes(6 << 20)
 TEXT = b"one\ntwo\nthree\nfour\nfive\n"
@@ -188,7 +189,7 @@ async def test_a_write_through_an_old_descriptor_returns_from_the_trash(drives):
     one.write("f", b"new")
     await in_turn(one, two)
     two.folder.change(held, b"old and more")
-    await drives.clock.sleep(trash.AGAIN_NS / 1e9 + 1)
+    await advance_wall_time(drives.clock, trash.AGAIN_NS / 1e9 + 1)
     await two.sync()
     assert plain(await drives.files()) == {"f": b"new", "f (conflict, pc2)": b"old and more"}
 
@@ -201,7 +202,7 @@ async def test_a_return_from_the_trash_outlives_a_kill_and_then_a_power_cut(driv
     await in_turn(one, two)
     two.folder.change(inode, b"late")
     two.folder.flush()
-    await drives.clock.sleep(2 * trash.AGAIN_NS / 1e9)
+    await advance_wall_time(drives.clock, 2 * trash.AGAIN_NS / 1e9)
     two.meanwhile = lambda: len(two.files()) == 2 and two.kill()
     assert await two.run(once=True) is None
     two.meanwhile = lambda: None
@@ -235,7 +236,7 @@ async def test_a_write_long_after_the_last_check_returns_too(drives):
     held = two.inode("f")
     one.remove("f")
     await in_turn(one, two)
-    await drives.clock.sleep(trash.AGAIN_NS / 1e9 + 1)
+    await advance_wall_time(drives.clock, trash.AGAIN_NS / 1e9 + 1)
     await two.sync()
     two.folder.change(held, b"old and more")
     await two.sync()
@@ -467,7 +468,7 @@ async def test_the_trash_of_a_lost_database_expires_and_only_its_excess(drives):
     two.folder.free_bytes = lambda: 80
     await two.sync()
     two.folder.touched(next(iter(two.inode(".dfs/trash").entries.values())))
-    await drives.clock.sleep(trash.AGAIN_NS / 1e9 + 1)
+    await advance_wall_time(drives.clock, trash.AGAIN_NS / 1e9 + 1)
     await in_turn(two, two, two)
     assert (len(two.inode(".dfs/trash").entries), two.files()) == (2, {})
 

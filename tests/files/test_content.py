@@ -21,6 +21,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes
 from tests.files.access_methods import S3, command, session_of, stat, write
 from tests.gateway.web.site import ANN, Body, Site, on_site
+from tests.support.short_waits import advance_wall_time
 from tests.support.web_files import refusal
 from tests.support.web_jobs import Jobs
 from tests.support.web_reading import read
@@ -111,7 +112,7 @@ def test_ciphertext_leaves_by_no_way(tmp_path: Path, capfd: pytest.CaptureFixtur
     async def work(site: Site) -> None:
         ann, s3, session = await site.user(ANN), await S3.at(site), session_of(site, ANN)
         for data in (SECRET[::-1], SECRET):
-            await site.scene.clock.sleep(30)  # so that the trash keeps it
+            await advance_wall_time(site.scene.clock, 30)  # so that the trash keeps it
             await s3.good("PUT", "/box/a.md", data, x_amz_server_side_encryption="AES256")
         assert await command(session, "cp", "/s3/box/a.md", "/s3/box/copy") == 0
         assert await s3.good("GET", "/box/copy") == SECRET
@@ -135,7 +136,7 @@ def test_ciphertext_leaves_by_no_way(tmp_path: Path, capfd: pytest.CaptureFixtur
             await ClusterSide(session).must_be_plain(seen)
 
         await snapshots.create(site.mount, b"then")
-        await site.scene.clock.sleep(30)
+        await advance_wall_time(site.scene.clock, 30)
         await site.mount.perform(SetAttributes(file, ROOT, size_bytes=0))
         await write(site, "/s3/box/a.md", 0, b"written anew on a mount")
         assert await read(ann, f"files/{file}/download") == b"written anew on a mount"

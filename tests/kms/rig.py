@@ -35,7 +35,7 @@ from tests.support.scenarios import content
 from tests.support.sim_packs import Packs
 
 NODE, ADDRESS = "kms", "localhost:8200"  # the simulated network has no TLS
-REFRESH_S, KEEP_S = 10, 60
+REFRESH_S, KEEP_S = 5, 30
 CLASS_KEY = content(99, 32)
 OPERATOR_TOKEN = "/keys-of-the-operator/token"
 

@@ -30,6 +30,7 @@ from tests.kms.services import SERVER
 from tests.metrics.scraping import Scrape
 from tests.simulation.taps import Taps
 from tests.support.scenarios import content, read_file
+from tests.support.short_waits import short_retries, short_wait_for_packing
 from tests.support.sim_recovery import make_dump
 
 DATA = content(1, 100_000)
@@ -223,10 +224,10 @@ async def a_periodic_token_lasts_unless_an_outage_is_longer(r: Rig) -> None:
     r.service.seal()
     await r.clock.sleep(period_s + 1)
     r.service.unseal()
-    await r.clock.sleep(REFRESH_S)
+    await r.clock.sleep(2 * REFRESH_S)
     assert "expired: write a new one to its file" in (await r.findings())["KMS_FAILING"]
     renew_tokens(r)
-    await r.clock.sleep(REFRESH_S)
+    await r.clock.sleep(2 * REFRESH_S)
     assert await r.findings() == {}
 
 
@@ -442,6 +443,8 @@ async def a_mistyped_transit_key_is_not_created(r: Rig) -> None:
     assert "acne" not in r.service.keys
 
 
+@short_retries
+@short_wait_for_packing
 @pytest.mark.parametrize("name", SCENES)
 @pytest.mark.long_except(*(name for name in SCENES if name not in ("silent", "refusing")))
 def test_the_rule_holds(name, tmp_path, caplog):
@@ -581,6 +584,8 @@ def test_the_mutant_fits_the_source(name):
         taps.edit(*MUTANTS[name][1])
 
 
+@short_retries
+@short_wait_for_packing
 @pytest.mark.long
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_mutant_is_found(name, tmp_path):

@@ -37,6 +37,7 @@ from tests.mirror import sites as two_sites
 from tests.mirror.rules.common import mirrored
 from tests.support import sim_credentials, sim_disk_cache, sim_recovery
 from tests.support.scenarios import content, read_file
+from tests.support.short_waits import short_retries
 
 DATA = content(1, 100_000)
 OF_MIRRORS = "mirror|session"  # roles change, and end the sessions of the link
@@ -361,11 +362,13 @@ async def a_mirror_waits_for_a_key(sites: two_sites.Sites) -> None:
     await sites.must_be_equal()
 
 
+@short_retries
 def test_a_mirror_takes_a_missing_key_for_neither_loss_nor_damage(tmp_path, expected_logs):
     expected_logs(OF_MIRRORS)
     two_sites.play(tmp_path, a_mirror_waits_for_a_key)
 
 
+@short_retries
 @pytest.mark.long
 def test_a_mutant_mirror_that_does_not_wait_is_noticed(tmp_path, expected_logs):
     expected_logs("")

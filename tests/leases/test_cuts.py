@@ -92,9 +92,9 @@ def test_what_an_earlier_session_lost_does_not_fail_a_write_behind_a_cut(
             for master in s.masters:
                 s.world.partition("mount", master)
             await mount.perform(MakeDirectory(mount.root_inode, b"lost", 0o755, ROOT))
-            await s.clock.sleep(60)
+            await s.clock.sleep(25)
             s.world.heal()
-            await s.clock.sleep(20)
+            await s.clock.sleep(10)
             again = await mount.open_file(file.inode, ROOT, write=True)
             await truncate(mount, again, 50 * KIB)
             await again.write(50 * KIB, b"new")

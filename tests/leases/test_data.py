@@ -18,6 +18,7 @@ from dfs.runtime import Env
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import CHUNKS, Knobs, SimCluster
 from tests.support.scenarios import read_file, simulate, write_file
+from tests.support.short_waits import short_retries
 
 
 async def opened(client: Client, name: bytes) -> OpenFile:
@@ -304,6 +305,7 @@ def test_a_file_renamed_over_another_is_whole_after_a_loss_of_all_power(
     simulate(tmp_path, scenario)
 
 
+@short_retries
 @pytest.mark.parametrize("closed", [False, True])
 def test_a_file_whose_data_is_lost_takes_no_other_ones_place(
     tmp_path: Path, expected_logs: ExpectedLogs, closed: bool
@@ -524,6 +526,7 @@ async def write_out(file: OpenFile, data: bytes) -> None:
     await file.flush()
 
 
+@short_retries
 @pytest.mark.parametrize("small", [True, False])
 def test_who_waits_for_each_commit_does_not_wait_for_ever(
     tmp_path: Path, expected_logs: ExpectedLogs, small: bool

@@ -17,6 +17,7 @@ from dfs.messages.operations import Create, Rename
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
+from tests.support.short_waits import short_retries
 
 SIZE = 300_000
 
@@ -66,6 +67,7 @@ def test_what_takes_a_files_place_is_durable_whoever_wrote_it(
     simulate(tmp_path, scenario, masters=1)
 
 
+@short_retries
 def test_what_could_not_be_written_is_not_read_from_the_cache(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -90,6 +92,7 @@ def test_what_could_not_be_written_is_not_read_from_the_cache(
     simulate(tmp_path, scenario, masters=1)
 
 
+@short_retries
 def test_a_loss_is_told_however_many_files_were_closed_since(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

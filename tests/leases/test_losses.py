@@ -303,7 +303,7 @@ def test_an_open_file_that_went_with_its_session_is_stale_and_not_absent(
             file = await opened(one, b"f")
             await one.perform(Unlink(one.root_inode, b"f", ROOT))
             world.partition("a", "*")
-            await world.clock.sleep(120)
+            await world.clock.sleep(3 * cluster.knobs.session_ttl_s)
             world.heal(reset=True)
             with pytest.raises(Failure) as caught:
                 await file.read(0, 1)

@@ -47,7 +47,7 @@ def test_a_lost_handle_changes_nothing_in_the_next_session(
             await file.sync()
             for master in s.masters:
                 s.world.partition("mount", master)
-            await s.clock.sleep(50)
+            await s.clock.sleep(20)
             failures: list[int | None] = []
 
             async def run() -> None:
@@ -57,7 +57,7 @@ def test_a_lost_handle_changes_nothing_in_the_next_session(
 
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(run)
-                await s.clock.sleep(20)
+                await s.clock.sleep(5)
                 s.world.heal()
             assert failures == [errno.ESTALE]
             await file.close()

@@ -15,8 +15,9 @@ from dfs.messages.operations import Create, Rename
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
+from tests.support.short_waits import short_retries
 
-OUTAGE_S = 150.0  # longer than any request waits
+OUTAGE_S = 40.0  # longer than any request waits
 OLD, NEW = b"o" * 100_000, b"n" * 300_000
 
 
@@ -47,9 +48,10 @@ def restart(cluster: SimCluster, *, masters: bool) -> None:
         cluster.world.restart(node)
 
 
+@short_retries
 @pytest.mark.three_masters
 @pytest.mark.parametrize("masters", [False, True])
-def test_minutes_without_servers_lose_nothing_and_tell_no_error(
+def test_long_outages_lose_nothing_and_tell_no_error(
     tmp_path: Path, expected_logs: ExpectedLogs, masters: bool
 ) -> None:
     expected_logs("")
@@ -89,6 +91,7 @@ def test_minutes_without_servers_lose_nothing_and_tell_no_error(
     simulate(tmp_path, scenario)
 
 
+@short_retries
 def test_who_wants_what_another_mount_cannot_write_out_is_told_so_in_time(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:

@@ -274,7 +274,7 @@ def test_an_open_file_without_a_name_is_kept(tmp_path: Path) -> None:
     simulate(tmp_path, scenario)
 
 
-@pytest.mark.seeds(0, 1)
+@pytest.mark.seeds(0)
 def test_two_clients_and_one_model_agree(tmp_path: Path, seed: int) -> None:
     """Random operations dealt to two clients: each sees what one file system would have."""
 

@@ -37,6 +37,7 @@ from master.clients import operations
 from master.leases.leases import HELD_UP_S
 from master.state import _temporary_quotas, quota_use, volumes
 from tests.support.scenarios import simulate
+from tests.support.short_waits import advance_wall_time
 from tests.support.sim_files import change_mode, exists, make, mkdir
 from tests.support.sim_snapshots import take
 from tests.volumes.rig import discard, put
@@ -318,7 +319,7 @@ def test_nothing_moves_that_the_caller_could_not_remove(run):
 def test_a_share_of_the_new_place_does_not_show_what_the_tree_had_lost(run):
     async def case(s):
         await put(s.client, s.sub, b"secret")
-        await s.cluster.world.clock.sleep(61)
+        await advance_wall_time(s.cluster.world.clock, 61)
         await discard(s.client, s.sub, b"secret")
         assert await s.move() == "ok"
         for shared, count in ((s.tree, 1), (s.new, 0)):

@@ -16,7 +16,7 @@ from master.state.level import level_of
 from tests.master.chunks.fake_servers import FakeCluster
 from tests.simulation.world import World
 
-LONG_S = 20.0  # the leader looks every second
+LONG_S = 8.0  # the leader looks every second
 
 
 def simulate(directory: Path, scenario: Callable[[FakeCluster], Awaitable[None]]) -> None:

@@ -26,6 +26,7 @@ from tests.shards.gateways import (
 from tests.shards.moving import after_hold
 from tests.shards.rig import AWAY, Rig, case, names, refusal
 from tests.support import sim_recovery, sim_shards, web_files
+from tests.support.short_waits import short_retries
 from tests.support.web_files import id_at
 from tests.support.web_shares import share
 from tests.support.web_uploads import begin
@@ -125,6 +126,7 @@ async def lifecycle_pass(s3: Inside) -> None:
     await Expiry(s3.parts, Documents(s3.parts.env, s3.client, Holder, "state")).pass_once()
 
 
+@short_retries
 @case(logs=AWAY)
 async def test_listings_of_a_bucket_need_only_the_shards_that_they_show(rig: Rig):
     s3 = await s3_on(rig)

@@ -20,6 +20,7 @@ from tests.shards.gateways import FILES, drives_of, restore, volume_of
 from tests.shards.rig import AWAY, Rig, case, names
 from tests.support import sim_recovery, sim_shards
 from tests.support.scenarios import content
+from tests.support.short_waits import short_retries
 from tests.support.web_shares import share
 from tests.volumes.rig import get
 
@@ -133,7 +134,7 @@ test_a_volume_in_a_folder_outlives_the_restore_of_its_shard = case(
 )(restoring(spans=True))
 
 
-@pytest.mark.long(too_slow=True)
+@short_retries
 @case((following._Reading._leave, "raise other_history()", "return"), logs=".")
 async def test_files_stay_when_a_volume_that_a_restore_has_lost_is_removed(rig: Rig):
     command = await rig.command()
@@ -186,6 +187,7 @@ async def test_an_idle_device_notices_at_once_that_its_volume_is_out_of_reach(ri
             await until(rig, lambda: one.engine.phase == "stopped", timeout_s=5)
 
 
+@short_retries
 @case(logs=AWAY)
 async def test_a_share_from_another_shard_is_synced(rig: Rig):
     async with drives_of(rig, spans=False) as drives:

@@ -14,6 +14,7 @@ from tests.gateway.web.site import ANN, BOB
 from tests.shards.gateways import s3_on, site_on
 from tests.shards.rig import AWAY, Rig, case, erase, names, refusal
 from tests.support import sim_shards
+from tests.support.short_waits import short_retries
 from tests.support.sim_snapshots import take
 from tests.support.sim_trash import ALICE
 from tests.support.web_files import id_at
@@ -22,6 +23,7 @@ from tests.support.web_shares import share
 from tests.volumes.rig import discard, mkdir, outcome, put
 
 
+@short_retries
 @case((Erasing._paths_by_shard, "if root:", "if root := 0:"), logs=AWAY)
 async def test_each_shard_erases_its_paths(rig: Rig):
     for root in rig.roots:

@@ -11,6 +11,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, Unlink
 from tests.shards.rig import AWAY, Rig, case, names, refusal
 from tests.support import sim_shards
+from tests.support.short_waits import advance_wall_time, short_retries
 from tests.support.sim_snapshots import take
 from tests.volumes.rig import discard, get, put
 
@@ -49,6 +50,7 @@ async def test_a_junction_in_a_snapshot_leads_into_its_namesake(rig: Rig):
     assert await snapshot_names(rig) == [[], [b"only-there"], []]
 
 
+@short_retries
 @case((snapshots.create, "for shard in made:", "for shard in ():"), logs=AWAY)
 async def test_a_snapshot_is_taken_in_all_shards_or_in_none(rig: Rig):
     await take(await rig.client.client_in(2), b"taken")
@@ -65,7 +67,8 @@ async def test_a_snapshot_is_taken_in_all_shards_or_in_none(rig: Rig):
 @case()
 async def test_scheduled_snapshots_have_the_same_names(rig: Rig):
     await snapshots.schedule(rig.client, 60, 1)
-    await rig.clock.sleep(70)
+    await advance_wall_time(rig.clock, 60)
+    await rig.clock.sleep(10)
     first, *others = await snapshot_names(rig)
     assert first
     assert others == [first, first]

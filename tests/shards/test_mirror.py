@@ -1,6 +1,7 @@
 """A second site with the same shards, and a link for each."""
 
 from dataclasses import replace
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import msgspec
@@ -143,7 +144,7 @@ async def test_etags_follow_the_forced_promotion_of_their_own_shard(rig: Rig):
         now = (await ann.ask("PUT", target, b"new", if_match=now)).headers["ETag"]
 
 
-@pytest.mark.long(too_slow=True)
+@patch.object(messages, "WAIT_MAX_S", 5)
 @case(logs=".")
 async def test_a_sync_stream_ends_within_a_period_when_its_shard_is_demoted(rig: Rig):
     site = await site_on(rig)
@@ -210,7 +211,6 @@ async def test_gateways_refuse_only_the_shard_whose_mirror_is_too_far_behind(rig
     assert (await bob.ask("GET", "files?path=/bob")).status == 503  # his account is in shard 0
 
 
-@pytest.mark.long(too_slow=True)
 @case(logs=".")
 async def test_volumes_and_old_copies_survive_a_switch_over(rig: Rig):
     for path in (b"/limited", b"/removed"):

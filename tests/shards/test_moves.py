@@ -32,6 +32,7 @@ from tests.shards.moving import LARGE, after_hold, before_hold, everything, fill
 from tests.shards.rig import AWAY, Rig, case, erase, names, refusal
 from tests.simulation.cluster import KEYS_DIR
 from tests.support import audit_trail, sim_recovery, sim_shards
+from tests.support.short_waits import short_retries
 from tests.support.sim_snapshots import take
 from tests.volumes.rig import discard, get, mkdir, outcome, put
 
@@ -137,6 +138,7 @@ async def written(client: Client, directory: int) -> bytes:
     return b"new"
 
 
+@short_retries
 @case(logs=AWAY)
 async def test_an_impossible_move_gets_one_line_and_changes_nothing(rig: Rig):
     await volumes.create(rig, b"/eu", region="eu")

@@ -24,6 +24,7 @@ from dfs.namespace.snapshot_inodes import INODE_END, in_slot
 from tests.shards.rig import AWAY, Rig, case, names, play, refusal
 from tests.support import sim_shards
 from tests.support.scenarios import content
+from tests.support.short_waits import short_retries
 from tests.volumes.rig import get, mkdir, outcome, put
 
 LARGE = content(1, 70_000)
@@ -207,6 +208,7 @@ async def test_a_client_of_one_shard_never_finds_a_junction_empty(rig: Rig):
     assert await outcome(follow(plain, b"/v/0")) == "ok"
 
 
+@short_retries
 @case((crossings.stand_in_for, "| 0o700", "| 0o755"), logs=AWAY)
 async def test_a_silent_shard_fails_and_holds_up_no_other(rig: Rig):
     for root in rig.roots:

@@ -19,6 +19,7 @@ from dfs.moves import _retiring, steps
 from dfs.namespace.shard_inodes import shard_of
 from master.erasure.documents import Finder
 from tests.shards.rig import AWAY, Rig, case, erase, refusal, session_of
+from tests.support.short_waits import advance_wall_time
 from tests.volumes.rig import discard, mkdir, put
 
 UID = 1234
@@ -126,11 +127,11 @@ async def test_an_erasure_spares_the_share_of_a_file_that_was_deleted_elsewhere(
     await rig.client.perform(ops.Unlink(root, b"old", ROOT))
     await rig.client.commit()
     await TrashCan(rig.client, ROOT).empty(None)
-    await rig.clock.sleep(61)
+    await advance_wall_time(rig.clock, 61)
     await share_new_file("other")
     await rig.client.perform(ops.Rename(root, b"report", root, b"renamed", 0, ROOT))
     await discard(rig.client, root, b"renamed")
-    await rig.clock.sleep(61)  # or the next file would be a save of that one
+    await advance_wall_time(rig.clock, 61)  # or the next file would be a save of that one
     await share_new_file("erased")
     await erase(rig, rig.client, PlanErasure((b"/v/1/report",), "one"))
     assert await shares.names() == ["in-snapshot", "other"]

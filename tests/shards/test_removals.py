@@ -12,6 +12,7 @@ from dfs.messages.operations import Create, Unlink
 from tests.shards.rig import AWAY, Rig, case, names, play, refusal
 from tests.support import sim_shards
 from tests.support.scenarios import content
+from tests.support.short_waits import short_retries
 from tests.volumes.rig import get, mkdir, outcome, put
 
 SIZES = 100, 70_000  # with the masters, and in a chunk
@@ -96,6 +97,7 @@ test_a_move_may_end_early = case(
 )(crashing("mover", 37))
 
 
+@short_retries
 @case((RemovalOrder.before_removing, "if other.shared.made_at >= read_at:", "if True:"), logs=AWAY)
 async def test_a_silent_target_keeps_only_the_source_of_its_copy(rig: Rig):
     mount, (_, source, target) = await rig.mount(), rig.roots

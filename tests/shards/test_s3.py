@@ -29,6 +29,7 @@ from tests.shards.gateways import (
 from tests.shards.rig import AWAY, Rig, case, erase, names
 from tests.support import sim_recovery, sim_shards
 from tests.support.scenarios import content
+from tests.support.short_waits import short_retries
 from tests.support.sim_snapshots import take
 from tests.volumes.rig import get, mkdir
 
@@ -104,6 +105,7 @@ async def test_one_bucket_spans_shards(rig: Rig):
     assert await get(rig.client, b"/v/below/two/x") == b"new"
 
 
+@short_retries
 @case((isolation.used_clients, "request is None or one.shard in request.shards", "True"), logs=AWAY)
 async def test_a_stopped_shard_fails_its_own_requests_only(rig: Rig):
     s3 = await s3_on(rig)

@@ -17,6 +17,7 @@ from dfs.namespace.shard_inodes import shard_of
 from master.shards.service import ShardService
 from tests.shards.rig import AWAY, Rig, case, interrupted, names, play, refusal
 from tests.support import sim_shards
+from tests.support.short_waits import short_retries
 from tests.volumes.rig import get, mkdir, outcome, put
 
 
@@ -95,6 +96,7 @@ async def test_only_an_empty_volume_is_removed_and_a_detached_one_keeps_its_file
     assert [one.path for one in await volumes.listed(rig.client)] == [b"/else/where", b"/v/0"]
 
 
+@short_retries
 @case(logs=AWAY)
 async def test_a_silent_shard_gets_no_volume_and_loses_none(rig: Rig):
     sim_shards.stop(rig.shards[2])

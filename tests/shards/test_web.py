@@ -37,6 +37,7 @@ from tests.shards.moving import before
 from tests.shards.rig import AWAY, Rig, case, names, refusal
 from tests.support import audit_trail, sim_recovery, sim_shards, web_files, web_reading
 from tests.support.scenarios import content
+from tests.support.short_waits import advance_wall_time, short_retries
 from tests.support.sim_snapshots import take
 from tests.support.web_files import id_at
 from tests.support.web_jobs import Jobs
@@ -128,7 +129,7 @@ async def test_a_file_under_the_name_that_mv_has_left_for_another_shard_is_no_sa
     await volume_of(rig, ANN, "/team/far", 1)
     for source, file in (("/ann/a", ""), ("/ann/d", "/a"), ("/team", "/far/a")):
         shared = await share(ann, await site.put(ANN, source + file), link=True)
-        await rig.clock.sleep(60)  # the trash keeps no file that is new
+        await advance_wall_time(rig.clock, 60)  # the trash keeps no file that is new
         await mv(rig, source.encode(), b"/v/2/moved", [file.encode()])
         place = await rig.tree.place(f"{source}{file}".encode())
         new = await put(rig.client, place.parent, place.name, b"private")
@@ -159,6 +160,7 @@ async def test_mv_from_another_shard_is_a_save_only_if_a_rename_would_be_one(rig
         assert await shown_by_link(site, link) == shown
 
 
+@short_retries
 @case((copy_moves.report, "ignoring(Code.ERRNO)", "ignoring(*Code)"), logs=AWAY)
 async def test_mv_does_not_begin_to_copy_unless_the_sources_shard_knows_of_it(rig: Rig):
     await put(rig.client, rig.roots[1], b"a")
@@ -225,6 +227,7 @@ async def test_an_edited_text_stays_in_its_shard_and_is_saved_while_another_is_a
     assert b"edits" not in await names(rig.client, b"/.dfs-s3")
 
 
+@short_retries
 @case(logs=AWAY)
 async def test_a_shard_that_is_away_shows_as_such_and_holds_up_nothing_else(rig: Rig):
     site = await site_on(rig)

@@ -8,10 +8,12 @@ from pathlib import Path
 import pytest
 
 from chunkserver.disk.format import DATA_OFFSET
+from dfs.config import ChunkserverLimits
 from dfs.messages.common import ROOT
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
+from tests.support.short_waits import with_defaults
 
 SIZE = 200_000
 DISKS = ("/disk-a", "/disk-b")
@@ -67,6 +69,7 @@ def test_what_a_failed_sync_lost_is_not_taken_for_durable_after_a_restart(
     simulate(tmp_path, scenario, seed, masters=1)
 
 
+@with_defaults(ChunkserverLimits, epoch_s=6.0)
 @pytest.mark.parametrize("operation", ["write", "any"])
 def test_the_other_disk_of_a_server_takes_over_where_no_other_server_can(
     tmp_path: Path, operation: str, expected_logs: ExpectedLogs
@@ -89,7 +92,7 @@ def test_the_other_disk_of_a_server_takes_over_where_no_other_server_can(
                 await file.sync()
                 await file.close()
             await until_whole(cluster)
-            await world.clock.sleep(70)  # until the masters know that the disk falls behind
+            await world.clock.sleep(10)  # until the masters know that the disk falls behind
         for other in ("chunkserver-1", "chunkserver-2"):
             world.crash(other, power_loss=False)
         world.crash(name, power_loss=False)

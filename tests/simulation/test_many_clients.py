@@ -1,4 +1,4 @@
-"""Two hundred clients of one cluster: each makes progress, and the leader's memory is bounded."""
+"""Many clients of one cluster: each makes progress, and the leader's memory is bounded."""
 
 from __future__ import annotations
 
@@ -14,10 +14,8 @@ from dfs.messages.operations import MakeDirectory
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.support.scenarios import simulate
 
-CLIENTS = 200
 FILES = 20  # that every client looks at
 DIRECTORIES = 10  # in which they change names
-MAX_LEASES = 2000  # of the 4,000 that the clients would like to have
 STALL_MAX_S = 3.0
 
 
@@ -34,7 +32,7 @@ async def make(client: Client, name: bytes) -> int:
     return made.inode
 
 
-async def all_work(cluster: SimCluster, rounds: int) -> None:
+async def all_work(cluster: SimCluster, count: int, rounds: int) -> None:
     clock, took_s = cluster.world.clock, list[float]()
 
     async def measured(client: Client, number: int, directory: int) -> None:
@@ -44,7 +42,7 @@ async def all_work(cluster: SimCluster, rounds: int) -> None:
             took_s.append(clock.monotonic() - began)
 
     async with AsyncExitStack() as stack:
-        opened = [cluster.client(f"client-{number}") for number in range(CLIENTS)]
+        opened = [cluster.client(f"client-{number}") for number in range(count)]
         clients = [await stack.enter_async_context(client) for client in opened]
         for file in range(FILES):
             await make(clients[0], b"seen-%d" % file)
@@ -53,17 +51,20 @@ async def all_work(cluster: SimCluster, rounds: int) -> None:
             for number, client in enumerate(clients):
                 nursery.start_soon(measured, client, number, shared[number % DIRECTORIES])
         leases = cluster.leadership().leases
-        assert leases.table.sessions == CLIENTS
-        assert FILES < leases.table.count <= MAX_LEASES
+        assert leases.table.sessions == count
+        assert FILES < leases.table.count <= cluster.knobs.max_leases
         assert not leases.busy_count
-    assert len(took_s) == CLIENTS * rounds
+    assert len(took_s) == count * rounds
     assert max(took_s) < STALL_MAX_S
 
 
 @pytest.mark.three_masters
-@pytest.mark.parametrize("rounds", [1, pytest.param(20, marks=pytest.mark.long)])
-def test_nobody_starves_among_many_clients(tmp_path: Path, rounds: int) -> None:
+@pytest.mark.parametrize(
+    ("count", "rounds"), [(50, 1), pytest.param(200, 20, marks=pytest.mark.long)]
+)
+def test_nobody_starves_among_many_clients(tmp_path: Path, count: int, rounds: int) -> None:
     async def scenario(cluster: SimCluster) -> None:
-        await all_work(cluster, rounds)
+        await all_work(cluster, count, rounds)
 
-    simulate(tmp_path, scenario, knobs=Knobs(max_leases=MAX_LEASES, sync=True))
+    max_leases = count * FILES // 2  # half of what the clients would like to have
+    simulate(tmp_path, scenario, knobs=Knobs(max_leases=max_leases, sync=True))

@@ -4,25 +4,34 @@ from __future__ import annotations
 
 import copy
 import errno
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import pytest
 
 from chunkserver.disk.moving import ReplicaMover
+from dfs.config import ChunkserverLimits, MasterLimits
 from dfs.errors import Failure
 from dfs.messages.cluster import ServerMode, SetServerMode
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SYNC, Knobs, SimCluster
+from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.world.inode import Inode
 from tests.support.scenarios import content, read_file, simulate, write_file
+from tests.support.short_waits import short_retries, with_defaults
 from tests.support.sim_replicas import chunks, overwrite
 
 SIZE_BYTES = 300_000
-NO_OPERATOR = Knobs(sync=True, accept_empty_disks=True)  # a new disk is used at once
-EPOCHS_S = 130.0  # in which each disk has begun one, at the least
+EPOCHS_S = 13.0  # in which each disk has begun one, at the least
 DISKS = ("/disk-a", "/disk-b")
 FILES = [b"file %d" % n for n in range(6)]
+SYNC = Knobs(sync=True, rest_after_s=3.0)
+NO_OPERATOR = replace(SYNC, accept_empty_disks=True)  # a new disk is used at once
+
+
+@pytest.fixture(autouse=True)
+def _short_epochs():
+    with with_defaults(ChunkserverLimits, epoch_s=6.0):
+        yield
 
 
 @dataclass
@@ -120,6 +129,8 @@ def test_an_old_copy_of_a_disk_is_never_read_from(
     simulate(tmp_path, scenario, masters=1, knobs=SYNC)
 
 
+@short_retries
+@with_defaults(MasterLimits, lost_wait_s=6.0)
 @pytest.mark.parametrize("for_good", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_an_old_copy_is_no_source_while_the_others_may_return(
     tmp_path: Path, expected_logs: ExpectedLogs, *, for_good: bool
@@ -139,17 +150,17 @@ def test_an_old_copy_is_no_source_while_the_others_may_return(
         for n in (1, 2):
             world.crash(f"chunkserver-{n}")
         await put_back(cluster, 3, old, *DISKS)
-        await world.clock.sleep(200.0)
+        await world.clock.sleep(40.0)
         world.crash("chunkserver-3", power_loss=False)  # that it is old is remembered
         world.restart("chunkserver-3")
-        await world.clock.sleep(100.0)
+        await world.clock.sleep(20.0)
         async with cluster.client("reader") as reader:
             with pytest.raises(Failure, match="unreadable"):
                 await read_file(reader, FILES[0])
             if for_good:
                 for n in (1, 2):
                     await reader.cluster_call(SetServerMode(n, ServerMode.DRAINING))
-                await world.clock.sleep(100.0)
+                await world.clock.sleep(20.0)
             else:
                 world.restart("chunkserver-1")
             assert await read_file(reader, FILES[0]) == (before if for_good else after)

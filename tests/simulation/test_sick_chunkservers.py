@@ -474,7 +474,6 @@ async def test_a_writer_waits_for_a_resync_on_busy_disks(w):
     assert not w.client.shared.meter.dropped_replicas
 
 
-@pytest.mark.long(too_slow=True)
 @scenario(chunkservers=3)
 async def test_a_busy_ssd_does_not_count_as_spinning(w):
     disk = w.store.directories[0]

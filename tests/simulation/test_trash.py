@@ -33,6 +33,7 @@ from master.state.trash import count
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
+from tests.support.short_waits import advance_wall_time
 from tests.support.sim_trash import ALICE, BOB, until_kept
 
 AGE_S = 60  # what is younger than 25 s is not kept when it is removed
@@ -96,7 +97,7 @@ def test_a_removed_tree_comes_back_as_it_was(
         async with cluster.client("one", sync=False) as one, cluster.client("two") as two:
             await until_kept(cluster, one)
             before = await make_tree(one, 40)
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             await remove_tree(one)
             await cluster.world.clock.sleep(10)
             can = TrashCan(two, ROOT)
@@ -123,7 +124,7 @@ def test_the_leader_dies_while_it_brings_a_tree_back(
         async with cluster.client("one", sync=False) as one:
             await until_kept(cluster, one)
             before = await make_tree(one, 5)
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             await remove_tree(one)
             taken, take = list[object](), Restores._take
 
@@ -149,7 +150,7 @@ def test_a_slow_restore_is_not_begun_again(tmp_path: Path, monkeypatch: pytest.M
         async with cluster.client("one", sync=False) as one:
             await until_kept(cluster, one)
             before = await make_tree(one, 5)
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             await remove_tree(one)
             restore = Restores.commit
 
@@ -171,7 +172,7 @@ def test_what_another_client_has_just_removed(tmp_path: Path) -> None:
             await until_kept(cluster, one)
             for name in (b"f", b"g"):
                 await write_file(one, name, b"text")
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             can = TrashCan(two, ROOT)
             await one.perform(Unlink(one.root_inode, b"f", ROOT))
             assert [lost.path async for lost in can.below(b"/", recursive=False)] == [b"/f"]
@@ -186,7 +187,7 @@ def test_a_file_that_is_replaced_by_an_earlier_one_has_lost_its_name(tmp_path: P
         async with cluster.client("one", sync=False) as one, cluster.client("two") as two:
             await until_kept(cluster, one)
             await write_file(one, b"f", b"text")
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             await one.perform(Unlink(one.root_inode, b"f", ROOT))
             inode = await write_file(one, b"f", content(2, 100_000))
             can = TrashCan(two, ROOT)
@@ -205,7 +206,7 @@ def test_a_file_within_a_removed_directory(tmp_path: Path) -> None:
         async with cluster.client("one", sync=False) as one:
             await until_kept(cluster, one)
             await make_tree(one, 2)
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             await remove_tree(one)
             can = TrashCan(one, ROOT)
             paths = [lost.path async for lost in can.below(b"/", recursive=True)]
@@ -227,7 +228,7 @@ def test_earlier_contents_of_a_file(tmp_path: Path) -> None:
         async with cluster.client("one", sync=False) as one, cluster.client("two") as two:
             await until_kept(cluster, one)
             inode = await write_file(one, b"f", content(1, 200_000))
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             await one.set_attributes(SetAttributes(inode, ROOT, size_bytes=0))
             file = await one.open_file(inode, ROOT, write=True)
             await file.write(0, content(2, 100_000))
@@ -252,7 +253,7 @@ def test_users_see_and_bring_back_what_they_may(tmp_path: Path) -> None:
             await one.perform(SetAttributes(home.inode, ROOT, uid=ALICE.uid, gid=ALICE.gid))
             file = await one.create_file(Create(home.inode, b"f", 0o600, True, ALICE))
             await file.close()
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             await one.perform(Unlink(home.inode, b"f", ALICE))
             with pytest.raises(Failure) as caught:
                 await TrashCan(one, BOB).versions(b"/home/f")
@@ -282,7 +283,7 @@ def test_a_full_trash_makes_room_for_new_files(tmp_path: Path, expected_logs: Ex
             await until_kept(cluster, one)
             for number in range(count):
                 await write_file(one, b"old%d" % number, content(number, size), sync=True)
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             for number in range(count):
                 await one.perform(Unlink(one.root_inode, b"old%d" % number, ROOT))
             await cluster.world.clock.sleep(2)
@@ -306,7 +307,7 @@ def test_nobody_forgets_what_others_have_lost_in_a_sticky_directory(tmp_path: Pa
             for directory, user in ((tmp.inode, ALICE), (tmp.inode, BOB), (home.inode, ALICE)):
                 name = b"of %d" % user.uid
                 await (await one.create_file(Create(directory, name, 0o644, True, user))).close()
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             for directory, user in ((tmp.inode, ALICE), (tmp.inode, BOB), (home.inode, ALICE)):
                 await one.perform(Unlink(directory, b"of %d" % user.uid, user))
             await one.perform(RemoveDirectory(tmp.inode, b"alice", ALICE))
@@ -330,7 +331,7 @@ def test_what_only_the_trash_has_is_absent_otherwise(tmp_path: Path) -> None:
         async with cluster.client("one", sync=False) as one:
             await until_kept(cluster, one)
             inode = await write_file(one, b"f", b"text")
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             await one.perform(Unlink(one.root_inode, b"f", ROOT))
             await one.commit()
             await cluster.world.clock.sleep(10)
@@ -360,7 +361,7 @@ def test_the_trash_asks_for_the_permissions_that_the_files_did(tmp_path: Path) -
             inner = await directory_of(one, closed, b"inner", 0o777)
             for parent in (1, inner):
                 await (await one.create_file(Create(parent, b"f", 0o600, True, ROOT))).close()
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             for parent in (1, inner):
                 await one.perform(Unlink(parent, b"f", ROOT))
             await one.perform(RemoveDirectory(closed, b"inner", ROOT))
@@ -385,7 +386,7 @@ def test_contents_that_were_private_come_back_only_for_those_who_could_read_them
             file = await one.create_file(Create(1, b"f", 0o600, True, ROOT))
             await file.write(0, b"secret")
             await file.close()
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             await one.set_attributes(SetAttributes(file.inode, ROOT, size_bytes=0))
             await one.perform(SetAttributes(file.inode, ROOT, mode=0o666))
             [found] = await TrashCan(one, BOB).versions(b"/f")
@@ -405,7 +406,7 @@ def test_emptying_a_directory_forgets_the_earlier_contents_of_its_files(tmp_path
             await one.perform(SetAttributes(1, ROOT, mode=0o777))
             files = [await write_file(one, name, b"secret") for name in (b"gone", b"here", b"root")]
             await one.perform(SetAttributes(files[1], ROOT, uid=BOB.uid))
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             for file in files:
                 await one.set_attributes(SetAttributes(file, ROOT, size_bytes=0))
             await one.perform(Unlink(1, b"gone", ROOT))
@@ -427,7 +428,7 @@ def test_the_leader_changes_no_rows_that_a_client_may_cache(
         async with cluster.client("one", sync=False) as one:
             await until_kept(cluster, one)
             inode = await write_file(one, b"f", b"text")
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             await one.perform(Unlink(1, b"f", ROOT))
             await one.commit()
             leadership, tables = cluster.leadership(), cluster.leading().tables
@@ -468,7 +469,7 @@ def test_purging_one_name_leaves_the_earlier_contents_of_a_file_with_another(tmp
             await write_file(client, b"stays", b"earlier", sync=True)
             inode = (await client.lookup(root, b"stays")).inode
             await client.perform(MakeLink(inode, root, b"goes", ROOT))
-            await cluster.world.clock.sleep(AGE_S)
+            await advance_wall_time(cluster.world.clock, AGE_S)
             await client.perform(SetAttributes(inode, ROOT, size_bytes=0))
             await client.perform(Unlink(root, b"goes", ROOT))
             await client.commit()

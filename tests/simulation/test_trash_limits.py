@@ -23,6 +23,7 @@ from tests.client.scene import MIB, Scene, play
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import content, write_file
+from tests.support.short_waits import advance_wall_time
 from tests.support.sim_snapshots import SLOW, intervals, overdue, until_possible
 from tests.support.sim_trash import ALICE, BOB
 
@@ -71,10 +72,10 @@ def test_only_files_go_that_free_room_and_no_more_than_are_needed(
             await make(client, {b"held": MIB})
             await snapshots.create(client, b"mine")
             await make(client, {b"empty": 0})
-            await s.clock.sleep(AGE_S)
+            await advance_wall_time(s.clock, AGE_S)
             await make(client, {b"old": MIB, b"other": MIB})
             await remove(client, b"held", b"empty")
-            await s.clock.sleep(4 * AGE_S)
+            await advance_wall_time(s.clock, 4 * AGE_S)
             await remove(client, b"old", b"other")
             await squeeze(s, MIB // 4)
             await s.clock.sleep(SHORT_S / 2)  # servers with room may be away for so long
@@ -132,7 +133,7 @@ def test_writers_wait_while_the_trash_makes_room_on_the_masters(
         async with s.command() as client:
             await until_possible(s, client)
             await make(client, {b"f": 0})
-            await s.clock.sleep(AGE_S)
+            await advance_wall_time(s.clock, AGE_S)
             await remove(client, b"f")
             disks = [s.world.disk(name) for name in s.masters]
             for disk in disks:
@@ -174,7 +175,7 @@ def test_whoever_has_most_loses_names_and_small_files_beyond_the_limits(
             names, small = [b"n%d" % n for n in range(10)], [b"s0", b"s1", b"s2"]
             await make(client, {b"alice": 1000} | dict.fromkeys(small, 1000))
             await make(client, dict.fromkeys(names, 0))
-            await s.clock.sleep(AGE_S)
+            await advance_wall_time(s.clock, AGE_S)
             await remove(client, b"alice", caller=ALICE)
             for name in names + small:
                 await s.clock.sleep(0.1)
@@ -195,7 +196,7 @@ def test_nothing_goes_for_a_writer_in_a_cluster_that_has_room(tmp_path: Path) ->
         async with s.mount() as client:
             await until_possible(s, client)
             await make(client, {b"old": MIB})
-            await s.clock.sleep(AGE_S)
+            await advance_wall_time(s.clock, AGE_S)
             await remove(client, b"old")
             assert not s.cluster.leadership().trash.limits.frees_space()
             await s.clock.sleep(3 * LOOK_S)

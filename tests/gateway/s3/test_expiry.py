@@ -16,6 +16,7 @@ from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import SetAttributes
 from tests.conftest import ExpectedLogs
 from tests.gateway.s3.simulated import BUCKET, KEY, VERSIONED, Program, run
+from tests.support.short_waits import advance_wall_time
 
 LONG_AGO_NS = 10**18
 DAY_S = 2.0  # here
@@ -39,7 +40,7 @@ async def left_over_time(program: Program) -> list[int]:
     for _ in range(4):
         await program.expire(DAY_S)
         found.append(len(await program.versions("k")))
-        await program.env.clock.sleep(11 * DAY_S)
+        await advance_wall_time(program.env.clock, 11 * DAY_S)
     return found
 
 

@@ -25,6 +25,7 @@ from dfs.runtime import Stream
 from dfs.runtime.network import send_all
 from tests.gateway.s3.requests import signed
 from tests.gateway.s3.simulated import BUCKET, KEY, SECRET, VERSIONED, Program, run
+from tests.support.short_waits import advance_wall_time
 
 ADDRESS = "a:9000"  # on the first program's node
 NUMBER = "0e1c1d0c-4f8a-4bd8-8c0b-0a0c8c9b6b8{}"
@@ -229,8 +230,7 @@ def test_each_signature_is_checked(tmp_path: Path) -> None:
                 assert head != old
                 assert (await program.sent(head))[9:12] == b"403"
             assert (await program.sent(old))[9:12] == b"200"
-            await one.env.clock.sleep(SKEW_S + 1)
-            program = Asking(one, await one.env.network.connect(ADDRESS))  # the first was idle
+            await advance_wall_time(one.env.clock, SKEW_S + 1)
             assert (await program.sent(old))[9:12] == b"403"
 
     run(tmp_path, scenario)

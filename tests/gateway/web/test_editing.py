@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 from random import Random
+from unittest.mock import patch
 
 import pytest
 import trio
@@ -24,6 +25,7 @@ from dfs.messages.operations import Rename, SetAttributes, Unlink
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
 from tests.house import ROOT as REPOSITORY
 from tests.support.audit_trail import records, turn_on
+from tests.support.short_waits import advance_wall_time
 from tests.support.web_shares import share
 
 TWIN = """
@@ -187,7 +189,8 @@ def test_nothing_is_lost_or_doubled_while_savers_die(tmp_path: Path, seed: int) 
             texts = [await page.follow() for page in pages]
             assert texts == [(await stored(site, path)).decode()] * 2
             assert sorted(texts[0].split()) == sorted(["begin", *words])
-            await clock.sleep(70)
+            await advance_wall_time(clock, 60)
+            await clock.sleep(10)
             assert await site.gateways[0].parts.edits.heads.names() == []
             savers.cancel_scope.cancel()
 
@@ -262,6 +265,7 @@ def test_typing_for_a_deleted_file_becomes_a_conflict_copy(tmp_path: Path) -> No
     with_saver(tmp_path, work)
 
 
+@patch("dfs.gateway.web.editing.saver.STUCK_S", 2.0)
 def test_typing_waits_while_not_even_a_copy_fits(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, clock = await site.user(ANN), site.scene.clock
@@ -270,11 +274,12 @@ def test_typing_waits_while_not_even_a_copy_fits(tmp_path: Path) -> None:
         await quota_trees.set_quota(Root(site.mount), b"/ann", 100_000, None)
         await clock.sleep(5)
         await (await Page(ann, "a").join("/ann/a.md")).type(3, " and new")
-        await clock.sleep(90)
+        await advance_wall_time(clock, 70)
+        await clock.sleep(8)  # several attempts
         [notice] = (await ann.good("GET", "notices"))["notices"]
         assert "not saved" in notice["title"]
         await ann.good("DELETE", "content/ann/big")
-        await clock.sleep(30)
+        await clock.sleep(8)
         assert await stored(site, "/ann/a.md") == b"old and new"
 
     with_saver(tmp_path, work)
@@ -302,6 +307,7 @@ def test_neither_erased_text_nor_another_file_reaches_an_editor(tmp_path: Path) 
     with_saver(tmp_path, work)
 
 
+@patch("dfs.gateway.web.editing.saver.STUCK_S", 2.0)
 def test_no_conflict_copy_goes_to_somebody_whose_share_has_ended(tmp_path):
     async def work(site):
         ann, bob, clock = await site.user(ANN), await site.user(BOB), site.scene.clock
@@ -316,7 +322,8 @@ def test_no_conflict_copy_goes_to_somebody_whose_share_has_ended(tmp_path):
         page = await Page(ann, "a").join("/ann/a.md")
         await page.type("confidential ")
         assert (await ann.good("GET", f"{page.at}?after={page.version}"))["people"] == ["ann"]
-        await clock.sleep(70)
+        await advance_wall_time(clock, 70)
+        await clock.sleep(5)
         assert (await bob.good("GET", "posix/list?path=/bob"))["entries"] == []
         assert "not saved" in (await ann.good("GET", "notices"))["notices"][0]["title"]
 
@@ -370,7 +377,7 @@ def test_cursors_follow_the_text_and_end_with_the_page_or_the_right(tmp_path: Pa
         await site.mount.perform(SetAttributes(int(file), ROOT, mode=0o644))
         assert await ann.cursors() == {}
         await ann.select((1, 1))
-        await site.scene.clock.sleep(61)
+        await advance_wall_time(site.scene.clock, 61)
         assert await ann.cursors() == {}
 
     on_site(tmp_path, work, masters=1)

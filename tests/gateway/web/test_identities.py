@@ -28,6 +28,7 @@ from dfs.upgrade import levels
 from master import upgrade
 from tests.files.access_methods import S3, stat
 from tests.gateway.web.site import ANN, BOB, EVE, on_site
+from tests.support.short_waits import advance_wall_time
 from tests.support.web_files import as_volume
 from tests.support.web_shares import share
 
@@ -84,7 +85,7 @@ class Mount:
         return (await stat(self.site, above)).inode, name.encode()
 
     async def wait(self):
-        await self.site.scene.clock.sleep(62)
+        await advance_wall_time(self.site.scene.clock, 62)
 
     async def write(self, path, data=None):
         file = await self.site.mount.create_file(

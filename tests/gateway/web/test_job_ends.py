@@ -19,6 +19,7 @@ from dfs.gateway.web.job_runner import Reported
 from dfs.messages.trash import ListLost
 from tests.conftest import ExpectedLogs
 from tests.gateway.web.site import ANN, BOB, GUEST, Site, User, on_site
+from tests.support.short_waits import advance_wall_time
 from tests.support.web_files import as_volume
 from tests.support.web_jobs import Jobs
 from tests.support.web_reading import names, status
@@ -104,7 +105,7 @@ def test_a_move_whose_gateway_has_died_cannot_replace_its_own_copy(
                 while len(await names(ann, top)) == 12:
                     await clock.sleep(0.05)
                 life.cancel()
-        await clock.sleep(records.SILENT_NS / 1e9 + 1)
+        await advance_wall_time(clock, records.SILENT_NS / 1e9 + 1)
         assert (await ann.good("PUT", jobs.last, order))["state"] == "stopped"
         assert 0 < len(await names(ann, top)) < 12
         for do, how in (("move", "replace"), ("copy", "replace"), ("move", "fail")):

@@ -9,7 +9,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from dfs.gateway.web.job_steps import Work
-from dfs.gateway.web.jobs import KEPT, SILENT_NS
+from dfs.gateway.web.jobs import SILENT_NS
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, QuotaState, SetAttributes, SetQuota, SetXattr
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, on_site
@@ -96,7 +96,12 @@ def test_a_move_between_volumes_removes_only_what_has_arrived(tmp_path: Path, mo
     on_site(tmp_path, work)
 
 
-def test_jobs_have_their_makers_rights_and_any_gateway_stops_them(tmp_path: Path) -> None:
+def test_jobs_have_their_makers_rights_and_any_gateway_stops_them(
+    tmp_path: Path, monkeypatch
+) -> None:
+    kept = 10
+    monkeypatch.setattr("dfs.gateway.web.jobs.KEPT", kept)
+
     async def work(site: Site) -> None:
         ann, bob, eve, guest = [await site.user(one) for one in (ANN, BOB, EVE, GUEST)]
         jobs, top, to = Jobs(site), await tree(site), await site.folder(BOB, "/bob/to")
@@ -124,6 +129,7 @@ def test_jobs_have_their_makers_rights_and_any_gateway_stops_them(tmp_path: Path
         assert await status(ann, "GET", "jobs/..") == 400
 
         order = {"do": "copy", "files": [top] * 900, "to": to, "on_conflict": "keep_both"}
+        monkeypatch.setattr("dfs.gateway.web.api.jobs.WAIT_S", 0.1)
         assert (await bob.good("PUT", jobs.new(), order))["state"] == "running"
         elsewhere = await site.user(BOB, 1)
         await elsewhere.good("DELETE", jobs.last)
@@ -140,8 +146,8 @@ def test_jobs_have_their_makers_rights_and_any_gateway_stops_them(tmp_path: Path
         )
         assert (await elsewhere.good("GET", jobs.last))["state"] == "stopped"
 
-        for _ in range(KEPT):
+        for _ in range(kept):
             await jobs.do(bob, "size", to + "0000")
-        assert KEPT // 2 <= len(await records.names()) < KEPT
+        assert kept // 2 <= len(await records.names()) < kept
 
     on_site(tmp_path, work)

@@ -13,6 +13,7 @@ from dfs.namespace import acls
 from dfs.upgrade.levels import OFFICE
 from master import upgrade
 from tests.gateway.web.site import ANN, BOB, EVE, Site, User, on_site
+from tests.support.short_waits import advance_wall_time
 from tests.support.web_files import TEAM, acl
 from tests.support.web_shares import share
 
@@ -62,7 +63,7 @@ def test_a_share_survives_saving_but_goes_to_no_later_file(tmp_path: Path) -> No
             await remove(site, top, "git")
             await site.put(ANN, "/ann/top/git", data)
 
-        await clock.sleep(26)  # younger files do not go to the trash
+        await advance_wall_time(clock, 26)  # younger files do not go to the trash
         await save(b"first")
         for folder, name in ((top, "gone"), (top, "gone2"), (bare, "lost")):
             await remove(site, folder, name)
@@ -70,7 +71,7 @@ def test_a_share_survives_saving_but_goes_to_no_later_file(tmp_path: Path) -> No
         await site.put(EVE, "/ann/top/new", b"hers")
         await rename(site, top, "new", "taken")
         kept = (await ann.good("DELETE", f"files/{ids['undone']}"))["kept_id"]
-        await clock.sleep(62)
+        await advance_wall_time(clock, 62)
         await save(b"second")
         for name in ("gone", "gone2", "moved"):
             await site.put(ANN, f"/ann/top/{name}", b"unrelated")
@@ -120,9 +121,9 @@ def test_versions_that_a_renamed_file_brings_along_close_no_gap(tmp_path):
         top = await site.folder(ANN, "/ann/top")
         await site.put(ANN, "/ann/top/diary", b"private")
         await share(ann, await site.put(ANN, "/ann/top/plan", b"lent"), users=["bob"])
-        await clock.sleep(26)
+        await advance_wall_time(clock, 26)
         await remove(site, top, "plan")
-        await clock.sleep(120)
+        await advance_wall_time(clock, 120)
         await site.put(ANN, "/ann/top/new", b"still private")
         await rename(site, top, "new", "diary")
         await rename(site, top, "diary", "plan")

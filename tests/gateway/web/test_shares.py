@@ -11,6 +11,7 @@ from dfs.gateway.web.api.schemas import time_of
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
+from tests.support.short_waits import advance_wall_time
 from tests.support.web_shares import logged, share, status
 
 
@@ -46,7 +47,7 @@ def test_a_loan_gives_what_it_names_while_it_lasts(tmp_path: Path) -> None:
         for enabled in (False, True):
             await ann.gateway.parts.accounts.set(ANN.uid, enabled=enabled)
             assert await status(guest, f"files/{file}") == (200 if enabled else 404)
-        await site.scene.clock.sleep(61)
+        await advance_wall_time(site.scene.clock, 61)
         assert await status(bob, f"files/{file}") == 404
         await ann.good("DELETE", f"shares/{edit['share_id']}")
         assert await status(guest, f"files/{file}") == 404
@@ -121,7 +122,7 @@ def test_a_link_shows_its_folder_and_nothing_else(tmp_path: Path) -> None:
             answer = await site.stranger().ask("GET", f"{target}?download", cookie=told)
             assert (answer.data == b"<script>") == opens
         await ann.good("DELETE", f"shares/{one['share_id']}")
-        await site.scene.clock.sleep(61)
+        await advance_wall_time(site.scene.clock, 61)
         assert await anybody.ask("GET", locked, cookie=cookie) == nothing
         assert await anybody.ask("GET", url) == nothing
 

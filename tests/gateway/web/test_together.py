@@ -17,6 +17,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
 from tests.support.endpoints import free_port
+from tests.support.short_waits import advance_wall_time
 
 OURS = {"sec_fetch_site": "same-origin"}
 
@@ -97,7 +98,7 @@ def test_comments_need_their_permission_and_follow_the_file(tmp_path: Path) -> N
         await ann.good("DELETE", "trash")
         await site.scene.clock.sleep(30)
         await comments.tidy()
-        await site.scene.clock.sleep(61)  # it might have been the middle of a save
+        await advance_wall_time(site.scene.clock, 61)  # it might have been the middle of a save
         await comments.tidy()
         assert await comments.threads.names() == []
 
@@ -242,7 +243,7 @@ def test_notices_and_new_passwords_come_by_mail(tmp_path: Path, smtp, expected_l
         await sender.send_due()
         assert not mailbox
         await use("smtp+plain")
-        await clock.sleep(61)
+        await advance_wall_time(clock, 61)
         await sender.send_due()
         [mail] = mailbox
         assert (mail["To"], mail["Bcc"]) == ("bob@example.org", None)

@@ -13,6 +13,7 @@ from dfs.http.connection import Refusal, Request
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetXattr
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Body, Site, User, on_site
+from tests.support.short_waits import advance_wall_time
 
 LOCK = (
     b'<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope><locktype><write/></locktype>'
@@ -70,7 +71,7 @@ def test_two_gateways_and_all_calls_honour_one_lock(tmp_path: Path) -> None:
         await expect(elsewhere, 204, "PUT", "/dav/plans/a.docx", b"three", **held)
         await expect(bob, 423, "PUT", theirs, b"four")  # although it is another inode now
         await site.put(ANN, "/ann/plans/a.docx", b"mount")
-        await site.scene.clock.sleep(50)
+        await advance_wall_time(site.scene.clock, 50)
         await expect(ann, 200, "LOCK", "/dav/plans/a.docx", timeout="Second-5", **held)
         await site.scene.clock.sleep(6)
         await expect(bob, 204, "PUT", theirs, b"five")
@@ -182,7 +183,7 @@ def test_an_office_programs_new_file_takes_over(tmp_path: Path, moves_away: bool
         await expect(bob, status, "MOVE", "/dav/~WRD1.tmp", destination="/dav/a.docx", **held)
         if moves_away:
             await expect(bob, 204, "DELETE", "/dav/~WRL2.tmp")
-        await site.scene.clock.sleep(70)
+        await advance_wall_time(site.scene.clock, 70)
         await expect(ann, 423, "PUT", "/dav/a.docx", b"three")
         new = await site.mount.lookup(int(top), b"a.docx")
         assert (new.uid, new.mode & 0o777, new.nlink) == (ANN.uid, 0o666, 1)
@@ -299,16 +300,15 @@ def test_a_former_file_is_linked_back_only_for_a_whole_file_and_within_reach(
     on_site(tmp_path, work)
 
 
-@pytest.mark.long(too_slow=True)
 def test_versions_outlast_an_emptied_file_and_an_emptied_trash(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, file = await site.user(ANN), await site.put(ANN, "/ann/a", b"thesis")
-        await site.scene.clock.sleep(400)
+        await advance_wall_time(site.scene.clock, 400)
         await site.mount.perform(SetAttributes(int(file), ANN.credentials, size_bytes=0))
         await site.mount.commit()
         await expect(ann, 204, "PUT", "/dav/a", b"second")
         assert b"thesis" in await versions(ann, "/ann/a")
-        await site.scene.clock.sleep(400)
+        await advance_wall_time(site.scene.clock, 400)
         await expect(ann, 204, "DELETE", "/dav/a")
         await site.put(ANN, "/ann/a", b"third")
         assert (await ann.good("DELETE", "trash"))["purged"] == 1

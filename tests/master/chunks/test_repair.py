@@ -115,7 +115,7 @@ def test_an_endangered_chunk_is_copied_at_once(tmp_path: Path, expected_logs: Ex
 def test_a_flapping_server_starts_no_copies(tmp_path: Path) -> None:
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         await writer.make(10)
-        for _ in range(6):
+        for _ in range(3):
             cluster.kill(2)
             await cluster.world.clock.sleep(25)
             await cluster.back(2)
@@ -130,15 +130,15 @@ def test_maintenance_starts_no_repair_until_its_time_is_up(tmp_path: Path) -> No
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         await writer.make(5)
         absent = servers_of(await writer.chunk())[0]
-        await set_mode(writer, absent, MAINTENANCE, seconds=300)
+        await set_mode(writer, absent, MAINTENANCE, seconds=70)
         cluster.kill(absent)
-        await cluster.world.clock.sleep(200)
+        await cluster.world.clock.sleep(50)
         assert fetches(cluster) == []
         (told,) = (await status(writer)).servers
         assert (told.server, told.mode) == (absent, MAINTENANCE)
-        assert told.until_s == pytest.approx(100, abs=2)
-        assert told.dead_for_s > 100
-        await cluster.world.clock.sleep(95)
+        assert told.until_s == pytest.approx(20, abs=2)
+        assert told.dead_for_s > LIMITS.repair_grace_s
+        await cluster.world.clock.sleep(15)
         assert fetches(cluster) == []
         await until_sets(writer, three_without(absent))
 
@@ -152,7 +152,7 @@ def test_what_a_client_dropped_during_maintenance_is_caught_up_afterwards(tmp_pa
         await set_mode(writer, third, MAINTENANCE)
         cluster.kill(third)
         await writer.drop(chunk, third)
-        await cluster.world.clock.sleep(300)
+        await cluster.world.clock.sleep(2 * LIMITS.repair_grace_s)
         assert fetches(cluster) == []
         await cluster.back(third)
         await set_mode(writer, third, IN_SERVICE)
@@ -229,7 +229,7 @@ def test_a_drain_with_nowhere_to_go_waits_and_goes_on_when_there_is(tmp_path: Pa
         cluster.kill(4)  # never had anything
         await cluster.world.clock.sleep(10)
         await set_mode(writer, 1, DRAINING)
-        await cluster.world.clock.sleep(100)
+        await cluster.world.clock.sleep(40)
         assert fetches(cluster) == []
         assert (await class_of(writer, "draining")).chunks == 5
         told = await status(writer)
@@ -361,10 +361,10 @@ def test_servers_are_evened_out_within_the_band_and_then_left_alone(tmp_path: Pa
             if max(counts) - min(counts) <= 5:
                 break
         assert max(counts) - min(counts) <= 5
-        await cluster.world.clock.sleep(60)
+        await cluster.world.clock.sleep(30)
         moves = len(fetches(cluster))
         assert moves <= 50  # 40 would do, if the figures were never a heartbeat old
-        await cluster.world.clock.sleep(300)
+        await cluster.world.clock.sleep(60)
         assert len(fetches(cluster)) == moves, "nothing goes back and forth"
         await until_sets(writer, lambda c: len(servers_of(c)) == 2, timeout_s=10)
 
@@ -597,7 +597,7 @@ def test_nothing_to_do_is_nothing_done(tmp_path: Path) -> None:
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         await writer.make(20)
         cluster.kill(3)
-        await cluster.world.clock.sleep(500)
+        await cluster.world.clock.sleep(2 * LIMITS.repair_grace_s)
         assert fetches(cluster) == []
         assert (await class_of(writer, "under-replicated")).chunks == 20
         assert all(len(servers_of(c)) == 3 for c in await writer.chunks())

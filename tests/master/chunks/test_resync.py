@@ -112,7 +112,7 @@ def test_a_dropped_replica_leaves_the_others_settled_though_the_client_is_dead(
             world.disk(f"master-{master}").sync_delay_s = 0.1  # the end of a connection is faster
         world.spawn("doomed", doomed)
         await cluster.until(lambda: chunks and not world.is_alive("doomed"))
-        await world.clock.sleep(60)
+        await world.clock.sleep(10)
         chunk = queries.chunk_by_handle(leader.tables, chunks[0].handle)
         assert chunk is not None
         assert len(chunk.servers) == 2
@@ -351,7 +351,7 @@ def test_what_is_damaged_everywhere_is_said_once_and_not_tried_for_ever(
         for server in cluster.servers.values():
             server.replicas[chunk.handle].damaged = True
             await server.report()
-        await cluster.world.clock.sleep(200)
+        await cluster.world.clock.sleep(100)
         assert len(orders_of(cluster, SettleChunk)) <= 3
         assert set(servers_of(await writer.chunk())) == {1, 2, 3}
 
@@ -606,7 +606,7 @@ def test_a_dropped_replica_stays_while_its_chunk_lacks_one(tmp_path: Path) -> No
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         (chunk,) = await writer.make()
         await writer.drop(chunk, 2)
-        await cluster.world.clock.sleep(100)
+        await cluster.world.clock.sleep(4 * limits.deletion_grace_s)
         assert chunk.handle in cluster.servers[2].replicas
         await cluster.leadership().leases.propose(KeepLost(ROOT_INODE, 0))  # nothing in the trash
         await writer.remove()

@@ -16,9 +16,9 @@ from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from dfs.messages.snapshots import LEVEL, CreateSnapshot
+from master.history import trash_limits
 from master.history.snapshots import retention
 from master.history.snapshots.summary import summary
-from master.history.trash_limits import SHORT_S
 from master.state import evictions
 from master.state import snapshots as state
 from master.state.commands import RaiseLevel, ShowSnapshot, TakeSnapshot
@@ -130,6 +130,7 @@ def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
     expected_logs("is yet to be resynced here")  # a write that is repeated after a full disk
     expected_logs("has no replica of chunk")  # a full disk could not create it
     monkeypatch.setattr(retention, "PROTECTED_NS", 0)
+    monkeypatch.setattr(trash_limits, "SHORT_S", 10.0)
     size = 4 * MIB
 
     async def main(s: Scene) -> None:
@@ -146,7 +147,7 @@ def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
             for server in s.servers:
                 room = ChunkserverLimits().reserve_bytes + 2 * size + MIB // 2
                 s.world.disk(server).capacity_bytes = room
-            await s.clock.sleep(SHORT_S + 10)
+            await s.clock.sleep(trash_limits.SHORT_S + 10)
             assert s.cluster.leadership().trash.lacks_space()
             before = (await snapshots.listed(client)).snapshots
             assert len(before) == 5  # nobody has asked for space

@@ -16,6 +16,7 @@ from dfs.messages.cluster import ServerMode, SetServerMode
 from master.state import queries
 from tests.simulation.cluster import CHUNKS
 from tests.support.scenarios import content
+from tests.support.short_waits import short_retries, short_wait_for_packing
 from tests.support.sim_packs import Packs, simulate
 
 NOISE = "chunkserver-|dfs.client|did not delete"
@@ -33,6 +34,7 @@ def is_whole(p: Packs) -> bool:
     return all(p.cluster.leadership().packs.placing.is_whole(pack.number) for pack in p.packs())
 
 
+@short_retries
 def test_any_m_servers_may_be_away_and_one_more_gives_eio(tmp_path, expected_logs) -> None:
     expected_logs(NOISE)
 
@@ -134,6 +136,7 @@ def test_pieces_are_parted_once_their_servers_name_a_machine(tmp_path, expected_
     simulate(tmp_path, 5, scenario)
 
 
+@short_wait_for_packing
 def test_one_machine_name_on_all_servers_does_not_pack_into_one_copy(tmp_path, expected_logs):
     expected_logs(NOISE + "|needs 2 machines")
 

@@ -17,6 +17,7 @@ from dfs.messages.cluster import ServerMode, SetServerMode
 from dfs.messages.common import ROOT
 from tests.support import sim_bucket
 from tests.support.scenarios import content
+from tests.support.short_waits import short_retries, short_wait_for_packing
 from tests.support.sim_packs import BUCKETS_DIR, CHUNKS, DATA_OFFSET, KEYS_DIR, Packs, simulate
 
 SERVERS = 5
@@ -236,6 +237,7 @@ def test_a_new_leader_never_calls_a_damaged_object_safe(tmp_path) -> None:
     simulate(tmp_path, 3, scenario)
 
 
+@short_wait_for_packing
 def test_a_bucket_counts_until_its_class_has_left_it_and_its_objects_are_deleted(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         outside = await in_bucket(p)
@@ -276,6 +278,8 @@ def test_a_key_helps_only_on_servers_that_clients_ask_and_in_any_encoding(tmp_pa
     simulate(tmp_path, 4, scenario)
 
 
+@short_retries
+@short_wait_for_packing
 def test_replicas_that_are_all_damaged_cannot_be_read_or_packed(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         inode = await p.write(b"f", content(1, 70_000), sync=True)

@@ -48,6 +48,7 @@ class Timeline:
         """`on_stuck` is told of a next event that lies past `limit_s`, or never (infinity)."""
         self.now_s = 0.0
         self.limit_s = math.inf
+        self.wall_base_ns = _WALL_BASE_NS
         self.clock = MockClock(autojump_threshold=0)
         # MockClock is final: its instance gets our jump, and a cheaper reading of its own base.
         setattr(self.clock, "_autojump", self.jump)  # noqa: B010  mypy refuses the assignment
@@ -164,7 +165,11 @@ class NodeClock:
 
     def wall_ns(self) -> int:
         passed_ns = round(self._timeline.now_s * self._rate * 1e9)
-        return _WALL_BASE_NS + passed_ns + self.wall_ahead_ns
+        return self._timeline.wall_base_ns + passed_ns + self.wall_ahead_ns
+
+    def jump_all_wall_clocks(self, seconds: float) -> None:
+        """Set the wall clocks of the whole world forward, also those of later nodes."""
+        self._timeline.wall_base_ns += round(seconds * 1e9)
 
     def charge(self, seconds: float) -> None:
         """An inline call took this long: readings run ahead until world time has caught up."""
