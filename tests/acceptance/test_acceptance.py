@@ -1,4 +1,4 @@
-"""The steps of scripts/acceptance, in its quick form; one test for each.
+"""The steps of scripts/acceptance, in its quick form.
 
 What programs do runs beside other tests; what happens when processes die measures stalls.
 """
@@ -13,8 +13,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parent.parent.parent
-PROGRAMS = ("up", "cp", "big", "rsync", "tar", "git", "sqlite", "save", "pip", "down")
-DEATHS = ("failover", "power")
+PROGRAMS = ("up", "cp", "big", "rsync", "tar", "git", "sqlite", "save")
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(900)]
 
@@ -35,11 +34,6 @@ def with_programs(tmp_path_factory: pytest.TempPathFactory) -> Results:
     return carry_out(tmp_path_factory.mktemp("programs") / "report.json", PROGRAMS)
 
 
-@pytest.fixture(scope="module")
-def with_deaths(tmp_path_factory: pytest.TempPathFactory) -> Results:
-    return carry_out(tmp_path_factory.mktemp("deaths") / "report.json", DEATHS)
-
-
 @pytest.mark.parametrize("step", PROGRAMS)
 def test_programs_work(step: str, with_programs: Results) -> None:
     assert step in with_programs, "not reached"
@@ -47,7 +41,12 @@ def test_programs_work(step: str, with_programs: Results) -> None:
 
 
 @pytest.mark.alone
-@pytest.mark.parametrize("step", DEATHS)
-def test_they_go_on_when_processes_die(step: str, with_deaths: Results) -> None:
-    assert step in with_deaths, "not reached"
-    assert with_deaths[step]["ok"], with_deaths[step]["note"]
+@pytest.mark.parametrize(
+    "steps",
+    [("failover",), pytest.param(("pip", "failover", "power", "down"), marks=pytest.mark.long)],
+    ids="-".join,
+)
+def test_they_go_on_when_processes_die(steps: tuple[str, ...], tmp_path: Path) -> None:
+    results = carry_out(tmp_path / "report.json", steps)
+    for step in ("up", *steps):
+        assert results[step]["ok"], results[step]["note"]

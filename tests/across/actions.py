@@ -51,6 +51,15 @@ class Actions:
         cards += [partial(self.move_between_teams, way) for way in (Pages, Dav)]
         return [*cards, self.hand_over]
 
+    def short_deck(self):
+        """Return a save by each way in, some moves, and the actions where most features meet."""
+        cards = [partial(self.save, way, way.saves[-1]) for way in WAYS]
+        cards += [partial(self.move, Mount), partial(self.move_and_save, Dav)]
+        cards += [partial(self.rename_folder, Device), partial(self.delete_and_reuse_name, Pages)]
+        cards += [self.end_share_with_lock, self.restore_from_snapshot]
+        self._chance.shuffle(cards)
+        return [*cards, self.save_with_credentials, self.erase_and_reuse_name, self.hand_over]
+
     def begin(self):
         """Each folder gets a document of the same name. One has a quota."""
         ann = self._office.ann

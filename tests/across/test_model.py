@@ -54,6 +54,11 @@ def _running_office(base, volumes):
         local("down", "--force", "--purge", "--yes")
 
 
+def test_files_stay_what_people_expect_through_a_few_actions(office):
+    _play(office, seed=1, deck=Actions.short_deck)
+
+
+@pytest.mark.long
 @pytest.mark.seeds(1, weight=8)
 def test_files_stay_what_people_expect(office, seed):
     _play(office, seed)

@@ -40,13 +40,14 @@ class Cluster:
         base: Path,
         *,
         mounts: int = 2,
+        masters: int = 3,
         chunkservers: int = 4,
         environment: Mapping[str, str] | None = None,
         disks: bool = False,
     ) -> None:
         self.base, self.root = base, Root(str(base / "root"))
         self.mounts = [base / f"mnt-{number}" for number in range(1, mounts + 1)]
-        self._chunkservers = chunkservers
+        self._masters, self._chunkservers = masters, chunkservers
         self._environment = {**os.environ, **(environment or {})}
         self._base_port = base_port()
         self._ever_up = False
@@ -61,7 +62,7 @@ class Cluster:
     def dfs(self, *arguments: object, accept: Sequence[int] = (0,)) -> str:
         """Run `dfs` and give its output. Unmet when it ends with another exit code."""
         words = [sys.executable, "-m", "dfs.cli.main", *map(str, arguments)]
-        # Only servers need the faults, with which a command cannot use the fork server.
+        # Only servers need the faults, which may keep a command from using a fork server.
         variables = self._environment if arguments[:2] == ("local", "up") else os.environ
         environment = {**variables, "DFS_CONFIG": self.root.client_config}
         done = subprocess.run(words, capture_output=True, text=True, env=environment, check=False)
@@ -81,8 +82,9 @@ class Cluster:
 
     def start(self, *options: object) -> None:
         """`dfs local up`, with what this cluster was made for."""
-        shape = ("--chunkservers", self._chunkservers, "--base-port", self._base_port)
-        self.dfs("local", "up", "--root", self.root.path, *shape, *options)
+        shape = ("--masters", self._masters, "--chunkservers", self._chunkservers)
+        place = ("--root", self.root.path, "--base-port", self._base_port)
+        self.dfs("local", "up", *place, *shape, *options)
 
     def end(self) -> None:
         """Stop and unmount everything, whatever state it is in."""
@@ -100,7 +102,7 @@ class Cluster:
         return [Member(CHUNKSERVER, number) for number in range(1, self._chunkservers + 1)]
 
     def masters(self) -> list[Member]:
-        return [Member(MASTER, number) for number in (1, 2, 3)]
+        return [Member(MASTER, number) for number in range(1, self._masters + 1)]
 
     def servers(self) -> list[Member]:
         return [*self.masters(), *self.chunkservers()]
@@ -161,7 +163,7 @@ class Cluster:
 
         def level() -> bool:
             told[:] = self.digests()
-            return len(told) == 3 and len({index for index, _ in told}) == 1
+            return len(told) == self._masters and len({index for index, _ in told}) == 1
 
         until(level, "all masters at one applied index")
         return "" if len({digest for _, digest in told}) == 1 else f"the masters differ: {told}"

@@ -35,28 +35,30 @@ def made() -> Iterator[Make]:
 
 
 @pytest.mark.parametrize(
-    ("targets", "seed"),
+    ("targets", "seeds"),
     [
-        pytest.param(["client", "chunkserver", "leader"], 1, marks=pytest.mark.long),
-        pytest.param(["masters", "chunkservers"], 11, marks=pytest.mark.long),
-        (["everything"], 21),
+        pytest.param(["client", "chunkserver", "leader"], (1, 2), marks=pytest.mark.long),
+        pytest.param(["masters", "chunkservers"], (11, 12), marks=pytest.mark.long),
+        pytest.param(["everything"], (21, 22), marks=pytest.mark.long),
+        pytest.param(["everything"], (21,), id="everything-once"),
     ],
     ids=lambda value: "-".join(value) if isinstance(value, list) else "",
 )
 def test_what_was_acknowledged_survives_kills_and_stops(
-    made: Make, tmp_path: Path, targets: list[str], seed: int
+    made: Make, tmp_path: Path, targets: list[str], seeds: tuple[int, ...]
 ) -> None:
     rounds = Rounds(made(Cluster(tmp_path)), targets)
-    for number in range(2):
-        outcome = rounds.run(seed + number)
+    for seed in seeds:
+        outcome = rounds.run(seed)
         assert not outcome.facts, str(outcome)
         assert outcome.operations, "the writers did nothing"
 
 
 @needs_disks
-def test_what_was_synced_survives_power_loss(made: Make, tmp_path: Path) -> None:
+@pytest.mark.parametrize("count", [1, pytest.param(2, marks=pytest.mark.long)])
+def test_what_was_synced_survives_power_loss(made: Make, tmp_path: Path, count: int) -> None:
     rounds = Rounds(made(Cluster(tmp_path, disks=True)), ["power"])
-    for number in range(2):
+    for number in range(count):
         outcome = rounds.run(31 + number)
         assert not outcome.facts, str(outcome)
 
@@ -77,13 +79,8 @@ def noticed(made: Make, base: Path, fault: str) -> bool:
         return any(REFUSED.search(log.read_text()) for log in base.glob("root/logs/*.log"))
 
 
-@pytest.mark.parametrize(
-    "fault",
-    [
-        pytest.param(fault, marks=() if fault == "client-skips-fsync" else pytest.mark.long)
-        for fault in faults.SHOWN_BY_KILLS
-    ],
-)
+@pytest.mark.long
+@pytest.mark.parametrize("fault", faults.SHOWN_BY_KILLS)
 def test_broken_durability_is_noticed(made: Make, tmp_path: Path, fault: str) -> None:
     assert noticed(made, tmp_path, fault)
 

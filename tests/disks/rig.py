@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from dfs.chunk.checksums import checksum
 from dfs.layout import BLOCK_BYTES
 from dfs.local.layout import CHUNKSERVER, MASTER, Member
 from tests.crash.cluster import Cluster
+from tests.support import fork_server
 
 SOURCE = Path(__file__).parent / "faulty.c"
 NAME = "file"
@@ -28,6 +30,14 @@ def build(directory: Path) -> Path:
     library = directory / "faulty.so"
     flags = ("-O2", "-shared", "-fPIC", "-o", str(library), str(SOURCE), "-ldl")
     subprocess.run(["cc", *flags], check=True)
+    return library
+
+
+@cache
+def _preloaded(directory: Path) -> str:
+    """Build the library once, and add a fork server that has it loaded."""
+    library = str(build(directory))
+    fork_server.install(LD_PRELOAD=library)
     return library
 
 
@@ -42,12 +52,16 @@ class Copy:
 class Rig:
     """One mount, four chunkservers; `path` is the file under test, meant where none is named."""
 
-    def __init__(self, base: Path, *, disks: bool = False, failing_calls: bool = True) -> None:
+    def __init__(
+        self, base: Path, *, masters: int = 1, disks: bool = False, failing_calls: bool = True
+    ) -> None:
         self._faults = base / "faults"
         environment = {"DFS_FAULTS": str(self._faults)}
         if failing_calls:
-            environment["LD_PRELOAD"] = str(build(base))
-        self.cluster = Cluster(base, mounts=1, environment=environment, disks=disks)
+            environment["LD_PRELOAD"] = _preloaded(base.parent)
+        self.cluster = Cluster(
+            base, mounts=1, masters=masters, environment=environment, disks=disks
+        )
         self.path = self.cluster.mounts[0] / NAME
 
     def up(self, *, patience_s: float | None = None) -> None:

@@ -169,7 +169,7 @@ def open_and_read(path: Path) -> bytes:
 
 @needs_disks
 @pytest.mark.alone
-@pytest.mark.parametrize("end", ["dead", "read-only"])
+@pytest.mark.parametrize("end", always(("dead", "read-only"), "dead"))
 def test_a_disk_that_ends_under_a_writer_is_done_without(rig_with_disks: Rig, end: str) -> None:
     rig = rig_with_disks
     rig.write(DATA)

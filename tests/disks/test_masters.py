@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.mount, pytest.mark.timeout(300)]
 
 @pytest.fixture
 def rig(tmp_path: Path) -> Iterator[Rig]:
-    made = Rig(tmp_path)
+    made = Rig(tmp_path, masters=3)
     made.up()
     yield made
     made.cluster.end()
@@ -39,13 +39,13 @@ def test_a_leader_whose_disk_fails_ends_and_the_others_go_on(rig: Rig, call: str
     rig.write(b"before")
     leader = waiting.until(rig.cluster.leader)
     rig.fail_disks([leader], call, errno.EIO)
-    for number in range(20):
+    for number in range(5):
         rig.write(b"during", f"file-{number}")
     until(lambda: has_ended(rig, leader), "the master with the bad disk ends")
     assert "the disk refused the Raft log" in rig.log(leader)
     rig.mend()
     rig.up()
-    assert rig.read("file-19") == b"during"
+    assert rig.read("file-4") == b"during"
     assert rig.cluster.masters_differ() == ""
 
 

@@ -273,7 +273,8 @@ class Differential(RuleBasedStateMachine):
         self.both(lambda s: os.fsync(self.descriptor(s, number)))
 
 
-def test_the_mount_behaves_as_a_local_directory(mounted: Path) -> None:
+@pytest.mark.parametrize("share", [0.3, pytest.param(1, marks=pytest.mark.long)])
+def test_the_mount_behaves_as_a_local_directory(mounted: Path, share: float) -> None:
     Differential.mounted = mounted
-    steps = settings(stateful_step_count=40)
+    steps = settings(stateful_step_count=40, max_examples=round(share * settings().max_examples))
     run_state_machine_as_test(Differential, settings=steps)

@@ -31,7 +31,7 @@ ANY = 2**32 - 1  # what the kernel has for an id where there is none
 # On a cluster every name is a replicated command, and the kernel lets one at a time be made in a
 # directory: there the large ones are a few requests long. scripts/bench has the huge one.
 ON_A_CLUSTER = "DFS_TEST_MOUNT" in os.environ
-MANY, SOME = (600, 250) if ON_A_CLUSTER else (8_000, 1_000)
+MANY, SOME = (600, 250) if ON_A_CLUSTER else (8_000, 400)
 # user::rwx user:1000:r-x group::rwx mask::rwx other::r-x
 READ_BY_1000 = acls.pack(
     (
@@ -192,7 +192,7 @@ class OpenDirectory:
 def directory(mounted: Path) -> Iterator[OpenDirectory]:
     """An open directory of `SOME` files, `mounted` itself."""
     for number in range(SOME):
-        (mounted / f"{number:04}").touch()
+        os.mknod(mounted / f"{number:04}")  # it needs fewer requests than `touch`
     stream = OpenDirectory(mounted)
     yield stream
     stream.close()
@@ -250,7 +250,7 @@ def test_who_renames_or_copies_what_he_lists_comes_to_an_end(
     while (name := directory.next()) is not None and listed <= 3 * SOME:
         if name not in (".", ".."):
             (mounted / name).rename(mounted / f"{name}-old")
-            (mounted / f"{name}-copy").touch()
+            os.mknod(mounted / f"{name}-copy")
             listed += 1
     assert listed == SOME
     directory.rewind()

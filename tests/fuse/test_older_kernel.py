@@ -23,6 +23,7 @@ def is_debian_12() -> bool:
 
 
 pytestmark = [
+    pytest.mark.long(covered_by="test_pages.py"),
     pytest.mark.mount,
     pytest.mark.timeout(600),
     pytest.mark.skipif(not is_at_least(DROPS_WRITTEN_PAGES), reason="this is an older kernel"),

@@ -188,6 +188,7 @@ def etags_of_new_bytes(programs, data):
     ).split()
 
 
+@pytest.mark.long(needs="real processes")
 @pytest.mark.timeout(300)
 def test_a_promoted_site_gives_no_etag_of_a_lost_version_to_other_bytes(start):
     a, b = start(0, math.inf, 0, "--masters=1", "--chunkservers=1")

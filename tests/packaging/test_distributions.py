@@ -11,8 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from tests.marks import always
+
 ROOT = Path(__file__).parents[2]
 PAGES = {str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*") if path.is_file()}
+BUNDLE = "dfs/gateway/web/static/codemirror.js"
 WHEEL = ("-m", "pip", "wheel", "--quiet", "--no-deps", ".", "--wheel-dir")
 SDIST = "import sys, setuptools.build_meta as build; build.build_sdist(sys.argv[1])"
 
@@ -42,7 +45,15 @@ def built(source: Path, directory: Path, *command: str) -> Path:
     return next(directory.iterdir())
 
 
-def test_the_wheel_has_the_documentation_and_the_pages(source: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("form", always(("from scratch", "without compiling"), "without compiling"))
+def test_the_wheel_has_the_documentation_and_the_pages(
+    source: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, form: str
+) -> None:
+    if form == "without compiling":
+        monkeypatch.setenv("CC", "false")  # the extensions are optional
+        monkeypatch.setenv("PIP_COMPILE", "0")  # the bytecode of setuptools
+        if (ROOT / BUNDLE).exists():
+            shutil.copy(ROOT / BUNDLE, source / BUNDLE)
     with zipfile.ZipFile(built(source, tmp_path, *WHEEL)) as wheel:
         names = wheel.namelist()
     assert {
@@ -68,10 +79,9 @@ def test_a_wheel_is_built_without_codemirror_if_npm_cannot_fetch_it(
 ) -> None:
     copy = shutil.copytree(source, tmp_path / "source")
     shutil.rmtree(copy / "build", ignore_errors=True)
-    bundle = "dfs/gateway/web/static/codemirror.js"
-    (copy / bundle).write_text("// of other versions")
+    (copy / BUNDLE).write_text("// of other versions")
     monkeypatch.setenv("npm_config_offline", "true")
     monkeypatch.setenv("npm_config_cache", str(tmp_path / "empty"))
     with zipfile.ZipFile(built(copy, tmp_path / "wheels", *WHEEL)) as wheel:
-        assert bundle not in wheel.namelist()
+        assert BUNDLE not in wheel.namelist()
         assert "dfs/gateway/web/static/plain-field.js" in wheel.namelist()

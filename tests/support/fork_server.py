@@ -68,15 +68,19 @@ _PACKET_BYTES = 1 << 17
 _execute_child = subprocess.Popen._execute_child  # it has the pipes, and sets the pid
 
 
-def install(connection: socket.socket | None = None) -> None:
-    """Use a fork server from now on. Without a connection, one starts at the first need."""
-    client, signature = _Client(connection), inspect.signature(_execute_child)
+def install(connection: socket.socket | None = None, **variables: str) -> None:
+    """Use a fork server from now on. Without a connection, one starts at the first need.
+
+    A further call with `variables` adds a server for the commands that have these.
+    """
+    client, signature = _Client(connection, variables), inspect.signature(_execute_child)
+    fallback = subprocess.Popen._execute_child
 
     def execute_child(process: subprocess.Popen, *arguments: object) -> None:
         call = signature.bind(process, *arguments).arguments
         request = client.request_for(call)
         if request is None:
-            _execute_child(process, *arguments)
+            fallback(process, *arguments)
             return
         given = call["p2cread"], call["c2pwrite"], call["errwrite"]
         streams = [own if other == -1 else other for own, other in enumerate(given)]
@@ -89,9 +93,9 @@ def install(connection: socket.socket | None = None) -> None:
 
 
 class _Client:
-    def __init__(self, connection: socket.socket | None) -> None:
+    def __init__(self, connection: socket.socket | None, variables: dict[str, str]) -> None:
         self._connection, self._lock = connection, threading.Lock()
-        self._environment = dict(os.environ)
+        self._environment = os.environ | variables
         self._inherited = _inherited(self._environment)
 
     def request_for(self, call: dict[str, Any]) -> bytes | None:

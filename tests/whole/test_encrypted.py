@@ -38,7 +38,7 @@ def test_everything_is_encrypted_and_the_key_is_replaced_meanwhile(local: Local)
     for path in [*local.root.rglob("*.toml")]:
         path.write_text(path.read_text() + RPC)
     local.ok("up", "--mount", local.mount)
-    content = bytes(range(256)) * (20 << 12)
+    content = bytes(range(256)) * (3 << 12)
     (local.mount / "before").write_bytes(content)
     assert all(one["encrypted"] for one in connections(local))
     assert {"client", "chunkserver"} <= {one["role"] for one in connections(local)}

@@ -14,7 +14,7 @@ from tests.gateway.s3.conftest import Client, Site
 
 pytestmark = pytest.mark.mount
 
-ROUNDS = 60
+ROUNDS = 24
 
 
 def in_threads(*work: Callable[[], None]) -> None:

@@ -78,6 +78,7 @@ def test_colleagues_have_their_own_undo_and_cursors_through_a_rename(office: Off
     assert ray.errors + sue.errors == []
 
 
+@long
 @WITH_CODEMIRROR
 def test_two_browsers_on_two_gateways_type_while_a_mount_appends(office: Office) -> None:
     home = office.person("kim")
