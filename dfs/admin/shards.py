@@ -8,16 +8,14 @@ from dataclasses import replace
 from dfs import config
 from dfs.admin import shard_settings
 from dfs.client import Client, open_client
+from dfs.client._new_level import leader_status, wait_for_level
 from dfs.client.client import no_shard
 from dfs.client.masters.direct_queries import cluster_view
-from dfs.client.snapshots import has_level
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus, GetMasters, Masters
 from dfs.messages.shards import PutShard, Shard, Shards
 from dfs.runtime import Env
 from dfs.upgrade.levels import LEVELS, SHARDS
-
-_START_S, _LOOK_S = 10.0, 0.5
 
 
 def others_in(view: ClusterStatus | None) -> Shards:
@@ -96,14 +94,12 @@ async def _masters_of(client: Client) -> tuple[str, ...]:
 
 async def must_have_level(client: Client) -> None:
     """Waits a little for servers that are away, since those of a new shard are still starting."""
-    clock = client.shared.env.clock
-    until_s = clock.monotonic() + _START_S
-    while not await has_level(client, SHARDS):
-        status = await client.cluster_call(GetClusterStatus(), ClusterStatus)
+    if client.shared.sessions.level >= SHARDS:
+        return
+    ask = leader_status(client)
+    status = await wait_for_level(client.shared.env, ask, SHARDS, waits_for_absent=True)
+    if status.level < SHARDS:
         awaited = status.level_awaits
-        has_old = status.release.level < SHARDS or any("(away)" not in node for node in awaited)
-        if has_old or clock.monotonic() > until_s:
-            text = f"shards and regions begin when all servers of shard {client.shard} run dfs"
-            remedy = f"it waits for {', '.join(awaited)}" if awaited else "see `dfs status`"
-            raise Failure(Code.CONFIG, f"{text} {LEVELS[SHARDS].release} or newer: {remedy}")
-        await clock.sleep(_LOOK_S)
+        text = f"shards and regions begin when all servers of shard {client.shard} run dfs"
+        remedy = f"it waits for {', '.join(awaited)}" if awaited else "see `dfs status`"
+        raise Failure(Code.CONFIG, f"{text} {LEVELS[SHARDS].release} or newer: {remedy}")

@@ -8,17 +8,19 @@ from collections.abc import Awaitable, Callable, Mapping
 import trio
 
 from dfs import config
+from dfs.client._new_level import wait_for_level
 from dfs.client.masters.direct_queries import Answer, ask_all, leader_among
 from dfs.errors import Code, Failure, first_failure
 from dfs.local import processes
 from dfs.local.launcher import Child
 from dfs.local.layout import Member, Root
 from dfs.local.state import State
+from dfs.messages.cluster import ClusterStatus
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
+from dfs.upgrade.levels import HIGHEST
 
 _ASK_TIMEOUT_S = 2.0
-_LEVEL_S = 10.0  # a cluster whose level cannot rise works nevertheless
 _LAST_LINES = 4
 _REASON = "dfs: "  # the prefix of the line in which a process says why it ends
 
@@ -35,27 +37,18 @@ class Cluster:
 
         This also waits for the level, without which a new cluster refuses snapshots and volumes.
         """
+        await wait_for_level(self._env, self._status_when_complete, HIGHEST)
+
+    async def _status_when_complete(self) -> ClusterStatus:
         backoff = Backoff(self._env, self._settings.rpc)
         while True:
             answers = await ask_all(self._env, self._settings, _ASK_TIMEOUT_S)
-            self.lacking = lacking(answers, self._wanted.chunkservers)
-            if not self.lacking:
-                break
+            leader = leader_among(answers)
+            missing = lacking(answers, self._wanted.chunkservers)
+            self.lacking = missing or "the cluster's level is still rising"
+            if not missing and leader and leader.status:
+                return leader.status
             await backoff.wait()
-        self.lacking = "the cluster's level is still rising"
-        backoff = Backoff(self._env, self._settings.rpc, for_s=_LEVEL_S)
-        while not _has_final_level(answers) and not backoff.is_over:
-            await backoff.wait()
-            answers = await ask_all(self._env, self._settings, _ASK_TIMEOUT_S)
-
-
-def _has_final_level(answers: list[Answer]) -> bool:
-    """Whether the level is as high as the releases of all nodes allow."""
-    leader = leader_among(answers)
-    if leader is None or leader.status is None:
-        return False
-    status = leader.status
-    return status.level >= status.release.level or bool(status.level_awaits)
 
 
 def lacking(answers: list[Answer], chunkservers: int) -> str:
