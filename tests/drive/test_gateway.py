@@ -270,3 +270,12 @@ def test_waiting_devices_cost_the_leader_nothing_and_a_change_wakes_only_its_own
         assert woken == [tops[7]]
 
     on_site(tmp_path, work)
+
+
+@pytest.mark.long
+def test_a_mutant_that_replaces_any_version_is_found(tmp_path) -> None:
+    """D1"""
+    with Taps() as taps:
+        taps.edit(batches._save, "(stamp_of(old) if old else None) != save.replaces", "False")
+        with pytest.RaisesGroup(AssertionError, flatten_subgroups=True, allow_unwrapped=True):
+            test_every_change_is_conditional_and_stays_below_the_top(tmp_path)

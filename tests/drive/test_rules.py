@@ -1,6 +1,6 @@
 """Seeds of the simulator pass, and find mutants of the rules (docs/internals/drive.md).
 
-`test_syncing.py` has the mutants that need a scenario.
+`test_syncing.py` and `test_gateway.py` have the mutants that need a scenario.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from functools import partial
 
 import pytest
 
-from dfs.drive import mass_removals, reading, scanner, state, trash
+from dfs.drive import mass_removals, reading, scanner, state
 from dfs.gateway.web.sync import batches, stamps
 from tests.conftest import EVEN_BUGS
 from tests.drive import simulate
@@ -33,16 +33,6 @@ def test_a_seed_passes(seed: int, expected_logs) -> None:
 def test_a_seed_with_an_accepted_share_passes(seed: int, expected_logs) -> None:
     expected_logs("")
     assert simulate.run(seed, kind=SharedRun) == ""
-
-
-def replace_any_version(taps: Taps) -> None:
-    """D1"""
-    taps.edit(batches._save, "(stamp_of(old) if old else None) != save.replaces", "False")
-
-
-def trust_the_trash(taps: Taps) -> None:
-    """D2"""
-    taps.edit(trash.Trash._check, "sum not in record.sums", "False")
 
 
 def read_without_looking_again(taps: Taps) -> None:
@@ -71,8 +61,6 @@ def ignore_stamps(taps: Taps) -> None:
 
 # The seeds to try, and how the failure begins.
 BY_SEEDS = {
-    "replace_any_version": (range(0, 800, KINDS), "lost"),
-    "trust_the_trash": (range(0, 800, KINDS), "lost"),
     "read_without_looking_again": (range(0, 800, KINDS), "torn"),
     "never_sync_the_folder": (range(0, 800, KINDS), ("lost", "conflict", "not the lone")),
     "ignore_stamps": (range(simulate.KINDS.index("masters"), 800, KINDS), "lost"),

@@ -704,6 +704,11 @@ def test_a_restored_cluster_deletes_nothing(tmp_path, expected_logs):
 # -- mutants of the rules
 
 
+def trust_the_trash(taps: Taps) -> None:
+    """D2"""
+    taps.edit(trash.Trash._check, "sum not in record.sums", "False")
+
+
 def note_no_new_folder(taps: Taps) -> None:
     """D4"""
     taps.replace(state.State, "set_made", lambda *_: None)
@@ -754,6 +759,7 @@ def replace_a_taken_name(taps: Taps) -> None:
 
 # These lose no line, or only in an order of events that seeds rarely reach.
 BY_SCENARIO = {
+    trust_the_trash: test_a_write_through_an_old_descriptor_returns_from_the_trash,
     note_no_new_folder: partial(test_a_lost_answer_makes_no_conflict_with_oneself, inner=()),
     forget_the_trash_unsynced: test_a_return_from_the_trash_outlives_a_kill_and_then_a_power_cut,
     take_unreadable_for_empty: test_what_is_unknown_causes_nothing_and_is_named,

@@ -7,6 +7,7 @@ hangs, while its heartbeats go on.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,7 @@ from dfs.rpc.codec import Message
 from dfs.rpc.service import Service
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.mutants.directed_runs import check_fails
 from tests.simulation.taps import Taps
 from tests.simulation.world import World, disk
 from tests.support.scenarios import content, simulate
@@ -229,3 +231,11 @@ def test_a_copy_waits_only_once_for_a_server_whose_disk_hangs(
             await file.close()
 
     simulate(tmp_path, scenario, knobs=Knobs(read_cache_bytes=0))
+
+
+@pytest.mark.long
+def test_a_mutant_is_found(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
+    test = test_nobody_waits_for_long_when_a_chunkserver_is_lost
+    check_fails(
+        "wait_for_the_dead", partial(test, tmp_path, "link drops all", expected_logs), expected_logs
+    )

@@ -25,6 +25,7 @@ from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES, block_pieces
 from dfs.messages.chunks import ReplicaState
 from tests.chunkserver.disk.memory_file import Killed, MemoryFile
 from tests.conftest import ExpectedLogs
+from tests.simulation.mutants.directed_runs import check_fails
 
 HANDLE = 0x5EED
 LIMIT = 6 * BLOCK_BYTES
@@ -628,3 +629,9 @@ def test_a_damaged_newest_header_does_not_cut_off_what_was_appended() -> None:
     again = Replica.open(file, HANDLE, "a replica")
     assert again.state is ReplicaState.UNSETTLED
     assert read(again, 0, 200_000) == content(1, 100_000) + content(2, 100_000)
+
+
+@pytest.mark.long
+def test_a_mutant_is_found(expected_logs: ExpectedLogs) -> None:
+    test = test_a_block_that_a_power_loss_tore_while_its_replica_joined_is_doubted
+    check_fails("leave_torn_blocks", test, expected_logs)

@@ -22,6 +22,7 @@ from dfs.layout import BLOCK_BYTES
 from dfs.runtime.real import RealEnv
 from tests.chunkserver.disk.stores import get, put, store_on
 from tests.conftest import ExpectedLogs
+from tests.simulation.mutants.directed_runs import check_found
 
 
 async def _refused(store: Store) -> str:
@@ -107,7 +108,9 @@ def test_unreadable_file_is_set_aside_and_kept(tmp_path: Path, expected_logs: Ex
         await store.start()
         assert not store.has(5)
         await put(store, 5, 0, b"data")
-        assert (tmp_path / "quarantine" / f"{5:016x}.0").read_bytes() == rubbish
+        kept = tmp_path / "quarantine" / f"{5:016x}.0"
+        assert kept.exists()
+        assert kept.read_bytes() == rubbish
 
     trio.run(main)
 
@@ -273,3 +276,8 @@ def test_a_replica_that_is_deleted_from_a_failed_disk_is_closed(
         assert store.open_count == 0
 
     trio.run(main)
+
+
+@pytest.mark.long
+def test_a_mutant_is_found(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
+    check_found("throw_damage_away", globals(), tmp_path, expected_logs)

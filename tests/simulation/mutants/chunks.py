@@ -15,7 +15,7 @@ from chunkserver.resync.member import ResyncMember
 from dfs.messages.chunks import EndSettling
 from master.chunks import resync_plan
 from master.chunks.resync_plan import Member
-from tests.simulation.mutants.kinds import mutant
+from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps
 
 CHAINS = ("cut_chain", "kill_chunkserver", "isolate_chunkserver")
@@ -73,7 +73,7 @@ def settle_from_a_loser(taps: Taps) -> None:
     taps.replace(resync_plan, "_badness", badness)
 
 
-@mutant("streams", "chunks.torn", seeds=14, faults=POWER)
+@directed("a_block_that_a_power_loss_tore_while_its_replica_joined_is_doubted")
 def leave_torn_blocks(taps: Taps) -> None:
     """A block that a crash tore is not told from a damaged one."""
     taps.replace(Blocks, "take_as_found", lambda self, block: False)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -20,11 +21,15 @@ def names_in(area: str) -> list[str]:
 def check_found(
     name: str, tests: Mapping[str, Callable], directory: Path, expected_logs: ExpectedLogs
 ) -> None:
+    check_fails(name, partial(tests[DIRECTED[name].test], directory, expected_logs), expected_logs)
+
+
+def check_fails(name: str, test: Callable[[], None], expected_logs: ExpectedLogs) -> None:
     """An assertion of the test must fail. Any other error does not count."""
     expected_logs(EVEN_BUGS)
     with Taps() as taps:
         DIRECTED[name].plant(taps)
         with pytest.raises((AssertionError, BaseExceptionGroup)) as raised:
-            tests[DIRECTED[name].test](directory, expected_logs)
+            test()
     cause = innermost(raised.value)
     assert isinstance(cause, AssertionError), repr(cause)

@@ -97,7 +97,7 @@ class Directed:
     name: str
     breaks: str
     plant: Plant
-    test: str  # in `tests/simulation`
+    test: str
 
     @property
     def area(self) -> str:

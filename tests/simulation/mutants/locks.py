@@ -8,13 +8,13 @@ from typing import Any
 from dfs.client.locks import FileLocking
 from master.locks.service import LockService
 from master.locks.table import LockTable
-from tests.simulation.mutants.kinds import mutant
+from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps
 
 EXCLUDE = "locks exclude"
 
 
-@mutant("locks", EXCLUDE, seeds=16)
+@directed("a_lock_holds_though_another_program_gives_up_while_it_is_taken")
 def forget_files_that_programs_ask_for(taps: Taps) -> None:
     """A client forgets the record of a file's locks while a program has begun to ask for one."""
 

@@ -12,14 +12,14 @@ from dfs.client.masters.sessions import Sessions
 from dfs.client.rows.leases import Leases
 from dfs.errors import Code, Failure
 from master.clients.sessions import LiveSessions
-from tests.simulation.mutants.kinds import mutant
+from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps
 
 AWAY = ("isolate_client", "pause_client", "drop_session")
 BEHIND = {"sync": False}
 
 
-@mutant("namespace", "names are", "sessions.claims", seeds=20, faults=AWAY, knobs=BEHIND)
+@directed("uncommitted_changes_end_with_their_session")
 def carry_changes_into_the_next_session(taps: Taps) -> None:
     """A client whose session has ended sends its uncommitted changes under the next one."""
 

@@ -16,7 +16,7 @@ from master.raft.membership import applied_index
 from master.raft.pysyncobj_adapter import NumberedNode
 from master.raft.transport import PeerTransport
 from master.store import META, Store
-from tests.simulation.mutants.kinds import mutant
+from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps
 
 
@@ -148,15 +148,7 @@ def read_without_a_lease(taps: Taps) -> None:
     taps.replace(Core, "has_lease", lambda self: self.serving())
 
 
-@mutant(
-    "namespace",
-    "raft.",
-    "names are linearizable",
-    "masters",
-    "no error",
-    seeds=40,
-    faults=("kill_leader",),
-)
+@directed("a_leader_does_not_serve_before_its_own_entry_is_committed")
 def lead_without_an_own_entry(taps: Taps) -> None:
     """A new leader serves before it knows all that was committed."""
 

@@ -24,7 +24,7 @@ from master.chunks.resync import PendingResync, Resync
 from master.state import references, replicas
 from master.state.commands import ReplicaChange
 from master.state.transaction import Transaction
-from tests.simulation.mutants.kinds import mutant
+from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps
 
 CHAINS = ("cut_chain", "kill_chunkserver")
@@ -68,7 +68,7 @@ def believe_every_report(taps: Taps) -> None:
     taps.replace(reports, "_in_order", lambda replica, chunk: True)
 
 
-@mutant("trees", "chunks.quarantine", seeds=12, faults=("rot",))
+@directed("unreadable_file_is_set_aside_and_kept")
 def throw_damage_away(taps: Taps) -> None:
     """What is set aside as damaged is deleted."""
 
@@ -120,7 +120,7 @@ def announce_nothing(taps: Taps) -> None:
     taps.around(Store, "__init__", init)
 
 
-@mutant("logs", "logs hold", seeds=12, seconds=60.0, faults=("rot",))
+@directed("a_block_that_is_damaged_everywhere_is_an_error")
 def read_unverified(taps: Taps) -> None:
     """Nobody compares what is read with its checksum."""
     taps.replace(batched_reads, "verify", lambda *arguments: None)

@@ -12,7 +12,7 @@ from tests.simulation.mutants import CATALOGUE, Mutant
 from tests.simulation.mutants.kinds import DIRECTED
 
 HEAD = "| mutant | what is broken | found by | profile (faults) | usual number of seeds |"
-DIRECTED_HEAD = """Only a directed test finds these, in `tests/simulation`:
+DIRECTED_HEAD = """Only a directed test finds these:
 
 | mutant | what is broken | found by |"""
 

@@ -11,7 +11,7 @@ from dfs.client.file.dirty import DirtyBuffer
 from dfs.client.file.modification import ChangingFile
 from dfs.client.file.write_back import WriteBack
 from dfs.rpc import Pool
-from tests.simulation.mutants.kinds import mutant
+from tests.simulation.mutants.kinds import directed, mutant
 from tests.simulation.taps import Taps
 
 
@@ -64,7 +64,7 @@ def lose_the_end_of_a_run(taps: Taps) -> None:
     taps.edit(ChangingFile.write_run, "in pieces:", "in pieces[:-1]:")
 
 
-@mutant("losses", "stalls", seeds=12, faults=("lose_chunkserver",))
+@directed("nobody_waits_for_long_when_a_chunkserver_is_lost")
 def wait_for_the_dead(taps: Taps) -> None:
     """A server that has fallen silent is waited for as long as one that is slow."""
 
