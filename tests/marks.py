@@ -4,8 +4,7 @@ Every behaviour should have a case in the usual run. A test with only long cases
 - it plants a fault, and has `mutant` in its name;
 - it has real processes, a shared cluster or a `skipif`, or says `long(needs="PROGRAM")`;
 - `long(covered_by="NAME")`: it is a sweep, a variant or a large size of that usual test in its
-  module, or of tests in that file of its folder;
-- `long(too_slow=True)`: a known gap, until somebody makes the test cheaper.
+  module, or of tests in that file of its folder.
 """
 
 from __future__ import annotations
@@ -55,4 +54,4 @@ def _has_reason(case: pytest.Item, usual: set[str]) -> bool:
     if other := stated.get("covered_by"):
         return other in usual or case.path.with_name(other).is_file()
     is_real = scheduling.group_of(case) or case.get_closest_marker("skipif") or stated.get("needs")
-    return bool(is_real or "mutant" in case.originalname or stated.get("too_slow"))
+    return bool(is_real or "mutant" in case.originalname)

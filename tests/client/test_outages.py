@@ -14,11 +14,11 @@ import pytest
 import trio
 
 from dfs.client import OpenFile
-from dfs.config import ClientLimits
+from dfs.config import ClientLimits, Rpc
 from dfs.errors import Failure
 from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
-from tests.support.short_waits import short_retries
+from tests.support.short_waits import short_retries, with_defaults
 
 OUTAGE_S = 30.0  # longer than any request waits
 SYNCED = pattern(100_000)
@@ -112,7 +112,7 @@ def test_the_log_tells_when_writing_stalls_and_when_it_goes_on(
     assert "goes out again" in told[3]
 
 
-@pytest.mark.long(too_slow=True)
+@with_defaults(Rpc, retry_first_s=0.5)  # the pause before a postponed operation is sent again
 def test_the_log_tells_when_a_new_chunk_finds_too_few_servers(
     tmp_path: Path, expected_logs: ExpectedLogs, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -36,13 +36,15 @@ def counted(site, rename: Rename) -> list[int]:
     return [quota_use.find(site.tables, top).files_used - 1 for top in tops]
 
 
-@pytest.mark.long(too_slow=True)
+@pytest.mark.long_except("large-1")
+@pytest.mark.parametrize("masters", [1, 3])
 @pytest.mark.parametrize("names_max", [2, NAMES], ids=["large", "small"])
 def test_each_state_of_a_rename_is_whole_at_both_sites(
-    tmp_path, monkeypatch, expected_logs, names_max
+    tmp_path, monkeypatch, expected_logs, names_max, masters
 ):
     expected_logs("")
     monkeypatch.setattr(_reassigning, "NAMES_MAX", names_max)
+    monkeypatch.setattr("master.mirror.source.WAIT_S", 1.0)
     pass_to_entries, states = _quota_trees._pass_to_entries, []
 
     async def scene(sites):
@@ -71,7 +73,7 @@ def test_each_state_of_a_rename_is_whole_at_both_sites(
             await look()
             assert quota_use.find(sites.b.tables, await inode_at(client, b"new/tree")) is None
 
-    play(tmp_path, scene, masters=3)
+    play(tmp_path, scene, masters=masters)
     midway = [] if names_max == NAMES else [[NAMES, 0]] * 2 + [[0, NAMES]] * 2
     assert states == [*midway, [0, NAMES]]
 

@@ -31,12 +31,19 @@ from tests.shards.rig import Rig, case, names, refusal, tenant
 from tests.simulation.cluster import SimCluster
 from tests.support import sim_shards
 from tests.support.scenarios import content
+from tests.support.short_waits import HEARTBEAT_S, advance_wall_time
 from tests.support.sim_shards import Root
 from tests.support.sim_snapshots import take
 from tests.support.web_shares import share
 from tests.volumes.rig import get, outcome, put
 
 LARGE = content(1, 70_000)
+
+
+@pytest.fixture(autouse=True)
+def _short_polls(monkeypatch) -> None:
+    """An idle mirror learns that it is current only when its long poll ends."""
+    monkeypatch.setattr("master.mirror.source.WAIT_S", 1.0)
 
 
 async def mirror_of(rig: Rig, shard: int, source: int) -> SimSite:
@@ -95,12 +102,11 @@ async def test_a_mirror_shows_all_shards_and_is_promoted(rig: Rig):
 async def test_a_shard_does_not_follow_another(rig: Rig):
     mirror = await mirror_of(rig, 2, source=1)
     await mirror.follow()
-    await rig.clock.sleep(20)
+    await rig.clock.sleep(8)
     assert "is of shard 1, not of shard 2" in mirror.problem
     assert mirror.site.landed is None
 
 
-@pytest.mark.long(too_slow=True)
 @case(logs=".")
 async def test_a_mirror_follows_a_move_and_shows_no_stale_copy_while_a_shard_lags(rig: Rig):
     await put(rig.client, rig.roots[0], b"file", LARGE)
@@ -123,12 +129,24 @@ async def test_a_mirror_follows_a_move_and_shows_no_stale_copy_while_a_shard_lag
         assert await get(client, b"/v/0/file") == b"in %d" % shard + LARGE[4:]
 
 
+async def s3_etag(s3: Inside) -> str:
+    """That of /one/key, which both kinds of listing must show too."""
+    etag = (await s3.do("HEAD", "/one/key", user="root")).headers["ETag"].strip('"')
+    for listing in ("/one", "/one?versions"):
+        assert etag.encode() in await s3.read(listing, "root")
+    return etag
+
+
 @case((Call.promotions_at, "client, inode)", "client)"), logs=".")
 async def test_etags_follow_the_forced_promotion_of_their_own_shard(rig: Rig):
     """The lost site may have given the same data version to other bytes."""
     site = await site_on(rig)
     ann, own = await site.user(ANN), SimSite(rig.shards[1], "a1", "b1")
     before = (await ann.good("PUT", "content/ann/a", b"old"))["etag"]
+    s3 = await s3_on(rig)
+    await s3.parts.buckets.adopt("one", rig.roots[1], 0)
+    await put(rig.client, rig.roots[1], b"key")  # as a mount does, so that its ETag is no MD5
+    s3_before = await s3_etag(s3)
     mirror = await mirror_of(rig, 1, 1)
     await mirror.follow()
     await until_current(rig, [mirror])
@@ -138,6 +156,7 @@ async def test_etags_follow_the_forced_promotion_of_their_own_shard(rig: Rig):
     await rig.clock.sleep(10)
     now = (await ann.ask("GET", "content/ann/a")).headers["ETag"]
     assert now != before
+    assert await s3_etag(s3) != s3_before
     for target in ("content/ann/a", "/dav/a"):
         assert (await ann.ask("PUT", target, b"new", if_match=before)).status == 412
         assert (await ann.good("GET", "files?path=/ann/a"))["etag"] == now
@@ -162,7 +181,6 @@ async def test_a_sync_stream_ends_within_a_period_when_its_shard_is_demoted(rig:
     assert (await post(ann, "watch", asked)).status == 503
 
 
-@pytest.mark.long(too_slow=True)
 @case(
     (Router.lookup, "isolation.note_used(shard_of(entered.inode))", "pass"),
     (unless_behind, "except (Failure, Refusal):", "except ():"),
@@ -179,7 +197,7 @@ async def test_gateways_refuse_only_the_shard_whose_mirror_is_too_far_behind(rig
 
     mirrors = [await mirror_of(rig, shard, shard) for shard in range(3)]
     for mirror in mirrors:
-        await mirror.follow(serve_for_s=60)
+        await mirror.follow(serve_for_s=600)
     await until_current(rig, mirrors)
     client = await rig.enter(sim_shards.router(mirrors[0].cluster, "b-gateway"))
     for shard in (1, 2):
@@ -195,19 +213,23 @@ async def test_gateways_refuse_only_the_shard_whose_mirror_is_too_far_behind(rig
         answers += [await s3.ask("GET", key, user="root") for key in ("/one/key", "/one/none")]
         return [answer.status for answer in answers]
 
+    async def fall_behind(stopped: SimSite) -> None:
+        rig.world.crash(stopped.link)
+        await advance_wall_time(rig.clock, 610)
+        await until_current(rig, [one for one in mirrors if one is not stopped])
+        await rig.clock.sleep(HEARTBEAT_S)
+
     current = [*[200] * len(found), 404, 200, 404]
     assert await statuses() == current
-    rig.world.crash(mirrors[1].link)
-    await rig.clock.sleep(90)
+    await fall_behind(mirrors[1])
     assert await statuses() == [503] * len(current)
     await bob.good("GET", "files?path=/bob")
     await ann.good("GET", f"files/{root}/children")
     mirrors[1].restart_link()
     await until_current(rig, mirrors)
-    await rig.clock.sleep(5)  # until a heartbeat has told the gateway
+    await rig.clock.sleep(HEARTBEAT_S)  # until a heartbeat has told the gateway
     assert await statuses() == current
-    rig.world.crash(mirrors[0].link)
-    await rig.clock.sleep(90)
+    await fall_behind(mirrors[0])
     assert (await bob.ask("GET", "files?path=/bob")).status == 503  # his account is in shard 0
 
 

@@ -157,7 +157,6 @@ async def test_an_old_dump_does_not_make_an_abort_remove_a_copy_that_moves_on(ri
     await put(session.client, new, b"writable")
 
 
-@pytest.mark.long(covered_by="test_an_old_dump_does_not_make_an_abort_remove_a_copy_that_moves_on")
 @case(logs=AWAY)
 async def test_nor_one_that_has_all_its_files_in_the_trash(rig: Rig):
     await put(rig.client, rig.roots[1], b"file")

@@ -12,15 +12,18 @@ from dfs.client.trash import TrashCan
 from dfs.errors import Failure
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
+from dfs.messages.operations import Unlink
 from dfs.messages.trash import SetKeep
 from dfs.moves import _incremental, comparing, steps
 from dfs.moves._incremental import IncrementalCopy
 from dfs.moves.copying import Progress, ShardCopier
 from dfs.moves.sides import Side
 from dfs.namespace import acls, flags
+from master.state import trash
 from tests.shards.gateways import with_unequal_classes
 from tests.shards.moving import ACL, LARGE, before, everything, fill
 from tests.shards.rig import Rig, case, play
+from tests.support.short_waits import advance_wall_time
 from tests.volumes.rig import discard, mkdir, put
 
 
@@ -164,14 +167,14 @@ async def test_a_rename_between_quotas_and_a_move_get_through_on_slow_disks(rig:
 @case()
 async def test_the_trash_keeps_a_moved_file_as_long_as_one_of_its_age(rig: Rig):
     async def kept_ns(name: bytes) -> int:
-        await discard(rig.client, (await rig.tree.find(b"/v/0")).inode, name)
+        await rig.client.perform(Unlink((await rig.tree.find(b"/v/0")).inode, name, ROOT))
         await rig.client.commit()
         (found,) = await TrashCan(rig.client, ROOT).versions(b"/v/0/" + name)
         return found.lost.ends_ns - found.lost.lost_ns
 
     for name in (b"before", b"after"):
         await put(rig.client, rig.roots[0], name)
-    await rig.clock.sleep(45)
+    await advance_wall_time(rig.clock, 45)
     before_ns = await kept_ns(b"before")
     await steps.move(await rig.command(), b"/v/0", 1)
-    assert await kept_ns(b"after") >= before_ns > 0
+    assert trash.DAY_NS > await kept_ns(b"after") >= before_ns > 0

@@ -84,13 +84,12 @@ async def test_shares_comments_and_favourites_follow_a_move_into_another_shard(r
     assert [one["path"] for one in above] == ["/", "/to-0", "/to-0/d"]
 
 
-@pytest.mark.long(covered_by="test_mv_from_another_shard_is_a_save_only_if_a_rename_would_be_one")
 @case()
 async def test_a_file_from_another_shard_does_not_get_the_link_of_the_one_it_replaces(rig: Rig):
     site = await site_on(rig)
     ann, target = await site.user(ANN), await volume_of(rig, ANN, "/to", 2)
     private, public = await site.put(ANN, "/ann/a", b"private"), await site.put(ANN, "/to/a")
-    await rig.clock.sleep(61)
+    await advance_wall_time(rig.clock, 61)
     link = (await share(ann, public, link=True))["url"].removeprefix("http://localhost")
     await Jobs(site).do(ann, "move", private, to=str(target), on_conflict="replace")
     assert await get(rig.client, b"/to/a") == b"private"
@@ -278,7 +277,6 @@ async def test_a_shard_that_is_away_shows_as_such_and_holds_up_nothing_else(rig:
     assert await dav_names(bob, "Shared with me/far") == ["a"]
 
 
-@pytest.mark.long(too_slow=True)
 @case(logs=AWAY, masters=3)
 async def test_rest_and_webdav_go_on_while_leaders_are_killed(rig: Rig):
     site = await site_on(rig)

@@ -165,7 +165,6 @@ async def test_a_server_with_a_slow_link_is_avoided(w):
         await is_avoided(w, "slow link", "SERVER_SUSPECT", "10 Mbit/s")
 
 
-@pytest.mark.long(covered_by="test_a_server_with_a_slow_link_is_avoided")
 @scenario()
 async def test_one_of_two_servers_that_are_cut_apart_is_avoided(w):
     await is_avoided(w, "cut from a peer", "SERVER_SUSPECT", "between it and chunkserver 1")

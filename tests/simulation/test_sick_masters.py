@@ -156,7 +156,6 @@ def test_a_leader_with_a_slow_disk_hands_over(tmp_path: Path, expected_logs: Exp
     _check_hand_over(tmp_path, "slow disk")
 
 
-@pytest.mark.long(covered_by="test_a_leader_with_a_slow_disk_hands_over")
 def test_a_leader_without_large_frames_hands_over(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -180,7 +179,6 @@ def test_an_ill_leader_hands_over(
     _check_hand_over(tmp_path, illness, masters)
 
 
-@pytest.mark.long(too_slow=True)
 def test_a_suspect_master_is_passed_over(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs(FAILOVER)
 

@@ -11,6 +11,7 @@ import pytest
 import trio
 from PIL import Image
 
+from dfs.gateway.web.api.previews import DOCUMENT_MAX_BYTES
 from dfs.gateway.web.markdown import elements_of
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
 from tests.support.images import HEIC
@@ -113,7 +114,17 @@ def test_search_and_previews(tmp_path: Path) -> None:
     on_site(tmp_path, work)
 
 
-@pytest.mark.long(too_slow=True)
+def test_markdown_that_swells_is_not_shown(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, address = await site.user(ANN), b"https://example.com/" + b"a" * 20_000
+        for uses, status in ((1, 200), (DOCUMENT_MAX_BYTES // len(address) + 1, 415)):
+            id = await site.put(ANN, f"/ann/{status}.md", b"[a] " * uses + b"\n\n[a]: " + address)
+            assert (await ann.ask("GET", f"files/{id}/markdown")).status == status
+
+    on_site(tmp_path, work)
+
+
+@pytest.mark.long(covered_by="test_markdown_that_swells_is_not_shown")
 def test_the_largest_markdown_is_shown_unless_it_swells(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, table = await site.user(ANN), b"|a" * 256 + b"\n" + b"|-" * 256 + b"\n" + b"a\n" * 255

@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 import trio
 
+from chunkserver.packs import packing
 from dfs.chunk.recipes import Recipe
 from dfs.client import classes
 from dfs.errors import Failure
@@ -255,10 +256,15 @@ def test_status_forgets_a_failure_with_its_file(tmp_path, monkeypatch, expected_
     simulate(tmp_path, 3, scenario, knobs=replace(CHUNKS, pack_interval_s=600.0))
 
 
-@pytest.mark.long(too_slow=True)
-def test_a_full_chunk_that_does_not_compress_takes_two_packs(tmp_path) -> None:
+@pytest.mark.long_except("64")
+@pytest.mark.parametrize("divisor", [64, 1])
+def test_a_full_chunk_that_does_not_compress_takes_two_packs(
+    tmp_path, monkeypatch, divisor
+) -> None:
+    monkeypatch.setattr(packing, "BODY_MAX_BYTES", packing.BODY_MAX_BYTES // divisor)
+
     async def scenario(p: Packs) -> None:
-        await p.write(b"f", content(1, CHUNK_BYTES))
+        await p.write(b"f", content(1, CHUNK_BYTES // divisor))
         await p.apply()
         assert len(p.packs()) == 2
 
