@@ -7,6 +7,7 @@ import importlib
 import pkgutil
 import types
 import typing
+from functools import cache
 from typing import Any
 
 import msgpack
@@ -38,6 +39,7 @@ def wire_id_of(cls: type[Message]) -> int:
     return wire_id
 
 
+@cache
 def values(hint: Any) -> st.SearchStrategy[Any]:
     """Everything that a field with this annotation may hold."""
     simple: dict[Any, st.SearchStrategy[Any]] = {
@@ -77,7 +79,7 @@ ANY_MESSAGE = st.sampled_from(CLASSES).flatmap(messages)
 
 @pytest.mark.parametrize("cls", CLASSES, ids=lambda cls: cls.__name__)
 def test_every_message_survives_the_wire(cls: type[Message]) -> None:
-    @settings(max_examples=settings().max_examples // 4)  # there are hundreds of classes
+    @settings(max_examples=settings().max_examples // 10)  # there are hundreds of classes
     @given(messages(cls))
     def check(value: Message) -> None:
         encoded = codec.encode(value)

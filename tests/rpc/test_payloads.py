@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import replace
-from functools import partial
+from functools import lru_cache, partial
 
 import pytest
 import trio
@@ -43,6 +43,7 @@ def stage(stage: Stage, request: pytest.FixtureRequest) -> Stage:
     return replace(stage, encrypts=request.param == "encrypted")
 
 
+@lru_cache(maxsize=2)
 def noise(length_bytes: int, seed: int = 0) -> bytes:
     return random.Random(seed).randbytes(length_bytes)
 

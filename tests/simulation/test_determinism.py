@@ -19,14 +19,15 @@ from tests.simulation.world import World
 
 SECONDS = 3.0
 SEED = 1
+EARLIER = Job("double-losses", SEED + 1, 2.0)
 
 
 @pytest.fixture(scope="module")
-def _earlier_run() -> None:
-    run_here(Job("double-losses", SEED + 1, 1.0))
+def earlier_run():
+    return run_here(EARLIER)
 
 
-@pytest.mark.usefixtures("_earlier_run")
+@pytest.mark.usefixtures("earlier_run")
 @pytest.mark.parametrize("profile", always(sorted(PROFILES), "double-losses"))
 def test_a_seed_is_replayed_exactly(profile: str, expected_logs: ExpectedLogs) -> None:
     """Here, where others ran before, and in a process of its own that hashes in its own way."""
@@ -42,12 +43,10 @@ def test_a_seed_is_replayed_exactly(profile: str, expected_logs: ExpectedLogs) -
     assert f"reached: {reached}" in printed
 
 
-def test_the_shortcuts_around_trio_change_no_run(monkeypatch, expected_logs) -> None:
+def test_the_shortcuts_around_trio_change_no_run(earlier_run, monkeypatch, expected_logs) -> None:
     expected_logs("")
-    job = Job("double-losses", SEED, 2.0)
-    quick = run_here(job)
     monkeypatch.setattr("tests.simulation.world.world.shortcuts", nullcontext)
-    assert run_here(job).trace_hash == quick.trace_hash
+    assert run_here(EARLIER).trace_hash == earlier_run.trace_hash
 
 
 @pytest.mark.parametrize("by", ["one scope", "nested scopes", "equal deadlines"])

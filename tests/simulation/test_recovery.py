@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import errno
+from dataclasses import replace
 from itertools import product
 from pathlib import Path
 
@@ -241,7 +242,7 @@ def test_masters_on_old_disks_do_not_have_deleted_what_was_made_since(
         async with cluster.client("client-2") as client:
             await cluster.until_registered(client, 3)
             await write_file(client, b"new", data, sync=True)
-        await world.clock.sleep(60.0)  # its replicas are at rest
+        await world.clock.sleep(6.0)  # its replicas are at rest
         await lose_masters(cluster, *disks, disks=True)
         for n, disk in disks.items():
             disk._names = old[n]
@@ -256,7 +257,7 @@ def test_masters_on_old_disks_do_not_have_deleted_what_was_made_since(
             assert {row[3] for row in status.servers} == {1}
             assert await read_file(client, b"old") == data
 
-    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, knobs=replace(SYNC_CHUNKS, rest_after_s=3.0))
 
 
 def test_a_dump_can_be_loaded_twice(tmp_path: Path, expected_logs: ExpectedLogs) -> None:

@@ -58,7 +58,9 @@ def test_a_plan_that_once_failed_holds(regression: Regression, expected_logs: Ex
 
 def test_the_fixed_seeds_plan_every_kind_of_fault() -> None:
     planned: Counter[str] = Counter()
-    for profile in PROFILES:
-        for seed in range(100):
+    for seed in range(100):
+        if planned.keys() >= set(KINDS):
+            break
+        for profile in PROFILES:
             planned.update(strike.kind for strike in draw(profile, seed).strikes)
     assert not [kind for kind in KINDS if not planned[kind]]

@@ -30,11 +30,13 @@ from dfs.messages.operations import (
 from dfs.messages.trash import SetKeep
 from dfs.namespace.records import key
 from master import tables as names
+from master.history.feed import PRUNE_EVERY_S
 from master.state import feed, past, snapshots, trash
 from tests.conftest import ExpectedLogs
 from tests.marks import always
 from tests.simulation.cluster import PORT, SYNC_CHUNKS, SimCluster
 from tests.support.scenarios import simulate, write_file
+from tests.support.short_waits import advance_wall_time
 from tests.support.sim_leases import let_leader_decide
 from tests.support.sim_trash import until_kept
 
@@ -212,7 +214,7 @@ def test_a_failed_disk_is_emptied_of_all_but_a_chunk_that_no_master_can_read(
             handle = await spoil_chunk(cluster, client, here[0])
             cluster.world.disk("chunkserver-1").fail(disk.path, errno.EROFS, "write")
             disk.failure(OSError(errno.EROFS, "read-only"))
-            await cluster.world.clock.sleep(60)
+            await cluster.world.clock.sleep(20)
             assert alive(cluster) == [True, True, True]
             for inode in here[1:]:
                 (chunk,) = (await client.chunk_map(inode, 0, 1)).chunks
@@ -238,7 +240,7 @@ def test_replicas_are_deleted_beside_those_of_a_chunk_that_no_master_can_read(
             handle = await spoil_chunk(cluster, client, inodes[0])
             for n in (1, 2):
                 await client.perform(Unlink(client.root_inode, b"%d" % n, ROOT))
-            await cluster.world.clock.sleep(60)
+            await cluster.world.clock.sleep(20)
             assert [cluster.replicas(n) for n in cluster.chunkservers] == [{handle}] * 3
 
     simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
@@ -261,7 +263,7 @@ def test_damage_is_mended_beside_a_chunk_that_no_master_can_read(
                 entry = store.find(handle)
                 disk.flip_bit(entry.directory.replica_path(handle), DATA_OFFSET + 5)
                 await verify(store, handle, 1)
-            await cluster.world.clock.sleep(60)
+            await cluster.world.clock.sleep(20)
             (mended,) = [handle for handle in store.handles() if handle != unreadable]
             assert store.damage.blocks(unreadable)
             assert not store.damage.blocks(mended)
@@ -313,7 +315,7 @@ def test_a_damaged_record_of_history_ends_one_master_at_most(
             for name in (b"e", b"f"):
                 await make_directory(client, name)
             await write_file(client, b"old", b"x", sync=True)
-            await cluster.world.clock.sleep(30)
+            await advance_wall_time(cluster.world.clock, 30)
             await client.perform(RemoveDirectory(root, b"e", ROOT, keep=Keep.ALONE))
             if record == feed.ON:
                 await client.cluster_call(GetChanges())
@@ -346,7 +348,7 @@ def test_a_removal_that_needs_a_damaged_record_of_the_trash_ends_one_master_at_m
             root = client.root_inode
             await client.cluster_call(SetKeep(root, 1, ROOT))
             await write_files(client, 3)
-            await cluster.world.clock.sleep(30)
+            await advance_wall_time(cluster.world.clock, 30)
             await client.perform(Unlink(root, b"0", ROOT))
             await client.perform(Rename(root, b"1", root, b"0", 0, ROOT))
             await client.commit()
@@ -372,10 +374,37 @@ async def make_history(cluster: SimCluster, client: Client) -> None:
     await write_file(client, b"small", b"x", sync=True)
     await schedule(client, 60, 1)
     await create_snapshot(client, b"s")
-    await cluster.world.clock.sleep(30)
+    await advance_wall_time(cluster.world.clock, 30)
     await client.perform(Rename(root, b"1", root, b"moved", 0, ROOT))
     for name in (b"0", b"small"):
         await client.perform(Unlink(root, name, ROOT))
+
+
+async def let_history_expire(cluster: SimCluster) -> None:
+    """Under a new leader, which has nothing cached."""
+    cluster.world.crash(leader := cluster.leader())
+    cluster.world.restart(leader)
+    await cluster.world.clock.sleep(PRUNE_EVERY_S)
+    for _ in range(3):
+        await advance_wall_time(cluster.world.clock, 270)
+        await cluster.world.clock.sleep(PRUNE_EVERY_S)
+
+
+def test_undamaged_history_expires_in_that_time(tmp_path: Path) -> None:
+    """So the leader of the next test gets to the damaged records."""
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            await make_history(cluster, client)
+        assert trash.count(cluster.leading().tables)
+        began_ns = cluster.world.clock.wall_ns()
+        await let_history_expire(cluster)
+        tables = cluster.leading().tables
+        assert not trash.count(tables)
+        scheduled, _named = (one.to_message(tables) for one in snapshots.up_to(tables))
+        assert scheduled.taken_ns > began_ns + 500 * 10**9
+
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
 HISTORY = [f"lost {c}" for c in "cdimnotw"] + [f"feed {c}" for c in "gkno"]
@@ -396,9 +425,7 @@ def test_a_leader_goes_on_beside_damaged_records_of_history(
         tables = cluster.running[cluster.leader()].tables
         assert any(at.startswith(prefix.encode()) for at, _ in tables.scan(names.SETTINGS))
         await spoil_all(cluster, names.SETTINGS, prefix.encode(), cuts=damage == "length")
-        cluster.world.crash(leader := cluster.leader())
-        cluster.world.restart(leader)
-        await cluster.world.clock.sleep(800 if prefix.startswith("lost") else 150)  # names end
+        await let_history_expire(cluster)
         assert sum(alive(cluster)) >= 2
 
     simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
