@@ -2,7 +2,8 @@
 
 A folder's tests that have real processes or share a fixture are one group, unless they name an
 `xdist_group` themselves. One worker runs a group in the order of its files, so each fixture is
-built once. Groups begin first, and then the tests with the longest timeouts.
+built once. Groups begin first, and then the tests with the longest timeouts. Real processes
+often wait, so one worker begins with the other tests, and uses the processor meanwhile.
 """
 
 from __future__ import annotations
@@ -47,6 +48,13 @@ def _urgency(item: pytest.Item) -> float:
         return math.inf
     timeout = item.get_closest_marker("timeout")
     return timeout.args[0] if timeout else 0
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config: pytest.Config, log):
+    from tests.xdist_scheduler import Scheduler  # the manual imports tests without xdist
+
+    return Scheduler(config, log) if config.option.dist == "loadgroup" else None
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
