@@ -149,7 +149,6 @@ def test_a_share_goes_on_syncing_after_a_move_into_a_quota(desk_of, clinic):
     clinic.ann.rest("DELETE", f"/shares/{share['share_id']}")
 
 
-@pytest.mark.long
 def test_an_encrypted_team_folder_and_one_within_a_plain_team_folder(desk_of, clinic):
     clinic.dfs("user", "folder", "/teams/hr", "--group", "sales")
     ann, bob = desk_of(clinic.ann), desk_of(clinic.bob)
@@ -171,7 +170,6 @@ def test_an_encrypted_team_folder_and_one_within_a_plain_team_folder(desk_of, cl
     assert "inner" not in [one["path"] for one in bob.sync()["sales"]["unsynced"]]
 
 
-@pytest.mark.long
 def test_a_full_quota_is_reported_by_the_plain_name(ann, clinic):
     clinic.dfs("quota", "set", ann.path, "--bytes", "1M")
     (synced(ann).folder / "large").write_bytes(bytes(2 << 20))

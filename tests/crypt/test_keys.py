@@ -147,7 +147,6 @@ def test_a_key_file_of_another_format_is_left_alone(ann):
     assert file.exists()
 
 
-@pytest.mark.long
 def test_a_volume_s_credential_is_enough_until_it_is_revoked(desk_of, clinic):
     desk = desk_of(None)
     config, volume = desk.home / "tenant.toml", "/tenant"

@@ -72,7 +72,6 @@ def test_an_ended_share_keeps_work_and_gives_it_to_no_namesake(office, laptop, h
     assert (plans.names(), namesake.names(), home.names()) == (["a", "work"], [], ["rescued"])
 
 
-@pytest.mark.long
 def test_a_file_moved_into_a_view_only_share_stays_and_is_reported(laptop, plans, here):
     plans.end_share()
     plans.share("view")
@@ -85,7 +84,6 @@ def test_a_file_moved_into_a_view_only_share_stays_and_is_reported(laptop, plans
     assert laptop.json("trash") == []
 
 
-@pytest.mark.long
 @pytest.mark.long
 def test_a_full_share_keeps_the_file_and_names_the_quota(office, laptop, plans, here):
     office.dfs("quota", "set", plans.path, "--bytes=1M")
@@ -174,7 +172,6 @@ def test_more_shares_than_the_usual_threads_stay_synced(office, laptop, plans):
             until(lambda: len(laptop.files()) == int(name) * len(folders))  # noqa: B023
 
 
-@pytest.mark.long
 def test_a_copy_of_a_share_is_not_synced_until_it_is_accepted_again(laptop, home, plans, here):
     copy = shutil.copytree(here, here.with_name("copy"))
     (copy / "a").rename(copy / "b")
@@ -193,7 +190,6 @@ def test_a_copy_of_a_share_is_not_synced_until_it_is_accepted_again(laptop, home
     assert (plans.names(), home.names(SHARED)) == (["a", "b"], ["own"])
 
 
-@pytest.mark.long
 def test_accepting_can_be_repeated_after_a_crash_at_each_step(laptop, home, plans, monkeypatch):
     def dying(call):
         def counted(*arguments):
@@ -296,7 +292,6 @@ def test_the_local_trash_restores_a_tree_and_replaces_nothing(laptop, home):
 # -- addresses
 
 
-@pytest.mark.long
 def test_folders_and_shares_move_to_a_new_address_with_their_state(office, laptop, plans, here):
     (here / "a").unlink()
     with Link(int(office.url.rpartition(":")[2])) as new:

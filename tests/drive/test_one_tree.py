@@ -59,7 +59,6 @@ def test_copies_in_a_team_folder_are_the_teams_unless_they_are_made_private(offi
     assert read_by_ann(office, "private") is None
 
 
-@pytest.mark.long
 def test_what_moves_between_teams_belongs_to_the_new_one(office, laptop):
     team_folder(office, "leaving")
     cy = Person(office, "cy", "--groups", "legal")
@@ -217,7 +216,6 @@ def test_files_swap_their_places_across_the_border(laptop, home, plans):
     assert (home.read("a"), plans.read("a")) == (theirs, b"mine")
 
 
-@pytest.mark.long
 def test_only_a_move_out_of_a_share_is_a_mass_removal(laptop, home, plans):
     (laptop.folder / "many").mkdir()
     for number in range(FILES_MIN):
@@ -230,7 +228,6 @@ def test_only_a_move_out_of_a_share_is_a_mass_removal(laptop, home, plans):
     assert HELD in [one["reason"] for one in laptop.sync()["plans"]["unsynced"]]
 
 
-@pytest.mark.long
 def test_a_mass_move_that_has_not_arrived_confirms_no_removal(laptop, home, plans):
     view_only(plans)
     (laptop.folder / "many").mkdir()
@@ -244,7 +241,6 @@ def test_a_mass_move_that_has_not_arrived_confirms_no_removal(laptop, home, plan
     assert home.read("many/7") == b"7"
 
 
-@pytest.mark.long
 def test_a_folder_takes_its_key_into_a_share(office, laptop, home):
     office.dfs("class", "key", "moving")
     office.dfs("class", "create", "keyed", "--key", "moving", "--force")
