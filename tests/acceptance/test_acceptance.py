@@ -13,6 +13,13 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parent.parent.parent
+SCRIPT = f"{ROOT}/scripts/acceptance"
+WITH_FORKS = f"""
+import runpy
+from tests.support import fork_server
+fork_server.install()
+runpy.run_path({SCRIPT!r}, run_name="__main__")
+"""
 PROGRAMS = ("up", "cp", "big", "rsync", "tar", "git", "sqlite", "save")
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(900)]
@@ -21,9 +28,11 @@ Results = dict[str, dict[str, object]]  # the step's name -> how it went
 
 
 def carry_out(report: Path, steps: tuple[str, ...]) -> Results:
-    command = [sys.executable, f"{ROOT}/scripts/acceptance", "--quick", "--json", str(report)]
+    # A forked `up` could come before the processes that `power` has killed have ended.
+    script = [SCRIPT] if "power" in steps else ["-c", WITH_FORKS]
+    command = [sys.executable, *script, "--quick", "--json", str(report)]
     done = subprocess.run(
-        [*command, "--only", ",".join(steps)], capture_output=True, text=True, check=False
+        [*command, "--only", ",".join(steps)], cwd=ROOT, capture_output=True, text=True, check=False
     )
     assert report.exists(), done.stdout + done.stderr
     return {result["step"]: result for result in json.loads(report.read_text())}

@@ -2,7 +2,8 @@
 
 It is not enough that a port is free. A cluster that is starting, or whose processes were killed,
 does not hold its ports, and another `dfs local up` could take them. So each test process has its
-own share of ports, and uses them in turn.
+own share of ports, and uses them in turn. Another run on this machine has the same shares, so the
+latest choice is also claimed, by the name of an abstract socket.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ import itertools
 import os
 import random
 import socket
+from contextlib import ExitStack
 
 from dfs.local.state import HOST, PORTS
 
@@ -20,12 +22,25 @@ _WORKER = os.environ.get("PYTEST_XDIST_WORKER", "gw0")
 _share = range(_FROM, _TO, PORTS)[int(_WORKER.removeprefix("gw")) % _SHARES :: _SHARES]
 # Other users may run tests on this machine, so the order is random.
 _in_turn = itertools.cycle(random.sample(_share, len(_share)))
+_claims = ExitStack()
 
 
 def base_port() -> int:
     """Return a value for `--base-port` of a new cluster."""
     bases = itertools.islice(_in_turn, len(_share))
-    return next(base for base in bases if all(map(_is_free, range(base, base + PORTS))))
+    free = (base for base in bases if all(map(_is_free, range(base, base + PORTS))))
+    return next(filter(_claim, free))
+
+
+def _claim(base: int) -> bool:
+    """Give up the last claim. Returns whether nobody else has this one."""
+    _claims.close()
+    claim = _claims.enter_context(socket.socket(socket.AF_UNIX))
+    try:
+        claim.bind(f"\0dfs-test-ports-{base}")
+    except OSError:
+        return False
+    return True
 
 
 def _is_free(port: int) -> bool:

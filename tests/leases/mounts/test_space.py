@@ -98,12 +98,12 @@ def test_small_files_have_room_and_holes(sides: tuple[Path, Path]) -> None:
 
 def test_sparse_files_are_copied_sparsely(sides: tuple[Path, Path]) -> None:
     with both(sides) as files:
-        os.ftruncate(files[0], 1 << 30)
-        os.pwrite(files[0], b"x" * BLOCK, 500 * M)
+        os.ftruncate(files[0], 160 * M)
+        os.pwrite(files[0], b"x" * BLOCK, 100 * M)
     for command in (["cp"], ["rsync", "-S"]):
         copy = sides[1] / command[0]
         subprocess.run([*command, sides[1] / "file", copy], check=True)
-        assert copy.stat().st_size == 1 << 30
+        assert copy.stat().st_size == 160 * M
         assert copy.stat().st_blocks * 512 == BLOCK
     used = subprocess.run(["du", "-sk", sides[0]], capture_output=True, text=True, check=True)
     assert int(used.stdout.split()[0]) < 4 * BLOCK // K
