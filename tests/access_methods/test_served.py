@@ -169,7 +169,8 @@ def test_sftp_shows_one_directory_until_it_is_ended(place: Path, projects: Path)
             (place / USER).write_text("")  # the key is gone
             pids = run("pgrep", "-u", USER, "-f", "^sshd").split()  # as `pkill -KILL -u` finds them
             for pid in pids:
-                os.kill(int(pid), signal.SIGKILL)
+                with contextlib.suppress(ProcessLookupError):  # it has ended with its parent
+                    os.kill(int(pid), signal.SIGKILL)
             assert "there" not in held.communicate("ls\n", timeout=60)[0]
         assert "Permission denied" in run("sftp", "-b", "-", *client, ok=False, text="ls\n")
 

@@ -28,7 +28,7 @@ from pathlib import Path
 from dfs.local.layout import Member
 from tests.crash.cluster import REPOSITORY, Cluster, look
 from tests.crash.model import Seen
-from tests.waiting import pause
+from tests.waiting import pause, until
 
 MEMBERS = 1500  # of the archive
 KILL_WITHIN_S = (0.3, 5.0)
@@ -164,13 +164,15 @@ class Moments:
         name = f"{member.name}-{self._rounds}"
         for part in ("tree", *LOOPS):
             (mount / name / part).mkdir(parents=True)
-        tar = ["tar", "-xf", str(self._archive), "-C", str(mount / name / "tree")]
-        programs = [subprocess.Popen(tar, stderr=subprocess.DEVNULL)]
+        programs = []
         for loop in LOOPS:
             command = [sys.executable, "-m", "tests.crash.moments", "--loop", loop]
             with open(self._notes(name, loop), "wb") as notes:
                 words = [*command, "--directory", str(mount / name / loop)]
                 programs.append(subprocess.Popen(words, stdout=notes, cwd=REPOSITORY))
+        until(lambda: all(self._notes(name, loop).stat().st_size for loop in LOOPS))
+        tar = ["tar", "-xf", str(self._archive), "-C", str(mount / name / "tree")]
+        programs.append(subprocess.Popen(tar, stderr=subprocess.DEVNULL))
         kill_at = time.monotonic() + self._chance.uniform(*KILL_WITHIN_S)
         return _Victim(member, mount, name, kill_at, programs)
 

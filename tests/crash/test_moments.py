@@ -64,7 +64,10 @@ def test_a_killed_mount_leaves_a_moment_that_it_went_through(tmp_path: Path) -> 
     try:
         cluster.up()
         moments = Moments(cluster, 7)
-        assert not moments.run()
+        for _ in range(3):  # an early kill leaves nothing to check
+            assert not moments.run()
+            if all(moments.left.values()):
+                break
         assert all(moments.left.values()), moments.left
     finally:
         cluster.end()

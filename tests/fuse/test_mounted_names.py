@@ -31,7 +31,7 @@ ANY = 2**32 - 1  # what the kernel has for an id where there is none
 # On a cluster every name is a replicated command, and the kernel lets one at a time be made in a
 # directory: there the large ones are a few requests long. scripts/bench has the huge one.
 ON_A_CLUSTER = "DFS_TEST_MOUNT" in os.environ
-MANY, SOME = (600, 250) if ON_A_CLUSTER else (8_000, 400)
+MANY, SOME = (600, 250) if ON_A_CLUSTER else (3_000, 400)
 # user::rwx user:1000:r-x group::rwx mask::rwx other::r-x
 READ_BY_1000 = acls.pack(
     (

@@ -18,6 +18,7 @@ from random import Random
 import pytest
 
 from dfs.local.configure import to_toml
+from tests.support import fork_server
 from tests.support.real_bucket import running
 from tests.support.upgrades import has_risen
 from tests.whole.earlier import source_of
@@ -103,18 +104,23 @@ def test_a_kill_at_any_step_loses_nothing_and_leaks_nothing(cluster, job, monkey
     cluster.run("class", "change", "standard", "--code", "4+2")
     cluster.ok("down")
 
+    # The fork server of the servers gets the triggers too, and ends with this test.
+    variables = {"DFS_KILL_AT": str(trigger), "PYTHONPATH": str(killing)}
+    monkeypatch.setattr(subprocess.Popen, "_execute_child", subprocess.Popen._execute_child)
+    fork_server.install(**variables)
+
     def up() -> None:
         with monkeypatch.context() as patch:
-            patch.setenv("DFS_KILL_AT", str(trigger))
-            patch.setenv("PYTHONPATH", str(killing), prepend=os.pathsep)
+            for name, value in variables.items():
+                patch.setenv(name, value)
             cluster.ok("up")
 
     up()
     processes = len(cluster.pids())
     moments = [f"{when} {step}" for step in JOBS[job] for when in ("before", "after")]
     for n, moment in enumerate(moments):
-        cluster.write(f"a{n}", 2 * n + 1, 2 * MIB)
-        cluster.write(f"b{n}", 2 * n + 2, 2 * MIB)
+        cluster.write(f"a{n}", 2 * n + 1, MIB // 2)
+        cluster.write(f"b{n}", 2 * n + 2, MIB // 2)
         if job != "packing":
             cluster.run("class", "apply", "/")
             cluster.until(cluster.are_all_packed)

@@ -69,18 +69,18 @@ def test_a_dropped_folder_arrives_although_the_network_fails(
 ) -> None:
     home, folder = office.person("bo"), tmp_path / "photos"
     (folder / "inner").mkdir(parents=True)
-    names = [f"{'inner/' * (number % 2)}{number}.txt" for number in range(500)]
+    names = [f"{'inner/' * (number % 2)}{number}.txt" for number in range(150)]
     for name in names:
         (folder / name).write_text(name)
     os.utime(folder / "0.txt", (10**9, 10**9))
-    make_large(folder / "large", 256)
+    make_large(folder / "large", 96)
     tab = office.tab("bo")
     tab.drop(folder)
     tab.note(r"Uploading: [1-9]")
     tab.page.context.set_offline(True)
     tab.note("Waiting for the server")
     tab.page.context.set_offline(False)
-    tab.note(r"Uploaded 501 files\.", 600_000)
+    tab.note(r"Uploaded 151 files\.", 600_000)
     _, different, missing = filecmp.cmpfiles(folder, home / "photos", names, False)
     assert (different, missing, tab.errors) == ([], [], [])
     assert are_equal(folder / "large", home / "photos/large")

@@ -239,6 +239,7 @@ def furnish(office: Office, name: str) -> Path:
 
 @WITH_AXE
 @pytest.mark.parametrize(("colours", "width"), [pytest.param(*one, marks=long) for one in LOOKS])
+@pytest.mark.timeout(900)
 def test_everyday_pages_suit_keys_phones_and_screen_readers(
     office: Office, tmp_path: Path, colours: Any, width: int
 ) -> None:

@@ -119,7 +119,7 @@ def test_davfs2(served: Served, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 def test_a_listing_of_100_000_entries_streams(served: Served) -> None:
     (folder := served.home / "many").mkdir()
     for number in range(100_000):

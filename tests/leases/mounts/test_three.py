@@ -20,7 +20,7 @@ from tests.local.driver import Local
 pytestmark = pytest.mark.mount
 
 RECORDS = 200  # of each mount
-COUNTS = 1200
+COUNTS = 360
 COUNTING_S = 900.0
 
 

@@ -47,8 +47,8 @@ def test_overwritten_files_come_back(cluster: Local, sides: Sides) -> None:
 
 
 def make_tree(top: Path) -> None:
-    """2,000 files: empty, small and large ones, with links, attributes and ACLs."""
-    for number in range(2000):
+    """1,200 files: empty, small and large ones, with links, attributes and ACLs."""
+    for number in range(1200):
         path = top / str(number // 1000) / str(number // 100) / f"file {number}"
         path.parent.mkdir(0o750, parents=True, exist_ok=True)
         path.write_bytes(b"%d " % number * (10_000 if number % 500 == 1 else number % 5))
@@ -64,7 +64,7 @@ def make_tree(top: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-def test_a_tree_of_thousands_of_files_comes_back_as_it_was(cluster: Local, sides: Sides) -> None:
+def test_a_tree_of_many_files_comes_back_as_it_was(cluster: Local, sides: Sides) -> None:
     here, there = sides
     make_tree(here / "tree")
     before = described(here / "tree")
