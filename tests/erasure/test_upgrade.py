@@ -13,7 +13,7 @@ from tests.whole.earlier import Cluster, source_of
 
 pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.timeout(900)]
 
-RELEASE = "bf4892c8^"
+RELEASE = "e21d43be"
 SECRET = "zqxjksecret"
 
 
