@@ -6,6 +6,7 @@ All else is in pyproject.toml.
 import os
 import shlex
 import subprocess
+from glob import glob
 
 from setuptools import Extension, setup
 from setuptools.command.build_py import build_py
@@ -44,6 +45,24 @@ TLS = Extension(
 )
 
 
+def lanes(package: str, libraries: list[str]) -> Extension:
+    """Return the extension of all C files in that package's `_lanes`."""
+    needed = [f"lib{name}" for name in (*libraries, "xxhash")]  # xxHash is only a header
+    return Extension(
+        f"{package}._lanes._native",
+        [*sorted(glob(f"{package}/_lanes/*.c")), "dfs/rpc/_lanes/lane.c"],
+        depends=glob("dfs/**/*.h", recursive=True) + glob(f"{package}/_lanes/*.h"),
+        include_dirs=[".", *(found for name in needed for found in directories(name, "-I"))],
+        library_dirs=[found for name in needed for found in directories(name, "-L")],
+        libraries=libraries,
+        extra_compile_args=[*CALLS.extra_compile_args, "-fvisibility=hidden"],
+        optional=True,  # without it Python carries all reads
+    )
+
+
+LANES = [lanes("fuse", ["crypto", "zstd"]), lanes("chunkserver", ["crypto"])]
+
+
 class BuildWithEditor(build_py):
     """Bundles CodeMirror first. If that fails, it says why, and the pages keep a plain editor."""
 
@@ -52,4 +71,4 @@ class BuildWithEditor(build_py):
         super().run()
 
 
-setup(ext_modules=[CALLS, RUNS, TLS], cmdclass={"build_py": BuildWithEditor})
+setup(ext_modules=[CALLS, RUNS, TLS, *LANES], cmdclass={"build_py": BuildWithEditor})

@@ -17,10 +17,12 @@ class ReadChunks(Message, tag=1140):
     """Answers ChunkRanges. The lengths together may be as large as that of one `ReadChunk`.
 
     `ahead`: no program has asked for the data yet, so this does not count as use of the chunks.
+    `takes_digests`: a read of less than a block may be answered with `RangeData.digests`.
     """
 
     reads: tuple[ReadChunk, ...]
     ahead: bool = False
+    takes_digests: bool = False
 
 
 class RangeData(Message, tag=1141):
@@ -29,6 +31,10 @@ class RangeData(Message, tag=1141):
     Without `items`, the payload has these bytes. Otherwise it has segments in their plain form
     (`dfs.chunk.segments`), and `items` are their lengths. The bytes then begin `skipped_bytes` into
     the first segment, and are whole blocks. `checksums` are as in `ChunkData`.
+
+    With `digests` there are no `checksums`, and the bytes are only the requested ones. Each item
+    has the digest of its data: 8 bytes of xxh3, or 32 of SHA-256. `offset` plus `skipped_bytes` is
+    the requested offset, so that damage to either shows.
     """
 
     offset: int
@@ -36,6 +42,7 @@ class RangeData(Message, tag=1141):
     checksums: bytes
     items: tuple[int, ...] = ()
     skipped_bytes: int = 0
+    digests: tuple[bytes, ...] = ()
 
     @property
     def payload_bytes(self) -> int:

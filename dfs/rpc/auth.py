@@ -62,7 +62,7 @@ _INSIDE = b"dialer, inside"
 class Hello(Message, tag=201):
     """The dialer introduces itself. `max_in_flight`: how many requests it accepts at a time.
 
-    `encrypt`: it wants TLS after the handshake.
+    `encrypt`: it wants TLS after the handshake. `is_lane`: it will only read (`dfs.rpc._lanes`).
     """
 
     nonce: bytes
@@ -75,6 +75,7 @@ class Hello(Message, tag=201):
     description: str = ""  # of a client
     shard: int = 0
     region: str = ""
+    is_lane: bool = False
 
 
 class Challenge(Message, tag=202):
@@ -119,6 +120,7 @@ class Dialer:
         *,
         encrypt: bool = False,
         description: str = "",
+        _is_lane: bool = False,
     ) -> None:
         self.key = key
         self.certificate = b""  # the acceptor's fingerprint; proven once `check` has returned
@@ -136,6 +138,7 @@ class Dialer:
             printable(description)[:_DESCRIPTION_MAX_CHARS],
             identity.shard,
             identity.region,
+            _is_lane,
         )
         self.hello = codec.encode(hello)
         self._encrypt = encrypt
@@ -182,6 +185,7 @@ class Acceptor:
         self.credential = ""  # the name that the dialer has sent; see `expect`
         self._public_key = b""
         self.description = ""
+        self.is_lane = False
         self._keys = keys
         self._nonce = nonce
         self._said = Challenge(
@@ -207,6 +211,7 @@ class Acceptor:
         if said.nonce == self._nonce:
             raise unproven("it sent this side's own nonce back")
         self.description = said.description[:_DESCRIPTION_MAX_CHARS]
+        self.is_lane = said.is_lane
         if said.credential:
             self.credential = said.credential
             self._keys = ()

@@ -22,12 +22,14 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.rpc import codec, frame
+from dfs.rpc._lanes import Lane, OpenLane
 from dfs.rpc.admission import Admission
 from dfs.rpc.calls import Call, Calls, Received
 from dfs.rpc.codec import Message
 from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.frame import PREFIX_BYTES, FrameLimits, Kind, Prefix
 from dfs.rpc.handshake import Introduction
+from dfs.rpc.inbox import Inbox
 from dfs.rpc.liveness import Liveness, Verdict
 from dfs.rpc.load import Load
 from dfs.rpc.outbox import Outbox, Outgoing
@@ -59,8 +61,14 @@ class Connection:
         *,
         dialled: bool = False,
         admission: Admission | None = None,
+        _open_lane: OpenLane | None = None,
     ) -> None:
         limits, stream, inbox = endpoint.limits, introduction.stream, introduction.inbox
+        self.lane: Lane | None = None
+        if _open_lane is not None and introduction.is_lane:
+            self.lane = _open_lane(stream, bytes(inbox.data[inbox.start : inbox.end]))
+        if self.lane is not None:
+            inbox = Inbox(self.lane, inbox.capacity_bytes)
         self.peer: Identity = introduction.identity
         self.closed = trio.Event()
         self.begun_at = endpoint.env.clock.boottime()
@@ -78,7 +86,9 @@ class Connection:
         self._stream = stream
         self._inbox = inbox
         self._heard_first = inbox.receives
-        self._outbox = Outbox(stream, limits.max_queued_bytes, endpoint.env.clock.monotonic)
+        self._outbox = Outbox(
+            self.lane or stream, limits.max_queued_bytes, endpoint.env.clock.monotonic
+        )
         self._calls = Calls(min(limits.max_in_flight, introduction.max_in_flight))
         self._service = Service(self, endpoint, handlers)
         self._frame_limits = FrameLimits(limits.max_header_bytes, limits.max_payload_bytes)
@@ -323,6 +333,8 @@ class Connection:
                     self._service.nursery = nursery
                     nursery.start_soon(self._guard, self._outbox.run)
                     nursery.start_soon(self._guard, self._watchdog)
+                    if self.lane is not None:
+                        nursery.start_soon(self._guard, self.lane.run)
                     await self._guard(self._read)
         finally:
             self.close()
@@ -352,6 +364,8 @@ class Connection:
         self._is_closed = True
         self._calls.end_all(Failure(Code.CONNECTION_LOST, why))
         self._outbox.close()
+        if self.lane is not None:
+            self.lane.close()
         self._stream.close()
         self.closed.set()
         self._scope.cancel()
@@ -415,7 +429,7 @@ class Connection:
         """
         if self._service.holds_up_reader:
             return object()
-        return self._inbox.receives, self._outbox.taken_at
+        return self._inbox.receives, self._outbox.taken_at, self.lane and self.lane.activity
 
     # -- receiving
 

@@ -43,9 +43,12 @@ class Introduction:
     inbox: Inbox
     credential: Credential | None = None  # that the peer has proven, in place of the cluster key
     description: str = ""  # that a client gives of itself
+    is_lane: bool = False  # see `Hello`
 
 
-async def greet(endpoint: Endpoint, stream: Stream, inbox: Inbox) -> Introduction:
+async def greet(
+    endpoint: Endpoint, stream: Stream, inbox: Inbox, *, _is_lane: bool = False
+) -> Introduction:
     """Do the dialer's part. Raises Failure(UNAUTHENTICATED), OSError, EOFError."""
     endpoint.keyring.refresh()
     dialer = Dialer(
@@ -55,6 +58,7 @@ async def greet(endpoint: Endpoint, stream: Stream, inbox: Inbox) -> Introductio
         endpoint.limits.max_in_flight,
         encrypt=endpoint.encrypts(stream),
         description=endpoint.description,
+        _is_lane=_is_lane,
     )
     await _send(stream, Kind.HELLO, dialer.hello)
     proof, identity, max_in_flight = dialer.answer(await _receive(inbox, Kind.CHALLENGE))
@@ -69,7 +73,7 @@ async def greet(endpoint: Endpoint, stream: Stream, inbox: Inbox) -> Introductio
             raise unproven("it shows another certificate than the one that was proven")
         await _send(stream, Kind.PROOF, dialer.inside())
         inbox = Inbox(stream, inbox.capacity_bytes)
-    return Introduction(identity, max_in_flight, dialer.key, stream, inbox)
+    return Introduction(identity, max_in_flight, dialer.key, stream, inbox, is_lane=_is_lane)
 
 
 def _note_ability(endpoint: Endpoint, stream: Stream, identity: Identity, *, is_able: bool) -> None:
@@ -123,7 +127,14 @@ async def admit(
             check_connections(endpoint, record)
     credential = None if record is None else record.credential
     return Introduction(
-        identity, max_in_flight, acceptor.key, stream, inbox, credential, acceptor.description
+        identity,
+        max_in_flight,
+        acceptor.key,
+        stream,
+        inbox,
+        credential,
+        acceptor.description,
+        acceptor.is_lane,
     )
 
 

@@ -16,6 +16,7 @@ from typing import NoReturn
 import trio
 
 from dfs.errors import OTHER_SHARD, Code, Failure
+from dfs.rpc._lanes import OpenLane
 from dfs.rpc.admission import Admission
 from dfs.rpc.connection import Connection
 from dfs.rpc.endpoint import Endpoint, Identity
@@ -32,19 +33,27 @@ OnConnection = Callable[[Connection], None]
 
 
 async def connect(
-    endpoint: Endpoint, address: str, nursery: trio.Nursery, handlers: Handlers = NO_HANDLERS
+    endpoint: Endpoint,
+    address: str,
+    nursery: trio.Nursery,
+    handlers: Handlers = NO_HANDLERS,
+    *,
+    _open_lane: OpenLane | None = None,
 ) -> Connection:
     """Connect and do the handshake. The connection's tasks run in the nursery.
 
     Raises Failure: CONNECTION_LOST when nobody answers there, UNAUTHENTICATED when one side cannot
     prove the key or the versions differ, TIMEOUT (connect_timeout_s, handshake_timeout_s).
+    `_open_lane` may raise OSError.
     """
     stream = await _dial(endpoint, address)
     try:
         inbox = Inbox(stream, endpoint.limits.receive_buffer_bytes)
-        introduction = await _greet(endpoint, address, stream, inbox)
+        introduction = await _greet(endpoint, address, stream, inbox, is_lane=bool(_open_lane))
         _check_address(introduction.identity, address)
-        connection = Connection(endpoint, introduction, handlers, dialled=True)
+        connection = Connection(
+            endpoint, introduction, handlers, dialled=True, _open_lane=_open_lane
+        )
         nursery.start_soon(connection.run)
     except BaseException:
         stream.close()
@@ -81,11 +90,13 @@ async def _dial(endpoint: Endpoint, address: str) -> Stream:
     raise Failure(Code.TIMEOUT, f"{address} did not accept a connection in time")
 
 
-async def _greet(endpoint: Endpoint, address: str, stream: Stream, inbox: Inbox) -> Introduction:
+async def _greet(
+    endpoint: Endpoint, address: str, stream: Stream, inbox: Inbox, *, is_lane: bool = False
+) -> Introduction:
     """Do the handshake within the time limit. Raises Failure."""
     with endpoint.env.clock.move_on_after(endpoint.limits.handshake_timeout_s):
         try:
-            return await greet(endpoint, stream, inbox)
+            return await greet(endpoint, stream, inbox, _is_lane=is_lane)
         except Failure as failure:
             text = f"{address}: {failure.message}"
             if failure.detail == OTHER_SHARD:
@@ -108,6 +119,7 @@ async def serve(
     on_disconnect: OnConnection = lambda _: None,
     task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
     admission: Admission | None = None,
+    _open_lane: OpenLane | None = None,
 ) -> NoReturn:
     """Accept connections until cancelled. `task_status` gets the address that was bound.
 
@@ -117,7 +129,7 @@ async def serve(
     with closing(await endpoint.env.network.listen(listen_address)) as listener:
         if not listener.is_loopback:  # made now, since it is slow and peers would wait
             await endpoint.env.run_blocking(endpoint.encryption.offer)
-        server = _Server(endpoint, handlers, on_connect, on_disconnect, admission)
+        server = _Server(endpoint, handlers, on_connect, on_disconnect, admission, _open_lane)
         await server.run(listener, task_status)
 
 
@@ -146,7 +158,9 @@ class _Server:
         on_connect: OnConnection,
         on_disconnect: OnConnection,
         admission: Admission | None,
+        open_lane: OpenLane | None,
     ) -> None:
+        self._open_lane = open_lane
         self._admission = admission
         self._endpoint = endpoint
         self._name = endpoint.env.name
@@ -206,7 +220,11 @@ class _Server:
             with scope:
                 introduction = await self._prove(stream, inbox)
                 return Connection(
-                    self._endpoint, introduction, self._handlers, admission=self._admission
+                    self._endpoint,
+                    introduction,
+                    self._handlers,
+                    admission=self._admission,
+                    _open_lane=self._open_lane,
                 )
         except Failure as failure:
             why = failure.message

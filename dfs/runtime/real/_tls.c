@@ -10,6 +10,7 @@
  * - `receiving` guards `in`, `end`, `fill` and the closing of descriptors;
  * - `openssl` guards the SSL object and `out`.
  * Nobody waits for the network or the GIL while holding one.
+ * Or the loop lends the whole session to a lane (`_tls.h`), until it closes both.
  */
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>
@@ -20,6 +21,8 @@
 #include <pthread.h>
 #include <sys/eventfd.h>
 #include <sys/socket.h>
+
+#include "_tls.h"
 
 enum {
     RECORD_BYTES = 16 << 10, /* the largest payload of a record */
@@ -55,7 +58,7 @@ typedef struct {
     int owes_byte; /* the last byte in `out` was not reported as sent */
     Queue in, out;
     Problem end; /* why nothing more will be received */
-    unsigned long long sent_bytes, received_bytes;
+    _Atomic unsigned long long sent_bytes, received_bytes;
     pthread_mutex_t receiving, openssl;
     struct {
         Py_buffer buffer;
@@ -153,28 +156,28 @@ static size_t fetch(Session *self)
 /* -- sending */
 
 /* Returns how many bytes OpenSSL has taken. Some of them may be left in `out`. */
-static size_t encrypt_all(Session *self, const Py_buffer *buffers, size_t count, Problem *problem)
+static size_t encrypt_all(Session *self, const struct iovec *buffers, size_t count, Problem *problem)
 {
     char joined[RECORD_BYTES];
     size_t taken = self->owes_byte, offset = taken, next = 0;
     while (next < count) {
-        if (offset >= (size_t)buffers[next].len) {
-            offset -= buffers[next++].len;
+        if (offset >= buffers[next].iov_len) {
+            offset -= buffers[next++].iov_len;
             continue;
         }
         if (self->out.stop >= BATCH_BYTES && (problem->number = push(self)))
             return taken;
-        const char *data = (char *)buffers[next].buf + offset;
-        size_t length = Py_MIN(buffers[next].len - offset, RECORD_BYTES);
+        const char *data = (char *)buffers[next].iov_base + offset;
+        size_t length = Py_MIN(buffers[next].iov_len - offset, RECORD_BYTES);
         offset += length;
         /* Only whole buffers are joined. So the owed byte is never the first one of a longer buffer,
          * which the caller would think that it may still withdraw. */
         while (length < RECORD_BYTES && next + 1 < count &&
-               length + buffers[next + 1].len <= RECORD_BYTES) {
+               length + buffers[next + 1].iov_len <= RECORD_BYTES) {
             if (data != joined)
                 data = memcpy(joined, data, length);
-            offset = buffers[++next].len;
-            memcpy(joined + length, buffers[next].buf, offset);
+            offset = buffers[++next].iov_len;
+            memcpy(joined + length, buffers[next].iov_base, offset);
             length += offset;
         }
         if (!SSL_write_ex(self->ssl, data, length, &length)) {
@@ -187,20 +190,36 @@ static size_t encrypt_all(Session *self, const Py_buffer *buffers, size_t count,
     return taken;
 }
 
-static PyObject *send_buffers(Session *self, const Py_buffer *buffers, size_t count)
+/* A full socket is no problem. */
+static size_t send_parts(Session *self, const struct iovec *parts, size_t count, Problem *problem)
 {
-    Problem problem = {0};
     size_t sent = 0;
-    Py_BEGIN_ALLOW_THREADS
     pthread_mutex_lock(&self->openssl);
-    if (!(problem.number = push(self)) && (sent = encrypt_all(self, buffers, count, &problem))) {
+    if (!(problem->number = push(self)) && (sent = encrypt_all(self, parts, count, problem))) {
         self->owes_byte = queued(&self->out) > 0;
         sent -= self->owes_byte;
     }
     pthread_mutex_unlock(&self->openssl);
-    Py_END_ALLOW_THREADS
+    if (problem->number == EAGAIN)
+        problem->number = 0;
     self->sent_bytes += sent;
-    return problem.number && problem.number != EAGAIN ? raise_problem(problem) : PyLong_FromSize_t(sent);
+    return sent;
+}
+
+static PyObject *send_buffers(Session *self, const Py_buffer *buffers, size_t count)
+{
+    struct iovec *parts = PyMem_New(struct iovec, count);
+    if (!parts)
+        return PyErr_NoMemory();
+    for (size_t at = 0; at < count; at++)
+        parts[at] = (struct iovec){buffers[at].buf, buffers[at].len};
+    Problem problem = {0};
+    size_t sent;
+    Py_BEGIN_ALLOW_THREADS
+    sent = send_parts(self, parts, count, &problem);
+    Py_END_ALLOW_THREADS
+    PyMem_Free(parts);
+    return problem.number ? raise_problem(problem) : PyLong_FromSize_t(sent);
 }
 
 static PyObject *session_send(Session *self, PyObject *sequence)
@@ -562,6 +581,31 @@ static PyTypeObject session_type = {
     .tp_methods = session_methods,
 };
 
+/* -- for lanes */
+
+static ssize_t lent_send(PyObject *session, const struct iovec *parts, size_t count)
+{
+    Problem problem = {0};
+    ssize_t sent = send_parts((Session *)session, parts, count, &problem);
+    return problem.number ? -1 : sent;
+}
+
+static ssize_t lent_receive(PyObject *session, void *into, size_t most)
+{
+    Session *self = (Session *)session;
+    ssize_t count = decrypt_all(self, into, most);
+    self->received_bytes += count;
+    return !count && self->end.number ? -1 : count;
+}
+
+static int lent_is_readable(PyObject *session)
+{
+    Session *self = (Session *)session;
+    return self->end.number || has_input(self);
+}
+
+static TlsCalls calls = {&session_type, lent_send, lent_receive, lent_is_readable};
+
 static PyMethodDef functions[] = {{"context", make_context, METH_VARARGS, NULL}, {0}};
 static PyModuleDef module = {PyModuleDef_HEAD_INIT, .m_name = "_tls", .m_size = -1, .m_methods = functions};
 
@@ -573,7 +617,9 @@ PyMODINIT_FUNC PyInit__tls(void)
     BIO_meth_set_write_ex(queues, write_queue);
     BIO_meth_set_ctrl(queues, control_queue);
     PyObject *made = PyModule_Create(&module);
-    if (made && PyModule_AddType(made, &session_type) < 0)
+    PyObject *capsule = made ? PyCapsule_New(&calls, TLS_CALLS, NULL) : NULL;
+    if (!capsule || PyModule_AddType(made, &session_type) || PyModule_AddObjectRef(made, "calls", capsule))
         Py_CLEAR(made);
+    Py_XDECREF(capsule);
     return made;
 }

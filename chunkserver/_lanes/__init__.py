@@ -1,0 +1,1 @@
+"""Lanes in the chunkserver: threads answer the reads that Python has granted."""

@@ -1,0 +1,16 @@
+/* What compiled modules need of `dfs/layout.py`, `checksums.py` and `segments.py`. */
+#pragma once
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+enum {
+    BLOCK_BYTES = 64 << 10,
+    SEGMENT_MAX_BYTES = 256 << 10,
+    CHECKSUM_BYTES = 8,
+    FINGERPRINT_BYTES = 32,
+    READ_MAX_BYTES = 1 << 20, /* of one read on a lane */
+    /* The whole blocks of such a read, and the whole segments of those. */
+    COVERED_MAX_BYTES = READ_MAX_BYTES + 2 * BLOCK_BYTES + 2 * SEGMENT_MAX_BYTES,
+};
+
+enum { ITEM_RAW, ITEM_ZSTD, ITEM_FRAMES }; /* the first byte of an item */

@@ -1,0 +1,68 @@
+/* A lane: a thread that carries an authenticated connection, and handles some of its frames itself.
+ *
+ *     peer  <== socket, with or without TLS ==>  thread  <== socket pair ==>  `Connection` in Python
+ *
+ * The thread offers each frame of the peer to `take`. Python gets all others unchanged and in order,
+ * malformed ones too, and its own frames go to the peer. So pings, keys and errors stay in Python.
+ *
+ * Invariants:
+ * - Frames of different senders never mix: each holds `sending` for a whole frame.
+ * - The thread never needs the GIL, and `lane_close` ends each of its waits.
+ * - Python owns both descriptors, and closes them after `lane_close`.
+ *
+ * A module makes a Python type whose struct begins with a `Lane`.
+ */
+#pragma once
+#define PY_SSIZE_T_CLEAN
+#include <Python.h>
+#include <pthread.h>
+#include <stdatomic.h>
+#include <sys/uio.h>
+
+#include "wire.h"
+
+enum { LANE_PARTS_MAX = 256 }; /* of one payload */
+
+typedef struct Lane Lane;
+
+typedef struct {
+    size_t frame_max_bytes; /* Python gets longer frames without an offer */
+    /* Returns false to pass the frame on to Python. Its memory is valid during the call. */
+    bool (*take)(Lane *, const Frame *);
+    /* The thread's last act, if not NULL. `lane_try_send` fails from before this call on. */
+    void (*ended)(Lane *);
+} LaneRole;
+
+struct Lane {
+    PyObject_HEAD
+    const LaneRole *role;
+    PyObject *session; /* of `_tls.c`, or NULL */
+    int peer, python;
+    pthread_t thread;
+    bool has_thread;
+    atomic_bool has_ended;
+    atomic_ullong activity; /* rises when the peer sends bytes, or takes some that had to wait */
+    pthread_mutex_t sending;
+    /* The rest belongs to the thread. */
+    uint8_t *input, *relayed;
+    size_t start, stop, capacity; /* within `input` */
+    uint64_t passing_bytes;       /* the next so many bytes of the peer go to Python */
+};
+
+/* With the GIL. `link` is a `Link` of `compiled.py`. Returns false with an exception. */
+bool lane_init(Lane *, const LaneRole *, PyObject *link);
+/* For tp_dealloc, also after `lane_init` has failed. It ends the thread first. */
+void lane_free(Lane *);
+
+PyObject *lane_start(PyObject *lane, PyObject *nothing);
+PyObject *lane_close(PyObject *lane, PyObject *nothing);
+PyObject *lane_activity(PyObject *lane, PyObject *nothing);
+#define LANE_METHODS                                                                    \
+    {"start", lane_start, METH_NOARGS, NULL}, {"close", lane_close, METH_NOARGS, NULL}, \
+        {"activity", lane_activity, METH_NOARGS, NULL}
+
+/* For `take`: sends a frame. It waits for a slow peer, so hold no lock. Returns false at the end. */
+bool lane_send(Lane *, FrameKind, uint64_t id, Bytes header, const Bytes *payload, size_t parts);
+/* For other threads: sends a small frame without waiting, or returns false. The caller keeps few
+ * requests in flight, so a socket without space for one is broken, and the lane ends. */
+bool lane_try_send(Lane *, FrameKind, uint64_t id, Bytes header);

@@ -1,0 +1,1 @@
+"""Lanes in the mount: threads carry the reads that Python has granted."""
