@@ -21,7 +21,7 @@ from dfs.messages.cluster import RegisterServer
 from dfs.messages.metadata import OpenSession
 from dfs.rpc import Handlers, Request
 from dfs.rpc.codec import encode
-from dfs.upgrade.levels import AT_REST, HIGHEST, LEVELS, SPEED, Release, refusal
+from dfs.upgrade.levels import AT_REST, HARDWARE, HIGHEST, LEVELS, SPEED, Release, refusal
 from master.chunks.servers import Chunkservers
 from master.clients.sessions import LiveSessions
 from master.connections import required
@@ -57,7 +57,7 @@ class Upgrade:
 
     async def _raise(self) -> bool:
         """Returns whether the level has risen."""
-        level = self._needed = level_of(self._tables) + 1
+        level = self._needed = self._next_level()
         now_ns = self._raft.clock.now_ns()
         is_new = self._began_at == 0 and now_ns - queries.born_ns(self._tables) < NEW_NS
         founding_id = founding.new_id(self._env.random) if level == SPEED else 0
@@ -72,6 +72,16 @@ class Upgrade:
         with suppress(Failure):  # then they are stored when their servers register again
             await self._chunkservers.machines.store_names()
         return True
+
+    def _next_level(self) -> int:
+        """From `HARDWARE` on, one entry of the log passes all levels that the nodes know.
+
+        So a further level adds no commit to the start of a cluster, and simulator seeds stay valid.
+        """
+        level = level_of(self._tables) + 1
+        while HARDWARE <= level < HIGHEST and not any(self._laggards(level + 1)):
+            level += 1
+        return level
 
     # -- nodes that do not know the next level
 

@@ -14,3 +14,11 @@ enum {
 };
 
 enum { ITEM_RAW, ITEM_ZSTD, ITEM_FRAMES }; /* the first byte of an item */
+
+/* ITEM_FRAMES is followed by the number of frames, and by an entry for each: its stored length, the length of
+ * its data, and the checksum of its data. */
+enum {
+    FRAME_COUNT_BYTES = 1,
+    FRAME_LENGTH_BYTES = 4,
+    FRAME_ENTRY_BYTES = 2 * FRAME_LENGTH_BYTES + CHECKSUM_BYTES,
+};

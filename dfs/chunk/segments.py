@@ -4,10 +4,21 @@ FastCDC chooses the borders, so an insertion changes only the segments around it
 fingerprint is its SHA-256. A chunk's smallest fingerprints, shortened, are its hooks: chunks that
 share many segments share some of those, too.
 
-An item is one byte, 0 for raw or 1 for a zstd frame, and then the data. With a key all of that is
-encrypted with AES-256-GCM. Each pack has its own key, derived from the class's key and a random
-salt. The nonce is the item's number, which a pack never gives to other bytes. With a key, borders
-and hooks depend on it, too, so that they do not show which known files are stored.
+An item begins with its kind, in one byte. Kind 0 is followed by the raw data, and kind 1 by a zstd
+frame. From level 14 on, a segment may be split into frames, so that a small read needs only one.
+That is kind 2, big-endian:
+
+    1   kind (2)
+    1   number of frames
+    …   for each frame: 4 its stored length, 4 the length of its data, 8 xxh3_64 of its data
+    …   the frames, each an item of kind 0 or 1
+
+Clients get single frames, and never an item of kind 2.
+
+With a key the whole item is encrypted with AES-256-GCM. Each pack has its own key, derived from the
+class's key and a random salt. The nonce is the item's number, which a pack never gives to other
+bytes. With a key, borders and hooks depend on it, too, so that they do not show which known files
+are stored.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 An administrator replaces the processes of a running cluster one by one, so for a while two releases
 work together. The masters' state has a *level*, a number that only rises. When a process registers,
-it sends its release and the highest level that it knows. The leader raises the level by one when
-all nodes know the next one (`master.upgrade`). The rules:
+it sends its release and the highest level that it knows. The leader raises the level as far as
+all nodes know it (`master.upgrade`). The rules:
 
 1. A command of the log, a record or a message that an older release does not know is used only from
    its level on. `master.state.level.level_at_least` says whether that level is reached. The same
@@ -62,6 +62,7 @@ LEVELS = (
     Level("0.12.0", 4),
     Level("0.13.0", 4),
     Level("0.14.0", 4),
+    Level("0.15.0", 4),
 )
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
 RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
@@ -86,6 +87,7 @@ MIXED_LINE_ENDS = 13  # the level from which the editor opens a file with severa
 BIRTH_TIMES = 13  # the level of `SetBirthTimes`
 OPEN_FILES = 13  # the level of `GetOpenFiles`
 MIRRORED_VOLUMES = 13  # the level from which a mirror gets volumes without credentials, too
+FRAMES = 14  # the level from which new segments are stored as frames
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

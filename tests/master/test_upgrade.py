@@ -9,7 +9,7 @@ import pytest
 
 from dfs.client.masters import sessions
 from dfs.errors import Code, Failure
-from dfs.upgrade.levels import AT_REST, HIGHEST, LEVELS, OURS, UNREPORTED, Release
+from dfs.upgrade.levels import AT_REST, HARDWARE, HIGHEST, LEVELS, OURS, UNREPORTED, Release
 from master.clients.requests import Clients
 from master.state import queries
 from master.state.level import level_of
@@ -53,6 +53,17 @@ def test_the_level_waits_for_the_last_server_and_then_keeps_older_ones_out(tmp_p
         cluster.restart(1)
         await cluster.world.clock.sleep(LONG_S)
         assert not cluster.servers[1].registered
+
+    simulate(tmp_path, scenario)
+
+
+def test_the_level_rises_only_as_far_as_the_oldest_server_knows(tmp_path: Path) -> None:
+    async def scenario(cluster: FakeCluster) -> None:
+        cluster.servers[2].release = Release("0.14.0", HARDWARE)
+        cluster.kill(2)
+        await cluster.back(2)
+        await cluster.until(lambda: level_of(cluster.leader().tables) >= HARDWARE)
+        assert cluster.leadership().upgrade.awaits() == ("chunkserver 2 (0.14.0)",)
 
     simulate(tmp_path, scenario)
 
