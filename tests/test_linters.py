@@ -58,7 +58,7 @@ def test_new_files_pass_a_linter_that_refuses_a_bad_one(linter, tmp_path):
 def test_c_compiles_without_warnings(tmp_path):
     sources = [path for package in PACKAGES for path in (ROOT / package).rglob("*.c")]
     includes = "-isystem", sysconfig.get_path("include"), "-isystem", "/usr/include/fuse3"
-    flags = "-O2", "-Wall", "-Wextra", "-Wno-unused-parameter", "-Werror"
+    flags = "-O2", "-Wall", "-Wextra", "-Wno-unused-parameter", "-Werror", f"-I{ROOT}"
     assert complaints("cc", "-c", *flags, *includes, *sources, directory=tmp_path) == ""
 
 

@@ -44,7 +44,6 @@ async def connect(
 
     Raises Failure: CONNECTION_LOST when nobody answers there, UNAUTHENTICATED when one side cannot
     prove the key or the versions differ, TIMEOUT (connect_timeout_s, handshake_timeout_s).
-    `_open_lane` may raise OSError.
     """
     stream = await _dial(endpoint, address)
     try:

@@ -100,7 +100,7 @@ const uint8_t *verified_range(Unpacker *unpacker, const Frame *answer, uint64_t 
         return NULL;
     if (range.digest_count) {
         bool is_asked = range.offset + range.skipped == offset && range.length == length;
-        return is_asked ? unpack(unpacker, &range, answer->payload) : NULL;
+        return is_asked && length < BLOCK_BYTES ? unpack(unpacker, &range, answer->payload) : NULL;
     }
     size_t before = range.item_count ? offset % BLOCK_BYTES : 0;
     if (range.offset != offset - before || range.length < before + length)

@@ -26,5 +26,5 @@ class Lane(Stream, Protocol):
 
 
 # Gets an authenticated stream and the bytes that were received behind the handshake.
-# Returns None if that stream can have no lane. Raises OSError.
+# Returns None if that stream can have no lane.
 OpenLane = Callable[[Stream, bytes], Lane | None]

@@ -73,7 +73,10 @@ def open_compiled(
         stream = stream._stream
     if not isinstance(stream, RealStream):
         return None
-    ours, threads = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    try:
+        ours, threads = socket.socketpair(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    except OSError:  # the process has no more descriptors
+        return None
     try:
         ours.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, PAIR_BUFFER_BYTES)
         thread = make_thread(Link(stream.fileno(), session, threads.fileno(), received))

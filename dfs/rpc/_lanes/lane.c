@@ -12,6 +12,7 @@ enum {
     PREFIX_BYTES = 24,
     AHEAD_BYTES = 16 << 10, /* that are received beyond the current frame, and moved later */
     RELAY_BYTES = 256 << 10,
+    RELAYS_MAX = 16, /* frames of Python in a row */
 };
 
 static const TlsCalls *tls;
@@ -171,6 +172,15 @@ static void relay_frame(Lane *lane)
     pthread_mutex_unlock(&lane->sending);
 }
 
+/* Python's answers must not wait, one by one, behind a whole batch of the thread's own. */
+static void relay_frames(Lane *lane)
+{
+    int left = RELAYS_MAX;
+    do
+        relay_frame(lane);
+    while (--left && !lane->has_ended && poll(&(struct pollfd){lane->python, POLLIN, 0}, 1, 0) > 0);
+}
+
 /* -- from the peer */
 
 /* Returns how many bytes to receive next; 0 if Python has to take some first. */
@@ -222,6 +232,13 @@ static void receive_from_peer(Lane *lane, size_t wanted)
     lane->activity += count > 0;
 }
 
+static void report_end(Lane *lane)
+{
+    if (!lane->is_end_reported && lane->role->ended)
+        lane->role->ended(lane);
+    lane->is_end_reported = true;
+}
+
 static void *run(void *argument)
 {
     Lane *lane = argument;
@@ -235,12 +252,11 @@ static void *run(void *argument)
         };
         poll(watched, 2, is_buffered ? 0 : -1);
         if (watched[1].revents & ~POLLOUT)
-            relay_frame(lane);
+            relay_frames(lane);
         if (is_buffered || watched[0].revents)
             receive_from_peer(lane, wanted);
     }
-    if (lane->role->ended)
-        lane->role->ended(lane);
+    report_end(lane);
     return NULL;
 }
 
@@ -289,6 +305,8 @@ PyObject *lane_start(PyObject *self, PyObject *nothing)
         Py_RETURN_NONE;
     sigset_t all, before; /* the thread inherits the mask, so that signals reach Python */
     sigfillset(&all);
+    sigdelset(&all, SIGSEGV); /* a crash still gets its stack trace */
+    sigdelset(&all, SIGBUS);
     pthread_sigmask(SIG_BLOCK, &all, &before);
     int error = pthread_create(&lane->thread, NULL, run, lane);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
@@ -310,8 +328,10 @@ static void join(Lane *lane)
 
 PyObject *lane_close(PyObject *self, PyObject *nothing)
 {
-    end((Lane *)self);
-    join((Lane *)self);
+    Lane *lane = (Lane *)self;
+    end(lane);
+    join(lane);
+    report_end(lane); /* the thread may never have begun */
     Py_RETURN_NONE;
 }
 

@@ -8,7 +8,8 @@
  * Invariants:
  * - Frames of different senders never mix: each holds `sending` for a whole frame.
  * - The thread never needs the GIL, and `lane_close` ends each of its waits.
- * - Python owns both descriptors, and closes them after `lane_close`.
+ * - A thread that sends does not receive. So one side, the dialler, sends only small frames.
+ * - Python owns both descriptors, and closes them after `lane_close`, which discards unsent frames.
  *
  * A module makes a Python type whose struct begins with a `Lane`.
  */
@@ -29,7 +30,7 @@ typedef struct {
     size_t frame_max_bytes; /* Python gets longer frames without an offer */
     /* Returns false to pass the frame on to Python. Its memory is valid during the call. */
     bool (*take)(Lane *, const Frame *);
-    /* The thread's last act, if not NULL. `lane_try_send` fails from before this call on. */
+    /* Called once, if not NULL, when `lane_try_send` has begun to fail; at the latest by `lane_close`. */
     void (*ended)(Lane *);
 } LaneRole;
 
@@ -44,6 +45,7 @@ struct Lane {
     atomic_ullong activity; /* rises when the peer sends bytes, or takes some that had to wait */
     pthread_mutex_t sending;
     /* The rest belongs to the thread. */
+    bool is_end_reported;
     uint8_t *input, *relayed;
     size_t start, stop, capacity; /* within `input` */
     uint64_t passing_bytes;       /* the next so many bytes of the peer go to Python */
