@@ -83,6 +83,7 @@ nav:
       - reference/release-notes.md
   - Internals:
       - internals/data-path.md
+      - internals/lanes.md
       - internals/failures.md
       - internals/health.md
       - internals/history.md

@@ -20,6 +20,7 @@
  * pyfuse3 has hundreds of tasks, each with memory for the largest request, 1 MiB. But a request is read and
  * handed out in one step, and by then its data has been copied. So all tasks read into the same memory.
  * A request that `_runs.c` has read and not answered is put back, and received before any other.
+ * A READ from the device is first offered to the lanes. If they take it, libfuse never sees it.
  *
  * A mount may show one directory of the cluster. The kernel calls it inode 1, which is replaced here.
  *
@@ -105,9 +106,9 @@ static int find_libfuse(void *caller)
 
 /* -- requests */
 
-enum { FLOCK, GETLK, SETLK, FALLOCATE, LSEEK, COPY, IOCTL, STATX, INTERRUPT, HANDLERS };
+enum { FLOCK, GETLK, SETLK, FALLOCATE, LSEEK, COPY, IOCTL, STATX, INTERRUPT, READ, HANDLERS };
 static const char *const names[HANDLERS] = {"flock",           "getlk", "setlk", "fallocate", "lseek",
-                                            "copy_file_range", "ioctl", "statx", "interrupt"};
+                                            "copy_file_range", "ioctl", "statx", "interrupt", "read"};
 enum { TMPFILE_REQUEST = 51, STATX_REQUEST = 52 }; /* enum fuse_opcode, of newer headers */
 static PyObject *handlers[HANDLERS];
 static unsigned added; /* bit i: the kernel's requests of that name come here */
@@ -351,6 +352,24 @@ static struct {
     size_t size;
 } held; /* the request that was put back, until it is handed out */
 
+static void keep_memory(struct fuse_buf *);
+
+static int is_taken_by_lane(const struct fuse_buf *buffer, size_t length)
+{
+    const struct fuse_in_header *header = buffer->mem;
+    if (!handlers[READ] || buffer->flags & FUSE_BUF_IS_FD || length < sizeof *header ||
+        header->opcode != FUSE_READ)
+        return 0;
+    PyGILState_STATE gil = PyGILState_Ensure();
+    PyObject *result = PyObject_CallFunction(handlers[READ], "y#", buffer->mem, (Py_ssize_t)length);
+    int is_taken = result == Py_True;
+    if (!result)
+        PyErr_WriteUnraisable(handlers[READ]);
+    Py_XDECREF(result);
+    PyGILState_Release(gil);
+    return is_taken;
+}
+
 int receive(struct fuse_session *session, struct fuse_buf *buffer)
 {
     if (!real.receive && !find_libfuse(__builtin_return_address(0)))
@@ -367,6 +386,10 @@ int receive(struct fuse_session *session, struct fuse_buf *buffer)
         spare = NULL;
     }
     int length = real.receive(session, buffer);
+    if (length > 0 && is_taken_by_lane(buffer, length)) {
+        keep_memory(buffer);
+        return -EINTR;
+    }
     return length == -EAGAIN ? -EINTR : length; /* it was withdrawn: pyfuse3 waits for the next one */
 }
 
@@ -617,7 +640,7 @@ static PyMethodDef methods[] = {
     {NULL, NULL, 0, NULL},
 };
 
-#define FORM 6 /* of what is answered: calls.py and _runs.c have the same, and all rise with each change */
+#define FORM 7 /* of what is answered: calls.py, _runs.c and _lanes/module.c have the same; all rise together */
 
 static struct PyModuleDef module = {PyModuleDef_HEAD_INIT, "_calls", NULL, -1, methods,
                                     NULL,                  NULL,     NULL, NULL};

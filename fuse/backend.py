@@ -10,6 +10,7 @@ import errno
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeVar
 
+from dfs.client._lanes.settled_file import SettledFile
 from dfs.client.access_times import Policy
 from dfs.client.file.runs import Run
 from dfs.errors import ignoring
@@ -51,6 +52,9 @@ class BackendFile(Protocol):
     def read_at_once(self, offset: int, length_bytes: int) -> Buffer | None:
         """A fast path for `read`. None: `read` has to be called."""
         ...
+
+    def settled(self) -> SettledFile | None:
+        """The file for lanes, if they may read it. Only a mount that has lanes asks."""
 
     def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
         """A fast path for `write`. False: `write` has to be called."""

@@ -49,7 +49,7 @@ STEP = 2  # FUSE_REQ_ID_STEP: distance between the kernel's request numbers
 RESENT = 1 << 63  # FUSE_UNIQUE_RESEND
 MAX_WAITING = 8192  # requests that may wait at a time; others fail with ENOLCK
 
-FORM = 6  # version of the interface to `_calls` and `_runs`, which have the same number
+FORM = 7  # version of the interface to `_calls`, `_runs` and `_lanes`, which have the same number
 
 
 def fitting(compiled: ModuleType, *others: ModuleType) -> tuple[ModuleType | None, str]:
@@ -191,12 +191,18 @@ def answer_run(
     limits: tuple[int, int, int, float],
 ) -> tuple[list[tuple[int, bytes]], float, int, int, bytes]:
     """Answer a run of writes: see `fuse.runs`."""
-    return _runs.answer(device, _memory_for_request(), pause_s, writer, limits)
+    return _runs.answer(device, memory_for_request(), pause_s, writer, limits)
 
 
 @cache
-def _memory_for_request() -> bytearray:
+def memory_for_request() -> bytearray:
+    """For runs, which read the device themselves."""
     return bytearray(_compiled.request_bytes())
+
+
+def offer_reads(take: Callable[[bytes], bool]) -> None:
+    """Have each READ offered as it comes from the device. libfuse gets it unless it is taken."""
+    _compiled.set_handler("read", take)
 
 
 def put_back(request: bytes) -> None:

@@ -15,8 +15,9 @@ from dataclasses import dataclass
 
 import trio
 
+from dfs.client.access_times import Policy
 from dfs.errors import Failure
-from fuse.backend import BackendFile
+from fuse.backend import AccessTimes, BackendFile
 from fuse.errors import refusal
 
 log = logging.getLogger(__name__)
@@ -30,6 +31,12 @@ class Handle:
     flags: int
     is_direct: bool  # reads and writes go past the kernel's page cache
     was_read: bool = False
+
+    def note_read(self, times: AccessTimes) -> None:
+        if not self.was_read or times.policy is Policy.STRICT:
+            self.was_read = True
+            if not self.flags & os.O_NOATIME:
+                times.note(self.file.inode)
 
     @property
     def writes(self) -> bool:
@@ -103,6 +110,9 @@ class Handles:
         if handle is None:
             raise refusal(self._missing)
         return handle
+
+    def find(self, number: int) -> Handle | None:
+        return self._handles.get(number)
 
     def is_written(self, inode: int) -> bool:
         """Whether this mount has the inode open for writing."""

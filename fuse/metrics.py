@@ -14,6 +14,7 @@ from typing import Any
 import pyfuse3
 from prometheus_client.core import Metric
 
+from dfs.client._lanes.meter import LaneMeter
 from dfs.metrics.families import counter, gauge, histogram
 from dfs.metrics.instruments import CountsByName, Timings, TimingsByName
 from dfs.runtime import Env
@@ -28,6 +29,7 @@ class FuseMeter:
         self._clock, self._cached_names = env.clock, cached_names
         self._timings = TimingsByName()
         self._errors = CountsByName()
+        self.lanes = LaneMeter(self._timings["read"])
 
     def watch(self, operations: pyfuse3.Operations) -> None:
         """Count all operations whose handler was made by `fuse.errors.handler`."""
@@ -59,6 +61,7 @@ class FuseMeter:
         return counted
 
     def collect(self) -> Iterator[Metric]:
+        self.lanes.update()
         yield histogram(
             "dfs_fuse_operation_duration_seconds",
             "Operations that the kernel asked for.",
@@ -73,3 +76,14 @@ class FuseMeter:
         )
         about = "Names, absent ones too, that the kernel may answer for by itself."
         yield gauge("dfs_fuse_kernel_names", about, self._cached_names())
+        yield from _lane_metrics(self.lanes)
+
+
+def _lane_metrics(meter: LaneMeter) -> Iterator[Metric]:
+    yield gauge("dfs_fuse_lanes", "Open lanes to chunkservers.", meter.lanes)
+    yield counter("dfs_fuse_lane_reads", "Reads that lanes have answered.", meter.reads)
+    yield counter("dfs_fuse_lane_read_bytes", "The data of those reads.", meter.read_bytes)
+    about = "Reads that went on a lane without any Python code."
+    yield counter("dfs_fuse_lane_run_reads", about, meter.run_reads)
+    about = "Reads that lanes have left to the ordinary path."
+    yield counter("dfs_fuse_lane_returned_reads", about, meter.returned_reads, ("cause",))

@@ -42,6 +42,7 @@ from dfs.metrics.rpc import Rpc
 from dfs.namespace import snapshot_inodes
 from dfs.runtime import Env
 from fuse import mountpoints, systemd, waiter
+from fuse._lanes.kernel_reads import NOT_BUILT, KernelReads, why_no_lanes
 from fuse.backend import Backend
 from fuse.calls import Calls, never_block, set_root
 from fuse.invalidation import MountedKernel
@@ -125,6 +126,7 @@ async def run(
                 operations = MappedOperations
         mounting = Mounting(env, client, config.mount, place, hurry, operations)
         client.use_caches(mounting.kernel_cache)
+        mounting.want_lanes(client)
         async with trio.open_nursery() as nursery:
             await nursery.start(_monitor(env, config, client, mounting).run)
             known = None if client.shared.sessions.id else client.known
@@ -146,7 +148,8 @@ async def _for_volume(place: MountOptions, client: Client) -> MountOptions:
 
 
 def _monitor(env: Env, config: configuration.Client, client: Client, mounting: Mounting) -> Monitor:
-    collectors = (Rpc(client.shared.pool.meter), ClientMetrics(client), mounting.meter)
+    # The mount's meter comes first, because it adds the lanes' reads to the client's counters.
+    collectors = (mounting.meter, Rpc(client.shared.pool.meter), ClientMetrics(client))
     why = partial(reasons, client)
     return Monitor(env, config.metrics_listen, config.metrics, collectors, why)
 
@@ -243,6 +246,18 @@ class Mounting:
         self._hurry = trio.Event() if hurry is None else hurry
         # Monotonic time by which the process has to end, once the end has begun.
         self._end_by = math.inf
+        self._wants_lanes = False
+        self._lanes: KernelReads | None = None
+
+    def want_lanes(self, client: Client) -> None:
+        """Have lanes carry the client's reads, or tell the leader that they cannot."""
+        why_not = why_no_lanes(client.shared.config)
+        self._wants_lanes = not why_not
+        if why_not:
+            level = logging.WARNING if why_not == NOT_BUILT else logging.INFO
+            log.log(level, "%s reads without lanes: %s", self._place.mountpoint, why_not)
+            for of_shard in client.open_clients():
+                of_shard.shared.sessions.lacks_lanes = True
 
     async def serve(
         self,
@@ -276,9 +291,12 @@ class Mounting:
                 nursery.start_soon(self._end_when_late, stop, nursery.cancel_scope)
                 if fast is not None:
                     nursery.start_soon(self._end_when_unmounted, fast, nursery.cancel_scope)
+                if fast is not None and descriptor is not None and self._wants_lanes:
+                    nursery.start_soon(self._begin_lanes(descriptor, fast).run)
                 try:
                     await pyfuse3.main(max_tasks=self._config.max_tasks)
                 finally:
+                    self._stop_lanes()  # another file may soon get the device's number
                     await self._end_session()
                 nursery.cancel_scope.cancel()
         await self._make_durable()
@@ -286,6 +304,26 @@ class Mounting:
 
     def _use(self, fast: waiter.Waiter) -> None:
         self._backend.locking.up_to_date = fast.until_read
+
+    def _begin_lanes(self, descriptor: int, fast: waiter.Waiter) -> KernelReads:
+        pages = self.operations.pages
+        lanes = self._lanes = KernelReads(
+            self._env.clock,
+            self._config,
+            descriptor,
+            handles=self.operations.handles,
+            pages=pages,
+            times=self._backend.access_times,
+            meter=self.meter.lanes,
+        )
+        pages.revoke_grants = lanes.revoke
+        pages.has_returned_reads = lanes.has_returned_reads
+        fast.use_lanes(lanes)
+        return lanes
+
+    def _stop_lanes(self) -> None:
+        if self._lanes is not None:
+            self._lanes.stop()
 
     async def _make_durable(self) -> None:
         """Make all written data durable after the unmount, when no program can ask for an fsync any

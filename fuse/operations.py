@@ -27,7 +27,6 @@ import trio
 from msgspec.structs import replace
 from pyfuse3 import FileHandleT, FileNameT, FlagT, InodeT, ModeT, XAttrNameT
 
-from dfs.client.access_times import Policy
 from dfs.client.snapshot_names import SECOND_NAME, listing_at
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import NAME_MAX_BYTES
@@ -110,6 +109,7 @@ class Operations(pyfuse3.Operations):
         self._xattrs = Xattrs(backend, self.root, about, kernel_cache.without_capability)
         self._handles = Handles(self._xattrs.invalidate_capability)
         self._pages = Pages(self._handles, kernel_cache.pages)
+        self.handles, self.pages = self._handles, self._pages  # for lanes
         self._sizes = kernel_cache.sizes
         self._sizes.only_appends = self._handles.only_appends
         self.locks = MountLocks(backend.locking, self._handles)
@@ -462,10 +462,7 @@ class Operations(pyfuse3.Operations):
             data = handle.file.read_at_once(off, size)
         if data is None:
             data = await self._read(handle, off, size)
-        if not handle.was_read or self._times.policy is Policy.STRICT:
-            handle.was_read = True
-            if not handle.flags & os.O_NOATIME:
-                self._times.note(handle.file.inode)
+        handle.note_read(self._times)
         return data  # type: ignore[return-value]  # any buffer will do; it is copied at once
 
     @killable

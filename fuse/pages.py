@@ -14,7 +14,7 @@ back, and older kernels drop nothing. So the mount takes care of it, on all kern
    into its pages where it last saw the end of the file. If another mount has appended since, these
    pages are wrong, and rule 2 applies to these bytes, too.
 6. An append that lands behind the kernel's end of the file gives the kernel the true one.
-7. A read for the cache that finds nothing is answered after the earlier reads of its file. The
+7. A read for the cache that finds nothing is answered after the reads at lower offsets. The
    kernel takes the first short answer for the end of the file, ignores those of the other reads
    that are in progress, and fills what they lack with zeros.
 8. The kernel puts a cached write into its pages first, and may leave it there if the write fails.
@@ -30,6 +30,7 @@ Reads that fill pages never do.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -49,6 +50,7 @@ Range = tuple[int, int]  # the first byte, and the one after the last
 # pages are dropped. The data is safe then, too, but a mapping may show old bytes for a moment.
 WAITING_MAX = 100
 REFUSED_WAIT_S = 0.2  # for the pages of a failed write, of which the last one may be locked
+RETURNED_WAIT_S = 1.0  # for reads that lanes have returned, which need a free task
 
 
 @dataclass(slots=True, eq=False)
@@ -89,7 +91,10 @@ class Pages:
         self._handles, self._notices, self._kernel_drops = handles, notices, kernel_drops
         self._files: dict[int, _File] = {}
         self._waiting = 0
-        self._filling: dict[int, list[trio.Event]] = {}  # inode -> reads for the cache, in order
+        # inode -> reads for the cache: the event of each answer, and its offset
+        self._filling: dict[int, dict[trio.Event, int]] = {}
+        self.revoke_grants: Callable[[int], None] = lambda inode: None
+        self.has_returned_reads: Callable[[], bool] = lambda: False
 
     async def read(
         self, handle: Handle, offset: int, length_bytes: int, *, fills_pages: bool
@@ -104,18 +109,28 @@ class Pages:
         return await handle.file.read(offset, length_bytes)
 
     async def _fill(self, handle: Handle, offset: int, length_bytes: int) -> bytes | memoryview:
-        reads, answered = self._filling.setdefault(handle.file.inode, []), trio.Event()
-        reads.append(answered)
+        reads, answered = self._filling.setdefault(handle.file.inode, {}), trio.Event()
+        reads[answered] = offset
         try:
             data = await handle.file.read(offset, length_bytes)
-            while not len(data) and reads[0] is not answered:
-                await reads[0].wait()
+            if not len(data):
+                await self._until_answered_below(handle.file.inode, offset)
             return data
         finally:
-            reads.remove(answered)
+            del reads[answered]
             answered.set()
             if not reads:
                 del self._filling[handle.file.inode]
+
+    async def _until_answered_below(self, inode: int, offset: int) -> None:
+        """Rule 7. Reads that were on lanes arrive here late, and in any order."""
+        self.revoke_grants(inode)
+        with self._notices.clock.move_on_after(RETURNED_WAIT_S):
+            while self.has_returned_reads():
+                await trio.lowlevel.checkpoint()
+        for answered, start in list(self._filling[inode].items()):
+            if start < offset:
+                await answered.wait()
 
     def may_be_ignored(self, handle: Handle) -> bool:
         """Whether the handle may read, or write in place, without regard to the kernel's pages."""
@@ -226,6 +241,7 @@ class Pages:
 
     def _is_newer(self, file: _File, inode: int, ranges: list[Range]) -> trio.Event:
         """Note that the kernel's pages are outdated there. The event: they are dropped."""
+        self.revoke_grants(inode)  # `_is_read_again` has to see each read
         start, stop = min(first for first, _ in ranges), max(last for _, last in ranges)
         newer = _Newer(ranges, self._drop(inode, start, stop))
         file.newer = [old for old in file.newer if not old.dropped.is_set()] + [newer]

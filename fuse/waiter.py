@@ -25,7 +25,8 @@ must hold:
 If a caller dies between the look and the read, the kernel withdraws its request. The read then
 returns at once (`fuse.calls.never_block`), unless the compiled part is missing.
 
-When a run of small writes is due, it gets the requests first (`fuse.runs`).
+When a run of small writes is due, it gets the requests first (`fuse.runs`). So does a run of reads,
+and reads that lanes have returned come before all others (`fuse._lanes.kernel_reads`).
 """
 
 from __future__ import annotations
@@ -42,6 +43,8 @@ import pyfuse3
 import trio
 
 from dfs.runtime.real.scheduler import InPlace
+from fuse import calls
+from fuse._lanes.kernel_reads import KernelReads
 from fuse.runs import Runs
 
 log = logging.getLogger(__name__)
@@ -76,6 +79,13 @@ class Waiter:
         self.is_paused = False  # for good: further requests stay in the kernel
         self._since_yield = 0
         self._looks_on = 0  # looks left since the last request
+        self._lanes: KernelReads | None = None
+        self._is_asleep = False  # a task is in wait_readable, and `_wake` has not ended that
+
+    def use_lanes(self, lanes: KernelReads) -> None:
+        self._lanes = lanes
+        lanes.on_taken = self._stop_looking
+        lanes.on_returned = self._wake
 
     async def run_task(self, loop: Loop, nursery: trio.Nursery | Waiter, *limits: int) -> None:
         """Run the loop of one of pyfuse3's tasks, with this waiter as its nursery."""
@@ -99,11 +109,13 @@ class Waiter:
                 self._since_yield = 0
                 await trio.lowlevel.cancel_shielded_checkpoint()
                 continue
+            if self._lanes and self._lanes.is_due and self._serve_lanes(self._lanes):
+                continue
             if self.has_request or self._is_readable():
                 if self.is_paused:
                     await trio.sleep_forever()
-                self.has_request = False
-                if self._runs.is_due and not self._run():
+                is_put_back, self.has_request = self.has_request, False
+                if self._runs.is_due and not is_put_back and not self._run():
                     continue
                 self._runs.requests += 1
                 self._since_yield += 1
@@ -151,6 +163,27 @@ class Waiter:
             self._looks_on = 0  # the run has looked
         return is_left
 
+    def _serve_lanes(self, lanes: KernelReads) -> bool:
+        """Returns True if lanes have taken requests, and left none for this task."""
+        if self.has_request or self.is_paused:
+            return False
+        taken, left = lanes.next_request(self._in_place)
+        self._since_yield += taken
+        if left:
+            calls.put_back(left)
+            self.has_request = True
+        return taken > 0 and not left
+
+    def _stop_looking(self) -> None:
+        """The program has no answer yet, so it will not ask again at once."""
+        self._looks_on = 0
+
+    def _wake(self) -> None:
+        """Have the watching task look again. A cancel scope would cost each of its waits."""
+        if self._is_asleep and not self._ended:
+            self._is_asleep = False
+            trio.lowlevel.notify_closing(self._descriptor)
+
     def _hand_over(self) -> None:
         """Have another task watch the descriptor while the current one is busy."""
         if self._watched:
@@ -164,14 +197,15 @@ class Waiter:
             self._nursery.start_soon(loop, name=name)
 
     async def _watch(self) -> None:
-        self._watched = True
+        self._watched = self._is_asleep = True
         self._since_yield = 0
         try:
             await trio.lowlevel.wait_readable(self._descriptor)
         except trio.ClosedResourceError:
-            self.end()
+            if self._is_asleep:
+                self.end()
         finally:
-            self._watched = False
+            self._watched = self._is_asleep = False
 
     async def _park(self) -> None:
         """Sleep until woken. The woken task then watches the descriptor."""

@@ -167,6 +167,7 @@ class Client(Files):
         shared.cache, shared.buffers = other.cache, other.buffers
         shared.leader.waits_for_landings = other.leader.waits_for_landings
         shared.sessions.follows_sizes = other.sessions.follows_sizes
+        shared.sessions.lacks_lanes = other.sessions.lacks_lanes
         shared.sessions.patience_s = other.sessions.patience_s
         shared.leases.held.most_bytes = other.leases.held.most_bytes
         shared.leases.held.most_shown = other.leases.held.most_shown

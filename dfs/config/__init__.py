@@ -485,6 +485,12 @@ class Mount:
     background_after_s: float = 3.0
     # Whether clients that extend a file wait until this mount knows the size, if it has it open.
     follow_sizes: bool = True
+    # Most connections to chunkservers whose reads a compiled thread carries. Each takes 4 MiB of
+    # `limits.cache_bytes` while it is open. 0: Python carries all reads.
+    lanes: int = 16
+    # Sequential reads that together are slower than this leave the lanes for a while, and get
+    # `limits.read_ahead_bytes`; 0: never.
+    lane_stream_bytes_per_s: int = 100 << 20
 
 
 @dataclass(frozen=True)

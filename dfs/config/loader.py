@@ -75,6 +75,8 @@ _MAY_BE_ZERO = frozenset(
         "inline_sync_below_s",
         "keep_bytes",
         "keep_entries",
+        "lane_stream_bytes_per_s",
+        "lanes",
         "local_replicas",
         "read_ahead_bytes",
         "repair_bytes_per_s",

@@ -72,6 +72,7 @@ class RegisterOpens(Message, tag=64):
     cleaned: int = 0  # the last `Registered.cleaning` of which the client's disk has nothing
     shards_version: int = 0  # of the `Shards` that the client knows
     unreached: tuple[int, ...] = ()  # chunkservers that do not answer this client
+    lacks_lanes: bool = False  # it is a mount, and Python carries all its reads
 
 
 class Registered(Message, tag=62):

@@ -43,6 +43,11 @@ class Timings:
         self.buckets[bisect_left(BOUNDS_S, seconds)] += 1
         self.sum_s += seconds
 
+    def observe_many(self, count: int, sum_s: float) -> None:
+        """Count several durations as their mean."""
+        self.buckets[bisect_left(BOUNDS_S, sum_s / count)] += count
+        self.sum_s += sum_s
+
     @property
     def count(self) -> int:
         return sum(self.buckets)

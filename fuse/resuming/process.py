@@ -76,6 +76,7 @@ class Resumed(Mounting):
         self._waiter: waiter.Waiter | None = None
         self._resends = True
         client.snapshots_name, client.shared.leases.caches = b"", self.kernel_cache
+        self.want_lanes(client)
 
     async def run(self, stop: trio.Event) -> None:
         """Return when the mount is unmounted. Otherwise the process ends here."""
@@ -148,6 +149,7 @@ class Resumed(Mounting):
         clock = self._env.clock
         with clock.move_on_after(FLUSH_S):
             if self._waiter is not None and not self._waiter.ended.is_set():
+                self._stop_lanes()  # their reads reach handlers during the next wait
                 await self._hand_over()
                 self._waiter.is_paused = True
                 with clock.move_on_after(FINISH_S):  # a program may wait for a lock

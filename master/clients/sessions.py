@@ -41,6 +41,7 @@ class LiveSession:
     probed_on: Connection | None = None  # where its client has answered a request of this leader
     cleaned: int = 0  # the cleaning of erasures for which its disk cache has been emptied
     shards_version: int = 0  # of the `Shards` that its client knows
+    lacks_lanes: bool = False
 
     def may_be_using(self, inode: int) -> bool:
         if not self.registered:

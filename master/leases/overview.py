@@ -85,6 +85,7 @@ class Overview:
                     len(live.opens),
                     owed.get(number, 0.0),
                     "" if live.release is None else live.release.version,
+                    lacks_lanes=live.lacks_lanes,
                 )
             )
         return Sessions(tuple(listed), len(known) < PAGE_SESSIONS)

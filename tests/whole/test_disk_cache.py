@@ -7,7 +7,6 @@ its method here reads far more than it writes, so that more of its reads are hit
 from __future__ import annotations
 
 import json
-import mmap
 import os
 import random
 import subprocess
@@ -23,10 +22,11 @@ import pytest
 from dfs.runtime.real.private_files import open_private
 from tests.local.driver import Local
 from tests.waiting import pause
+from tests.whole.exerciser import step
 
 pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
 
-FILE_BYTES, STEP_BYTES = 3 << 20, 150_000
+FILE_BYTES = 3 << 20
 ROUNDS = 5  # of snapshots and packing
 WORK_S = 2.0  # before each round
 
@@ -75,26 +75,6 @@ def rig(local: Local, tmp_path: Path, request: pytest.FixtureRequest) -> Iterato
     ok("a", "fsck")
 
 
-def step(descriptor: int, model: bytearray, chance: random.Random) -> None:
-    what = chance.random()
-    start = chance.randrange(FILE_BYTES)
-    stop = start + chance.randint(1, STEP_BYTES)
-    assert os.fstat(descriptor).st_size == len(model)
-    if what < 0.15:
-        data = chance.randbytes(stop - start)
-        os.pwrite(descriptor, data, start)
-        model.extend(bytes(max(0, start - len(model))))
-        model[start:stop] = data
-    elif what < 0.16:
-        os.ftruncate(descriptor, stop)
-        model[:] = model[:stop].ljust(stop, b"\0")
-    elif what < 0.3:
-        with mmap.mmap(descriptor, 0, prot=mmap.PROT_READ) as mapped:
-            assert mapped[start:stop] == model[start:stop]
-    else:
-        assert os.pread(descriptor, stop - start, start) == model[start:stop]
-
-
 def test_random_changes_are_seen_on_both_mounts(rig: Rig) -> None:
     chance = random.Random(1)
     model = bytearray(chance.randbytes(FILE_BYTES))
@@ -102,7 +82,7 @@ def test_random_changes_are_seen_on_both_mounts(rig: Rig) -> None:
     while not rig.done.is_set():
         with rig.paths[0].open("r+b") as one, rig.paths[1].open("r+b") as other:
             for _ in range(chance.randint(1, 40)):
-                step(chance.choice((one, other)).fileno(), model, chance)
+                step(chance.choice((one, other)).fileno(), model, chance, FILE_BYTES)
     assert all(path.read_bytes() == model for path in rig.paths)
 
 

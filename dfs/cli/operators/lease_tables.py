@@ -63,7 +63,7 @@ def session_table(found: Sequence[SessionStatus]) -> list[str]:
                 str(each.leases),
                 str(each.owned),
                 str(each.opens),
-                printable(each.version or "-"),
+                printable(each.version or "-") + (" (no lanes)" if each.lacks_lanes else ""),
             ]
         )
     return output.table(rows, right=frozenset({4, 5, 6}))

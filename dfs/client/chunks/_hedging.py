@@ -13,6 +13,7 @@ Invariants:
 from __future__ import annotations
 
 import enum
+import math
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -109,9 +110,7 @@ class Hedger:
         try:
             with scope or nullcontext():
                 result = await first
-                took_s = self._clock.monotonic() - read.began
-                self.usual_s[kind] += SMOOTHING * (took_s - self.usual_s[kind])
-                self._earn(TOKENS_PER_READ)
+                self.note_answered(kind, self._clock.monotonic() - read.began)
                 return result
         except Failure:
             if read.hedge_result is None:
@@ -123,6 +122,15 @@ class Hedger:
                 read.hedge_scope.cancel()
         assert read.hedge_result is not None
         return read.hedge_result
+
+    def note_answered(self, kind: ReadKind, took_s: float, *, count: int = 1) -> None:
+        """So many reads were answered by their first server, after that time on average."""
+        self.usual_s[kind] += min(1, count * SMOOTHING) * (took_s - self.usual_s[kind])
+        self._earn(count * TOKENS_PER_READ)
+
+    def late_s(self, kind: ReadKind) -> float:
+        """After how long a read of that kind is late."""
+        return max(self._limits.hedge_after_s or math.inf, LATE_FACTOR * self.usual_s[kind])
 
     def server_read_s(self) -> float:
         """How long the faster kind of single reads from servers usually takes."""
@@ -149,8 +157,7 @@ class Hedger:
             self._nursery.start_soon(self._hedge, read, read.hedge_scope)
 
     def _is_late(self, read: _Read[Any], now: float) -> bool:
-        late_s = max(self._limits.hedge_after_s, LATE_FACTOR * self.usual_s[read.kind])
-        return now - read.began > late_s
+        return now - read.began > self.late_s(read.kind)
 
     async def _hedge(self, read: _Read[Any], scope: trio.CancelScope) -> None:
         await trio.lowlevel.checkpoint()  # after a pause of this process the answer may be here

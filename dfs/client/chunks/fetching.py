@@ -78,9 +78,7 @@ class ChunkFetcher:
         return fetched
 
     def _order(self, location: ChunkLocation) -> list[Replica]:
-        is_packed = location.recipe is not None
-        salt = location.handle if is_packed else self._locations.inode + location.index
-        return self._shared.servers.order(location.replicas, salt, is_packed=is_packed)
+        return replicas_in_order(self._shared, self._locations.inode, location)
 
     async def _ask(self, replica: Replica, message: ReadChunk, *, is_last: bool) -> Fetched:
         """Read from one replica. There is more time if no other can be asked."""
@@ -130,6 +128,13 @@ class ChunkFetcher:
             failure.message,
             extra=self._locations.extra(location, server=replica.server, code=failure.code.name),
         )
+
+
+def replicas_in_order(shared: Shared, inode: int, location: ChunkLocation) -> list[Replica]:
+    """Return the reachable replicas of a file's chunk, in the order to ask."""
+    is_packed = location.recipe is not None
+    salt = location.handle if is_packed else inode + location.index
+    return shared.servers.order(location.replicas, salt, is_packed=is_packed)
 
 
 def _request(location: ChunkLocation, offset: int, length_bytes: int) -> ReadChunk:

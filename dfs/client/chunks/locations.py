@@ -94,6 +94,7 @@ class ChunkLocations:
 
     def invalidate(self) -> None:
         """The file has changed elsewhere: ask again."""
+        self._shared.leases.granted.revoke(self.inode)
         self._known.clear()
         # The file may have other chunks, with truncations of this generation.
         self._truncations_done.clear()
@@ -160,6 +161,7 @@ class ChunkLocations:
         return not self.is_fresh(location) and location.blocks * BLOCK_BYTES >= length_bytes
 
     def _extents_changed(self, rows: Mapping[bytes, bytes | None]) -> None:
+        self._shared.leases.granted.revoke(self.inode)
         self._invalidations += 1
         for row_key, value in rows.items():
             index = key_number(row_key, 8)

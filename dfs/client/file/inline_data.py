@@ -71,6 +71,11 @@ class SmallFile:
         """Like `load`, but None as well if the leader would have to be asked."""
         return self._data if self._known else self._shared.rows.known(queries.contents, self._inode)
 
+    @property
+    def is_in_chunks(self) -> bool:
+        """Whether the masters are known not to have the file's bytes."""
+        return self._known and self._data is None
+
     def _learn(self, data: bytes | None) -> None:
         self._data, self._known = data, True
         self._turn += 1

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable
 
+from dfs.client._lanes.settled_file import SettledFile
 from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.reader import ReadAhead
 from dfs.client.file.runs import Run
@@ -76,6 +77,10 @@ class OpenFile:
         """Like `read`, but None unless this machine has the bytes in memory."""
         self.must_be_usable()
         return self._state.read_at_once(self._read_ahead, offset, length_bytes)
+
+    def settled(self) -> SettledFile | None:
+        """For a mount's lanes. None if only `read` may answer at present."""
+        return None if self._closed else self._state.settled(self._read_ahead)
 
     def write_at_once(self, offset: int, data: Buffer, caller: Credentials | None = None) -> bool:
         """Like `write`, if that is simple and needs no waiting. False: nothing is done."""

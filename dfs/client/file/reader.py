@@ -40,16 +40,40 @@ class ReadAhead:
 
     def __init__(self, limits: ClientLimits) -> None:
         self._limits = limits
+        self._near_bytes = NEAR_SLOTS * limits.packet_bytes
         self._expected = self._window_bytes = self._near_reads = 0
         self.loaded = 0  # up to there a replica on this machine was asked to load its data
+        self._kernel_range = range(0)  # of offsets
+        self._carried = (0, 0)  # the last read that went on a lane
+
+    def is_stream(self, start: int, stop: int) -> bool:
+        """Whether a read of [start, stop) would count as sequential."""
+        gap_bytes = abs(start - self._expected)
+        is_likely = self._near_reads + 1 >= NEAR_READS or gap_bytes <= NEAR_SLOTS * (stop - start)
+        return gap_bytes <= self._near_bytes and (is_likely or self._window_bytes > 0)
+
+    def leave_to_kernel(self, offset: int) -> None:
+        """Fetch nothing ahead for reads near that offset: the kernel does it, through a lane."""
+        self._kernel_range = range(offset - self._near_bytes, offset + self._near_bytes // 2)
+        self._window_bytes = min(self._window_bytes, self._limits.packet_bytes)
+
+    def is_left_to_kernel(self, offset: int) -> bool:
+        return offset in self._kernel_range
+
+    def note_carried(self, start: int, stop: int) -> None:
+        """Note a read that a lane has taken. If it is returned, it does not count twice."""
+        self.note(start, stop)
+        self._carried = start, stop
 
     def note(self, start: int, stop: int) -> int:
         """Note a read of [start, stop). Returns how many bytes beyond `stop` to fetch."""
-        gap_bytes = abs(start - self._expected)
-        is_near = gap_bytes <= NEAR_SLOTS * self._limits.packet_bytes
+        if (start, stop) == self._carried:
+            self._carried = (0, 0)
+            return self._window_bytes
+        is_near = abs(start - self._expected) <= self._near_bytes
+        is_stream = is_near and self.is_stream(start, stop)
         self._near_reads = self._near_reads + 1 if is_near else 0
-        is_likely = self._near_reads >= NEAR_READS or gap_bytes <= NEAR_SLOTS * (stop - start)
-        if not (is_near and (self._window_bytes or is_likely)):
+        if not is_stream:
             self._expected, self._window_bytes, self.loaded = stop, 0, 0
             return 0
         if stop > self._expected or not self._window_bytes:
@@ -115,6 +139,20 @@ class FileReader:
             self._shared.meter.cache_misses += 1
             self._read_ahead(ahead, start, stop, size_bytes)
         return data
+
+    @property
+    def is_local(self) -> bool:
+        """Whether the last chunk was read from a file on this machine."""
+        return self._chunks.is_cached
+
+    def has(self, start: int, stop: int) -> bool:
+        """Whether the range is cached or being fetched, as far as it lies in its first slot."""
+        slot = self._shared.grid.slot_at(start)
+        stop = min(stop, self._shared.grid.bounds(slot)[1])
+        fetch = self._fetches.get(slot)
+        if fetch is not None and fetch.start <= start and stop <= fetch.stop:
+            return True
+        return bool(self._shared.cache.parts(self._inode, slot, start, stop))
 
     def written(self, slot: int, start: int, stop: int) -> None:
         """A write to that range has been taken."""
@@ -217,7 +255,8 @@ class FileReader:
             return
         if not self._chunks.is_cached:
             self._drop_behind(start, stop, size_bytes)
-            self._fetch_ahead(start, min(stop + window, size_bytes), size_bytes)
+            if not ahead.is_left_to_kernel(start):
+                self._fetch_ahead(start, min(stop + window, size_bytes), size_bytes)
         elif stop + window > ahead.loaded < size_bytes:
             first = max(stop, ahead.loaded)
             index, within = divmod(first, CHUNK_BYTES)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Awaitable
 from typing import TypeVar
 
+from dfs.client._lanes.settled_file import SettledFile
 from dfs.client.file.open_file import OpenFile
 from dfs.errors import Failure
 from dfs.runtime.network import Buffer
@@ -26,6 +27,9 @@ class SnapshotFile(OpenFile):
     def read_at_once(self, offset: int, length_bytes: int) -> Buffer | None:
         is_same = self._state.clones == self.attributes.clones
         return super().read_at_once(offset, length_bytes) if is_same else None
+
+    def settled(self) -> SettledFile | None:
+        return super().settled() if self._state.clones == self.attributes.clones else None
 
     async def seek(self, offset: int, whence: int) -> int:
         return await self._unless_removed(super().seek(offset, whence))

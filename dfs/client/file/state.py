@@ -15,6 +15,7 @@ from functools import partial
 
 import trio
 
+from dfs.client._lanes.settled_file import SettledFile
 from dfs.client.chunks.holes import chunks_with_data, seek, seek_in_chunks
 from dfs.client.file.data_versions import History
 from dfs.client.file.inline_data import Fallocate
@@ -105,6 +106,27 @@ class FileState(ChangingFile):
         self._read_bytes += len(data)
         self._shared.meter.read_bytes += len(data)
         return data
+
+    def settled(self, ahead: ReadAhead) -> SettledFile | None:
+        """See `OpenFile.settled`."""
+        if self._reader.is_local or self.lost is not None or not self._writes.is_clean:
+            return None
+        row = self._look_at_once()
+        if row is None or self._shared.leases.is_writing(self.inode):
+            return None
+        self._small.doubt(self.errors.count)
+        return SettledFile(
+            self._shared,
+            self._locations,
+            self._reader,
+            ahead,
+            row.size_bytes,
+            self._small.is_in_chunks,
+            self._count_read,
+        )
+
+    def _count_read(self, length_bytes: int) -> None:
+        self._read_bytes += length_bytes
 
     async def _read(
         self, ahead: ReadAhead, start: int, stop: int, size_bytes: int
@@ -273,6 +295,7 @@ class FileState(ChangingFile):
 
     def release(self) -> None:
         """A handle is closed. Written data still goes out, also if the file is removed next."""
+        self._shared.leases.granted.revoke(self.inode)
         if self.handles == 1 and self.lost is None and not self._writes.is_clean:
             self._shared.nursery.start_soon(self._finish)
         else:

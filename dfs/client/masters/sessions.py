@@ -144,6 +144,7 @@ class Sessions:
         self.unreached: Callable[[], tuple[int, ...]] = tuple  # as in `RegisterOpens`
         self.use_report_s = 0.0  # see `dfs.client.file_use`
         self.patience_s = math.inf  # of callers, while the masters commit nothing
+        self.lacks_lanes = False  # although this is a mount
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
         self.leader_passes_sizes = False
         self.rate_limits = RateLimits()  # of the credential
@@ -509,6 +510,7 @@ class Sessions:
             cleaned=self.cleaned(),
             shards_version=self.shards.version,
             unreached=self.unreached(),
+            lacks_lanes=self.lacks_lanes,
         )
         sent_at, timeout_s = self._env.clock.boottime(), self._limits.metadata_timeout_s
         turn = self.pause.asking()

@@ -22,6 +22,7 @@ from types import MappingProxyType
 
 from msgspec.structs import replace
 
+from dfs.client._lanes.revocation import GrantedInodes
 from dfs.messages.common import Attributes
 from dfs.messages.metadata import ChunkLocation, DirectoryEntry, DirectoryPage
 from dfs.messages.rows import InodeRows, Wanted
@@ -247,6 +248,7 @@ class HeldRows:
         self._inodes: OrderedDict[int, Known] = OrderedDict()
         self._shown: deque[int] = deque()  # inodes whose attributes were decoded, in that order
         self.most_shown = SHOWN_MAX
+        self.granted = GrantedInodes()
         # What names and extended attributes may take; 0: no limit, and they are not counted.
         self.most_bytes = self._bytes = 0
         # The chunks of one file, in order, while an operation on it runs.
@@ -525,6 +527,7 @@ class HeldRows:
 
     def invalidate(self, inode: int, names: Iterable[bytes] = ()) -> None:
         """Invalidate the inode's row, and these names in it."""
+        self.granted.revoke(inode)
         known = self._inodes.get(inode)
         if known is None:
             return
@@ -557,6 +560,7 @@ class HeldRows:
 
     def drop(self, inode: int) -> None:
         """Evict all of the inode."""
+        self.granted.revoke(inode)
         known = self._inodes.pop(inode, UNKNOWN)
         self._bytes -= known.names_bytes + known.xattrs_bytes
 

@@ -84,6 +84,7 @@ class Leases:
         self._others_may_write = others_may_write
         self._boottime = env.clock.boottime  # every answer asks for it
         self.held = HeldRows()
+        self.granted = self.held.granted
         self._contents = SmallFiles(self.held, limits.small_files_bytes, self.is_dirty)
         self.caches: Caches = NoCaches()
         self._states = InodeStates()
@@ -246,10 +247,15 @@ class Leases:
             or not self.valid()
         ):
             return False
+        self.granted.revoke(inode)
         state.writes += 1
         self._writes += 1
         state.last_used = self._boottime()
         return True
+
+    def is_writing(self, inode: int) -> bool:
+        """Whether a write to the file has begun and not ended."""
+        return self._states.get(inode, NO_STATE).writes > 0
 
     def end_write(self, inode: int) -> None:
         """The client has the data."""

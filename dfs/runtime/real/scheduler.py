@@ -95,6 +95,17 @@ class InPlace:
         events = self._poll.poll(1000 * min(left_s, within_s, _LONGEST_S)) if left_s > 0 else []
         return self._readable in events and (is_shared or len(events) == 1)
 
+    def idle(self) -> tuple[int, float]:
+        """For compiled code that waits in place: the loop's descriptor, and for how long it may."""
+        if (runner := self._runner) is None:
+            return -1, 0.0
+        task = runner.runq.lone_task
+        is_alone = task is not None and not (runner.runq or runner.waiting_for_idle)
+        if not is_alone or task._cancel_status.effectively_cancelled:
+            return -1, 0.0
+        left_s = runner.deadlines.next_deadline() - runner.clock.current_time()
+        return runner.io_manager._epoll.fileno(), max(0.0, left_s)
+
     def close(self) -> None:
         """The descriptor's number may be used again."""
         self._runner = None

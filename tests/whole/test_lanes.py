@@ -1,0 +1,208 @@
+"""Two real mounts read through encrypted lanes. Their metrics prove that lanes have answered."""
+
+import http.client
+import json
+import os
+import random
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+
+import pytest
+
+from dfs.local.state import HOST
+from tests.local.driver import Local
+from tests.local.ports import base_port
+from tests.metrics.scraping import Scrape
+from tests.waiting import pause, until
+from tests.whole.exerciser import step
+
+pytestmark = pytest.mark.mount
+
+PAGE, MIB = 4096, 1 << 20
+FILE_BYTES = 12 * MIB  # in a smaller file, most reads are near enough to count as a stream
+READS, RUN_READS = "dfs_fuse_lane_reads_total", "dfs_fuse_lane_run_reads_total"
+RETURNED = "dfs_fuse_lane_returned_reads_total"
+
+
+def contents(seed):
+    """They compress to about a half."""
+    return bytearray(random.Random(seed).randbytes(FILE_BYTES // 2).hex().encode())
+
+
+class Mount:
+    def __init__(self, local, name, lanes):
+        self.local, self.path, self._port = local, local.root.parent / name, base_port()
+        self._config = self.path.with_suffix(".toml")
+        usual = (local.root / "client.toml").read_text().splitlines()
+        lines = [
+            f'metrics_listen = "{HOST}:{self._port}"',
+            "rpc.encrypt_loopback = true",
+            "limits.local_replicas = 0",
+            f"mount = {{lanes = {lanes}, lane_stream_bytes_per_s = 0}}",
+            *(line for line in usual if not line.startswith("metrics_listen")),
+        ]
+        self._config.write_text("\n".join(lines))
+
+    def dfs(self, *words):
+        done = self.local.dfs("--config", self._config, *words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def metric(self, name, **labels):
+        with closing(http.client.HTTPConnection(HOST, self._port)) as connection:
+            connection.request("GET", "/metrics")
+            return Scrape(connection.getresponse().read().decode()).value(name, **labels)
+
+    def until_counted(self, work, name, **labels):
+        """On a busy machine reads are late, and Python takes them. So the work is repeated."""
+        before = self.metric(name, **labels)
+
+        def has_risen():
+            work()
+            return self.metric(name, **labels) > before
+
+        until(has_risen)
+
+    @contextmanager
+    def opened(self, name, flags=os.O_RDONLY | os.O_DIRECT):
+        descriptor = os.open(self.path / name, flags)
+        try:
+            yield descriptor
+        finally:
+            os.close(descriptor)
+
+    def read_in_runs(self, descriptor, data):
+        for name in (RUN_READS, READS):
+            self.until_counted(lambda: read_scattered(descriptor, data), name)
+
+
+def read_scattered(descriptor, data):
+    for number in range(1, 25):
+        offset = number * (5 * MIB + 1234) % FILE_BYTES
+        assert os.pread(descriptor, PAGE, offset) == data[offset : offset + PAGE]
+
+
+@contextmanager
+def mounted(local, name, lanes=16):
+    mount = Mount(local, name, lanes)
+    mount.path.mkdir()
+    mount.dfs("mount", mount.path)
+    try:
+        yield mount
+    finally:
+        local.dfs("umount", mount.path)
+
+
+@pytest.fixture(scope="module")
+def mounts(tmp_path_factory):
+    local = Local(tmp_path_factory.mktemp("lanes"))
+    with ExitStack() as stack:
+        stack.callback(local, "down", "--force", "--purge", "--yes")
+        local.ok("up", "--masters", 1)
+        yield [stack.enter_context(mounted(local, name)) for name in "ab"]
+
+
+def test_lanes_carry_fresh_packed_and_overlaid_data(mounts):
+    here, there = mounts
+    data = contents(1)
+
+    def stream():
+        with here.opened("forms", os.O_RDONLY) as descriptor:
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+            for offset in range(0, FILE_BYTES + 1, MIB):
+                assert os.read(descriptor, MIB) == data[offset : offset + MIB]
+
+    (there.path / "forms").write_bytes(data)
+    with here.opened("forms") as descriptor:
+        here.read_in_runs(descriptor, data)
+        there.dfs("class", "apply", "/")
+        here.read_in_runs(descriptor, data)
+    if os.geteuid() == 0:  # nobody else can raise the kernel's read-ahead
+        here.until_counted(stream, READS)
+    with here.opened("forms", os.O_RDWR | os.O_DIRECT) as descriptor:
+        data[5 * MIB : 6 * MIB] = change = bytes(MIB)
+        with there.opened("forms", os.O_WRONLY) as writer:
+            os.pwrite(writer, change, 5 * MIB)
+        here.read_in_runs(descriptor, data)
+        data[10 * MIB : 11 * MIB] = change
+        os.pwrite(descriptor, change, 10 * MIB)
+        read_scattered(descriptor, data)
+
+
+def test_reads_of_a_stopped_server_return_to_python(mounts):
+    here, there = mounts
+    data = contents(2)
+    (there.path / "stopped").write_bytes(data)
+    servers = [pid for (role, _), pid in here.local.pids().items() if role == "chunkserver"]
+
+    def read_while_stopped():
+        here.read_in_runs(descriptor, data)
+        servers.append(servers.pop(0))
+        os.kill(servers[0], signal.SIGSTOP)
+        try:
+            read_scattered(descriptor, data)
+        finally:
+            os.kill(servers[0], signal.SIGCONT)
+
+    with here.opened("stopped") as descriptor:
+        here.until_counted(read_while_stopped, RETURNED, cause="late")
+
+
+def test_the_list_of_sessions_names_a_mount_without_lanes(mounts):
+    with mounted(mounts[0].local, "plain", lanes=0) as plain:
+        until(lambda: "(no lanes)" in plain.dfs("session", "list"))
+        sessions = json.loads(plain.dfs("session", "list", "--json"))
+        (lacking,) = (one["client"] for one in sessions if one["lacks_lanes"])
+        assert lacking.endswith("/plain")
+        assert plain.metric("dfs_fuse_lanes") == 0
+
+
+def disturb(mount, done):
+    try:
+        for number in range(1, 4):
+            mount.dfs("snapshot", "create", f"round-{number}")
+            pause(2.0)
+            os.kill(mount.local.pids()["chunkserver", number], signal.SIGKILL)
+            pause(2.0)
+            mount.local.ok("up")
+            mount.dfs("class", "apply", "/")
+            pause(2.0)
+    finally:
+        done.set()
+
+
+def keep_reading(mount, done):
+    """So changes meet reads in flight. A stale answer would stay in the kernel's cache."""
+    chance = random.Random(mount.path.name)
+    with mount.opened("exercised", os.O_RDONLY) as descriptor:
+        while not done.wait(0.001):
+            os.pread(descriptor, PAGE, chance.randrange(FILE_BYTES))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_random_changes_are_seen_during_snapshots_packing_and_kills(mounts):
+    chance, model, done = random.Random(1), contents(3), threading.Event()
+    (mounts[0].path / "exercised").write_bytes(model)
+    before = [mount.metric(READS) for mount in mounts]
+    with ExitStack() as stack:
+        pool = stack.enter_context(ThreadPoolExecutor())
+        stack.callback(done.set)
+        jobs = [pool.submit(keep_reading, mount, done) for mount in mounts]
+        jobs.append(pool.submit(disturb, mounts[0], done))
+        files = [stack.enter_context(mount.opened("exercised", os.O_RDWR)) for mount in mounts]
+        while not done.is_set():
+            step(chance.choice(files), model, chance, FILE_BYTES)
+            if len(model) < FILE_BYTES:  # lanes read no holes
+                os.pwrite(files[0], tail := chance.randbytes(MIB), len(model))
+                model += tail
+            read_scattered(chance.choice(files), model)
+        for job in jobs:
+            job.result()
+    for mount, reads in zip(mounts, before, strict=True):
+        print(mount.metric(READS) - reads, "reads,", mount.metric(RETURNED, cause="revoked"), "revoked")
+        assert mount.metric(READS) > reads + 100
+        assert (mount.path / "exercised").read_bytes() == model
+    mounts[0].dfs("fsck")
