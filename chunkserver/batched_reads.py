@@ -53,7 +53,7 @@ class BatchedReads:
         for read in message.reads:
             if not message.ahead:
                 self._packs.busy.note_chunk(read.handle)
-            if (result := self._at_once(read)) is not None:
+            if (result := self._at_once(read, takes_digests=message.takes_digests)) is not None:
                 results[read] = result
         if len(results) == len(message.reads):
             return self._reply(message.reads, results)
@@ -66,9 +66,11 @@ class BatchedReads:
             text = f"a request has at most {READS_MAX} reads of {self._most_bytes} bytes in all"
             raise Failure(Code.BAD_MESSAGE, text)
 
-    def _at_once(self, read: ReadChunk) -> StoredRange | Failure | None:
+    def _at_once(
+        self, read: ReadChunk, *, takes_digests: bool = False
+    ) -> StoredRange | Failure | None:
         if read.recipe is not None:
-            return self._packs.reader.stored_at_once(read)
+            return self._packs.reader.stored_at_once(read, takes_digests=takes_digests)
         try:
             reply = self._data_path.read_at_once(read)
         except Failure as failure:
@@ -79,7 +81,8 @@ class BatchedReads:
         reads: tuple[ReadChunk, ...] = request.message.reads
         missing = [read for read in reads if read not in results]
         if packed := [read for read in missing if read.recipe is not None]:
-            results |= await at_work(self._clock, request, self._packs.reader.stored(packed))
+            reading = self._packs.reader.stored(packed, takes_digests=request.message.takes_digests)
+            results |= await at_work(self._clock, request, reading)
         replicated = [read for read in missing if read.recipe is None]
         for first in range(0, len(replicated), TOGETHER):
             if first:

@@ -19,6 +19,7 @@ from typing import NamedTuple
 from chunkserver.packs.reader import Key, PackReader, Parts
 from chunkserver.packs.sources import Sources
 from dfs.chunk import item_sets, segments
+from dfs.chunk._framing import Framer
 from dfs.chunk.bodies import BODY_MAX_BYTES, NO_KEY, BodyBuilder
 from dfs.chunk.recipes import Part, Recipe, Shape
 from dfs.chunk.segments import Cipher, Segment
@@ -70,6 +71,7 @@ class PackJob:
         self._parts, self._env, self._order = parts, parts.env, order
         self._sources, self._reader = sources, reader
         self._key = parts.storage.key(order.key_digest)
+        self._compress = Framer().compress if order.uses_frames else segments.compress
         self._stored: dict[bytes, Key] = {}  # the segments of this job, by fingerprint
         self._bodies: list[NewBody] = []
         self._chunks: list[PackedChunk] = []
@@ -153,11 +155,14 @@ class PackJob:
         )
         for at in range(0, len(new), COMPRESSED_AT_ONCE):
             some = new[at : at + COMPRESSED_AT_ONCE]
-            items = await self._env.run_blocking(partial(_compressed, some), "packs")
+            items = await self._env.run_blocking(partial(self._compressed, some), "packs")
             for (mark, _), item in zip(some, items, strict=True):
                 stored[mark] = await self._add(item)
         parts = [Part(m, len(data), *(older.get(m) or stored[m])) for m, data in cut.segments]
         await self._add_recipe(cut, Recipe(cut.location.handle, cut.shape, parts))
+
+    def _compressed(self, some: Sequence[tuple[bytes, memoryview]]) -> list[bytes]:
+        return [self._compress(data) for _, data in some]
 
     async def _add_recipe(self, cut: _Cut, recipe: Recipe) -> None:
         uses = recipe.uses()
@@ -206,7 +211,3 @@ class PackJob:
         trailer = Trailer(order.storage_class, inside, order.definition)
         self._bodies.append(await write_body(self._parts, order.job, builder, trailer))
         self._begin_body()
-
-
-def _compressed(some: Sequence[tuple[bytes, memoryview]]) -> list[bytes]:
-    return [segments.compress(data) for _, data in some]

@@ -6,6 +6,7 @@ good replicas. So this server checks, with nothing cached from before:
 - every copy and piece against its digest, and every item against the index;
 - that the parity gives the data back;
 - every chunk through its stored recipe, old segments included, against its source's checksums;
+- the lengths and checksums of frames, on which small reads rely instead;
 - that a rewritten body has the items of the old one.
 
 Only then does it write the labels. A chunk whose source or old pack is gone meanwhile is left out,
@@ -120,6 +121,8 @@ async def _check_chunk(
     recipe = await _read_all(reader, handle, at)
     if isinstance(source, Failure):
         raise source
+    if not recipe.adds_up:
+        raise Failure(Code.CORRUPT, f"the recipe of chunk {handle:x} has a wrong length")
     found = recipe.shape
     if (found.length_bytes, found.checksums) != (source.length_bytes, source.checksums):
         raise Failure(Code.CORRUPT, f"the recipe of chunk {handle:x} differs from its replicas")

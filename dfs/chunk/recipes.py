@@ -77,6 +77,11 @@ class Recipe:
         self.handle, self.shape, self.parts = handle, shape, parts
         self._starts = [0, *accumulate(part.length_bytes for part in parts)]
 
+    @property
+    def adds_up(self) -> bool:
+        """Whether the segments are as long as the data. If not, their positions may be wrong."""
+        return self._starts[-1] == self.shape.data_bytes
+
     def covering(self, start: int, stop: int) -> tuple[Sequence[Part], int]:
         """Return the parts with the data of a range, and how many bytes they have before it."""
         begin, end = self.shape.data_before(start), self.shape.data_before(stop)

@@ -28,9 +28,9 @@ class ReadChunks(Message, tag=1140):
 class RangeData(Message, tag=1141):
     """Bytes of a chunk that include the requested ones, as far as the chunk has them.
 
-    Without `items`, the payload has these bytes. Otherwise it has segments in their plain form
+    Without `items`, the payload has these bytes. Otherwise it has plain items of kind 0 or 1
     (`dfs.chunk.segments`), and `items` are their lengths. The bytes then begin `skipped_bytes` into
-    the first segment, and are whole blocks. `checksums` are as in `ChunkData`.
+    the first item, and are whole blocks. `checksums` are as in `ChunkData`.
 
     With `digests` there are no `checksums`, and the bytes are only the requested ones. Each item
     has the digest of its data: 8 bytes of xxh3, or 32 of SHA-256. `offset` plus `skipped_bytes` is

@@ -182,6 +182,7 @@ class PackChunks(Message, tag=550):
     chunks: tuple[ChunkLocation, ...]
     pack_bytes: int
     definition: StorageClass | None = None
+    uses_frames: bool = False  # from level 14 on
 
 
 class LeftOut(Message, tag=551):

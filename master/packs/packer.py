@@ -35,7 +35,7 @@ from dfs.messages.packs import (
 )
 from dfs.rpc import Handlers, Request
 from dfs.rpc.codec import encode
-from dfs.upgrade.levels import SPEED
+from dfs.upgrade.levels import FRAMES, SPEED
 from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
@@ -290,6 +290,7 @@ class Packer:
             chunks=tuple(locations.values()),
             pack_bytes=self._limits.pack_bytes,
             definition=storage_class,
+            uses_frames=level_at_least(self._tables, FRAMES),
         )
         packed: Packed = await jobs.order(worker, order)
         left_out, chunks = packed.left_out, packed.chunks

@@ -67,6 +67,9 @@ def test_a_malformed_answer_is_a_failure(tmp_path) -> None:
             answer_with(answer)
             with pytest.raises(Failure, match="has not answered each read"):
                 await ask(good)
+        answer_with(ChunkRanges((RangeData(0, len(DATA), b"", (1,), digests=(bytes(8),)),)))
+        with pytest.raises(Failure, match="has not sent the writer's checksums"):
+            await ask(good)
         for item, length_bytes, code in (
             (segments.compress(bytes(MIB)), MIB, Code.BAD_MESSAGE),
             (segments.compress(DATA)[:20], len(DATA), Code.CORRUPT),

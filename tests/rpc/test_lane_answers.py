@@ -13,9 +13,11 @@ from xxhash import xxh3_64_digest
 
 from dfs.chunk import segments
 from dfs.chunk.checksums import piece_checksums
+from dfs.client.chunks.batched_reads import _decode
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.batched_reads import ChunkRanges, RangeData
+from dfs.messages.chunks import ReadChunk
 from dfs.rpc import codec
 from dfs.rpc.problem import to_problem
 from tests.rpc.probe_build import ANSWERS, build_probe
@@ -93,6 +95,41 @@ def test_fuzzed_answers_give_the_right_bytes_or_none(probe):
             assert is_right, seed
 
 
+def decoded_in_python(answer, start, length_bytes):
+    """Like `probe.verified`. An answer that ends early gives None."""
+    read = ReadChunk(1, 1, start, length_bytes)
+    try:
+        fetched = _decode("server", read, answer.about, memoryview(answer.payload))
+    except Failure:
+        return None
+    data = fetched.data[start - fetched.offset :][:length_bytes]
+    return bytes(data) if len(data) == length_bytes else None
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_python_accepts_and_refuses_the_same_answers(probe, form):
+    for start, length_bytes in ((0, 1), (60_000, 40_000), (200_000, 4096), (1, BLOCK_BYTES)):
+        about, payload = good = answer_to(form, start, start + length_bytes)
+        changes = [
+            {field: getattr(about, field) + step}
+            for field in ("offset", "length_bytes", "skipped_bytes")
+            for step in (1, -1, BLOCK_BYTES)
+        ]
+        changes += [
+            {"items": about.items[:-1], "digests": about.digests[:-1]},
+            {"digests": about.digests[1:]},
+            {"digests": tuple(digest[::-1] for digest in about.digests)},
+            {"digests": tuple(digest[1:] for digest in about.digests)},
+            {"checksums": about.checksums[::-1]},
+        ]
+        answers = [good, Answer(about, payload[:-1]), Answer(about, b"\2" + payload[1:])]
+        answers += [Answer(replace(about, **change), payload) for change in changes]
+        for answer in answers:
+            in_c = probe.verified(answer.header, answer.payload, start, length_bytes)
+            is_same = decoded_in_python(answer, start, length_bytes) == in_c
+            assert is_same, answer.about
+
+
 @pytest.mark.parametrize("more", [[], [[], "a field of a later release"]], ids=["older", "newer"])
 def test_answers_of_other_releases_are_understood(probe, more):
     good = answer_to("blocks", 200_000, 204_096)
@@ -117,6 +154,7 @@ def test_items_that_unpack_beyond_the_limit_are_refused(probe, pack):
     item = pack(data)
     about = RangeData(0, 1, b"", (len(item),) * 3, digests=(xxh3_64_digest(data),) * 3)
     assert probe.verified(Answer(about, b"").header, item * 3, 0, 1) is None
+    assert decoded_in_python(Answer(about, item * 3), 0, 1) is None
 
 
 MUTANTS = {

@@ -7,6 +7,7 @@ import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from random import Random
 
 import pytest
 import trio
@@ -164,6 +165,40 @@ def test_mounts_that_know_packs_go_on_at_the_highest_level(
     cluster.replace("mount", 1, earlier)
     writer.check_all()
     the_earlier_release_refuses_the_data(cluster, earlier)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+def test_packs_with_and_without_frames_are_read_by_both_releases(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    def run(*words: str) -> None:
+        done = cluster.dfs("--config", cluster.root / "client.toml", *words)
+        assert done.returncode == 0, done.stderr
+
+    def pack(name: str) -> None:
+        with (cluster.mount / name).open("wb", buffering=0) as file:
+            file.write(files[name])
+            os.fsync(file.fileno())
+        run("class", "apply", "/")
+
+    old, more = (Random(seed).randbytes(400_000).hex().encode() for seed in (1, 2))
+    files = {"old": old, "mixed": old + more}
+    cluster.source = earlier = source_of("5612b385", tmp_path / "earlier")
+    cluster.ok("up", "--masters", 1, "--chunkservers", 1, "--mount", cluster.mount)
+    pack("old")
+    for role in ("chunkserver", "master"):
+        cluster.replace(role, 1, None)
+    cluster.until(lambda: has_risen(cluster))
+    pack("mixed")
+    for source in (earlier, None):
+        cluster.replace("mount", 1, source)
+        for name, data in files.items():
+            with (cluster.mount / name).open("rb", buffering=0) as file:
+                for offset in range(len(data) - 100, 0, -70_000):
+                    assert os.pread(file.fileno(), 100, offset) == data[offset : offset + 100]
+                assert file.read() == data
+    run("fsck", "--deep")
 
 
 @pytest.mark.long

@@ -1,8 +1,11 @@
 """Reads ranges of several chunks from one server in one request, and verifies each (C5).
 
 Packed data arrives compressed. It is decompressed here, and then compared with its writer's
-checksums. Large amounts go to a thread, except on a machine with one or two cores. An answer never
-unpacks to more than the requested blocks and the start of one segment.
+checksums, or with its frames' digests if the request takes those. Large amounts go to a thread,
+except on a machine with one or two cores. An answer never takes more memory than the requested
+blocks and a few segments.
+
+`fuse/_lanes/answers.c` has the same checks, but leaves answers that end early to this module.
 """
 
 from __future__ import annotations
@@ -12,7 +15,7 @@ from functools import partial
 from typing import NamedTuple
 
 from dfs.chunk import segments
-from dfs.chunk.checksums import verify
+from dfs.chunk.checksums import piece_checksums, verify
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
@@ -54,6 +57,9 @@ async def read_chunks(
     results = received.message.results if isinstance(received.message, ChunkRanges) else ()
     if len(results) != len(message.reads):
         raise Failure(Code.BAD_MESSAGE, f"{address} has not answered each read")
+    has_digests = any(isinstance(result, RangeData) and result.digests for result in results)
+    if has_digests and not message.takes_digests:
+        raise Failure(Code.BAD_MESSAGE, f"{address} has not sent the writer's checksums")
     shared.meter.fetched_bytes += len(received.payload)
     compressed_bytes = sum(
         result.length_bytes
@@ -88,15 +94,44 @@ def _decode_all(
 
 def _decode(address: str, read: ReadChunk, result: RangeData, payload: memoryview) -> Fetched:
     about = f"chunk {read.handle:x} from {address}"
-    if not (
-        0 <= read.offset - result.offset < BLOCK_BYTES
-        and 0 <= result.length_bytes < read.length_bytes + 2 * BLOCK_BYTES
-        and 0 <= result.skipped_bytes < segments.SEGMENT_MAX_BYTES
-    ):
+    if not _is_about(read, result):
         raise Failure(Code.BAD_MESSAGE, f"{about}: the answer is about another range")
+    if len(payload) != result.payload_bytes:
+        raise Failure(Code.CORRUPT, f"{about}: the answer has a wrong length")
+    if result.digests:
+        data = _by_digests(result, payload, about)
+        return Fetched(read.offset, memoryview(data), piece_checksums(data, read.offset))
     if result.items:
         data = segments.extract(payload, result.items, result.skipped_bytes, result.length_bytes)
     else:
         data = bytes(payload)  # a view would keep the whole answer in memory
     verify(data, result.offset, result.checksums, about)
     return Fetched(result.offset, memoryview(data), result.checksums)
+
+
+def _is_about(read: ReadChunk, result: RangeData) -> bool:
+    if result.offset < 0 or not 0 <= result.skipped_bytes < segments.SEGMENT_MAX_BYTES:
+        return False
+    if result.digests:
+        return (
+            result.offset + result.skipped_bytes == read.offset
+            and result.length_bytes == read.length_bytes < BLOCK_BYTES
+            and len(result.digests) == len(result.items)
+        )
+    before_bytes = read.offset % BLOCK_BYTES if result.items else 0
+    return (
+        result.offset == read.offset - before_bytes
+        and 0 <= result.length_bytes < read.length_bytes + 2 * BLOCK_BYTES
+    )
+
+
+def _by_digests(result: RangeData, payload: memoryview, about: str) -> bytes:
+    """Return the requested bytes, from items that are verified as a whole."""
+    stop = result.skipped_bytes + result.length_bytes
+    data = b""
+    for item_bytes, digest in zip(result.items, result.digests, strict=True):
+        data += segments.verified(payload[:item_bytes], digest)[: stop - len(data)]
+        payload = payload[item_bytes:]
+    if len(data) < stop:
+        raise Failure(Code.CORRUPT, f"{about}: the answer lacks an item")
+    return data[result.skipped_bytes :]

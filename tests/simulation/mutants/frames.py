@@ -1,0 +1,54 @@
+"""Broken frames in packs: when they begin, which are sent, and what small reads rely on."""
+
+from __future__ import annotations
+
+from chunkserver.packs import verifying
+from chunkserver.packs.stored_ranges import _Range
+from dfs.chunk import segments
+from dfs.client.chunks import batched_reads
+from master.packs import packer
+from tests.simulation.mutants.kinds import directed
+from tests.simulation.taps import Taps
+
+
+@directed("frames_begin_at_their_level_beside_older_packs")
+def store_frames_too_early(taps: Taps) -> None:
+    """C8: frames are stored while a server may run an older release."""
+    taps.replace(packer, "FRAMES", 0)
+
+
+@directed("frames_begin_at_their_level_beside_older_packs")
+def send_frames_before_the_range(taps: Taps) -> None:
+    """An answer begins with frames that nobody needs, which older clients cannot skip."""
+    taps.edit(_Range.stored, "offset + frame.length_bytes <= self._start", "False")
+
+
+@directed("a_wrong_table_is_not_committed")
+def read_no_digest_back(taps: Taps) -> None:
+    """P15: nobody compares a new frame with its digest."""
+    taps.edit(segments.decompress, "piece = verified(", "piece = (lambda f, _: decompress(f))(")
+
+
+@directed("a_wrong_table_is_not_committed")
+def read_no_frame_length_back(taps: Taps) -> None:
+    """P15: nobody compares a new frame with its length."""
+    taps.edit(segments.decompress, "len(piece) != frame.length_bytes", "False")
+
+
+@directed("a_wrong_length_in_a_recipe_shifts_no_small_read")
+def read_no_segment_length_back(taps: Taps) -> None:
+    """P15: a new recipe may have a wrong length of a segment."""
+    taps.edit(verifying._check_chunk, "not recipe.adds_up", "False")
+
+
+@directed("a_wrong_length_in_a_recipe_shifts_no_small_read")
+def send_digests_for_any_recipe(taps: Taps) -> None:
+    """P15: small reads believe an old recipe whose lengths do not add up."""
+    taps.edit(_Range.__init__, " and recipe.adds_up", "")
+
+
+@directed("a_server_with_bad_memory_gives_no_wrong_small_read")
+def ignore_digests(taps: Taps) -> None:
+    """P7: a client does not compare frames with their digests."""
+    checked = "verified(payload[:item_bytes], digest)"
+    taps.edit(batched_reads._by_digests, checked, "decompress(payload[:item_bytes])")
