@@ -21,6 +21,7 @@ REVOKED = "revoked"
 CROWDED = "crowded"
 UNCONFIRMED = "unconfirmed"
 LIMITED_PART = 0.75  # of a server's connections; the rest is kept for the cluster key
+LANES_PART = 0.25  # with more of its connections in use, a server accepts no lane
 _REASONS = {
     CROWDED: "has too many connections: see `dfs credential limit --connections`",
     UNCONFIRMED: "cannot be confirmed, since this server reaches no leader: see `dfs status`",
@@ -58,9 +59,21 @@ def limited_connections(endpoint: Endpoint) -> list[tuple[Inbound, Credential]]:
     return [(one, one.credential) for one in endpoint.inbound if one.credential is not None]
 
 
-def check_connections(endpoint: Endpoint, record: CredentialRecord) -> None:
-    """Raise OVERLOADED if the credential may not have another connection."""
-    numbers = [credential.number for _, credential in limited_connections(endpoint)]
-    is_full = len(numbers) >= LIMITED_PART * endpoint.limits.max_connections
+def check_lane(endpoint: Endpoint) -> None:
+    """Raise OVERLOADED unless there are connections to spare."""
+    if len(endpoint.inbound) >= LANES_PART * endpoint.limits.max_connections:
+        raise Failure(Code.OVERLOADED, "no connection is left for a lane")
+
+
+def check_connections(
+    endpoint: Endpoint, record: CredentialRecord, *, _is_lane: bool = False
+) -> None:
+    """Raise OVERLOADED if the credential may not have another connection.
+
+    Its lanes count apart, or those of some mounts would keep its other mounts out.
+    """
+    limited = limited_connections(endpoint)
+    numbers = [credential.number for one, credential in limited if one.is_lane == _is_lane]
+    is_full = len(limited) >= LIMITED_PART * endpoint.limits.max_connections
     if is_full or numbers.count(record.credential.number) >= record.limits.connections:
         raise refused(record.credential.name, CROWDED)

@@ -79,6 +79,7 @@ class Connection:
         self.load = Load()  # a server replaces it by that of the client
         self.admission = None if self.credential is None else admission
         self.is_encrypted = isinstance(stream, EncryptedStream)
+        self.is_lane = introduction.is_lane  # at least for the side that has dialled
         self.is_worn = False  # new calls should use another connection
         self._dialled = dialled
         self.name = f"{introduction.identity} at {stream.peer}"  # for log lines

@@ -27,6 +27,7 @@ class Inbound(Protocol):
     address: str
     key: bytes
     is_encrypted: bool
+    is_lane: bool
     credential: Credential | None
 
     def close(self) -> None: ...

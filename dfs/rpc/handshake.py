@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from dfs.config.key_file import credential_name, oddity
 from dfs.errors import Code, Failure
 from dfs.rpc import codec, frame
-from dfs.rpc.admission import UNENCRYPTED, Admission, check_connections, refused
+from dfs.rpc.admission import UNENCRYPTED, Admission, check_connections, check_lane, refused
 from dfs.rpc.auth import HEADER_MAX_BYTES, NONCE_BYTES, Acceptor, Dialer, check_place, unproven
 from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.frame import FrameLimits, Kind
@@ -112,19 +112,21 @@ async def admit(
         proof = acceptor.accept(peer_proof)
         if record is not None:
             _check_usable(record, is_private=acceptor.encrypts or stream.is_loopback)
-            check_connections(endpoint, record)
+            check_connections(endpoint, record, _is_lane=acceptor.is_lane)
             identity = Identity("client", 0, "", identity.shard)  # whatever it claims to be
     except Failure as failure:
         _reject(stream, failure)
         raise
     check(identity)
+    if acceptor.is_lane:
+        check_lane(endpoint)
     await _send(stream, Kind.PROOF, proof)
     if acceptor.encrypts:
         stream = await _encrypted(endpoint, stream, inbox, accepts=True)
         inbox = Inbox(stream, inbox.capacity_bytes)
         acceptor.admit(await _receive(inbox, Kind.PROOF))
         if record is not None:  # others may have connected meanwhile
-            check_connections(endpoint, record)
+            check_connections(endpoint, record, _is_lane=acceptor.is_lane)
     credential = None if record is None else record.credential
     return Introduction(
         identity,

@@ -8,7 +8,7 @@ from typing import cast
 
 import pytest
 import trio
-from trio.testing import wait_all_tasks_blocked
+from trio.testing import MockClock, wait_all_tasks_blocked
 
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
@@ -17,6 +17,7 @@ from fuse.handles import Handle, Handles
 from fuse.invalidation import InvalidateInode, Invalidation
 from fuse.invalidation import Kernel as AnyKernel
 from fuse.pages import WAITING_MAX, Pages, without
+from tests.credentials.tenant import fails_with
 from tests.fuse.memory import MemoryClient
 from tests.support.kernel_cache import Kernel
 
@@ -196,5 +197,41 @@ def test_a_read_behind_the_end_is_answered_after_the_one_that_finds_the_end(
                 await wait_all_tasks_blocked()
             may_answer.set()
         assert answered == [PAGE, 0]
+
+    play(scene)
+
+
+@fails_with(
+    (Pages._until_answered_below, "self.revoke_grants(inode)", "pass"),
+    (Pages._until_answered_below, "self.has_returned_reads()", "False"),
+)
+def test_a_read_behind_the_end_waits_for_those_on_lanes() -> None:
+    async def scene(at: Scene) -> None:
+        handle, returned, answered = await at.open(os.O_RDONLY), [], []
+
+        async def read(offset: int) -> None:
+            returned.clear()
+            answered.append(len(await at.pages.read(handle, offset, 2 * PAGE, fills_pages=True)))
+
+        def revoke(inode: int) -> None:
+            returned.append(inode)
+            nursery.start_soon(read, 0)
+
+        at.pages.revoke_grants, at.pages.has_returned_reads = revoke, lambda: bool(returned)
+        async with trio.open_nursery() as nursery:
+            await read(2 * PAGE)
+        assert answered == [PAGE, 0]
+
+    trio.run(scene, Scene(kernel_drops=True), clock=MockClock())
+
+
+@fails_with((Pages._is_newer, "self.revoke_grants(inode)", "pass"))
+def test_outdated_pages_are_not_read_on_lanes() -> None:
+    async def scene(at: Scene) -> None:
+        handle, revoked = await at.open(os.O_RDWR), []
+        at.pages.revoke_grants = revoked.append
+        await at.pages.refused(at.inode, 0, 10)
+        assert revoked == [at.inode]
+        assert not at.pages.may_be_ignored(handle)
 
     play(scene)

@@ -99,6 +99,23 @@ def test_only_a_client_that_asks_for_a_lane_gets_one(world):
     stage.run(main)
 
 
+def test_lanes_leave_most_connections_to_others(expected_logs):
+    expected_logs("no connection is left for a lane", required=True)
+
+    async def main(stage):
+        rpc = replace(PATIENT, max_connections=4)
+        async with trio.open_nursery() as nursery:
+            address = await nursery.start(serve, stage.server_endpoint(rpc), "127.0.0.1:0", {})
+            dial = partial(connect, stage.client_endpoint(rpc), address, nursery)
+            await dial(_open_lane=TwinEcho)
+            with pytest.raises(Failure):
+                await dial(_open_lane=TwinEcho)
+            await dial()
+            nursery.cancel_scope.cancel()
+
+    simulated_stage().run(main)
+
+
 @pytest.mark.parametrize("closer", [0, 1], ids=["client", "server"])
 def test_closing_one_end_ends_both(world, closer):
     stage, open_lane = world

@@ -57,3 +57,4 @@ class Plan:
     mirror: bool = False  # whether a second site follows the cluster
     credential: str = ""  # clients work in a volume: as "root", as one "user", or "squashed"
     shards: int = 1  # the cluster is shard 0 of so many
+    mount_lanes: bool = False  # whether the clients read as mounts do

@@ -48,6 +48,7 @@ class Profile:
     sharded_in: tuple[str, ...] = ()  # the same, through routers, with further shards
     reporting_in: tuple[str, ...] = ()  # the same, with full reports that take many seconds
     ailing_in: tuple[str, ...] = ()  # the same, with this profile's faults in place of theirs
+    lanes_in: tuple[str, ...] = ()  # the same, with clients that read on lanes
 
 
 PROFILES = {
@@ -159,6 +160,25 @@ PROFILES = {
             (),
             seconds=40.0,
             sharded_in=("namespace", "locks", "sessions"),
+        ),
+        Profile(
+            "lanes",
+            "other profiles in turn, with clients that read on lanes",
+            (),
+            seconds=30.0,
+            lanes_in=(
+                "blocks",
+                "overlays",
+                "packs",
+                "turns",
+                "logs",
+                "snapshots",
+                "clones",
+                "trees",
+                "tenants",
+                "sick-chunkservers",
+                "streams",
+            ),
         ),
         Profile(
             "indexes",
@@ -324,6 +344,11 @@ def draw(
         other = profile.sharded_in[seed % len(profile.sharded_in)]
         plan = draw(other, seed, seconds=seconds, faults=faults, packs=False)
         return replace(plan, profile=profile.name, shards=chance.choice((3, 3, 4)))
+    if profile.lanes_in:
+        other = profile.lanes_in[seed % len(profile.lanes_in)]
+        plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)
+        knobs = replace(plan.knobs, read_cache_bytes=chance.choice((0, 0, 0, 512 << 10)))
+        return replace(plan, profile=profile.name, knobs=knobs, mount_lanes=True)
     if profile.indexing_in:
         other = profile.indexing_in[seed % len(profile.indexing_in)]
         plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)

@@ -33,6 +33,7 @@ from tests.simulation.faults import KINDS
 from tests.simulation.further_shards import FurtherShards, is_further
 from tests.simulation.history import History
 from tests.simulation.monitors import MONITORS, Monitor
+from tests.simulation.mount_lanes import MountedClients
 from tests.simulation.mutants import Mutant
 from tests.simulation.plan import Plan, Strike
 from tests.simulation.second_site import SecondSite, is_at_mirror
@@ -141,6 +142,7 @@ class _Run:
         self._archivist = Archivist(self._stage, plan.packing) if plan.packing else None
         self._mirror = SecondSite(self._stage, directory, planted) if plan.mirror else None
         self._shards = FurtherShards(self._stage, directory) if plan.shards > 1 else None
+        self._mounted = MountedClients(taps, outcome.reach) if plan.mount_lanes else None
         self._taps = taps
         self._stage.jobs.attach(taps)
         self._arena.attach(taps)
@@ -215,6 +217,8 @@ class _Run:
             opening(env, config, name, sync=knobs.sync, hard=hard, kernel_caches=hard) as client,
             trio.open_nursery() as nursery,
         ):
+            if self._mounted:
+                self._mounted.add(client)
             for workload in self._workloads:
                 nursery.start_soon(workload.work, name, life, client)
         if cache := client.shared.disk_cache:

@@ -25,10 +25,11 @@ def _hold(job: Job) -> None:
     result = run_here(job)
     assert not result.failure, "\n".join(result.failure)
     assert result.reach
+    assert result.reach["lanes.mount_reads"] or (job.profile, job.seed) != ("lanes", 0)
 
 
 @pytest.mark.seeds(0, weight=30)
-@pytest.mark.long_except("double-losses-0", "namespace-0", "streams-0")
+@pytest.mark.long_except("double-losses-0", "lanes-0", "namespace-0", "streams-0")
 @pytest.mark.parametrize("profile", sorted(PROFILES))
 def test_a_seed_holds(profile: str, seed: int, expected_logs: ExpectedLogs) -> None:
     """Seed 0 packs only in the profile `packs`, since that takes half as long again."""

@@ -1,13 +1,12 @@
 """Two real mounts read through encrypted lanes. Their metrics prove that lanes have answered."""
 
-import http.client
 import json
 import os
 import random
 import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
@@ -15,6 +14,7 @@ from dfs.local.state import HOST
 from tests.local.driver import Local
 from tests.local.ports import base_port
 from tests.metrics.scraping import Scrape
+from tests.support.endpoints import asked
 from tests.waiting import pause, until
 from tests.whole.exerciser import step
 
@@ -51,9 +51,7 @@ class Mount:
         return done.stdout
 
     def metric(self, name, **labels):
-        with closing(http.client.HTTPConnection(HOST, self._port)) as connection:
-            connection.request("GET", "/metrics")
-            return Scrape(connection.getresponse().read().decode()).value(name, **labels)
+        return Scrape(asked(f"{HOST}:{self._port}", "/metrics")[1]).value(name, **labels)
 
     def until_counted(self, work, name, **labels):
         """On a busy machine reads are late, and Python takes them. So the work is repeated."""
@@ -202,7 +200,12 @@ def test_random_changes_are_seen_during_snapshots_packing_and_kills(mounts):
         for job in jobs:
             job.result()
     for mount, reads in zip(mounts, before, strict=True):
-        print(mount.metric(READS) - reads, "reads,", mount.metric(RETURNED, cause="revoked"), "revoked")
+        print(
+            mount.metric(READS) - reads,
+            "reads,",
+            mount.metric(RETURNED, cause="revoked"),
+            "revoked",
+        )
         assert mount.metric(READS) > reads + 100
         assert (mount.path / "exercised").read_bytes() == model
     mounts[0].dfs("fsck")

@@ -1,0 +1,314 @@
+"""The rules of a mount's grants, on a whole cluster, with the carrier's twin."""
+
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from dfs.client import Client, OpenFile, snapshots
+from dfs.client._lanes import granting, pool
+from dfs.client.file.snapshot_file import SnapshotFile
+from dfs.layout import BLOCK_BYTES
+from dfs.messages.common import ROOT
+from dfs.messages.credentials import RateLimits
+from dfs.messages.operations import SetAttributes
+from tests.simulation.faults.sick_reads import READER, SLOW_S, first_server, reader
+from tests.simulation.mount_lanes import Kernel, kernel_of
+from tests.simulation.mutants.directed_runs import check_found, names_in
+from tests.support import sim_packs
+from tests.support.scenarios import content, write_file
+from tests.support.sim_credentials import limited_client, make_credential, make_volume
+
+PAGE = 4096
+DATA = content(3, 10 * BLOCK_BYTES)
+LOW, HIGH = 4 * BLOCK_BYTES, 9 * BLOCK_BYTES  # too far apart for a stream
+NEW = b"n" * PAGE
+
+
+@dataclass
+class Scene:
+    """`file` has `DATA`, and is open on `client`. `other` works through another client."""
+
+    other: sim_packs.Packs
+    client: Client
+    file: OpenFile
+    kernel: Kernel
+
+    async def sleep(self, seconds):
+        await self.kernel.clock.sleep(seconds)
+
+    async def read(self, offset, length_bytes=PAGE, **how):
+        return bytes(await self.kernel.read(self.file, offset, length_bytes, **how))
+
+    async def on_lane(self, offset, length_bytes=PAGE, **how):
+        return await self.kernel.read_on_lane(self.file, offset, length_bytes, **how)
+
+    async def grant(self):
+        """Read until a run reuses a grant."""
+        before = self.kernel.meter.run_reads
+        for offset in (HIGH, LOW) * 20:
+            self.client.shared.cache.drop(self.file.inode)
+            assert await self.read(offset) == self.other.files[b"f"][offset : offset + PAGE]
+            if self.kernel.meter.run_reads > before:
+                return
+            await self.sleep(0.02)
+        raise AssertionError("no lane was used")
+
+    @asynccontextmanager
+    async def returning(self, cause, held_s=0.5):
+        """The body runs while a lane holds a good answer, which must not reach the kernel."""
+
+        async def read():
+            assert await self.on_lane(LOW) is None
+
+        await self.grant()
+        before = self.kernel.meter.returned_reads[cause]
+        async with trio.open_nursery() as nursery:
+            self.kernel.verifying_s = held_s
+            nursery.start_soon(read)
+            await self.sleep(0.05)
+            self.kernel.verifying_s = 0.0
+            yield
+        assert self.kernel.meter.returned_reads[cause] == before + 1
+
+    async def truncate(self, size_bytes):
+        await self.client.set_attributes(
+            SetAttributes(self.file.inode, ROOT, size_bytes=size_bytes)
+        )
+
+
+def scenario(*, lanes=16, stream_bytes_per_s=0, **limits):
+    """By default no read is ever late."""
+    usual = {"cache_bytes": 128 << 20, "packet_bytes": BLOCK_BYTES}
+    limits = usual | {"hedge_after_s": 0, "read_timeout_s": 30.0} | limits
+
+    def make_test(work):
+        async def main(other):
+            inode = await other.write(b"f", DATA, sync=True)
+            async with (
+                reader(other.cluster, **limits) as client,
+                kernel_of(client, lanes=lanes, stream_bytes_per_s=stream_bytes_per_s) as kernel,
+            ):
+                file = await client.open_file(inode, ROOT, write=True)
+                await work(Scene(other, client, file, kernel))
+            other.files.clear()
+
+        def test(tmp_path, expected_logs):
+            expected_logs("not read|session")
+            sim_packs.simulate(tmp_path, 3, main)
+
+        return test
+
+    return make_test
+
+
+@scenario()
+async def test_changes_of_other_clients_revoke_grants(s):
+    async with s.returning("revoked"):
+        await s.other.overwrite(b"f", LOW, NEW)
+    assert await s.read(LOW) == NEW
+    async with s.returning("revoked"):
+        await s.other.truncate(b"f", HIGH + PAGE)
+    async with s.returning("revoked", held_s=3.0):
+        await snapshots.create(s.other.client, b"now")
+
+
+@scenario()
+async def test_own_changes_revoke_grants(s):
+    await s.file.write(0, NEW)
+    await s.file.flush()
+    async with s.returning("revoked"):
+        await s.file.write(BLOCK_BYTES, NEW)
+        assert await s.read(BLOCK_BYTES) == NEW
+    await s.file.flush()
+    async with s.returning("revoked"):
+        assert s.client.shared.leases.begin_write(s.file.inode)  # as if it waited for quota
+        assert await s.on_lane(HIGH) is None
+        s.client.shared.leases.end_write(s.file.inode)
+    async with s.returning("revoked"):
+        await s.truncate(HIGH + PAGE)
+    async with s.returning("revoked"):
+        operation = SetAttributes(s.file.inode, ROOT, mode=0o600)
+        await s.client.shared.sessions.set_attributes(operation)  # at the leader
+    async with s.returning("revoked"):
+        await s.file.close()
+    assert s.file.settled() is None
+
+
+@scenario()
+async def test_a_grant_ends_with_its_lease(s):
+    async with s.returning("expired", held_s=4.6):
+        s.other.world.partition(READER, "master-1")
+    assert s.file.settled() is None
+    s.other.world.heal()
+    await s.client.shared.leases.until_valid()
+    await s.grant()
+
+
+@scenario()
+async def test_a_stale_handle_gets_no_grant(s):
+    await s.grant()
+    of_removed = replace(s.file.attributes, clones=s.file.attributes.clones + 1)
+    for attributes, is_granted in ((s.file.attributes, True), (of_removed, False)):
+        handle = SnapshotFile(s.file._state, attributes, ROOT, unchanged=True, write=False)
+        assert bool(handle.settled()) == is_granted
+    s.client.lose_files(())
+    await s.client.open_file(s.file.inode, ROOT, write=False)  # which shares the file's history
+    assert s.file.settled() is None
+
+
+@scenario()
+async def test_a_grant_covers_only_bytes_of_the_file(s):
+    """The replica has valid bytes in each case, as a writer that died may leave them."""
+    await s.grant()
+    state = s.file._state
+    known, row = state._locations._known, s.client.shared.leases.held._inodes[s.file.inode]
+    location, attributes = known[0], row.shown
+
+    async def is_granted():
+        s.kernel.carrier.revoke(s.file.inode)
+        return await s.on_lane(HIGH) is not None
+
+    for changes in ({"cut_bytes": HIGH + 1}, {"fresh": True}, {"replicas": ()}):
+        known[0] = replace(location, **changes)
+        assert not await is_granted()
+    known[0], row.shown = location, replace(attributes, size_bytes=HIGH + 1)
+    assert not await is_granted()
+    row.shown = attributes
+    assert await is_granted()
+    state._small._learn(b"inline")
+    assert not await is_granted()
+
+
+@scenario()
+async def test_lanes_read_packs_and_overlays(s):
+    await s.grant()
+    await s.other.apply()
+    await s.grant()
+    await s.other.overwrite(b"f", HIGH, NEW)
+    await s.grant()
+    await s.grant()
+    assert s.file._state._locations.known(0).bases
+    assert await s.on_lane(HIGH - 1, 2) is None
+    await s.sleep(granting.REUSE_S)
+    s.kernel.round_trip_s = pool.FAR_S
+    assert await s.on_lane(LOW) is None
+    await s.read(0)  # or the next read would continue an earlier one
+    assert await s.on_lane(HIGH) == NEW
+
+
+@scenario()
+async def test_a_failed_read_returns_and_pauses_its_file(s):
+    async with s.returning("disconnected"):
+        for lane in s.kernel.pool._lanes.values():
+            lane.connection.close()
+    async with s.returning("failed", held_s=granting.REUSE_S):
+        s.kernel.in_transit = lambda answer: answer._replace(payload=answer.payload[::-1])
+    assert await s.on_lane(HIGH) is None
+    assert s.kernel.meter.returned_reads["failed"] == 1
+    s.kernel.in_transit = lambda answer: answer
+    await s.other.truncate(b"f", 2 * len(DATA))
+    await s.other.overwrite(b"f", 0, NEW)  # which carries out the truncation
+    await s.grant()
+    assert await s.read(len(DATA) - 1, 2) == DATA[-1:] + b"\0"
+    assert s.kernel.meter.returned_reads["failed"] == 2
+
+
+@scenario(hedge_after_s=0.05)
+async def test_lanes_leave_a_late_server(s):
+    for _ in range(60):  # until their usual time is known
+        await s.grant()
+    late, began = await first_server(s.client, s.file.inode), s.kernel.clock.monotonic()
+    s.other.world.delay_link(late, READER, SLOW_S)
+    assert await s.read(LOW) == DATA[LOW : LOW + PAGE]
+    assert s.kernel.clock.monotonic() - began < SLOW_S / 2
+    assert s.kernel.meter.returned_reads["late"] == s.client.shared.meter.won_hedges == 1
+    s.client.shared.servers.read_last = lambda: (int(late[-1]),)
+    await s.sleep(granting.REUSE_S)
+    await s.grant()
+    assert (s.kernel.meter.lanes, s.kernel.meter.returned_reads["late"]) == (2, 1)
+
+
+@scenario(stream_bytes_per_s=2 << 20)
+async def test_a_stream_stays_where_it_gets_enough_read_ahead(s):
+    async def lane_reads(gap_s=0.0, **how):
+        await s.file.close()
+        s.client.shared.cache.drop(s.file.inode)
+        s.file = await s.client.open_file(s.file.inode, ROOT, write=False)
+        s.kernel.pool.collect()
+        reads, fetched_bytes = s.kernel.meter.reads, s.client.shared.meter.fetched_bytes
+        for offset in range(0, len(DATA), BLOCK_BYTES):
+            assert await s.read(offset, BLOCK_BYTES, **how) == DATA[offset : offset + BLOCK_BYTES]
+            await s.sleep(gap_s)
+        s.kernel.pool.collect()
+        assert s.client.shared.meter.fetched_bytes - fetched_bytes == len(DATA)
+        return s.kernel.meter.reads - reads
+
+    await s.grant()
+    assert await lane_reads() == 9
+    assert await lane_reads(is_far_ahead=False) == 0
+    s.kernel.round_trip_s = pool.FAR_S
+    assert await lane_reads() == 0
+    s.kernel.round_trip_s = 0.0
+    await lane_reads(gap_s=0.1)
+    assert await lane_reads() == 0
+    await s.sleep(granting.SLOW_STREAMS_S)
+    assert await lane_reads() == 9
+
+
+@scenario(lanes=1, avoid_server_s=0.5)
+async def test_lanes_are_bounded_and_give_their_memory_back(s):
+    cache, first = s.client.shared.cache, await first_server(s.client, s.file.inode)
+    await s.read(LOW)
+    all_bytes = s.client.shared.limits.cache_bytes
+    assert cache.reserve(all_bytes)
+    assert await s.on_lane(HIGH) is None
+    cache.unreserve(all_bytes)
+    await s.grant()
+    assert not cache.reserve(all_bytes - pool.LANE_BYTES + 1)
+    s.client.shared.servers.read_last = lambda: (int(first[-1]),)
+    await s.sleep(granting.REUSE_S)
+    assert await s.on_lane(HIGH) is None
+    await s.sleep(pool.REPLACED_AFTER_S)
+    assert s.kernel.meter.lanes == 1
+    await s.grant()
+    s.other.world.reset_links(READER, await first_server(s.client, s.file.inode))
+    await s.sleep(0.1)
+    assert s.kernel.meter.lanes == 0
+    assert cache.reserve(all_bytes)
+
+
+@scenario()
+async def test_a_credential_has_lanes_unless_its_rate_is_limited(s):
+    cluster, admin = s.other.cluster, s.other.client
+    volume = await make_volume(admin, b"volume")
+    await make_credential(cluster, admin, "tenant", volume, limits=RateLimits(connections=1))
+    async with limited_client(cluster, "tenant") as client, kernel_of(client) as kernel:
+        inode = await write_file(client, b"f", DATA, sync=True)
+        tenant = Scene(s.other, client, await client.open_file(inode, ROOT, write=False), kernel)
+        client.shared.cache.drop(inode)
+        for _ in range(2):
+            await tenant.read(LOW)
+            await s.sleep(0.1)
+        assert await tenant.on_lane(LOW) == DATA[LOW : LOW + PAGE]
+        await s.sleep(granting.REUSE_S)
+        client.shared.sessions.rate_limits = RateLimits(bytes_per_s=1 << 30)
+        assert await tenant.on_lane(LOW) is None
+
+
+@scenario(local_replicas=8)
+async def test_a_lane_that_cannot_be_opened_costs_no_read(s):
+    attempts = []
+    s.kernel.pool._open_lane = lambda *_: attempts.append(None)
+    for offset in (LOW, HIGH) * 5:
+        assert await s.read(offset) == DATA[offset : offset + PAGE]
+        await s.sleep(0.05)
+    assert (len(attempts), s.client.shared.meter.failed_reads) == (1, 0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", names_in("mount_lanes"))
+def test_a_mutant_is_found(name, tmp_path, expected_logs):
+    check_found(name, globals(), tmp_path, expected_logs)
