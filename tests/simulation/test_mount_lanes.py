@@ -220,6 +220,8 @@ async def test_a_failed_read_returns_and_pauses_its_file(s):
 async def test_lanes_leave_a_late_server(s):
     for _ in range(60):  # until their usual time is known
         await s.grant()
+    await s.sleep(granting.REUSE_S)
+    await s.grant()
     late, began = await first_server(s.client, s.file.inode), s.kernel.clock.monotonic()
     s.other.world.delay_link(late, READER, SLOW_S)
     assert await s.read(LOW) == DATA[LOW : LOW + PAGE]

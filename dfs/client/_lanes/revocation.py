@@ -2,7 +2,7 @@
 
 Invariant (C2): a file's grants are revoked when its row is dropped (`HeldRows`), before this client
 writes to it (`Leases.begin_write`), and when its chunks are dropped or truncated
-(`ChunkLocations`). Closing a handle revokes them too, so only open files are listed here.
+(`ChunkLocations`). Closing its last handle revokes them too, so only open files are listed.
 """
 
 from __future__ import annotations

@@ -295,7 +295,6 @@ class FileState(ChangingFile):
 
     def release(self) -> None:
         """A handle is closed. Written data still goes out, also if the file is removed next."""
-        self._shared.leases.granted.revoke(self.inode)
         if self.handles == 1 and self.lost is None and not self._writes.is_clean:
             self._shared.nursery.start_soon(self._finish)
         else:
@@ -314,6 +313,7 @@ class FileState(ChangingFile):
         if self.lost is not None:
             return
         if not self.handles:
+            self._shared.leases.granted.revoke(self.inode)
             self._reader.leave()
             self._writes.leave()
             if self.first_read:

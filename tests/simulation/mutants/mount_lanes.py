@@ -62,8 +62,8 @@ def keep_grants_while_truncating(taps: Taps) -> None:
 
 @directed("own_changes_revoke_grants")
 def keep_grants_of_a_closed_file(taps: Taps) -> None:
-    """Grants outlive their handle."""
-    taps.edit(FileState.release, REVOKE, "pass")
+    """Grants outlive the file's last handle."""
+    taps.edit(FileState._let_go, REVOKE, "pass")
 
 
 @directed("own_changes_revoke_grants")
