@@ -14,7 +14,7 @@ import secrets
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -22,13 +22,14 @@ from typing import NamedTuple
 from builds import commit_named
 from hosts import CLIENTS, SERVERS, Hosts, address, network, require
 from processes import Serving
-from systems import System, dfs_command
-from workloads.place import Refused, run
+from systems import System, dfs_command, dfs_snapshot
+from workloads.place import Refused, Snapshot, run
 
 # Starts the process of a mount, given its name, host and directory, and returns its number.
 Mounter = Callable[[str, int, Path], int]
 MOOSEFS_PORT, GLUSTERD_PORT = 9421, 24007
 SEAWEED_MASTER_PORT, SEAWEED_FILER_PORT, SEAWEED_VOLUME_PORT = 9333, 8888, 8080
+MOOSEFS_SYNCS = {"master": {"CHANGELOG_SAVE_MODE": 2}, "chunkserver": {"HDD_FSYNC_BEFORE_CLOSE": 1}}
 CACHE_MIB = 4096  # on the disk of a client that has such a cache
 
 
@@ -39,6 +40,7 @@ class Started(NamedTuple):
     mounter: Mounter
     has_all_copies: Callable[[Path], bool]  # of a new file
     pack: Callable[[Path], None] = lambda _: None
+    snapshot: Snapshot = nullcontext
 
 
 Starter = Callable[[Hosts, Path], Started]
@@ -49,15 +51,16 @@ def hosted(name: str, work: Path, rtt_ms: float, mbit: int = 0) -> AbstractConte
     match name.partition("@"):
         case ("dfs" | "dfs+cache" | "dfs+coded") as variant, at, commit:
             start, programs = partial(dfs, variant, commit_named(commit) if at else None), ()
-        case "moosefs", "", _:
-            start, programs = moosefs, ("mfsmaster", "mfschunkserver", "mfsmount")
+        case "moosefs" | "moosefs-sync", "", _:
+            start = partial(moosefs, syncs=name == "moosefs-sync")
+            programs = ("mfsmaster", "mfschunkserver", "mfsmount")
         case "glusterfs", "", _:
             start, programs = glusterfs, ("glusterd", "gluster", "glusterfs")
         case "seaweedfs", "", _:
             start, programs = seaweedfs, ("weed",)
         case _:
-            known = "dfs, dfs+cache, dfs+coded, dfs@COMMIT, moosefs, glusterfs, seaweedfs"
-            raise Refused(f"{name} is none of {known}")
+            peers = "moosefs, moosefs-sync, glusterfs, seaweedfs"
+            raise Refused(f"{name} is none of dfs, dfs+cache, dfs+coded, dfs@COMMIT, {peers}")
     require(*programs)
     return running(name, start, work, rtt_ms, mbit)
 
@@ -93,10 +96,10 @@ def running(name: str, start: Starter, work: Path, rtt_ms: float, mbit: int) -> 
             print(f"  {name}: a round trip takes {hosts.round_trip_ms():.2f} ms", file=sys.stderr)
             if mbit:
                 hosts.limit_clients(mbit)
-            servers, mounter, has_all_copies, pack = start(hosts, work)
+            servers, mounter, has_all_copies, pack, snapshot = start(hosts, work)
             mount(first, second)
             hosts.wait_for(f"three copies in {name}", is_whole)
-            yield System(first, second, remount, serving, pack)
+            yield System(first, second, remount, serving, pack, snapshot)
     finally:
         for place in clients:
             subprocess.run(["umount", "--internal-only", "--lazy", "--quiet", place])
@@ -144,21 +147,23 @@ def dfs(variant: str, commit: str | None, hosts: Hosts, work: Path) -> Started:
         listed = hosts.ask(CLIENTS[0], *words, env=environment, cwd=code) or ""
         return all(f"{address(host)}:{port}" in listed for host, port in chunkservers)
 
+    def as_client(*words: str) -> None:
+        run(*hosts.on(CLIENTS[0], *command, client, *words), environment=environment, cwd=code)
+
     def pack(directory: Path) -> None:
-        words = hosts.on(CLIENTS[0], *command, client, "class")
-        dfs_class = partial(run, *words, environment=environment, cwd=code)
         if variant == "dfs+coded":
-            dfs_class("change", "standard", "--code=4+2")
-        dfs_class("apply", f"/{directory.relative_to(work / 'first')}")
+            as_client("class", "change", "standard", "--code=4+2")
+        as_client("class", "apply", f"/{directory.relative_to(work / 'first')}")
 
-    return Started(servers, mounter, has_all_copies, pack)
+    return Started(servers, mounter, has_all_copies, pack, partial(dfs_snapshot, as_client))
 
 
-def moosefs(hosts: Hosts, work: Path) -> Started:
+def moosefs(hosts: Hosts, work: Path, *, syncs: bool = False) -> Started:
     master, nice = address(SERVERS[0]), os.environ.get("NICE", "0")
 
     def server(role: str, host: int, home: Path, **settings: object) -> Serving:
         settings |= {"WORKING_USER": "root", "WORKING_GROUP": "root", "NICE_LEVEL": nice}
+        settings |= MOOSEFS_SYNCS[role] if syncs else {}
         file = written(home / "settings", {"DATA_PATH": home, **settings})
         return {hosts.start(home.name, host, f"mfs{role}", "-f", "-c", file): f"{role}s"}
 

@@ -18,10 +18,12 @@ in a real cluster, dfs then encrypts and reads through its servers. This needs r
 packages, but no scripts. `--rtt-ms` adds a delay; the round trip that results is printed. `--mbit`
 limits the links of the clients. More systems exist between hosts: `dfs+cache` has a cache on the
 client's disk, as `seaweedfs` has, and `dfs+coded` has six chunkservers and packs with the code 4+2.
+`moosefs-sync` syncs its chunks and its change log, which MooseFS by default does not.
 
 A second table has the processor time of an operation, by role. It hardly depends on what else the
 machine does, so `--quick --only NAME` compares two commits by it within a minute. A third has the
-time that a MiB takes the event loops of dfs.
+time that a MiB takes the event loops of dfs. A fourth compares changes after a snapshot, and of
+packed files, with those of fresh files.
 
 `dfs@COMMIT` is installed in ~/.cache/dfs/bench when it is first used. A later run removes it from
 there when it was not used for a week. All else that a run makes is removed at its end.
@@ -41,6 +43,7 @@ import sys
 import tempfile
 from contextlib import ExitStack
 from dataclasses import fields, replace
+from itertools import product
 from pathlib import Path
 
 from builds import REPOSITORY
@@ -48,9 +51,9 @@ from hosted import hosted
 from processes import Shares, idle_shares
 from processor_time import Spent, loop_summary, loop_table, processor_summary, processor_table
 from systems import System, system
-from table import Runs, summary, table
+from table import Runs, changes_summary, changes_table, summary, table
 from workloads import WORKLOADS
-from workloads.lines import HEADLINES, Plan, plan
+from workloads.lines import HEADLINES, Plan, phases, plan
 from workloads.place import QUICK, Costs, Place, Refused, Results, Sizes, sync
 
 
@@ -61,8 +64,8 @@ def measure(
     found: Runs = {name: [{} for _ in range(runs)] for name in systems}
     spent: Spent = {name: [{} for _ in range(runs)] for name in systems}
     idle = idle_shares({name: system.serving() for name, system in systems.items()})
-    for number in range(runs):
-        for workload, lines in wanted.items():
+    for phase, number in product(phases(wanted), range(runs)):
+        for workload, lines in phase.items():
             for name in sorted(systems, reverse=bool(number % 2)):
                 results, costs = perform(
                     workload, lines, systems[name], sizes, idle[name], kept[name]
@@ -90,6 +93,8 @@ def perform(
         wants,
         kept=kept,
         pack=system.pack,
+        snapshot=system.snapshot,
+        flush=os.sync,
     )
     try:
         sync(system.first)
@@ -134,7 +139,7 @@ def options() -> argparse.Namespace:
         help="only nine lines: streams, random blocks, fsync, sqlite and untar",
     )
     parser.add_argument("--runs", type=int, help="default: 3, and 1 with --quick")
-    parser.add_argument("--quick", action="store_true", help="all of it in under three minutes")
+    parser.add_argument("--quick", action="store_true", help="all of it in a few minutes")
     for field in fields(Sizes):
         if isinstance(field.default, int | float):
             flag = f"--{field.name.replace('_', '-')}"
@@ -209,11 +214,17 @@ def main() -> None:
 
 
 def report(chosen: argparse.Namespace, runs: Runs, spent: Spent) -> None:
-    tables = table(runs, chosen.rtt_ms), processor_table(spent), loop_table(spent)
+    tables = (
+        table(runs, chosen.rtt_ms),
+        processor_table(spent),
+        loop_table(spent),
+        changes_table(runs),
+    )
     print(*filter(None, tables), sep="\n\n", flush=True)
     if chosen.json:
         found = {**summary(runs), "processor ms": processor_summary(spent)}
         found |= {"loop ms": loop_summary(spent), "hosts": chosen.hosts, "rtt ms": chosen.rtt_ms}
+        found["relative to fresh files"] = changes_summary(runs)
         chosen.json.write_text(json.dumps(found, indent=2) + "\n")
 
 

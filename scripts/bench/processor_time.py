@@ -51,7 +51,7 @@ def loop_summary(spent: Spent) -> dict[str, dict[str, dict[str, float]]]:
     What an idle loop would have used meanwhile is included.
     """
     return {
-        name: {what: for_a_mib(what, runs) for what in lines(runs) if what.endswith("MB/s")}
+        name: {what: for_a_mib(what, runs) for what in lines(runs) if what.endswith("B/s")}
         for name, runs in spent.items()
         if name.partition("@")[0] == "dfs"
     }

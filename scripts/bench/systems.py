@@ -9,16 +9,17 @@ the highest, and so win whenever the machine's cores are wanted for something el
 from __future__ import annotations
 
 import os
+import secrets
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 from builds import REPOSITORY, built, commit_named
 from processes import Serving, of_cluster, of_mount, of_peer
-from workloads.place import Refused, drop_caches, run
+from workloads.place import Refused, Snapshot, drop_caches, run
 
 MOOSEFS_MASTER = ("-H", "10.77.0.1", "-P", "19421")  # as moosefs.sh has it
 
@@ -32,6 +33,7 @@ class System:
     remount: Callable[[], None] = lambda: None
     processes: Callable[[], Serving] | None = None
     pack: Callable[[Path], None] = lambda _: None
+    snapshot: Snapshot = nullcontext
 
     def renew(self) -> None:
         """Make everything forget what it can."""
@@ -69,28 +71,34 @@ def dfs_command(commit: str | None) -> tuple[list[str], dict[str, str], Path]:
 
 
 @contextmanager
+def dfs_snapshot(as_client: Callable[..., None]) -> Iterator[None]:
+    """`as_client` runs the command `dfs` on a cluster."""
+    name = f"bench-{secrets.token_hex(4)}"
+    as_client("snapshot", "create", name)
+    yield
+    as_client("snapshot", "remove", name)
+
+
+@contextmanager
 def dfs(work: Path, commit: str | None = None) -> Iterator[System]:
     """A cluster of three masters and three chunkservers: of this checkout, or of a commit."""
     words, environment, code = dfs_command(commit)
     first, second, root = work / "first", work / "second", f"--root={work}/cluster"
     command = partial(run, *words, environment=environment, cwd=code)
+    as_client = partial(command, f"--config={work}/cluster/client.toml")
 
     def remount() -> None:
         command("umount", first)
         command("local", "up", root)
 
     def pack(directory: Path) -> None:
-        command(
-            f"--config={work}/cluster/client.toml",
-            "class",
-            "apply",
-            f"/{directory.relative_to(first)}",
-        )
+        as_client("class", "apply", f"/{directory.relative_to(first)}")
 
     try:
         command("local", "up", root, f"--mount={first}")
         command("local", "up", root, f"--mount={second}")
-        yield System(first, second, remount, partial(of_cluster, work / "cluster"), pack)
+        processes = partial(of_cluster, work / "cluster")
+        yield System(first, second, remount, processes, pack, partial(dfs_snapshot, as_client))
     finally:
         command("local", "down", root, "--force", "--purge", "--yes")
 

@@ -9,9 +9,10 @@ from __future__ import annotations
 import statistics
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
+from itertools import product
 from typing import Any
 
-from workloads.lines import AGES, BLOCKS
+from workloads.lines import AGES, BLOCKS, CHANGES, STATES, change_line
 from workloads.place import Results
 
 Runs = dict[str, list[Results]]  # by system; all have as many runs
@@ -37,12 +38,9 @@ TARGETS = {
     "rm -rf right after cp -a, s": (1, 1.5),
     "rsync with nothing to do, s": (0.8, 1.2),
     "git status, s": (0.8, 1.2),
-    "sqlite transactions, /s": (0.4, 0.8),
-    "sqlite transactions in 1 MB, /s": (0.4, 0.8),
     "open, append, close, /s": (1, 2),
-    "4 KiB write + fsync, /s": (0.5, 1),
     "random 4 KiB overwrites, /s": (1, 1.5),
-    "random 4 KiB reads, /s": (0.6, 1),
+    "random 4 KiB reads, /s": (1.1, 1.5),
     "write by 1 MiB, MB/s": (0.9, 1.3),
     "write by 128 KiB, MB/s": (0.9, 1.3),
     "write by 4 KiB, MB/s": (1.5, 2.5),
@@ -53,10 +51,15 @@ TARGETS = {
     "four readers, MB/s": (0.8, 2),
     "two mounts creating, a directory each, /s": (1.2, 2),
     "untar Python's library, s": (1.2, 2),
-    "packed stream, MiB/s": (0.7, 1),
-    "packed random reads, /s": (0.4, 1),
+    "packed stream, MiB/s": (0.8, 1.1),
+    "packed streams by four, MiB/s": (0.8, 1.1),
+    "packed random reads, /s": (0.65, 1),
+    "packed random reads by eight, /s": (0.65, 1),
+    "fresh streams by four, MiB/s": (0.95, 1.2),
+    "fresh random reads, /s": (1.1, 1.5),
+    "fresh random reads by eight, /s": (1, 1.4),
     **{f"{state} photos in order, /s": (1, 2) for state in AGES},
-    **{f"{state} photos shuffled, /s": (0.8, 1.5) for state in AGES},
+    **{f"{state} photos shuffled, /s": (0.8, 1.2) for state in AGES},
     **{f"{state} grep -r, files/s": (1.1, 2) for state in AGES},
 }
 # The same between hosts with a delay. They were set for a round trip of 0.7 ms.
@@ -67,6 +70,7 @@ DELAYED_TARGETS = TARGETS | {
     "sqlite transactions in 1 MB, /s": (1.2, 2),
     "4 KiB write + fsync, /s": (1.4, 3),
     "random 4 KiB reads, /s": (0.8, 1),
+    "fresh random reads, /s": (0.8, 1),
     "write by 1 MiB, MB/s": (1.2, 1.6),
     "write by 128 KiB, MB/s": (1.2, 1.6),
     **{f"read by {size}, the client's dropped, MB/s": (1.2, 2) for size in BLOCKS},
@@ -74,6 +78,11 @@ DELAYED_TARGETS = TARGETS | {
     "four readers, MB/s": (1.3, 2),
 }
 GLUSTERFS_TARGETS = {"4 KiB write + fsync, /s": (1, 1)}  # it syncs as dfs does; MooseFS does not
+CHANGE_TARGETS = {  # relative to fresh files
+    "random overwrites": (0.3, 0.7),
+    "synced overwrites": (0.6, 0.8),
+    "synced appends to logs": (0.6, 0.8),
+}
 
 
 def targets(other: str, rtt_ms: float) -> Targets:
@@ -113,6 +122,37 @@ def table(runs: Runs, rtt_ms: float = 0) -> str:
             ratio = times_as_fast(what, runs[ours], runs[other])
             rows[-1] += [str(ratio or "–"), *judged(what, ratio, wanted[other])]
     return markdown(rows)
+
+
+def relative_to_fresh(runs: list[Results]) -> dict[tuple[str, str], Ratio]:
+    """How fast older files are changed, by state and change, run by run."""
+    fresh, *older = STATES
+    found = {}
+    for state, change in product(older, CHANGES):
+        what = change_line(state, change)
+        baselines = [{what: run.get(change_line(fresh, change), 0.0)} for run in runs]
+        if ratio := times_as_fast(what, runs, baselines):
+            found[state, change] = ratio
+    return found
+
+
+def changes_table(runs: Runs) -> str:
+    """Markdown; empty without such figures. The peers' columns show only how much runs vary."""
+    found = [relative_to_fresh(one) for one in runs.values()]
+    head = ["relative to fresh files", *runs, "must", "aim", "reached"]
+    rows = []
+    for (state, change), ours in found[0].items():
+        ratios = (str(one.get((state, change), "–")) for one in found)
+        rows.append([change_line(state, change), *ratios, *judged(change, ours, CHANGE_TARGETS)])
+    return markdown([head, ["---", *("---:" for _ in head[1:])], *rows]) if rows else ""
+
+
+def changes_summary(runs: Runs) -> dict[str, dict[str, dict[str, float]]]:
+    """The same for programs: by system and line."""
+    return {
+        name: {change_line(*key): asdict(ratio) for key, ratio in relative_to_fresh(one).items()}
+        for name, one in runs.items()
+    }
 
 
 def markdown(rows: list[list[str]]) -> str:

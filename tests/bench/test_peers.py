@@ -35,6 +35,12 @@ SMALLEST = place.Sizes(
     aged_reads=1,
     pictures=2,
     library_folder="json",
+    image_mib=1,
+    overwrites=1,
+    synced_overwrites=1,
+    logs=1,
+    rows=1,
+    updates=1,
 )
 
 
@@ -165,6 +171,14 @@ def test_moosefs_is_compared_with_the_targets() -> None:
 def test_fsync_must_be_as_fast_as_that_of_glusterfs() -> None:
     what = "4 KiB write + fsync, /s"
     assert table.table({"dfs": [{what: 99.0}], "glusterfs": [{what: 100.0}]}).endswith("**no** |")
+
+
+def test_changes_of_older_files_are_compared_with_fresh_ones_of_the_same_run() -> None:
+    fresh, packed = (lines.change_line(state, "random overwrites") for state in ("fresh", "packed"))
+    runs = {"dfs": [{fresh: 100.0, packed: 20.0}, {fresh: 10.0, packed: 6.0}]}
+    assert table.changes_table(runs).endswith(f"{packed} | 0.4 (0.2 to 0.6) | 0.3 | 0.7 | must |")
+    assert table.changes_summary(runs)["dfs"][packed]["max"] == 0.6
+    assert not table.changes_table({"dfs": [{packed: 20.0}]})
 
 
 def test_loops_of_dfs_are_shown_for_a_mib_whatever_the_blocks() -> None:

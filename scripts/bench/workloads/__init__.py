@@ -7,11 +7,12 @@ from functools import partial
 
 from workloads.aged import aged
 from workloads.at_random import at_random
+from workloads.changes import changes
 from workloads.commits import commits, database
 from workloads.copies import copies
 from workloads.idle import idle
 from workloads.large_directory import large_directory
-from workloads.lines import BLOCKS
+from workloads.lines import BLOCKS, STATES
 from workloads.operations import operations
 from workloads.place import Place, Results, Sizes
 from workloads.small_files import small_files
@@ -37,4 +38,5 @@ WORKLOADS: dict[str, Workload] = {
     "recalls": recalls,
     "handing-over": handing_over,
     "idle": idle,
+    **{f"changes-{state}": partial(changes, state) for state in STATES},
 }

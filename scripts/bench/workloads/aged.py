@@ -6,6 +6,7 @@ client with a cache on its disk has it there. Each measurement follows a new mou
 
 from __future__ import annotations
 
+import os
 import random
 import subprocess
 from collections.abc import Callable
@@ -13,13 +14,14 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from dfs.cli.workloads import read_at_random, read_blocks
+from dfs.cli.workloads import SMALL_BYTES, read_at_random, read_blocks
 from workloads.lines import LINES
 from workloads.place import Place, Results, Sizes, run
 from workloads.samples import write_libraries, write_library, write_pictures
 
 MIB = 1 << 20
-READERS = 4  # of shuffled files
+READERS = 4  # of shuffled files, and of streams
+RANDOM_READERS = 8
 
 
 def aged(state: str, place: Place, sizes: Sizes) -> Results:
@@ -32,7 +34,9 @@ def aged(state: str, place: Place, sizes: Sizes) -> Results:
     # What is done, and how many operations that is.
     readings: list[tuple[Callable[[], object], int]] = [
         (partial(read_blocks, large, range(mib), MIB), mib),
+        (partial(read_streams, top / "parts", mib), mib),
         (partial(read_at_random, large, range(sizes.aged_reads)), sizes.aged_reads),
+        (partial(read_at_random_together, large, sizes.aged_reads), sizes.aged_reads),
         (partial(read_in_order, pictures), sizes.pictures),
         (partial(read_shuffled, pictures), sizes.pictures),
         (partial(grep, library), sum(path.is_file() for path in library.rglob("*"))),
@@ -48,9 +52,12 @@ def aged(state: str, place: Place, sizes: Sizes) -> Results:
 def prepare(top: Path, place: Place, sizes: Sizes) -> None:
     """Write the data of the wanted lines."""
     top.mkdir()
-    stream, at_random, in_order, shuffled, searched = map(place.wants, LINES[top.name])
-    if stream or at_random:
+    wanted = map(place.wants, LINES[top.name])
+    stream, streams, at_random, together, in_order, shuffled, searched = wanted
+    if stream or streams or at_random or together:
         write_libraries(top / "large", sizes)
+    if streams:
+        write_parts(top / "large", top / "parts")
     if in_order or shuffled:
         write_pictures(top / "pictures", sizes)
     if searched:
@@ -59,6 +66,33 @@ def prepare(top: Path, place: Place, sizes: Sizes) -> None:
     if top.name == "packed":
         place.pack(top)
     run("find", top, "-type", "f", "-exec", "cat", "{}", "+")
+
+
+def write_parts(large: Path, folder: Path) -> None:
+    """Write a file for each stream. A program that copies might clone them instead."""
+    folder.mkdir()
+    part_bytes = large.stat().st_size // READERS
+    with open(large, "rb") as file:
+        for number in range(READERS):
+            (folder / str(number)).write_bytes(file.read(part_bytes))
+
+
+def read_streams(folder: Path, most_mib: int) -> None:
+    with ThreadPoolExecutor(READERS) as pool:
+        list(pool.map(lambda path: read_blocks(path, range(most_mib), MIB), folder.iterdir()))
+
+
+def read_at_random_together(path: Path, count: int) -> None:
+    """Each reader opens the file itself, and has its own share of the reads."""
+    offsets = random.Random(1).choices(range(0, path.stat().st_size, SMALL_BYTES), k=count)
+
+    def read_share(number: int) -> None:
+        with open(path, "rb", buffering=0) as file:
+            for offset in offsets[number::RANDOM_READERS]:
+                os.pread(file.fileno(), SMALL_BYTES, offset)
+
+    with ThreadPoolExecutor(RANDOM_READERS) as pool:
+        list(pool.map(read_share, range(RANDOM_READERS)))
 
 
 def read_file(path: Path) -> None:

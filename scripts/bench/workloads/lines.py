@@ -9,6 +9,13 @@ from workloads.place import Refused
 Plan = dict[str, tuple[str, ...]]  # the lines wanted, by the workload that gives them
 BLOCKS = {"1 MiB": 1 << 20, "128 KiB": 128 << 10, "4 KiB": 4 << 10}  # of the streams
 AGES = ("packed", "fresh")
+STATES = ("fresh", "snapshotted", "packed")  # of files that are changed
+CHANGES = ("random overwrites", "synced overwrites", "synced appends to logs", "database updates")
+
+
+def change_line(state: str, change: str) -> str:
+    return f"{state} files: {change}, /s"
+
 
 LINES: Plan = {
     "small-files": (
@@ -71,7 +78,9 @@ LINES: Plan = {
     **{
         state: (
             f"{state} stream, MiB/s",
+            f"{state} streams by four, MiB/s",
             f"{state} random reads, /s",
+            f"{state} random reads by eight, /s",
             f"{state} photos in order, /s",
             f"{state} photos shuffled, /s",
             f"{state} grep -r, files/s",
@@ -91,6 +100,7 @@ LINES: Plan = {
         "a file handed to the other mount, p99 µs",
     ),
     "idle": ("idle mount, % of a core",),
+    **{f"changes-{state}": tuple(change_line(state, one) for one in CHANGES) for state in STATES},
 }
 HEADLINES = (  # what `--headlines` selects
     "write by 1 MiB, MB/s",
@@ -113,6 +123,12 @@ def plan(workloads: str, only: str = "") -> Plan:
             raise Refused(f"no workload is called {name!r}: there are {', '.join(LINES)}")
     whole = {name: LINES[name] for name in names}
     return selected(whole, only) if only else whole
+
+
+def phases(wanted: Plan) -> tuple[Plan, Plan]:
+    """Changes follow all runs of the rest, since they freeze the data that is kept as fresh."""
+    late = {name: lines for name, lines in wanted.items() if name.startswith("changes-")}
+    return {name: lines for name, lines in wanted.items() if name not in late}, late
 
 
 def selected(whole: Plan, only: str) -> Plan:

@@ -18,6 +18,7 @@ from processes import Serving, Shares, read, read_loops, used, used_by_loops
 
 Results = dict[str, float]
 Costs = dict[str, Shares]  # ms of processor time for an operation, by figure and role or loop
+Snapshot = Callable[[], contextlib.AbstractContextManager[None]]  # one exists within the context
 
 
 class Refused(Exception):
@@ -31,7 +32,7 @@ class Place:
     After `remount` the client of the first mount knows as little as can be brought about, and after
     `renew` the machine has nothing in its caches either. A workload may leave out the lines that
     nobody `wants`. What it puts into `kept` stays for later runs. `pack` brings a directory into
-    the form that it would have after a day.
+    the form that it would have after a day. `flush` waits until the disk has nothing left to write.
     """
 
     here: Path
@@ -44,6 +45,8 @@ class Place:
     costs: Costs = field(default_factory=dict)
     kept: Path | None = None
     pack: Callable[[Path], None] = lambda _: None
+    snapshot: Snapshot = contextlib.nullcontext
+    flush: Callable[[], None] = lambda: None
 
     def timed(self, what: str, work: Callable[[], object], operations: int = 1) -> float:
         """The seconds that it takes; what its operations cost the servers is noted besides."""
@@ -86,6 +89,12 @@ class Sizes:
     aged_reads: int = 600  # at random places of it
     pictures: int = 800
     library_folder: str = "."  # of Python's standard library
+    image_mib: int = 128  # of each disk image that is changed fresh, after a snapshot, and packed
+    overwrites: int = 500  # of such an image
+    synced_overwrites: int = 100
+    logs: int = 60  # each gets one line
+    rows: int = 30_000  # of the database
+    updates: int = 30  # transactions in it
 
 
 QUICK = Sizes(
@@ -101,6 +110,12 @@ QUICK = Sizes(
     aged_mib=64,
     aged_reads=200,
     pictures=200,
+    image_mib=32,
+    overwrites=125,
+    synced_overwrites=25,
+    logs=20,
+    rows=8000,
+    updates=8,
 )
 
 
