@@ -10,7 +10,7 @@ import signal
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -254,4 +254,40 @@ def test_what_a_power_loss_has_left_stops_no_other_volume(driver: Driver) -> Non
     left = left.rename(left.with_name("999-left"))
     until(lambda: not left.exists())
     (driver.publish(id := driver.create("after")) / "file").touch()
+    driver.unpublish(id)
+
+
+def lane_bytes(pid: int) -> int:
+    """What the threads of that process's lanes have written."""
+    threads = Path(f"/proc/{pid}/task").iterdir()
+    with suppress(FileNotFoundError, ProcessLookupError):  # a thread has ended
+        lanes = (one for one in threads if (one / "comm").read_text() == "lane\n")
+        return sum(int((one / "io").read_text().split()[3]) for one in lanes)
+    return 0
+
+
+@long
+def test_reads_on_lanes_go_on_with_the_next_process(driver: Driver) -> None:
+    """The file is packed, or it would be read from the replica on this machine."""
+    volume, data = driver.publish(id := driver.create("lanes")), os.urandom(12 * MIB)
+    (volume / "data").write_bytes(data)
+    packed = driver.local.dfs("--config", driver.local.root / "client.toml", "class", "apply", "/")
+    assert packed.returncode == 0, packed.stderr
+    descriptor, stop = os.open(volume / "data", os.O_RDONLY | os.O_DIRECT), threading.Event()
+
+    def read() -> None:
+        offset = 0
+        while not stop.is_set():
+            offset = (offset + 5 * MIB + 70_000) % len(data)
+            assert os.pread(descriptor, 4096, offset) == data[offset : offset + 4096]
+
+    with ThreadPoolExecutor() as pool, open(descriptor):
+        reading, pid = pool.submit(read), pid_of(volume)
+        try:
+            until(lambda: lane_bytes(pid) > 100_000)
+            os.kill(pid, signal.SIGTERM)
+            until(lambda: pid_of(volume) != pid and lane_bytes(pid_of(volume)) > 100_000)
+        finally:
+            stop.set()
+            reading.result()
     driver.unpublish(id)

@@ -4,9 +4,11 @@ import json
 import os
 import random
 import signal
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -117,7 +119,8 @@ def test_lanes_carry_fresh_packed_and_overlaid_data(mounts):
         here.read_in_runs(descriptor, data)
         there.dfs("class", "apply", "/")
         here.read_in_runs(descriptor, data)
-    if os.geteuid() == 0:  # nobody else can raise the kernel's read-ahead
+    read_ahead = Path(f"/sys/class/bdi/0:{os.minor(here.path.stat().st_dev)}/read_ahead_kb")
+    if os.access(read_ahead, os.W_OK):  # otherwise the mount could not raise it
         here.until_counted(stream, READS)
     with here.opened("forms", os.O_RDWR | os.O_DIRECT) as descriptor:
         data[5 * MIB : 6 * MIB] = change = bytes(MIB)
@@ -129,6 +132,7 @@ def test_lanes_carry_fresh_packed_and_overlaid_data(mounts):
         read_scattered(descriptor, data)
 
 
+@pytest.mark.long
 def test_reads_of_a_stopped_server_return_to_python(mounts):
     here, there = mounts
     data = contents(2)
@@ -146,6 +150,23 @@ def test_reads_of_a_stopped_server_return_to_python(mounts):
 
     with here.opened("stopped") as descriptor:
         here.until_counted(read_while_stopped, RETURNED, cause="late")
+
+
+@pytest.mark.long
+def test_a_killed_reader_ends_while_no_server_answers(mounts):
+    here, there = mounts
+    (there.path / "killed").write_bytes(data := contents(4))
+    servers = [pid for (role, _), pid in here.local.pids().items() if role == "chunkserver"]
+    with here.opened("killed") as descriptor, ExitStack() as stack:
+        here.read_in_runs(descriptor, data)
+        for pid in servers:
+            stack.callback(os.kill, pid, signal.SIGCONT)
+            os.kill(pid, signal.SIGSTOP)
+        os.lseek(descriptor, 6 * MIB, os.SEEK_SET)
+        with subprocess.Popen(["head", "-c1"], stdin=descriptor) as reader:
+            here.until_counted(lambda: None, "dfs_client_retries_total", what="read")
+            reader.kill()
+            assert reader.wait(30) == -signal.SIGKILL  # its read would fail after a minute
 
 
 def test_the_list_of_sessions_names_a_mount_without_lanes(mounts):
