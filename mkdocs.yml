@@ -84,6 +84,7 @@ nav:
   - Internals:
       - internals/data-path.md
       - internals/lanes.md
+      - internals/server-lanes.md
       - internals/failures.md
       - internals/health.md
       - internals/history.md

@@ -7,6 +7,7 @@ the leader, which finds them another one (`master._health.relief`). All other re
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 
 import trio
@@ -32,10 +33,12 @@ class Relief:
         self._store, self._data_path, self._requests = store, data_path, requests
         self._mover, self._nursery = mover, nursery
         self._is_moving = False
+        self.on_looked: Callable[[], None] = lambda: None
 
     def look(self, board: Board) -> None:
         """Act on the latest look at the disks, and on the leader's verdict."""
         self._requests.look()
+        self.on_looked()
         board.slow_peers = self._data_path.slow_peers.all()
         board.rewritten = self._data_path.rewritten.all() if board.verdict.is_avoided else ()
         if board.verdict.suspect_disks and not self._is_moving:

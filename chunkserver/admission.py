@@ -79,6 +79,7 @@ class ChunkserverAdmission:
         self._changes: dict[trio.Event, Request] = {}  # in progress; each is set at its end
         self._started_at = self._clock.boottime()
         self.ended_writes = EndedWrites()
+        self.on_renewed: Callable[[], None] = lambda: None  # any lease may have changed
 
     # -- leases
 
@@ -142,6 +143,7 @@ class ChunkserverAdmission:
                 self._extend(by_name[name], asked_at, answer.now_ns)
             else:
                 self._leases.pop(name, None)
+        self.on_renewed()
         for connection, credential in limited_connections(self._endpoint):
             if self._lease_of(credential) is None:
                 connection.close()
@@ -170,6 +172,13 @@ class ChunkserverAdmission:
 
     def _is_valid(self, lease: _Lease) -> bool:
         return self._clock.boottime() < lease.asked_at + ADMISSION_S
+
+    def unthrottled_lease(self, credential: Credential) -> tuple[float, tuple[bytes, ...]]:
+        """Return until when (boottime) requests need nothing but a token, and the tokens' keys."""
+        lease = self._lease_of(credential)
+        if lease is None or lease.throttle.rate:
+            return -math.inf, ()
+        return lease.asked_at + ADMISSION_S, lease.checker.keys
 
     # -- requests
 

@@ -7,7 +7,7 @@ and loaded together, and neighbours in a pack are fetched together.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from chunkserver.data_path import DataPath
 from chunkserver.disk.entries import TOGETHER
@@ -19,7 +19,7 @@ from dfs.config import Rpc
 from dfs.errors import Code, Failure
 from dfs.messages.batched_reads import READS_MAX, ChunkRanges, ChunksUsed, RangeData, ReadChunks
 from dfs.messages.chunks import ReadChunk
-from dfs.rpc import Handlers, Reply, Request
+from dfs.rpc import Connection, Handlers, Reply, Request
 from dfs.rpc.problem import Problem, to_problem
 from dfs.rpc.service import at_work
 from dfs.runtime import Buffer, Env
@@ -38,6 +38,8 @@ class BatchedReads:
         self._store = store
         self._data_path = data_path
         self._packs = packs
+        # A lane's read has succeeded within the step that admitted it.
+        self.on_cached: Callable[[Connection, ReadChunk], None] = lambda *_: None
 
     def handlers(self) -> Handlers:
         return {ReadChunks: self._read, ChunksUsed: self._used}
@@ -55,8 +57,13 @@ class BatchedReads:
                 self._packs.busy.note_chunk(read.handle)
             if (result := self._at_once(read, takes_digests=message.takes_digests)) is not None:
                 results[read] = result
+        single = _as_of_a_lane(message)
         if len(results) == len(message.reads):
+            if single and not isinstance(results[single], Failure):
+                self.on_cached(request.connection, single)
             return self._reply(message.reads, results)
+        if single and single.recipe is None:
+            return self._read_uncached(single)
         return self._read_rest(request, results)
 
     def _check(self, reads: Sequence[ReadChunk]) -> None:
@@ -76,6 +83,15 @@ class BatchedReads:
         except Failure as failure:
             return failure
         return None if reply is None else _range_of(read, reply)
+
+    async def _read_uncached(self, read: ReadChunk) -> Reply:
+        """Unlike a batch, this waits without the chunk's turn. So its other reads go on."""
+        result: StoredRange | Failure
+        try:
+            result = _range_of(read, await self._data_path.read_uncached(read))
+        except Failure as failure:
+            result = failure
+        return self._reply((read,), {read: result})
 
     async def _read_rest(self, request: Request, results: Results) -> Reply:
         reads: tuple[ReadChunk, ...] = request.message.reads
@@ -117,6 +133,12 @@ class BatchedReads:
             if read.recipe is not None:
                 self._packs.count_read(result.about.length_bytes)
         return Reply(ChunkRanges(tuple(described)), payload)
+
+
+def _as_of_a_lane(message: ReadChunks) -> ReadChunk | None:
+    """Return the only read of a request like those of a mount's lanes."""
+    is_such = len(message.reads) == 1 and message.takes_digests and not message.ahead
+    return message.reads[0] if is_such else None
 
 
 def _range_of(read: ReadChunk, reply: Reply) -> StoredRange:

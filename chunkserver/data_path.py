@@ -356,6 +356,11 @@ class DataPath:
         entry = self._with_version(message.handle, message.version)
         return self._read_from_cache(message, entry) or await self._read_from_disk(message, entry)
 
+    async def read_uncached(self, message: ReadChunk) -> Reply:
+        """Answer a read that `read_at_once` has left."""
+        entry = self._with_version(message.handle, message.version)
+        return await self._read_from_disk(message, entry)
+
     def _read_from_cache(self, message: ReadChunk, entry: ReplicaEntry) -> Reply | None:
         """Read from the page cache, unless the chunk has other work or the data is not there."""
         replica = entry.replica

@@ -13,3 +13,5 @@ class StoreMeter:
         self.damaged_reads = 0  # data from a disk that did not match its checksum
         self.syncs = TimingsByName()  # by data directory
         self.broken_links = 0  # failed links of write chains
+        self.lanes = 0  # connections that have a thread now
+        self.lane_reads = 0  # that these threads have answered

@@ -12,6 +12,7 @@ from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.store import Store
 from chunkserver.leader import ControlConnection
 from chunkserver.packs.service import PackService
+from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import CutChunk, ReadChunk, SyncChunk, WriteChunk
 from dfs.messages.cluster import DiskState
 from dfs.messages.new_chunks import CreateChunks
@@ -37,6 +38,7 @@ class ChunkserverMetrics:
         self.control: ControlConnection | None = None  # None until the server serves
         self.packs: PackService | None = None
         self.scrub: Scrub = tuple
+        self.count_lane_reads: Callable[[], None] = lambda: None
 
     def reasons(self) -> list[str]:
         """Why this chunkserver cannot serve now; empty if it can."""
@@ -50,6 +52,7 @@ class ChunkserverMetrics:
         return found
 
     def collect(self) -> Iterator[Metric]:
+        self.count_lane_reads()
         yield gauge(
             "dfs_chunkserver_registered",
             "1 while it is registered with a leading master.",
@@ -66,7 +69,11 @@ class ChunkserverMetrics:
         yield counter(
             "dfs_chunkserver_read_bytes",
             "Data sent to readers.",
-            requests[ReadChunk].sent_bytes,
+            requests[ReadChunk].sent_bytes + requests[ReadChunks].sent_bytes,
+        )
+        yield gauge("dfs_chunkserver_lanes", "Connections with a thread for reads.", store.lanes)
+        yield counter(
+            "dfs_chunkserver_lane_reads", "Reads that these threads answered.", store.lane_reads
         )
         yield counter(
             "dfs_chunkserver_written_bytes",

@@ -13,6 +13,8 @@ from typing import Any
 import trio
 
 from chunkserver._disk_requests import DiskRequests
+from chunkserver._lanes.engine import Engine
+from chunkserver._lanes.service import Lanes
 from chunkserver._link_tests import echo, time_link
 from chunkserver._relief import Relief
 from chunkserver.admission import ChunkserverAdmission
@@ -39,10 +41,11 @@ from dfs.messages._health import Echo, TimeLink
 from dfs.messages.chunks import ReadTables
 from dfs.messages.cluster import FenceFresh, FetchReplica, SettleChunk
 from dfs.messages.credentials import EndWrites
+from dfs.messages.load import GetLoad
 from dfs.messages.snapshots import SyncFrozen
 from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
-from dfs.rpc import Endpoint, Handlers, Identity, Pool, serve
+from dfs.rpc import Endpoint, Handlers, Identity, Pool, Request, serve
 from dfs.rpc.codec import Message
 from dfs.rpc.key_report import key_handlers
 from dfs.rpc.load_report import load_handlers
@@ -55,10 +58,17 @@ class ChunkServer:
     """All parts of one chunkserver."""
 
     def __init__(
-        self, env: Env, config: Chunkserver, key: bytes | Keyring, address: str = ""
+        self,
+        env: Env,
+        config: Chunkserver,
+        key: bytes | Keyring,
+        address: str = "",
+        *,
+        _lane_engine: Engine | None = None,
     ) -> None:
         """`address`: where others find it, if not where the configuration says."""
         self._env, self._config = env, config
+        self._lane_engine = _lane_engine
         self._address = address or config.advertise or config.listen
         identity = Identity("chunkserver", config.id, self._address, config.shard, config.region)
         self._endpoint = Endpoint(env, key, identity, config.rpc, config.encrypt)
@@ -98,8 +108,10 @@ class ChunkServer:
             requests = DiskRequests(self._env, self.store, data_path.waiting.is_forwarding)
             data_path.fence.count_stuck = requests.count_stuck
             admission.is_stuck = requests.is_stuck
-            handlers = requests.around(self._handlers(data_path, member, scrub, packs))
-            address = await self._listen(nursery, handlers, admission)
+            reads = BatchedReads(self._env, self._config.rpc, self.store, data_path, packs)
+            lanes = self._lanes(reads, packs, admission)
+            handlers = requests.around(self._handlers(data_path, member, scrub, packs, reads))
+            address = await self._listen(nursery, handlers, admission, lanes)
             copier = Copier(self._env, self._config, self.store, member, pool)
             orders = {
                 **self._orders(data_path, member, admission, pool),
@@ -110,7 +122,10 @@ class ChunkServer:
             control = ControlConnection(*server, orders, copier.busy)
             control.around_orders = requests.around
             moving = ReplicaMover(self._env, self._config.limits, self.store)
-            control.on_looked = Relief(self.store, data_path, requests, moving, nursery).look
+            relief = Relief(self.store, data_path, requests, moving, nursery)
+            control.on_looked = relief.look
+            if lanes is not None:
+                relief.on_looked = lanes.look
             control.on_drained = moving.drain
             _connect_packs(control, packs)
             self.metrics.control = control
@@ -133,8 +148,23 @@ class ChunkServer:
         await scrub.stop()
         await self.store.stop()
 
+    def _lanes(
+        self, reads: BatchedReads, packs: PackService, admission: ChunkserverAdmission
+    ) -> Lanes | None:
+        if self._lane_engine is None:
+            return None
+        lanes = Lanes(self._lane_engine, self._endpoint, self._config, self.store, packs, admission)
+        reads.on_cached = lanes.grant
+        self.metrics.count_lane_reads = lanes.count_reads
+        return lanes
+
     def _handlers(
-        self, data_path: DataPath, member: ResyncMember, scrub: Scrub, packs: PackService
+        self,
+        data_path: DataPath,
+        member: ResyncMember,
+        scrub: Scrub,
+        packs: PackService,
+        reads: BatchedReads,
     ) -> Handlers:
         """Return the handlers for requests of clients and other chunkservers."""
         handlers: Handlers = {
@@ -143,13 +173,17 @@ class ChunkServer:
             **scrub.handlers(),
             **Listing(self._env, self._config.limits, self.store).handlers(),
             **LocalReads(self._env, self.store).handlers(),
-            **BatchedReads(self._env, self._config.rpc, self.store, data_path, packs).handlers(),
+            **reads.handlers(),
             **key_handlers(self._endpoint),
-            **load_handlers(self._endpoint),
+            GetLoad: self._report_load,
             Echo: partial(echo, self._endpoint),
             ReadTables: partial(read_tables, self.store, member, packs),
         }
         return packs.around(handlers)
+
+    def _report_load(self, request: Request) -> Any:
+        self.metrics.count_lane_reads()
+        return load_handlers(self._endpoint)[GetLoad](request)
 
     def _orders(
         self, data_path: DataPath, member: ResyncMember, admission: ChunkserverAdmission, pool: Pool
@@ -173,11 +207,22 @@ class ChunkServer:
         return await self.metrics.control.ask(message)
 
     async def _listen(
-        self, nursery: trio.Nursery, handlers: Handlers, admission: ChunkserverAdmission
+        self,
+        nursery: trio.Nursery,
+        handlers: Handlers,
+        admission: ChunkserverAdmission,
+        lanes: Lanes | None,
     ) -> str:
         listening = partial(
             serve, self._endpoint, self._config.listen, handlers, admission=admission
         )
+        if lanes is not None:
+            listening = partial(
+                listening,
+                on_connect=lanes.connected,
+                on_disconnect=lanes.disconnected,
+                _open_lane=lanes.open_lane,
+            )
         try:
             address: str = await nursery.start(listening)
         except OSError as error:
@@ -199,8 +244,19 @@ async def run(
     if not config.data_dirs or not config.masters:
         raise Failure(Code.CONFIG, "a chunkserver needs data_dirs and masters")
     address = await own_address(env, config)
-    server = ChunkServer(env, config, Keyring.load(config.key_file), address)
+    keyring = Keyring.load(config.key_file)
+    server = ChunkServer(env, config, keyring, address, _lane_engine=_compiled_engine(env))
     await server.run(stop, task_status=task_status)
+
+
+def _compiled_engine(env: Env) -> Engine | None:
+    try:
+        from chunkserver._lanes.compiled import CompiledEngine
+    except ImportError as error:
+        advice = "install gcc, libssl-dev and libxxhash-dev, then dfs anew"
+        log.info("%s: reads are slower without lanes: %s; %s", env.name, error, advice)
+        return None
+    return CompiledEngine()
 
 
 def _connect_packs(control: ControlConnection, packs: PackService) -> None:

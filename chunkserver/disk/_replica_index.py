@@ -13,6 +13,7 @@ from chunkserver.disk.chunk_queues import ChunkQueues
 from chunkserver.disk.damage import Damage
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.entries import ReplicaEntry
+from chunkserver.disk.open_replicas import OpenReplicas
 from dfs.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION, number_of
 from dfs.errors import Code, Failure
 from dfs.lru import LruCache
@@ -41,6 +42,7 @@ class ReplicaIndex:
         self._spares: dict[int, list[DataDir]] = {}
         self._rivals: dict[int, ReplicaEntry] = {}
         self.turns = ChunkQueues()
+        self._open = OpenReplicas(self.turns)
         self.moving_to: dict[int, DataDir] = {}  # by handle, while a move holds the chunk's turn
         self._placed: LruCache[int, DataDir] = LruCache(most_entries=_PLACED_MAX)
 
@@ -71,6 +73,11 @@ class ReplicaIndex:
 
     def has(self, handle: int) -> bool:
         return handle in self._index
+
+    def note_use(self, handle: int) -> None:
+        """Keep the replica's file open for longer, if it is open."""
+        if self.has(handle) and self._index[handle].replica is not None:
+            self._open.touch(handle)
 
     def disk_of(self, handle: int) -> DataDir | None:
         """Return the disk that has the replica, or on which it is being created."""

@@ -36,6 +36,14 @@ class Blocks:
         self.doubtful = 0
         self.read_errors = 0  # failed reads since `store` last looked
 
+    @property
+    def file(self) -> File:
+        return self._file
+
+    def raw_table(self) -> bytes:
+        """The packed checksums of all blocks. For a hole, 0."""
+        return self._table.raw(0, layout.block_count(self.length_bytes))
+
     def packed_table(self) -> bytes:
         """The packed checksums of all blocks. For a hole, that of zeros."""
         return self._packed(0, layout.block_count(self.length_bytes))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 
 import trio
@@ -54,9 +54,13 @@ class ChunkQueues:
 
     def __init__(self) -> None:
         self._queues: dict[int, deque[Turn]] = {}
+        # Stops the threads that read a replica without its turn (`chunkserver._lanes`). Whoever
+        # changes or closes a replica without `enter` calls it first.
+        self.on_work: Callable[[int], None] = lambda _handle: None
 
     def enter(self, handle: int) -> Turn:
         """Take a place in the queue. The turn begins at once if the queue is empty."""
+        self.on_work(handle)
         turn = Turn(self, handle)
         queue = self._queues.setdefault(handle, deque())
         queue.append(turn)

@@ -48,6 +48,7 @@ class OpenReplicas:
 
     def close(self, entry: ReplicaEntry) -> None:
         """Close the entry's file, if it is open."""
+        self._turns.on_work(entry.handle)
         replica = entry.replica
         entry.replica = None
         self._entries.pop(entry.handle, None)

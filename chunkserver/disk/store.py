@@ -40,7 +40,6 @@ from chunkserver.disk.deferred_size import NO_END, End
 from chunkserver.disk.entries import ReplicaEntry as ReplicaEntry
 from chunkserver.disk.entries import together
 from chunkserver.disk.format import Header, block_bits, block_count
-from chunkserver.disk.open_replicas import OpenReplicas
 from chunkserver.disk.replica import Replica
 from chunkserver.meter import StoreMeter
 from dfs.chunk.checksums import piece_checksums
@@ -75,7 +74,6 @@ class Store(ReplicaIndex):
         self._choice = DiskChoice(self.directories)
         self.isolation = Isolation()
         self._left: dict[DataDir, list[ReplicaEntry]] = {}  # of hung disks, see `leave`
-        self._open = OpenReplicas(self.turns)
         # Handle -> the time since when it is in use.
         self._in_use: OrderedDict[int, float] = OrderedDict()
         self._resting: dict[int, None] = {}  # no longer in use, and being synced
@@ -304,6 +302,7 @@ class Store(ReplicaIndex):
         if not (replica and directory.lane.is_fast) or replica.must_announce(*changes.span(parts)):
             return False
         directory.must_be_writable()
+        self.turns.on_work(entry.handle)
         write = partial(changes.write, directory, parts, end, replica)
         self.run_inline(entry, replica, lambda _: directory.lane.run_inline(write))
         self._note(entry, replica)
@@ -773,6 +772,7 @@ class Store(ReplicaIndex):
                 self._queue_reports([handle])
 
     def _note_damage(self, entry: ReplicaEntry, replica: Replica) -> None:
+        self.turns.on_work(entry.handle)
         entry.damaged = replica.blocks.damaged
         self.damage.saw(entry.handle, entry.version, entry.damaged)
         errors, replica.blocks.read_errors = replica.blocks.read_errors, 0

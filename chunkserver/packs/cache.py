@@ -20,6 +20,11 @@ class Cache(LruCache[Hashable, Any]):
     def __init__(self, limit_bytes: int) -> None:
         super().__init__(most_bytes=limit_bytes)
         self._loading: dict[Hashable, trio.Event] = {}
+        self.on_cleared: Callable[[], None] = lambda: None
+
+    def clear(self) -> None:
+        super().clear()
+        self.on_cleared()
 
     def put(self, key: Hashable, value: object, size_bytes: int = 0) -> None:
         super().put(key, value, size_bytes + ENTRY_BYTES)

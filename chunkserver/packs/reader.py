@@ -23,7 +23,7 @@ from dfs.chunk.recipes import Part, Recipe
 from dfs.chunk.segments import Cipher, decompress
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
-from dfs.messages.packs import LocatePacks, Place
+from dfs.messages.packs import Body, LocatePacks, Place
 from dfs.rpc.codec import Message
 from dfs.runtime import Buffer, Env
 
@@ -61,6 +61,15 @@ class Item(NamedTuple):
         return decompress(self.plain())
 
 
+class OpenPack(NamedTuple):
+    """All that finds and decrypts a pack's items, until a monotonic time."""
+
+    body: Body
+    items: Index
+    cipher: Cipher
+    valid_until: float
+
+
 class PackReader:
     """A reader with a cache of its own.
 
@@ -74,6 +83,17 @@ class PackReader:
         self._env, self._ask, self._access, self._storage = parts
         self.cache, self._ahead_bytes = Cache(cache_bytes), ahead_bytes
         self._new = {place.body.pack: place for place in new}
+        self.on_located: Callable[[int], None] = lambda _pack: None  # it may have a new body
+
+    def cached_recipe(self, at: Key) -> Recipe | None:
+        return self.cache.get(("recipe", at))
+
+    def cached_pack(self, pack: int) -> OpenPack | None:
+        place, valid_until = self.cache.get(("place", pack)) or (None, 0.0)
+        if place is None or valid_until <= self._env.clock.monotonic():
+            return None
+        opened: tuple[Index, Cipher] | None = self.cache.get(("index", place.body.number))
+        return None if opened is None else OpenPack(place.body, *opened, valid_until)
 
     async def recipe(self, handle: int, at: Key) -> Recipe:
         """Return the recipe of a chunk."""
@@ -139,6 +159,7 @@ class PackReader:
                 text = f"the place of pack {pack:x} is not known: {failure.message}"
                 raise Failure(Code.UNAVAILABLE, text) from None
             places = (known[0],)
+        self.on_located(pack)
         if not places:
             raise Failure(Code.STALE_VERSION, f"pack {pack:x} does not exist any more")
         self.cache.put(("place", pack), (places[0], now + PLACE_S), 512 * len(places[0].replicas))

@@ -93,7 +93,7 @@ class StoredReader(PackReader):
         """Return the range, unless that has to wait or fails."""
         assert read.recipe is not None
         with suppress(Failure):
-            recipe = self.cache.get(("recipe", read.recipe))
+            recipe = self.cached_recipe(read.recipe)
             if recipe is None and (items := self._items_at_once([read.recipe])):
                 recipe = self._keep_recipe(read.recipe, items[read.recipe])
             if recipe is not None and recipe.handle == read.handle:
@@ -167,15 +167,12 @@ class StoredReader(PackReader):
             by_pack.setdefault(pack, set()).add(number)
         found = {}
         for pack, numbers in by_pack.items():
-            place, valid_until = self.cache.get(("place", pack)) or (None, 0.0)
-            if place is None or valid_until <= self._env.clock.monotonic():
-                return None
-            opened = self.cache.get(("index", place.body.number))
+            opened = self.cached_pack(pack)
             if opened is None:
                 return None
-            index, cipher = opened
+            body, index, cipher, _ = opened
             for first, stop in runs(index, sorted(map(index.position, numbers))):
-                data = self._from_own_disk(place.body, index.offsets[first], index.offsets[stop])
+                data = self._from_own_disk(body, index.offsets[first], index.offsets[stop])
                 if data is None:
                     return None
                 for at, item in enumerate(index.split(first, stop, data), first):

@@ -199,7 +199,8 @@ class Cipher:
     OVERHEAD_BYTES = 16
 
     def __init__(self, key: bytes, salt: bytes) -> None:
-        self._aes = AESGCM(_derived(key, b"pack" + salt)) if key else None
+        self.pack_key = _derived(key, b"pack" + salt) if key else b""
+        self._aes = AESGCM(self.pack_key) if key else None
 
     def encrypt(self, number: int, item: bytes) -> bytes:
         if self._aes is None:

@@ -348,6 +348,8 @@ class ChunkserverLimits:
     index_after_replicas: int = 128
     # A server starts without a disk that hardly advances for this long, and adds it later.
     disk_start_s: float = 15.0
+    # Connections of mounts that get a thread for their reads; the event loop serves all others.
+    max_lanes: int = 128
 
 
 @dataclass(frozen=True)

@@ -78,6 +78,7 @@ _MAY_BE_ZERO = frozenset(
         "lane_stream_bytes_per_s",
         "lanes",
         "local_replicas",
+        "max_lanes",
         "read_ahead_bytes",
         "repair_bytes_per_s",
         "repair_grace_s",

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import trio
 
+from chunkserver._lanes.compiled import CompiledEngine
 from chunkserver.disk import _health
 from chunkserver.server import ChunkServer
 from dfs.chunk.checksums import piece_checksums, verify
@@ -43,6 +44,7 @@ from dfs.rpc import Connection, Endpoint, Handlers, Identity, Pool, Request, ser
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
 from tests.local.ports import base_port
+from tests.simulation.server_lane import TwinEngine
 from tests.simulation.taps import Taps
 from tests.simulation.world import World
 
@@ -177,7 +179,8 @@ async def start_leader(
 @contextlib.asynccontextmanager
 async def running(env: Env, config: Chunkserver) -> AsyncIterator[ChunkServer]:
     """A chunkserver for the time of the block, then stopped in order."""
-    server = ChunkServer(env, config, KEY)
+    engine = CompiledEngine() if isinstance(env, RealEnv) else TwinEngine(env)
+    server = ChunkServer(env, config, KEY, _lane_engine=engine)
     stop = trio.Event()
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run, stop)

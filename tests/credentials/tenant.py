@@ -42,14 +42,17 @@ class Tenant:
         volume = 0 if "role" in rights else self.credential.volume
         return await make_credential(self.cluster, self.admin, name, volume, **rights)
 
-    async def dial(self, address: str = "", name: str = "build", secret: bytes = b"") -> Connection:
+    async def dial(
+        self, address: str = "", name: str = "build", secret: bytes = b"", **options: Any
+    ) -> Connection:
         """Connect to a server, by default to the leader."""
         secret = secret or key_file(self.cluster, name).read_bytes()
         endpoint = Endpoint(
             self.cluster.world.env("rogue"), secret, Identity("client", 0, ""), Rpc()
         )
         object.__setattr__(endpoint, "identity", Identity("chunkserver", 2, "chunkserver-2:7000"))
-        return await connect(endpoint, address or f"{self.cluster.leader()}:7000", self.nursery)
+        address = address or f"{self.cluster.leader()}:7000"
+        return await connect(endpoint, address, self.nursery, **options)
 
 
 def play(

@@ -26,6 +26,7 @@ from master.leadership import Leadership
 from master.server import MasterServer
 from master.state import queries
 from tests.master.state import invariants
+from tests.simulation.server_lane import TwinEngine
 from tests.simulation.violations import Violation
 from tests.simulation.world import World
 
@@ -188,7 +189,8 @@ class SimCluster:
             if not env.disk.exists(path):
                 env.disk.make_directory(path.rpartition("/")[0])
                 env.disk.write_file(path, data)
-        server = ChunkServer(env, self._chunkserver_config(n), self._key)
+        config = self._chunkserver_config(n)
+        server = ChunkServer(env, config, self._key, _lane_engine=TwinEngine(env))
         self.storing[env.name] = server
         await self._serve(env, server, task_status)
 

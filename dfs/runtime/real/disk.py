@@ -52,6 +52,9 @@ class RealFile:
         self._slow_sync = slow_sync
         self._may_read_cached = True
 
+    def fileno(self) -> int:
+        return self._fd
+
     def pread_into(self, buffer: memoryview, offset: int) -> int:
         got = filled = os.preadv(self._fd, [buffer], offset) if len(buffer) else 0
         while got and filled < len(buffer):

@@ -1,0 +1,1 @@
+"""Lanes in the chunkserver, with real threads. The rules are in `tests/simulation`."""
