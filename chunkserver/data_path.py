@@ -394,7 +394,7 @@ class DataPath:
         message: GetDataMap = request.message
         async with self._store.turns.enter(message.handle):
             entry = self._with_version(message.handle, message.version)
-            return await self._store.run(entry, _data_map)
+            return await self._store.run(entry, partial(_data_map, entry))
 
     async def _inspect(self, request: Request) -> ReplicaInfo | Done:
         message: InspectReplica = request.message
@@ -498,8 +498,10 @@ def _reply(answer: Answer) -> Reply:
     return Reply(ChunkData(packed), (data,) if len(data) else ())
 
 
-def _data_map(replica: Replica) -> DataMap:
-    return DataMap(pack_bitmap(replica.blocks.written))
+def _data_map(entry: ReplicaEntry, replica: Replica) -> DataMap:
+    disk = entry.directory
+    is_durable = not replica.dirty and disk.writable and disk.has_durable_name(entry.handle)
+    return DataMap(pack_bitmap(replica.blocks.written), replica.length_bytes, is_durable)
 
 
 def _inspect(replica: Replica) -> ReplicaInfo:

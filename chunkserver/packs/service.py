@@ -130,7 +130,7 @@ class PackService:
         recipe = await self.reader.recipe(message.handle, message.recipe)
         length, blocks, checksums = recipe.shape
         if isinstance(message, GetDataMap):
-            return DataMap(pack_bitmap(blocks))
+            return DataMap(pack_bitmap(blocks), length, is_durable=True)
         if isinstance(message, ReadTable):
             table = ReplicaTable(0, length, ReplicaState.SETTLED)
             return Reply(table, (checksums,) if checksums else ())

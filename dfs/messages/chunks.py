@@ -105,9 +105,14 @@ class GetDataMap(Message, tag=131):
 
 
 class DataMap(Message, tag=132):
-    """The blocks with data, as a bitmap like those of `ReplicaTable`."""
+    """The blocks with data, as a bitmap like those of `ReplicaTable`.
+
+    From level 14 on it also has the replica's length, and whether a sync would have nothing to do.
+    """
 
     blocks: bytes
+    length_bytes: int = 0
+    is_durable: bool = False
 
 
 class SyncChunk(Message, tag=111):

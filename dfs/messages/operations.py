@@ -357,6 +357,9 @@ class ReplaceChunk(Message, tag=36):
     With `bases` (from level 4 on) the copy is an overlay. Each is the handle of a durable chunk
     that nobody writes to, and a bitmap of the blocks that are borrowed from it. `blocks` does not
     count these. Nothing changes if a base is gone.
+
+    With a `caller` (from level 14 on) the copy contains a write. If the chunk is replaced, that is
+    committed in the same step, as by a `CommitWrite` with the last four fields.
     """
 
     inode: int
@@ -368,6 +371,10 @@ class ReplaceChunk(Message, tag=36):
     wanted: int
     blocks: int
     bases: tuple[tuple[int, bytes], ...] = ()
+    caller: Credentials | None = None
+    end_bytes: int = 0
+    mtime_ns: int | None = None
+    written_ns: int | None = None
 
 
 class QuotaState(enum.IntEnum):

@@ -88,6 +88,7 @@ BIRTH_TIMES = 13  # the level of `SetBirthTimes`
 OPEN_FILES = 13  # the level of `GetOpenFiles`
 MIRRORED_VOLUMES = 13  # the level from which a mirror gets volumes without credentials, too
 FRAMES = 14  # the level from which new segments are stored as frames
+FIRST_WRITES = 14  # the level from which `ReplaceChunk` may commit a write
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -149,6 +149,10 @@ _classify(
     wanted=SMALL,
     blocks=SMALL,
     bases=_many(_group(HANDLE, bytes), 256),
+    caller=CALLER | None,
+    end_bytes=NUMBER,
+    mtime_ns=SIGNED | None,
+    written_ns=SIGNED | None,
 )
 _classify(
     ops.TakeRoom,

@@ -45,6 +45,7 @@ from dfs.namespace.tables import DENTRIES
 from dfs.rpc import codec
 from dfs.upgrade.levels import IDENTITY, OFFICE, SPEED
 from master.state import copy_moves, credentials, name_index, storage_classes
+from master.state.chunks import commits_write
 from master.state.commands import RestoreName
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
@@ -196,6 +197,8 @@ class Recorder:
             ):
                 return action, place, copy, "moved by a copy"
             return place and (action, place, None, detail)
+        if kind is ops.ReplaceChunk and commits_write(self._transaction, operation):
+            kind = ops.CommitWrite
         if kind in _OF_INODE:
             action, detail = _OF_INODE[kind](operation)
             if kind is ops.SetClass:

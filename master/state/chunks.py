@@ -20,7 +20,7 @@ from dfs.namespace import attributes, extents
 from dfs.namespace.records import Extent, Inode, key, key2
 from dfs.namespace.refusals import check_regular, refusal
 from dfs.namespace.rows import Rows
-from dfs.upgrade.levels import AT_REST
+from dfs.upgrade.levels import AT_REST, FIRST_WRITES
 from master import tables as names
 from master.state import (
     chunkmap,
@@ -84,6 +84,8 @@ def replace_chunk(transaction: Transaction, rows: Rows, operation: ReplaceChunk)
             continue
         if not _can_lend(transaction, bases):
             continue
+        if commits_write(transaction, operation):  # it may refuse, and changes only `rows`
+            attributes.commit_write(rows, _commit_of(operation))
         [handle] = _handles(transaction, operation.handle, 1)
         redundancy = Redundancy(max(operation.wanted, len(operation.servers)))
         fresh = not operation.blocks  # without data, no replica has been made yet
@@ -94,6 +96,22 @@ def replace_chunk(transaction: Transaction, rows: Rows, operation: ReplaceChunk)
         extents.replace(rows, inode, index, extent, copy)
     effects.carry_out(transaction, rows)
     return chunkmap.describe(transaction.tables, inode, index, 1)
+
+
+def commits_write(transaction: Transaction, operation: ReplaceChunk) -> bool:
+    """Whether the copy contains a write. Masters of earlier releases do not see these fields."""
+    return operation.caller is not None and transaction.level >= FIRST_WRITES
+
+
+def _commit_of(operation: ReplaceChunk) -> CommitWrite:
+    assert operation.caller is not None
+    return CommitWrite(
+        inode=operation.inode,
+        end_bytes=operation.end_bytes,
+        caller=operation.caller,
+        mtime_ns=operation.mtime_ns,
+        written_ns=operation.written_ns,
+    )
 
 
 def add_copy(

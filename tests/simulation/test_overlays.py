@@ -25,7 +25,7 @@ from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.batched_reads import ReadChunks
-from dfs.messages.chunks import Clearing, ReadChunk, SyncChunk
+from dfs.messages.chunks import Clearing, DataMap, GetDataMap, ReadChunk, SyncChunk
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Borrowed, ChunkLocation
 from dfs.messages.operations import CommitWrite, ReplaceChunk, SetAttributes, Unlink
@@ -89,7 +89,7 @@ def test_a_small_write_stores_one_block_and_the_base_goes_with_its_last_block(
         assert [bitmaps.decode(one.blocks) for one in chunk.bases] == [0b1111_1101]
         assert chunk.blocks == 8
         assert await file.seek(0, os.SEEK_HOLE) == 8 * B
-        assert (client.shared.meter.copied_bytes, client.shared.meter.borrowed_bytes) == (0, 8 * B)
+        assert (client.shared.meter.copied_bytes, client.shared.meter.borrowed_bytes) == (B, 7 * B)
         assert await s.content(file) == patched(OLD, B + 5, b"new")
         await file.write(0, OLD[::-1])
         assert (await located(client, file)).bases == ()
@@ -153,8 +153,9 @@ def test_a_chunk_that_cannot_be_synced_is_copied(tmp_path: Path) -> None:
     async def body(s: Scene, client: Client, file: OpenFile) -> None:
         [base] = chunks(s.cluster)
         busy = Failure(Code.OVERLOADED, "busy")
+        answers = {SyncChunk: busy, GetDataMap: DataMap(b"\xff", len(OLD), is_durable=False)}
         s.doors.fault = lambda _, m: (
-            busy if isinstance(m, SyncChunk) and m.handle == base.handle else None
+            answers[type(m)] if type(m) in answers and m.handle == base.handle else None
         )
         await file.write(5, b"new")
         assert (await located(client, file)).bases == ()

@@ -5,7 +5,7 @@ that level it borrows nothing. Holes stay holes.
 
 The copy is made in a preallocated chunk. It is durable before the masters put it in the file, and
 so is every chunk that it borrows from. If this client dies before that, no file refers to the copy,
-and the masters have it deleted.
+and the masters have it deleted. A small write may travel in the copy (`_carried_write`).
 """
 
 from __future__ import annotations
@@ -17,8 +17,15 @@ from contextlib import aclosing
 
 from dfs.chunk import bitmaps
 from dfs.chunk.checksums import piece_checksums
-from dfs.client.chunks import overlays
-from dfs.client.chunks.holes import ask_any, data_map, reported_data_map, stored_blocks
+from dfs.client.chunks import _bases, _whole_blocks, overlays
+from dfs.client.chunks._carried_write import CarriedWrite
+from dfs.client.chunks.holes import (
+    ask_any,
+    data_map,
+    reported_data_map,
+    stored_blocks,
+    visible_blocks,
+)
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.probes import SILENT, find_silent, probe
 from dfs.client.chunks.reader import ChunkReader
@@ -26,7 +33,7 @@ from dfs.client.masters.session import ClientSession, PreallocatedChunk
 from dfs.client.shared import Shared
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
-from dfs.messages.chunks import ChunkChanged, ReadTable, SyncChunk, WriteChunk
+from dfs.messages.chunks import ChunkChanged, DataMap, ReadTable, SyncChunk, WriteChunk
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkLocation, MoveAway
 from dfs.messages.operations import ReplaceChunk
@@ -57,7 +64,12 @@ class Copies:
         self._reader = ChunkReader(shared, locations)
 
     async def replace(
-        self, location: ChunkLocation, *, is_last: bool, full: dict[int, None] | None = None
+        self,
+        location: ChunkLocation,
+        *,
+        is_last: bool,
+        full: dict[int, None] | None = None,
+        write: CarriedWrite | None = None,
     ) -> bool:
         """Put a copy in the chunk's place; whether that succeeded.
 
@@ -67,7 +79,7 @@ class Copies:
         target = None
         try:
             target = await self._shared.places.get(self._shared.servers.to_avoid())
-            await self._copy(location, target)
+            await self._copy(location, target, write)
         except Failure as failure:
             servers = ", ".join(r.address for r in target.replicas) if target else "any server"
             about = self._locations.about(location.index)
@@ -96,11 +108,21 @@ class Copies:
                 raise failure from refusal
             full.clear()
 
-    async def _copy(self, location: ChunkLocation, target: PreallocatedChunk) -> None:
-        with_data = await self._data_map(location)
-        bases = await self.bases(await self._present(location), with_data)
-        pieces = self._read(location.index, with_data & ~sum(bases.values()))
-        blocks = await self.fill(location.handle, target, location.generation, pieces)
+    async def _copy(
+        self, location: ChunkLocation, target: PreallocatedChunk, write: CarriedWrite | None
+    ) -> None:
+        shape = await _bases.durable_shape(self._shared, location)
+        with_data = await self._data_map(location, shape)
+        bases = await self.bases(await self._present(location), with_data, shape)
+        if write and _whole_blocks.touched_by(write.packet) & ~with_data:
+            write = None
+        if write:
+            untouched = ~_whole_blocks.touched_by(write.packet)
+            bases = {handle: left for handle, some in bases.items() if (left := some & untouched)}
+        copied = with_data & ~sum(bases.values())
+        pieces = self._read(location.index, copied, write)
+        end_bytes = copied.bit_length() * BLOCK_BYTES
+        blocks = await self.fill(location.handle, target, location.generation, pieces, end_bytes)
         servers = tuple(replica.server for replica in target.replicas)
         lent = tuple((handle, bitmaps.encode(some)) for handle, some in bases.items())
         operation = ReplaceChunk(
@@ -115,13 +137,21 @@ class Copies:
             bases=lent,
         )
         source = await self._present(location)
-        await self._locations.change(operation, self._session)
+        await self._locations.change(
+            write.added_to(operation) if write else operation, self._session
+        )
+        now = self._locations.known(location.index)
+        if write and now is not None and now.handle == target.handle:
+            write.location = now
         self._shared.meter.borrowed_bytes += sum(bases.values()).bit_count() * BLOCK_BYTES
         self._on_copied(source)
 
-    async def _read(self, index: int, blocks: int) -> AsyncGenerator[tuple[int, Buffer], None]:
+    async def _read(
+        self, index: int, blocks: int, write: CarriedWrite | None
+    ) -> AsyncGenerator[tuple[int, Buffer], None]:
         for at, length in bitmaps.pieces(blocks, PIECE_BYTES):
-            yield at, await self._reader.read(index, at, length)
+            old = await self._reader.read(index, at, length)
+            yield at, _whole_blocks.patched(old, at, write.packet) if write else old
             self._shared.meter.copied_bytes += length
 
     async def fill(
@@ -130,14 +160,18 @@ class Copies:
         target: PreallocatedChunk,
         generation: int,
         pieces: AsyncGenerator[tuple[int, Buffer], None],
+        end_bytes: int | None = None,
     ) -> int:
         """Write pieces at their offsets, and sync them. Returns how many blocks the chunk has.
 
-        Its replicas are made by the first piece. `source` is the chunk that is copied.
+        Its replicas are made by the first piece. `source` is the chunk that is copied. If the last
+        piece is known to end at `end_bytes`, the sync needs no request of its own.
         """
         chain, blocks = tuple(replica.address for replica in target.replicas), 0
+        is_synced = True
         async with aclosing(pieces):
             async for at, data in pieces:
+                is_synced = at + len(data) == end_bytes
                 message = WriteChunk(
                     handle=target.handle,
                     version=1,
@@ -146,18 +180,24 @@ class Copies:
                     checksums=piece_checksums(data, at),
                     chain=chain[1:],
                     create=not blocks,
+                    sync=is_synced,
                     session=self._session.number,
                     token=target.token,
                 )
                 answer = await self._call(source, target, message, data)
                 assert isinstance(answer, ChunkChanged)
                 blocks = answer.blocks
-        if blocks:
+        if not is_synced:
             await self._call(source, target, SyncChunk(target.handle, 1, chain[1:], target.token))
         return blocks
 
-    async def bases(self, location: ChunkLocation, with_data: int) -> dict[int, int]:
-        """Return the blocks that the new chunk borrows, by the chunk that has them."""
+    async def bases(
+        self, location: ChunkLocation, with_data: int, shape: DataMap | None = None
+    ) -> dict[int, int]:
+        """Return the blocks that the new chunk borrows, by the chunk that has them.
+
+        With its `shape`, the old chunk is known to be durable.
+        """
         if self._shared.sessions.level < AT_REST:
             return {}
         cut_bytes = CHUNK_BYTES if location.cut_bytes is None else location.cut_bytes
@@ -165,6 +205,10 @@ class Copies:
         offered, sizes = dict[int, int](), dict[int, int]()
         for source, blocks in overlays.sources(location):
             lent = blocks & whole
+            if shape is not None and source is location:
+                offered[source.handle] = lent & bitmaps.covered(0, shape.length_bytes)
+                sizes[source.handle] = bitmaps.decode(shape.blocks).bit_count()
+                continue
             if lent and source is location:
                 lent &= await self._lendable(location)
             stored = await stored_blocks(self._shared, source) if lent else 0
@@ -200,8 +244,10 @@ class Copies:
             return False
         return True
 
-    async def _data_map(self, location: ChunkLocation) -> int:
+    async def _data_map(self, location: ChunkLocation, shape: DataMap | None) -> int:
         """Return which blocks have data. An old location must not turn holes into zeros."""
+        if shape is not None:
+            return visible_blocks(location, bitmaps.decode(shape.blocks))
         reported = await reported_data_map(self._shared, location)
         if reported is not None:
             return reported

@@ -2,7 +2,7 @@
 
 Invariants:
 - A block stops being borrowed only when all of it is durable on the overlay's replicas. So the
-  bytes that a change leaves are read from the base, and sent before it in each attempt. Whatever a
+  bytes that a change leaves are read from the base, and sent with it in each attempt. Whatever a
   failed change or a dead writer has left there is overwritten.
 - One request at a time changes a borrowed block. A second one would send the base's bytes again,
   over those of the first.
@@ -13,8 +13,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from dfs.chunk import bitmaps
-from dfs.client.chunks import overlays
+from dfs.client.chunks import _bases, overlays
 from dfs.client.chunks.reader import ChunkReader
+from dfs.client.shared import Shared
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.metadata import ChunkLocation
 from dfs.runtime.broadcast import Broadcast
@@ -38,8 +39,13 @@ class Change:
         return self.touched & overlays.borrowed(location)
 
     def kept(self, location: ChunkLocation) -> int:
-        """Return the blocks whose old bytes have to be sent first."""
+        """Return the blocks whose old bytes have to be sent, too."""
         return self.taken(location) & ~self.replaced
+
+    def lacking(self, location: ChunkLocation) -> int:
+        """Return the blocks whose old bytes are needed, and have not been read yet."""
+        needed = self.kept(location) | split_block(location)
+        return needed & ~sum(1 << block for block in self.old)
 
     def old_bytes(self, offset: int, length_bytes: int) -> list[Buffer]:
         """Return the buffers of these whole blocks."""
@@ -56,8 +62,10 @@ def split_block(location: ChunkLocation) -> int:
 class FirstWrites:
     """The changes of borrowed blocks that are in progress in one file."""
 
-    def __init__(self, reader: ChunkReader) -> None:
+    def __init__(self, reader: ChunkReader, shared: Shared | None = None) -> None:
+        """With `shared`, scattered blocks are read in batches."""
         self._reader = reader
+        self._shared = shared
         self._claimed: dict[int, int] = {}  # blocks, by the chunk's index
         self._released = Broadcast()
 
@@ -69,16 +77,20 @@ class FirstWrites:
         if change.taken(location) and not change.is_claimed:
             await self._claim(change)
             return False
-        needed = change.kept(location) | split_block(location)
-        lacking = needed & ~sum(1 << block for block in change.old)
+        lacking = change.lacking(location)
+        if not lacking:
+            return True
+        if self._shared and location.cut_bytes is None and len(bitmaps.runs(lacking)) > 1:
+            for base, lent in overlays.sources(location)[1:]:
+                change.old |= await _bases.read_blocks(self._shared, base, lacking & lent)
         try:
-            for offset, length in bitmaps.pieces(lacking, PIECE_BYTES):
+            for offset, length in bitmaps.pieces(change.lacking(location), PIECE_BYTES):
                 data = memoryview(await self._reader.read(change.index, offset, length))
                 for at in range(0, length, BLOCK_BYTES):
                     change.old[(offset + at) // BLOCK_BYTES] = data[at : at + BLOCK_BYTES]
         finally:
             self._reader.leave()
-        return not lacking
+        return False
 
     async def _claim(self, change: Change) -> None:
         while self._claimed.get(change.index, 0) & change.touched:

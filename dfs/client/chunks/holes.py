@@ -47,7 +47,12 @@ def _before_truncation(chunk: ChunkLocation) -> int:
 async def reported_data_map(shared: Shared, chunk: ChunkLocation) -> int | None:
     """As `data_map`, but None if no replica answers."""
     own = await stored_blocks(shared, chunk)
-    return None if own is None else (own | overlays.borrowed(chunk)) & _before_truncation(chunk)
+    return None if own is None else visible_blocks(chunk, own)
+
+
+def visible_blocks(chunk: ChunkLocation, stored: int) -> int:
+    """Return the blocks in which readers find data, given those that the chunk itself stores."""
+    return (stored | overlays.borrowed(chunk)) & _before_truncation(chunk)
 
 
 async def stored_blocks(shared: Shared, chunk: ChunkLocation) -> int | None:

@@ -251,6 +251,7 @@ class ChunkLocations:
         """Have the masters replace a chunk of the file by another one."""
         async with self._asking:
             answer = await self._shared.sessions.perform(operation, session=session)
+            self.changes += 1
             self._take(answer, operation.index, 1)
 
     async def _fetch(self, index: int, count: int) -> None:

@@ -27,6 +27,7 @@ from __future__ import annotations
 import errno
 import logging
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Any
@@ -35,6 +36,8 @@ import trio
 
 from dfs.chunk import bitmaps, tokens
 from dfs.chunk.checksums import piece_checksums
+from dfs.client.chunks import _whole_blocks
+from dfs.client.chunks._carried_write import Carrying
 from dfs.client.chunks.copy_on_write import FULL_FOR_S, Copies
 from dfs.client.chunks.first_writes import PIECE_BYTES, Change, FirstWrites, split_block
 from dfs.client.chunks.locations import ChunkLocations
@@ -87,6 +90,8 @@ class _Request:
     syncs: bool = False
     describe: Callable[[], Change] | None = None  # what it changes; asked only for an overlay
     change: Change | None = None
+    packet: Packet | None = None  # if that is all that it writes
+    carried_to: ChunkLocation | None = None  # the copy that was made with that packet in it
     taken: int = 0  # borrowed blocks that the latest attempt changes
     location: ChunkLocation | None = None  # of the latest attempt; None while masters are asked
     tried_at: float = 0.0  # when the latest attempt began
@@ -110,10 +115,12 @@ class ChunkWriter:
         locations: ChunkLocations,
         report_cuts: Callable[[], Awaitable[None]] | None = None,
         on_copied: Callable[[ChunkLocation], None] = lambda _: None,
+        carrying: Carrying = lambda _: nullcontext(),
     ) -> None:
         """`report_cuts` has the masters commit finished truncations. Writes need it."""
         self._shared, self._locations = shared, locations
         self._report_truncations = report_cuts
+        self._carrying = carrying
         self._recovering, self._truncating, self._copying = Lock(), Lock(), Lock()
         self._session = shared.sessions.current  # only this one has a right to write
         self._copies = partial(Copies, shared, locations, self._session, on_copied)
@@ -123,7 +130,7 @@ class ChunkWriter:
 
     @cached_property
     def _first_writes(self) -> FirstWrites:
-        return FirstWrites(ChunkReader(self._shared, self._locations))
+        return FirstWrites(ChunkReader(self._shared, self._locations), self._shared)
 
     def stop(self, reason: Failure) -> None:
         """Make no further attempts: what is being written fails with `reason`."""
@@ -139,10 +146,17 @@ class ChunkWriter:
         payload = [buffer for packet in packets for buffer in packet.buffers]
 
         async def send(location: ChunkLocation) -> None:
-            # The file's end must not count before the commit that the taken blocks need.
-            fields = what | {"sync": True, "note": 0, "end_bytes": 0} if request.taken else what
+            fields, buffers = what, payload
+            if request.taken and request.change is not None:
+                # The file's end must not count before the commit that the taken blocks need.
+                fields = what | {"sync": True, "note": 0, "end_bytes": 0}
+                if old := self._old_blocks_that_fit(location, request.change, payload):
+                    ranges, buffers = _whole_blocks.widened(packets, old)
+                    fields |= ranges
+                else:
+                    await self._send_old_bytes(location, request.change)
             message = WriteChunk(**self._about(location), **fields)
-            self.changed(location, await self._call(location, message, payload))
+            self.changed(location, await self._call(location, message, buffers))
 
         def describe() -> Change:
             change = Change(first.index, 0, 0)
@@ -154,6 +168,7 @@ class ChunkWriter:
 
         request = _Request(first.index, self._shared.backoff(), send, True, True, first.sync)
         request.describe = describe
+        request.packet = None if others else first
         location = await self._carry_out(request)
         assert location is not None, "a packet's chunk is allocated"
         return location
@@ -164,6 +179,8 @@ class ChunkWriter:
         """Clear blocks of a chunk on every replica. Returns as `sync`."""
 
         async def send(location: ChunkLocation) -> None:
+            if request.taken and request.change is not None:
+                await self._send_old_bytes(location, request.change)
             about = self._about(location)
             message = ClearBlocks(**about, first=first, count=count, clearing=clearing)
             answer = await self._call(location, message)
@@ -236,6 +253,8 @@ class ChunkWriter:
             location = await self._locate(request)
             if location is None or location.recipe is not None:  # a packed chunk is durable
                 return location
+            if location is request.carried_to:
+                return location
             if location.bases and request.describe is not None:
                 change = request.change = request.change or request.describe()
                 if not await self._first_writes.prepare(location, change):
@@ -265,10 +284,19 @@ class ChunkWriter:
             await self._until_valid()
             async with self._copying:
                 self._must_go_on()
-                is_due, is_last = self._locations.is_current(location), request.backoff.is_over
-                replace = partial(self._copies().replace, is_last=is_last, full=request.full)
-                if is_due and not await replace(location):
+                if self._locations.is_current(location) and not await self._copy(location, request):
                     await request.backoff.wait()
+            if request.carried_to is not None:
+                return request.carried_to
+
+    async def _copy(self, location: ChunkLocation, request: _Request) -> bool:
+        """Try once to replace a shared chunk; whether that succeeded."""
+        async with self._carrying(request.packet) if request.packet else nullcontext() as write:
+            succeeded = await self._copies().replace(
+                location, is_last=request.backoff.is_over, full=request.full, write=write
+            )
+        request.carried_to = write.location if write else None
+        return succeeded
 
     def _needs_token(self, location: ChunkLocation, request: _Request) -> bool:
         writes = request.changes or location.cut_bytes is not None
@@ -298,8 +326,6 @@ class ChunkWriter:
                     location = await self._truncate(location, request.change)
                     if request.changes:
                         return False  # the masters have to know of the truncation first
-                if request.taken and request.change is not None:
-                    await self._send_old_bytes(location, request.change)
                 await request.send(location)
             finally:
                 del self._attempts[scope]
@@ -308,6 +334,16 @@ class ChunkWriter:
         for replica in location.replicas:
             self._shared.servers.took_write(replica.server)
         return True
+
+    def _old_blocks_that_fit(
+        self, location: ChunkLocation, change: Change, payload: Sequence[Buffer]
+    ) -> dict[int, Buffer]:
+        """Return the borrowed blocks that a write changes in part, if its message has room."""
+        kept = change.kept(location)
+        most_bytes = sum(map(len, payload)) + kept.bit_count() * BLOCK_BYTES
+        if most_bytes > self._shared.rpc.max_payload_bytes:
+            return {}
+        return {block: data for block, data in change.old.items() if kept >> block & 1}
 
     async def _send_old_bytes(self, location: ChunkLocation, change: Change) -> None:
         """Copy the borrowed blocks to the overlay of which the change leaves some bytes."""

@@ -148,6 +148,15 @@ class DirtyBuffer:
                 slots.append(number)
         return slots
 
+    def divided(self, count: int) -> None:
+        """A message in flight travels as so many. Each is `finished` by itself."""
+        self.in_flight_messages += count - 1
+
+    @property
+    def has_one_message(self) -> bool:
+        """Whether one message is in flight, and nothing else is left."""
+        return self.in_flight_messages == 1 and not self._slots
+
     def finished(self, message: Sequence[Packet]) -> None:
         """These packets are on their replicas, or have failed for good: drop them."""
         for packet in message:

@@ -23,6 +23,9 @@ from functools import cached_property, partial
 
 import trio
 
+from dfs.chunk import bitmaps
+from dfs.client.chunks import _whole_blocks, overlays
+from dfs.client.chunks._carried_write import CarriedWrite
 from dfs.client.chunks.fan_out import FanOut, Series
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.packet import Packet
@@ -46,6 +49,7 @@ log = logging.getLogger(__name__)
 
 CLEARED_AT_ONCE = 256  # blocks: 16 MiB that a chain may have to write
 CACHED_PACKETS = 8  # of one message: the pages of a small transaction
+_FILLING_MAX = 4  # parts of divided messages in flight, each with the old bytes of its blocks
 
 
 class WriteBack:
@@ -78,6 +82,7 @@ class WriteBack:
         self._pausing = Lock()  # held while writers wait
         self._resumed = Broadcast()  # notified whenever it is released
         self._time_committed = 0  # number of the newest write of which the masters know the time
+        self._last_copied: int | None = None  # a chunk's index, since the latest sync began
         self._is_aging = False  # a task waits to flush what nobody else does
         self.caller: Credentials = ROOT  # of what is not committed; root only if all writers are
         # Since the masters knew all: where the writes end, and how many bytes they had.
@@ -232,6 +237,7 @@ class WriteBack:
         commit; without `times` only if data depends on it.
         """
         self._may_batch = False
+        self._last_copied = None
         is_often = self._deferred_size.begin_sync()
         if self.is_clean and not (chunks or self._unsynced):  # as with every small file
             await self._commit(open_ended=is_often)
@@ -243,7 +249,8 @@ class WriteBack:
         if times and not sends_end and self._changes_only_times():
             await self._commit_times(open_ended=is_often)
         await self._drain()
-        due = dict.fromkeys([*chunks, *self._unsynced.chunks()])
+        not_copied = (index for index in chunks if index != self._last_copied)
+        due = dict.fromkeys([*not_copied, *self._unsynced.chunks()])
         if sends_end and not due and self._deferred_size.may_send_end():
             return
         if not due:
@@ -340,7 +347,9 @@ class WriteBack:
                     self._deferred_size.attach_end(message)
                 self._sends_end = False
                 self._count_in_flight(message, 1)
-                self._shared.nursery.start_soon(self._send, message)
+                is_scattered = len(message) > _whole_blocks.FILLED_MAX
+                send = self._send_scattered if is_scattered else self._send
+                self._shared.nursery.start_soon(send, message)
 
     def _joins_batch(self, messages: list[list[Packet]]) -> bool:
         """Whether this is all data of a file without chunks, and a batch takes it."""
@@ -354,6 +363,41 @@ class WriteBack:
     def _most_together(self) -> int:
         """Return how many packets a message may have."""
         return RUNS_MAX if self._shared.sessions.level >= levels.HISTORY else 1
+
+    async def _send_scattered(self, message: list[Packet]) -> None:
+        """Send many packets. If they fill many borrowed blocks, that takes several messages.
+
+        This bounds the memory for old bytes, and lets reads, transfers and syncs overlap.
+        """
+        borrowed = await self._borrowed(message[0].index)
+        parts = _whole_blocks.divided(message, borrowed) if borrowed else [message]
+        if len(parts) == 1:
+            await self._send(message)
+            return
+        for packet in message:  # the file's end must not count while any part may be lost
+            packet.note = packet.end_bytes = 0
+        self._dirty.divided(len(parts))
+        self._shared.meter.in_flight_packets += len(parts) - 1
+        for part in parts:
+            self._shared.nursery.start_soon(self._send_part, part)
+
+    async def _borrowed(self, index: int) -> int:
+        """Return the blocks that the chunk probably borrows when it is written next."""
+        location = self._locations.known(index)
+        if location is None and index * CHUNK_BYTES < self._locations.committed_bytes:
+            with suppress(Failure):  # the `ChunkWriter` asks again, and decides what that means
+                location = await self._locations.for_read(index)
+        if location is None:
+            return 0
+        return bitmaps.ALL_BLOCKS if location.shared else overlays.borrowed(location)
+
+    @cached_property
+    def _filling(self) -> trio.Semaphore:
+        return trio.Semaphore(_FILLING_MAX)
+
+    async def _send_part(self, part: list[Packet]) -> None:
+        async with self._filling:
+            await self._send(part)
 
     async def _send(self, message: list[Packet]) -> None:
         write = self._write_with_end if message[0].note else self._writer.write
@@ -405,7 +449,9 @@ class WriteBack:
     @cached_property
     def _writer(self) -> ChunkWriter:
         """Most files never need one. It has the file's session, or `abandon` has stopped it."""
-        return ChunkWriter(self._shared, self._locations, self._report_truncations, self._copied)
+        return ChunkWriter(
+            self._shared, self._locations, self._report_truncations, self._copied, self._carrying
+        )
 
     @cached_property
     def _fan_out(self) -> FanOut:
@@ -442,6 +488,7 @@ class WriteBack:
 
         It lacks what its source had lost.
         """
+        self._last_copied = source.index
         self._synced(source.index, self._unsynced.acknowledged, source)
 
     def _failed(self, failure: Failure) -> None:
@@ -475,6 +522,37 @@ class WriteBack:
             self._synced(index, covers, location)
 
     # -- committing
+
+    @asynccontextmanager
+    async def _carrying(self, packet: Packet) -> AsyncIterator[CarriedWrite | None]:
+        """Offer a message's only packet to the copy of its chunk, which then commits it, too."""
+        if not self._may_be_carried(packet):
+            yield None
+            return
+        async with self.committing:  # or the commit would undo times that are set meanwhile
+            version = self._history.version
+            write = CarriedWrite(packet, self.caller, self.mtime_ns, self.written_ns)
+            yield write
+            if write.location is not None:
+                self._history.version = None if version is None else version + 1
+                self._locations.committed_bytes = max(self._locations.committed_bytes, packet.stop)
+                self._time_committed = packet.newest
+                packet.sync = True
+                self._on_committed()
+
+    def _may_be_carried(self, packet: Packet) -> bool:
+        row = self._shared.leases.attributes(self.inode)
+        if row is None or self._shared.sessions.level < levels.FIRST_WRITES:
+            return False
+        if row.quota and packet.stop > row.size_bytes:
+            return False  # only a commit that is answered here spends the reservation
+        is_only_write = self._dirty.has_one_message and not self._uncommitted
+        return (
+            is_only_write
+            and packet.length_bytes < BLOCK_BYTES
+            and self._moving is None
+            and not (self.committing.locked() or self._deferred_size.is_noted)
+        )
 
     def _changes_only_times(self) -> bool:
         """Whether all that the masters lack is when the file was written."""
