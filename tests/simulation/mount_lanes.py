@@ -21,7 +21,7 @@ from dfs.client.chunks._hedging import LARGE_BYTES
 from dfs.client.chunks.batched_reads import _decode_all
 from dfs.client.chunks.local_reads import LocalReplicas
 from dfs.errors import Failure
-from dfs.layout import CHUNK_BYTES
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.batched_reads import ReadChunks
 from dfs.messages.chunks import ReadChunk
 from dfs.metrics.instruments import Timings
@@ -33,6 +33,7 @@ from tests.simulation.violations import Violation
 
 FIRST_ID, READS_MAX, TOKEN_MAX_BYTES, READ = 1 << 63, 128, 512, 15
 LAYOUT = Struct("=IIQQ16xQQI20x")
+PIECES_MAX = 8
 ordinary_read = OpenFile.read
 
 
@@ -244,7 +245,7 @@ class MountedClients:
 
     def __init__(self, taps, reach):
         self._kernels, self._reach = {}, reach
-        taps.replace(pool, "LANE_BYTES", 0)  # most runs have no read cache
+        taps.replace(pool, "LANE_BYTES", 0)  # these runs have no read cache
         taps.replace(LocalReplicas, "usable", False)  # or short-lived handles would keep looking
         taps.around(OpenFile, "read", self._read)
 
@@ -254,13 +255,22 @@ class MountedClients:
         shared.nursery.start_soon(kernel.granter.watch)
 
     async def _read(self, original, file, offset, length_bytes):
-        """Workloads often read once after an open, which only finds the chunk. So this repeats."""
         kernel = self._kernels.get(file._state._shared.env)
-        data = kernel and await kernel.read_on_lane(file, offset, length_bytes)
-        if data is None:
-            first = await original(file, offset, length_bytes)
-            is_whole = kernel and len(first) == length_bytes
-            if not (is_whole and (data := await kernel.read_on_lane(file, offset, length_bytes))):
-                return first
-        self._reach["lanes.mount_reads"] += 1
-        return data
+        if kernel and (data := await kernel.read_on_lane(file, offset, length_bytes)):
+            self._reach["lanes.mount_reads"] += 1
+            return data
+        data = await original(file, offset, length_bytes)
+        return await self._read_again(kernel, file, offset, bytearray(data)) if kernel else data
+
+    async def _read_again(self, kernel, file, offset, data):
+        """Most workloads open a file for one long read. So lanes replace some of its blocks."""
+        state = file._state
+        before = state.history.version, state._invalidations
+        starts = range(0, len(data), BLOCK_BYTES)
+        for start in starts[:: 1 + len(starts) // PIECES_MAX]:
+            length_bytes = min(BLOCK_BYTES, len(data) - start)
+            piece = await kernel.read_on_lane(file, offset + start, length_bytes)
+            if piece and before == (state.history.version, state._invalidations):
+                self._reach["lanes.mount_reads"] += 1
+                data[start : start + length_bytes] = piece
+        return bytes(data)

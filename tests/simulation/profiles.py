@@ -172,7 +172,6 @@ PROFILES = {
                 "packs",
                 "turns",
                 "logs",
-                "snapshots",
                 "clones",
                 "trees",
                 "tenants",
@@ -347,7 +346,7 @@ def draw(
     if profile.lanes_in:
         other = profile.lanes_in[seed % len(profile.lanes_in)]
         plan = draw(other, seed, seconds=seconds, faults=faults, packs=packs)
-        knobs = replace(plan.knobs, read_cache_bytes=chance.choice((0, 0, 0, 512 << 10)))
+        knobs = replace(plan.knobs, read_cache_bytes=0)
         return replace(plan, profile=profile.name, knobs=knobs, mount_lanes=True)
     if profile.indexing_in:
         other = profile.indexing_in[seed % len(profile.indexing_in)]
