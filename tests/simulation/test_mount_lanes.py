@@ -36,9 +36,6 @@ class Scene:
     file: OpenFile
     kernel: Kernel
 
-    async def sleep(self, seconds):
-        await self.kernel.clock.sleep(seconds)
-
     async def read(self, offset, length_bytes=PAGE, **how):
         return bytes(await self.kernel.read(self.file, offset, length_bytes, **how))
 
@@ -53,7 +50,7 @@ class Scene:
             assert await self.read(offset) == self.other.files[b"f"][offset : offset + PAGE]
             if self.kernel.meter.run_reads > before:
                 return
-            await self.sleep(0.02)
+            await self.kernel.clock.sleep(0.02)
         raise AssertionError("no lane was used")
 
     @asynccontextmanager
@@ -68,7 +65,7 @@ class Scene:
         async with trio.open_nursery() as nursery:
             self.kernel.verifying_s = held_s
             nursery.start_soon(read)
-            await self.sleep(0.05)
+            await self.kernel.clock.sleep(0.05)
             self.kernel.verifying_s = 0.0
             yield
         assert self.kernel.meter.returned_reads[cause] == before + 1
@@ -192,7 +189,7 @@ async def test_lanes_read_packs_and_overlays(s):
     await s.grant()
     assert s.file._state._locations.known(0).bases
     assert await s.on_lane(HIGH - 1, 2) is None
-    await s.sleep(granting.REUSE_S)
+    await s.kernel.clock.sleep(granting.REUSE_S)
     s.kernel.round_trip_s = pool.FAR_S
     assert await s.on_lane(LOW) is None
     await s.read(0)  # or the next read would continue an earlier one
@@ -220,7 +217,7 @@ async def test_a_failed_read_returns_and_pauses_its_file(s):
 async def test_lanes_leave_a_late_server(s):
     for _ in range(60):  # until their usual time is known
         await s.grant()
-    await s.sleep(granting.REUSE_S)
+    await s.kernel.clock.sleep(granting.REUSE_S)
     await s.grant()
     late, began = await first_server(s.client, s.file.inode), s.kernel.clock.monotonic()
     s.other.world.delay_link(late, READER, SLOW_S)
@@ -228,7 +225,7 @@ async def test_lanes_leave_a_late_server(s):
     assert s.kernel.clock.monotonic() - began < SLOW_S / 2
     assert s.kernel.meter.returned_reads["late"] == s.client.shared.meter.won_hedges == 1
     s.client.shared.servers.read_last = lambda: (int(late[-1]),)
-    await s.sleep(granting.REUSE_S)
+    await s.kernel.clock.sleep(granting.REUSE_S)
     await s.grant()
     assert (s.kernel.meter.lanes, s.kernel.meter.returned_reads["late"]) == (2, 1)
 
@@ -243,7 +240,7 @@ async def test_a_stream_stays_where_it_gets_enough_read_ahead(s):
         reads, fetched_bytes = s.kernel.meter.reads, s.client.shared.meter.fetched_bytes
         for offset in range(0, len(DATA), BLOCK_BYTES):
             assert await s.read(offset, BLOCK_BYTES, **how) == DATA[offset : offset + BLOCK_BYTES]
-            await s.sleep(gap_s)
+            await s.kernel.clock.sleep(gap_s)
         s.kernel.pool.collect()
         assert s.client.shared.meter.fetched_bytes - fetched_bytes == len(DATA)
         return s.kernel.meter.reads - reads
@@ -256,7 +253,7 @@ async def test_a_stream_stays_where_it_gets_enough_read_ahead(s):
     s.kernel.round_trip_s = 0.0
     await lane_reads(gap_s=0.1)
     assert await lane_reads() == 0
-    await s.sleep(granting.SLOW_STREAMS_S)
+    await s.kernel.clock.sleep(granting.SLOW_STREAMS_S)
     assert await lane_reads() == 9
 
 
@@ -271,13 +268,13 @@ async def test_lanes_are_bounded_and_give_their_memory_back(s):
     await s.grant()
     assert not cache.reserve(all_bytes - pool.LANE_BYTES + 1)
     s.client.shared.servers.read_last = lambda: (int(first[-1]),)
-    await s.sleep(granting.REUSE_S)
+    await s.kernel.clock.sleep(granting.REUSE_S)
     assert await s.on_lane(HIGH) is None
-    await s.sleep(pool.REPLACED_AFTER_S)
+    await s.kernel.clock.sleep(pool.REPLACED_AFTER_S)
     assert s.kernel.meter.lanes == 1
     await s.grant()
     s.other.world.reset_links(READER, await first_server(s.client, s.file.inode))
-    await s.sleep(0.1)
+    await s.kernel.clock.sleep(0.1)
     assert s.kernel.meter.lanes == 0
     assert cache.reserve(all_bytes)
 
@@ -293,9 +290,9 @@ async def test_a_credential_has_lanes_unless_its_rate_is_limited(s):
         client.shared.cache.drop(inode)
         for _ in range(2):
             await tenant.read(LOW)
-            await s.sleep(0.1)
+            await s.kernel.clock.sleep(0.1)
         assert await tenant.on_lane(LOW) == DATA[LOW : LOW + PAGE]
-        await s.sleep(granting.REUSE_S)
+        await s.kernel.clock.sleep(granting.REUSE_S)
         client.shared.sessions.rate_limits = RateLimits(bytes_per_s=1 << 30)
         assert await tenant.on_lane(LOW) is None
 
@@ -306,7 +303,7 @@ async def test_a_lane_that_cannot_be_opened_costs_no_read(s):
     s.kernel.pool._open_lane = lambda *_: attempts.append(None)
     for offset in (LOW, HIGH) * 5:
         assert await s.read(offset) == DATA[offset : offset + PAGE]
-        await s.sleep(0.05)
+        await s.kernel.clock.sleep(0.05)
     assert (len(attempts), s.client.shared.meter.failed_reads) == (1, 0)
 
 
