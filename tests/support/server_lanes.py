@@ -1,5 +1,7 @@
 """One chunkserver, real or simulated, with packs that a test makes, and a client on a lane."""
 
+import errno
+import os
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import cache
@@ -7,6 +9,7 @@ from hashlib import sha256
 from pathlib import Path
 from random import Random
 
+import pytest
 import trio
 
 from dfs.chunk import segments
@@ -36,6 +39,16 @@ def sample(length_bytes, seed=0):
     random = Random(seed)
     text = random.randbytes(length_bytes // 4).hex().encode()
     return text + random.randbytes(length_bytes - len(text))
+
+
+def skip_without_cached_reads(directory):
+    (directory / "probe").write_bytes(b"x")
+    with (directory / "probe").open("rb") as file:
+        try:
+            os.preadv(file.fileno(), [bytearray(1)], 0, os.RWF_NOWAIT)
+        except OSError as error:
+            if error.errno == errno.EOPNOTSUPP:
+                pytest.skip("not on ext4, or another file system with RWF_NOWAIT")
 
 
 def descriptors_of(path):

@@ -6,8 +6,10 @@ import random
 import signal
 import subprocess
 import threading
+import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -17,6 +19,7 @@ from tests.local.driver import Local
 from tests.local.ports import base_port
 from tests.metrics.scraping import Scrape
 from tests.support.endpoints import asked
+from tests.support.server_lanes import skip_without_cached_reads
 from tests.waiting import pause, until
 from tests.whole.exerciser import step
 
@@ -133,6 +136,29 @@ def test_lanes_carry_fresh_packed_and_overlaid_data(mounts):
 
 
 @pytest.mark.long
+def test_the_servers_threads_understand_those_of_a_mount(mounts, tmp_path):
+    skip_without_cached_reads(tmp_path)
+    here, there = mounts
+    data = contents(1)
+    configs = here.local.root.glob("chunkserver-*.toml")
+    addresses = [tomllib.loads(path.read_text())["metrics_listen"] for path in configs]
+
+    def answered():
+        scrapes = (Scrape(asked(address, "/metrics")[1]) for address in addresses)
+        return sum(one.value("dfs_chunkserver_lane_reads_total") for one in scrapes)
+
+    def has_risen(before):
+        read_scattered(descriptor, data)
+        return answered() > before
+
+    (there.path / "served").write_bytes(data)
+    with here.opened("served") as descriptor:
+        until(partial(has_risen, answered()))
+        there.dfs("class", "apply", "/")
+        for _ in range(2):  # metrics are cached, so the first rise may be an old one
+            until(partial(has_risen, answered()))
+
+
 def test_reads_of_a_stopped_server_return_to_python(mounts):
     here, there = mounts
     data = contents(2)

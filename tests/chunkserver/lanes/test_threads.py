@@ -38,6 +38,7 @@ from tests.support.server_lanes import (
     recipe_of,
     sample,
 )
+from tests.waiting import pause
 
 FUZZ_SEEDS = int(os.environ.get("DFS_FUZZ_SEEDS", "300"))
 AT = 1, 999  # of the recipe
@@ -88,6 +89,9 @@ class Pair:
     async def of_thread(self, request):
         """Return the answer, or None if Python has got the request."""
         await send_all(self.peer, [request.encode()])
+        return await self.outcome(request)
+
+    async def outcome(self, request):
         ready = []
 
         async def wait(stream):
@@ -185,6 +189,24 @@ async def test_python_gets_what_is_expired_damaged_or_revoked(pair):
         assert not await pair.answers(replace(REPLICA, offset=offset))
     pair.files[7].truncate(DATA_OFFSET + BLOCK_BYTES - 1)
     assert not await pair.answers(ReadChunk(7, 1, 0, BLOCK_BYTES))
+
+
+@with_pair
+async def test_no_answer_has_bytes_from_after_a_revocation(pair):
+    """Revocations come at varying moments of a read. Any timing must pass."""
+    data, request = sample(MIB), request_for(ReadChunk(9, 1, 0, MIB))
+    pair.put_file(9, data)
+    engine, file = pair.engines[0], pair.files[9]
+    source = OpenFile(9, 1, file, MIB, piece_checksums(data, 0))
+    for step in range(200):
+        await send_all(pair.peer, [request.encode()])
+        pause(step % 20 * 10e-6)
+        engine.revoke(Kind.FILE, 9)
+        file.pwrite([b"wrong"], DATA_OFFSET + MIB - 5)
+        answer = await pair.outcome(request)
+        assert answer is None or answer.payload[-5:] == data[-5:]
+        file.pwrite([data[-5:]], DATA_OFFSET + MIB - 5)
+        engine.publish_file(source)
 
 
 @with_pair
