@@ -1,6 +1,6 @@
 """The types of `sources.c` and `module.c`. Arrays are bytes, in this machine's byte order."""
 
-from dfs.rpc._lanes.compiled import Link
+from dfs.runtime.real._lane import Link
 
 class Sources:
     def publish_file(

@@ -17,8 +17,8 @@ from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.packs.reader import Key, OpenPack
 from dfs.chunk.recipes import Recipe
 from dfs.layout import BLOCK_BYTES
-from dfs.rpc._lanes.compiled import open_compiled
 from dfs.runtime.network import Stream
+from dfs.runtime.real._lane import open_compiled
 from dfs.runtime.real.disk import RealFile
 
 _PART = struct.Struct("=32sQQQ")

@@ -1,7 +1,7 @@
 """See `reads.h`, and the protocols in `dfs.client._lanes.carrier`."""
 
 from dfs.client._lanes.carrier import Counts, Grant, LaneThread
-from dfs.rpc._lanes.compiled import Link
+from dfs.runtime.real._lane import Link
 
 class Carrier:
     def __init__(self, device: int, wakeup: int, /) -> None: ...

@@ -27,8 +27,8 @@ from dfs.client.access_times import Policy
 from dfs.client.chunks._hedging import LARGE_BYTES
 from dfs.config import Client as ClientConfig
 from dfs.config import Mount
-from dfs.rpc._lanes.compiled import open_compiled
 from dfs.runtime import Clock
+from dfs.runtime.real._lane import open_compiled
 from dfs.runtime.real.scheduler import InPlace
 from fuse import calls
 from fuse.backend import AccessTimes

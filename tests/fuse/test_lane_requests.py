@@ -18,8 +18,8 @@ from dfs.client._lanes.carrier import ALL_INODES, Cause, Grant
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.batched_reads import ChunkRanges, RangeData
 from dfs.rpc import codec
-from dfs.rpc._lanes.compiled import Link
 from dfs.rpc.frame import Kind
+from dfs.runtime.real._lane import Link
 from fuse._lanes import _native
 from tests.simulation.lane import Frame, pop_frame
 from tests.simulation.mount_lanes import LAYOUT, READ, READS_MAX, TwinCarrier, parse

@@ -12,9 +12,9 @@ import trio
 
 from dfs.errors import Code, Failure
 from dfs.rpc import Reply, codec, connect, serve
-from dfs.rpc._lanes.compiled import open_compiled
 from dfs.rpc.frame import Kind
 from dfs.runtime.network import recv_exactly, send_all
+from dfs.runtime.real._lane import open_compiled
 from dfs.runtime.real.network import RealStream
 from tests.rpc.stage import (
     LIMITS,

@@ -51,7 +51,7 @@ struct Lane {
     uint64_t passing_bytes;       /* the next so many bytes of the peer go to Python */
 };
 
-/* With the GIL. `link` is a `Link` of `compiled.py`. Returns false with an exception. */
+/* With the GIL. `link` is a `Link` of `dfs/runtime/real/_lane.py`. Returns false with an exception. */
 bool lane_init(Lane *, const LaneRole *, PyObject *link);
 /* For tp_dealloc, also after `lane_init` has failed. It ends the thread first. */
 void lane_free(Lane *);

@@ -1,4 +1,4 @@
-"""Puts the thread of `lane.c` between a real socket and its `Connection`.
+"""Puts the thread of `dfs/rpc/_lanes/lane.c` between a real socket and its `Connection`.
 
 This module owns the socket pair, and closes it only after the thread has ended.
 """
