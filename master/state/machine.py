@@ -25,7 +25,7 @@ from dfs.messages.credentials import (
     RevokeCredential,
 )
 from dfs.messages.identities import AssignIdentity, ExpectCopyMove, PassIdentity
-from dfs.messages.metadata import Answer, Numbered, Submitted
+from dfs.messages.metadata import Answer, ChunkMap, Numbered, Submitted
 from dfs.messages.mirror import PinVersion, StageExtent, StageRows
 from dfs.messages.search import ExpectSearch
 from dfs.messages.shards import BindVolume, HoldVolume, PutShard
@@ -153,6 +153,8 @@ def _perform(
     transaction.sender, transaction.is_answered = command.session, numbered.at_ns > 0
     transaction.operation, transaction.called_ns = operation, numbered.at_ns
     caller: Credentials | None = getattr(operation, "caller", None)
+    if type(operation) is ops.ReplaceChunk and not chunks.commits_write(transaction, operation):
+        caller = None
     transaction.uid = 0 if caller is None else trash.who(transaction.tables, caller)
     transaction.empties, transaction.keep = 0, getattr(operation, "keep", 0)
     if type(operation) is not ops.Unlink:
@@ -195,9 +197,16 @@ def _recorded(
 ) -> Answer:
     operation: Any = numbered.operation
     what, answer = recorder.describe(operation), perform(numbered)
-    if what is not None and type(answer) is not Refused:
+    if what is not None and _took_effect(operation, answer):
         recorder.add(what, operation.caller)
     return answer
+
+
+def _took_effect(operation: object, answer: Answer) -> bool:
+    if isinstance(operation, ops.ReplaceChunk) and isinstance(answer, ChunkMap):
+        # With the handle 0 the masters choose one, so the answer does not tell.
+        return any(operation.handle in (0, chunk.handle) for chunk in answer.chunks)
+    return type(answer) is not Refused
 
 
 def _restore_name(transaction: Transaction, command: RestoreName) -> object:

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from dfs.client import Client, OpenFile
 from dfs.client.chunks import _bases, _whole_blocks
 from dfs.client.chunks.locations import ChunkLocations
+from dfs.client.chunks.writer import ChunkWriter
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.batched_reads import ReadChunks
@@ -168,6 +169,26 @@ def test_a_carried_write_has_the_effects_of_any_other(tmp_path: Path) -> None:
     with_old_file(tmp_path, body)
 
 
+def test_a_carried_write_that_replaces_nothing_is_not_in_the_audit_trail(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    change = ChunkLocations.change
+
+    async def first_in_vain(self: ChunkLocations, operation: ReplaceChunk, session: Any) -> None:
+        outdated = replace(operation, generation=operation.generation + 1, caller=Credentials(7, 7))
+        await change(self, outdated, session)
+        await change(self, operation, session)
+
+    async def body(old: Old) -> None:
+        await audit_trail.turn_on(old.client)
+        await old.write(5)
+        records = await audit_trail.records(old.client)
+        assert {record.uid for record in records if record.action == "write"} == {0}
+
+    monkeypatch.setattr(ChunkLocations, "change", first_in_vain)
+    with_old_file(tmp_path, body)
+
+
 def test_a_write_into_a_block_without_data_is_not_carried(tmp_path: Path) -> None:
     async def body(old: Old) -> None:
         old.data += b"+" * (B - 1)
@@ -296,6 +317,26 @@ def test_scattered_writes_are_divided_while_their_blocks_are_borrowed(tmp_path: 
     with Taps() as taps:
         taps.replace(_whole_blocks, "FILLED_MAX", 2)
         with_old_file(tmp_path, body)
+
+
+def test_a_late_part_of_a_divided_message_counts_no_block_twice(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call, delays_s = ChunkWriter._call, itertools.count(0, 0.1)
+
+    async def ever_later(writer: ChunkWriter, *arguments: Any, **options: Any) -> Any:
+        await writer._shared.env.clock.sleep(next(delays_s))
+        return await call(writer, *arguments, **options)
+
+    async def body(old: Old) -> None:
+        await old.write(6 * B)
+        before = old.committed().allocated_bytes
+        monkeypatch.setattr(ChunkWriter, "_call", ever_later)
+        await old.write(5, B, 3 * B, 4 * B)
+        assert old.committed().allocated_bytes == before
+
+    monkeypatch.setattr(_whole_blocks, "FILLED_MAX", 2)
+    with_old_file(tmp_path, body)
 
 
 def test_no_part_of_a_divided_message_has_the_end_of_the_file(tmp_path: Path) -> None:

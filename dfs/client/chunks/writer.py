@@ -198,7 +198,11 @@ class ChunkWriter:
         self, location: ChunkLocation, answer: ChunkChanged, *, clears: bool = False
     ) -> None:
         """All replicas have taken a change, and this is the primary's answer."""
-        borrowed = self._first_writes.untouched(location) if location.bases else 0
+        borrowed = 0
+        if location.bases:  # other requests may have taken blocks since this one was sent
+            known = self._locations.known(location.index)
+            newest = known if known and known.handle == location.handle else location
+            borrowed = self._first_writes.untouched(newest)
         self._locations.changed(location, answer.blocks + borrowed, clears=clears)
 
     async def sync(self, index: int) -> ChunkLocation | None:
