@@ -33,10 +33,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from errno import EIO
 
 import trio
 
-from dfs.errors import Failure
+from dfs.errors import Code, Failure
 from dfs.messages.common import Credentials
 from dfs.runtime import Buffer
 from dfs.runtime.lock import Lock
@@ -125,9 +126,12 @@ class Pages:
     async def _until_answered_below(self, inode: int, offset: int) -> None:
         """Rule 7. Reads that were on lanes arrive here late, and in any order."""
         self.revoke_grants(inode)
-        with self._notices.clock.move_on_after(RETURNED_WAIT_S):
+        with self._notices.clock.move_on_after(RETURNED_WAIT_S) as waiting:
             while self.has_returned_reads():
                 await trio.lowlevel.checkpoint()
+        if waiting.cancelled_caught and self.has_returned_reads():
+            # After an empty answer the kernel would pad those reads with zeros.
+            raise Failure(Code.OVERLOADED, f"inode {inode}: earlier reads still wait", errno=EIO)
         for answered, start in list(self._filling[inode].items()):
             if start < offset:
                 await answered.wait()

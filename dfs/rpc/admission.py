@@ -59,10 +59,17 @@ def limited_connections(endpoint: Endpoint) -> list[tuple[Inbound, Credential]]:
     return [(one, one.credential) for one in endpoint.inbound if one.credential is not None]
 
 
+class _NoLaneError(Failure):
+    """The peer has proven itself, and goes on with its ordinary connection."""
+
+    def __init__(self) -> None:
+        super().__init__(Code.OVERLOADED, "no connection is left for a lane", detail=CROWDED)
+
+
 def check_lane(endpoint: Endpoint) -> None:
     """Raise OVERLOADED unless there are connections to spare."""
     if len(endpoint.inbound) >= LANES_PART * endpoint.limits.max_connections:
-        raise Failure(Code.OVERLOADED, "no connection is left for a lane")
+        raise _NoLaneError
 
 
 def check_connections(
@@ -76,4 +83,4 @@ def check_connections(
     numbers = [credential.number for one, credential in limited if one.is_lane == _is_lane]
     is_full = len(limited) >= LIMITED_PART * endpoint.limits.max_connections
     if is_full or numbers.count(record.credential.number) >= record.limits.connections:
-        raise refused(record.credential.name, CROWDED)
+        raise _NoLaneError if _is_lane else refused(record.credential.name, CROWDED)

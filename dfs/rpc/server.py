@@ -17,7 +17,7 @@ import trio
 
 from dfs.errors import OTHER_SHARD, Code, Failure
 from dfs.rpc._lanes import OpenLane
-from dfs.rpc.admission import Admission
+from dfs.rpc.admission import Admission, _NoLaneError
 from dfs.rpc.connection import Connection
 from dfs.rpc.endpoint import Endpoint, Identity
 from dfs.rpc.handshake import Introduction, admit, greet
@@ -225,6 +225,9 @@ class _Server:
                     admission=self._admission,
                     _open_lane=self._open_lane,
                 )
+        except _NoLaneError as failure:
+            log.debug("%s: refused %s: %s", self._name, stream.peer, failure.message)
+            return None
         except Failure as failure:
             why = failure.message
         except (OSError, EOFError) as error:

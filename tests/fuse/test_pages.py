@@ -10,6 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
+from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
 from dfs.runtime.real import RealClock, RealEnv
@@ -203,7 +204,7 @@ def test_a_read_behind_the_end_is_answered_after_the_one_that_finds_the_end(
 
 @fails_with(
     (Pages._until_answered_below, "self.revoke_grants(inode)", "pass"),
-    (Pages._until_answered_below, "self.has_returned_reads()", "False"),
+    (Pages._until_answered_below, "while self.has_returned_reads()", "while False"),
 )
 def test_a_read_behind_the_end_waits_for_those_on_lanes() -> None:
     async def scene(at: Scene) -> None:
@@ -223,6 +224,20 @@ def test_a_read_behind_the_end_waits_for_those_on_lanes() -> None:
         assert answered == [PAGE, 0]
 
     trio.run(scene, Scene(kernel_drops=True), clock=MockClock())
+
+
+def test_a_read_behind_the_end_fails_rather_than_overtake_returned_ones() -> None:
+    async def scene(at: Scene) -> None:
+        def has_returned_reads() -> bool:
+            clock.jump(0.3)
+            return True
+
+        at.pages.has_returned_reads = has_returned_reads
+        with pytest.raises(Failure, match="earlier reads still wait"):
+            await at.pages.read(await at.open(os.O_RDONLY), 2 * PAGE, PAGE, fills_pages=True)
+
+    clock = MockClock()
+    trio.run(scene, Scene(kernel_drops=True), clock=clock)
 
 
 @fails_with((Pages._is_newer, "self.revoke_grants(inode)", "pass"))

@@ -99,9 +99,7 @@ def test_only_a_client_that_asks_for_a_lane_gets_one(world):
     stage.run(main)
 
 
-def test_lanes_leave_most_connections_to_others(expected_logs):
-    expected_logs("no connection is left for a lane", required=True)
-
+def test_lanes_leave_most_connections_to_others_without_a_warning():
     async def main(stage):
         rpc = replace(PATIENT, max_connections=4)
         async with trio.open_nursery() as nursery:

@@ -175,6 +175,7 @@ class Granter:
             failures = failures + 1 if now_s - until_s < PAUSE_MAX_S else 1
             pause_s = backoff.delay_s(failures, first_s=PAUSE_MIN_S, most_s=PAUSE_MAX_S)
             self._pauses.put(inode, (failures, now_s + pause_s))
+            self._carrier.revoke(inode)  # or a run would go on with its grants
 
 
 def _may_use_lanes(shared: Shared) -> bool:
