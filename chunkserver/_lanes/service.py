@@ -27,6 +27,7 @@ from dfs.rpc import Connection, Endpoint
 from dfs.runtime.network import Stream
 
 DESCRIPTORS_SHARE = 8  # files take at most one in so many of the process's, and so do lanes
+USUAL_FILES_MAX = 512  # if the process knows no limit of open files
 CACHE_SHARE = 4  # packs take one in so many of `pack_cache_bytes` once more, and so do recipes
 
 
@@ -56,7 +57,7 @@ class Lanes:
         self._peers: dict[Connection, _Peer] = {}
         limits = config.limits
         most_files = endpoint.env.usage().max_open_files // DESCRIPTORS_SHARE
-        most_files = most_files or limits.max_open_replicas  # the simulator has no limit
+        most_files = most_files or USUAL_FILES_MAX
         self._most_lanes = min(limits.max_lanes, most_files // 2)  # each has a socket pair
         if config.rpc.max_payload_bytes < ANSWER_MAX_BYTES:
             self._most_lanes = 0
