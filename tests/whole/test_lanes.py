@@ -10,10 +10,12 @@ import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from itertools import cycle
 from pathlib import Path
 
 import pytest
 
+from dfs.layout import BLOCK_BYTES
 from dfs.local.state import HOST
 from tests.local.driver import Local
 from tests.local.ports import base_port
@@ -77,13 +79,15 @@ class Mount:
             os.close(descriptor)
 
     def read_in_runs(self, descriptor, data):
+        """Python caches packed blocks that it has read, so each attempt takes other ones."""
+        shifts = cycle(range(0, MIB, BLOCK_BYTES))
         for name in (RUN_READS, READS):
-            self.until_counted(lambda: read_scattered(descriptor, data), name)
+            self.until_counted(lambda: read_scattered(descriptor, data, next(shifts)), name)
 
 
-def read_scattered(descriptor, data):
+def read_scattered(descriptor, data, shift=0):
     for number in range(1, 25):
-        offset = number * (5 * MIB + 1234) % FILE_BYTES
+        offset = number * (5 * MIB + 1234) % FILE_BYTES + shift
         assert os.pread(descriptor, PAGE, offset) == data[offset : offset + PAGE]
 
 
