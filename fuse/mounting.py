@@ -317,7 +317,7 @@ class Mounting:
             meter=self.meter.lanes,
         )
         pages.revoke_grants = lanes.revoke
-        pages.has_returned_reads = lanes.has_returned_reads
+        pages.answer_returned_below = lanes.answer_returned_below
         fast.use_lanes(lanes)
         return lanes
 

@@ -30,14 +30,13 @@ Reads that fill pages never do.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from errno import EIO
 
 import trio
 
-from dfs.errors import Code, Failure
+from dfs.errors import Failure
 from dfs.messages.common import Credentials
 from dfs.runtime import Buffer
 from dfs.runtime.lock import Lock
@@ -51,7 +50,6 @@ Range = tuple[int, int]  # the first byte, and the one after the last
 # pages are dropped. The data is safe then, too, but a mapping may show old bytes for a moment.
 WAITING_MAX = 100
 REFUSED_WAIT_S = 0.2  # for the pages of a failed write, of which the last one may be locked
-RETURNED_WAIT_S = 1.0  # for reads that lanes have returned, which need a free task
 
 
 @dataclass(slots=True, eq=False)
@@ -95,7 +93,7 @@ class Pages:
         # inode -> reads for the cache: the event of each answer, and its offset
         self._filling: dict[int, dict[trio.Event, int]] = {}
         self.revoke_grants: Callable[[int], None] = lambda inode: None
-        self.has_returned_reads: Callable[[], bool] = lambda: False
+        self.answer_returned_below: Callable[[int, int], Awaitable[None]] | None = None
 
     async def read(
         self, handle: Handle, offset: int, length_bytes: int, *, fills_pages: bool
@@ -126,12 +124,8 @@ class Pages:
     async def _until_answered_below(self, inode: int, offset: int) -> None:
         """Rule 7. Reads that were on lanes arrive here late, and in any order."""
         self.revoke_grants(inode)
-        with self._notices.clock.move_on_after(RETURNED_WAIT_S) as waiting:
-            while self.has_returned_reads():
-                await trio.lowlevel.checkpoint()
-        if waiting.cancelled_caught and self.has_returned_reads():
-            # After an empty answer the kernel would pad those reads with zeros.
-            raise Failure(Code.OVERLOADED, f"inode {inode}: earlier reads still wait", errno=EIO)
+        if self.answer_returned_below:
+            await self.answer_returned_below(inode, offset)
         for answered, start in list(self._filling[inode].items()):
             if start < offset:
                 await answered.wait()

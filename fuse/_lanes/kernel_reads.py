@@ -5,18 +5,21 @@ lanes, a run takes the following ones without Python, as long as the event loop 
 
 Invariants:
 - The event loop is the only reader of the device.
-- A returned request is put back, and what is put back is never offered.
+- A returned request is put back, or answered by a read behind it. It is never offered again.
 - After `stop` no lane writes to the device.
 """
 
 from __future__ import annotations
 
+import logging
 import os
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from struct import Struct
 
+import pyfuse3
 import trio
 
 from dfs.client._lanes.carrier import ALL_INODES
@@ -27,11 +30,12 @@ from dfs.client.access_times import Policy
 from dfs.client.chunks._hedging import LARGE_BYTES
 from dfs.config import Client as ClientConfig
 from dfs.config import Mount
-from dfs.runtime import Clock
+from dfs.runtime import Buffer, Clock
 from dfs.runtime.real._lane import open_compiled
 from dfs.runtime.real.scheduler import InPlace
 from fuse import calls
 from fuse.backend import AccessTimes
+from fuse.errors import handler
 from fuse.handles import Handles
 from fuse.pages import Pages
 
@@ -43,7 +47,11 @@ except ImportError as _error:
 else:
     NOT_BUILT = calls.WHY_NOT or calls.fitting(_native)[1]
 
+log = logging.getLogger(__name__)
+
 REQUEST = Struct("=4xI32xQQII16x")  # opcode, handle, offset, length, flags of the read
+HEADER = Struct("=8xQQ")  # of a request: its number, and its inode
+ANSWER = Struct("=IiQ")  # length, negative errno, number of the request
 STREAK = 4
 RUN_S = 0.01
 RUN_READS = 32
@@ -75,6 +83,7 @@ class KernelReads:
         times: AccessTimes,
         meter: LaneMeter,
     ) -> None:
+        self._device = device
         self._handles = handles
         self._pages = pages
         self._times = times
@@ -114,17 +123,53 @@ class KernelReads:
         if self._pool.meter.lanes:
             self._carrier.revoke(inode)
 
-    def has_returned_reads(self) -> bool:
-        """Whether any has not reached its handler yet."""
+    async def answer_returned_below(self, inode: int, offset: int) -> None:
+        """Answer the file's returned reads for the page cache, lowest first.
+
+        The caller does this itself, because they could wait for ever for the task that it occupies.
+        """
+        while request := self._pop_returned_below(inode, offset):
+            try:
+                error, data = 0, await self._read_returned(request)
+            except pyfuse3.FUSEError as refusal:
+                error, data = refusal.errno, b""
+            except BaseException:  # the caller was killed
+                self._queue([request])
+                raise
+            number, _ = HEADER.unpack_from(request)
+            with suppress(FileNotFoundError):  # the request is aborted
+                os.writev(
+                    self._device, [ANSWER.pack(ANSWER.size + len(data), -error, number), data]
+                )
+
+    def _pop_returned_below(self, inode: int, offset: int) -> bytes:
         self._take_back()
-        return bool(self._returned)
+        lowest = b""
+        for request in self._returned:
+            _, _, start, _, flags = REQUEST.unpack(request)
+            fills_pages = not flags & calls.READ_PAST_CACHE
+            if HEADER.unpack_from(request)[1] == inode and fills_pages and start < offset:
+                lowest, offset = request, start
+        if lowest:
+            self._returned.remove(lowest)
+            self.is_due = bool(self._returned)
+        return lowest
+
+    @handler
+    async def _read_returned(self, request: bytes) -> Buffer:
+        _, number, offset, length_bytes, _ = REQUEST.unpack(request)
+        handle = self._handles.get(number)
+        return await self._pages.read(handle, offset, length_bytes, fills_pages=True)
 
     def _take_back(self) -> None:
         if requests := self._granter.take_back():
-            self._returned.extend(requests)
-            self._streak = 0
-            self.is_due = True
-            self.on_returned()
+            self._queue(requests)
+
+    def _queue(self, requests: list[bytes]) -> None:
+        self._returned.extend(requests)
+        self._streak = 0
+        self.is_due = True
+        self.on_returned()
 
     def next_request(self, in_place: InPlace) -> tuple[int, bytes]:
         """Do what is due. Returns how many reads went on lanes, and a request to put back."""
@@ -143,12 +188,25 @@ class KernelReads:
 
     def _offer(self, request: bytes) -> bool:
         """Returns whether a lane has taken the request, which may be of any kind."""
-        read = self._submit(request) if len(request) == REQUEST.size else None
+        try:
+            read = self._submit(request) if len(request) == REQUEST.size else None
+        except Exception:  # as in `fuse.errors.handler`, the mount lives on
+            log.exception("granting a read: an error in this program, so it takes no lane")
+            return self._withdraw(request)
         self._streak = self._streak + 1 if read and read.permits_runs else 0
         self.is_due = self._streak >= STREAK or bool(self._returned)
         if read:
             self.on_taken()
         return read is not None
+
+    def _withdraw(self, request: bytes) -> bool:
+        """Undo a grant that may be half made. Returns whether the request is a returned one now.
+
+        If a lane has answered it already, the kernel ignores the second answer.
+        """
+        self._carrier.revoke(ALL_INODES)
+        self._take_back()
+        return request in self._returned
 
     def _submit(self, request: bytes) -> Read | None:
         opcode, number, offset, length_bytes, flags = REQUEST.unpack(request)

@@ -8,9 +8,8 @@ from typing import cast
 
 import pytest
 import trio
-from trio.testing import MockClock, wait_all_tasks_blocked
+from trio.testing import wait_all_tasks_blocked
 
-from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
 from dfs.runtime.real import RealClock, RealEnv
@@ -200,44 +199,6 @@ def test_a_read_behind_the_end_is_answered_after_the_one_that_finds_the_end(
         assert answered == [PAGE, 0]
 
     play(scene)
-
-
-@fails_with(
-    (Pages._until_answered_below, "self.revoke_grants(inode)", "pass"),
-    (Pages._until_answered_below, "while self.has_returned_reads()", "while False"),
-)
-def test_a_read_behind_the_end_waits_for_those_on_lanes() -> None:
-    async def scene(at: Scene) -> None:
-        handle, returned, answered = await at.open(os.O_RDONLY), [], []
-
-        async def read(offset: int) -> None:
-            returned.clear()
-            answered.append(len(await at.pages.read(handle, offset, 2 * PAGE, fills_pages=True)))
-
-        def revoke(inode: int) -> None:
-            returned.append(inode)
-            nursery.start_soon(read, 0)
-
-        at.pages.revoke_grants, at.pages.has_returned_reads = revoke, lambda: bool(returned)
-        async with trio.open_nursery() as nursery:
-            await read(2 * PAGE)
-        assert answered == [PAGE, 0]
-
-    trio.run(scene, Scene(kernel_drops=True), clock=MockClock())
-
-
-def test_a_read_behind_the_end_fails_rather_than_overtake_returned_ones() -> None:
-    async def scene(at: Scene) -> None:
-        def has_returned_reads() -> bool:
-            clock.jump(0.3)
-            return True
-
-        at.pages.has_returned_reads = has_returned_reads
-        with pytest.raises(Failure, match="earlier reads still wait"):
-            await at.pages.read(await at.open(os.O_RDONLY), 2 * PAGE, PAGE, fills_pages=True)
-
-    clock = MockClock()
-    trio.run(scene, Scene(kernel_drops=True), clock=clock)
 
 
 @fails_with((Pages._is_newer, "self.revoke_grants(inode)", "pass"))
