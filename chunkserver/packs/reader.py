@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from hashlib import sha256
 from typing import Any, NamedTuple
 
 from chunkserver.packs.access import BodyAccess
@@ -108,8 +109,13 @@ class PackReader:
             raise Failure(Code.STALE_VERSION, text)
         return recipe
 
-    async def read(self, recipe: Recipe, offset: int, length_bytes: int) -> memoryview:
-        """Return a range of the chunk; less where it ends."""
+    async def read(
+        self, recipe: Recipe, offset: int, length_bytes: int, *, _checks_parts: bool = False
+    ) -> memoryview:
+        """Return a range of the chunk; less where it ends.
+
+        `_checks_parts`: also compare each segment with its length and fingerprint (P15).
+        """
         end = min(offset + length_bytes, recipe.shape.length_bytes)
         if end <= offset:
             return memoryview(b"")
@@ -119,7 +125,13 @@ class PackReader:
         keys = [(part.pack, part.item) for part in parts]
         segments = {key: found for key in keys if (found := self.cache.get(("segment", key)))}
         items = await self._items(key for key in keys if key not in segments)
-        work = partial(_assemble, recipe, start, stop, parts, skipped, segments, items)
+
+        def work() -> memoryview:
+            blocks = _assemble(recipe, start, stop, parts, skipped, segments, items)
+            if _checks_parts:
+                _check_parts(recipe.handle, parts, segments)
+            return blocks
+
         is_long = stop - start > INLINE_BYTES
         data = await self._env.run_blocking(work, "packs") if is_long else work()
         for key in keys[:1] + keys[-1:]:  # the next read is likely to need one of these
@@ -247,3 +259,12 @@ def _assemble(
         data = memoryview(spread)
     verify(data, start, shape.checksums_of(start, stop), f"packed chunk {recipe.handle:x}")
     return data
+
+
+def _check_parts(handle: int, parts: Sequence[Part], segments: Mapping[Key, Buffer]) -> None:
+    for part in parts:
+        data = segments[part.pack, part.item]
+        if len(data) != part.length_bytes or sha256(data).digest() != part.fingerprint:
+            raise Failure(
+                Code.CORRUPT, f"packed chunk {handle:x}: a segment differs from its recipe"
+            )

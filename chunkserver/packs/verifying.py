@@ -6,7 +6,7 @@ good replicas. So this server checks, with nothing cached from before:
 - every copy and piece against its digest, and every item against the index;
 - that the parity gives the data back;
 - every chunk through its stored recipe, old segments included, against its source's checksums;
-- the lengths and checksums of frames, on which small reads rely instead;
+- the length and digest of each segment and frame, on which small reads rely instead;
 - that a rewritten body has the items of the old one.
 
 Only then does it write the labels. A chunk whose source or old pack is gone meanwhile is left out,
@@ -121,8 +121,6 @@ async def _check_chunk(
     recipe = await _read_all(reader, handle, at)
     if isinstance(source, Failure):
         raise source
-    if not recipe.adds_up:
-        raise Failure(Code.CORRUPT, f"the recipe of chunk {handle:x} has a wrong length")
     found = recipe.shape
     if (found.length_bytes, found.checksums) != (source.length_bytes, source.checksums):
         raise Failure(Code.CORRUPT, f"the recipe of chunk {handle:x} differs from its replicas")
@@ -130,8 +128,10 @@ async def _check_chunk(
 
 async def _read_all(reader: PackReader, handle: int, at: tuple[int, int]) -> Recipe:
     recipe = await reader.recipe(handle, at)
+    if not recipe.adds_up:
+        raise Failure(Code.CORRUPT, f"the recipe of chunk {handle:x} has a wrong length")
     for offset in range(0, recipe.shape.length_bytes, READ_BYTES):
-        await reader.read(recipe, offset, READ_BYTES)
+        await reader.read(recipe, offset, READ_BYTES, _checks_parts=True)
     return recipe
 
 

@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 
+from chunkserver.packs import reader
 from chunkserver.packs.reader import Item
 from dfs.chunk import segments
 from dfs.chunk._framing import Framer
@@ -179,11 +180,43 @@ def test_a_wrong_length_in_a_recipe_shifts_no_small_read(tmp_path, expected_logs
         assert XXH3 in await digests_of(p, b"new")
         with Taps() as older_release:
             older_release.replace(Recipe, "adds_up", True)
+            older_release.replace(reader, "_check_parts", lambda *_: None)
             await pack_badly(p, b"old", 2)
         assert await read(p, b"old", 395_000, SMALL_BYTES) is Code.CORRUPT
         del p.files[b"old"]
 
     with Taps() as taps:
+        taps.around(Recipe, "encode", encode_badly)
+        simulate(tmp_path, 3, scenario)
+
+
+def test_a_recipe_that_adds_up_is_still_compared_with_each_segment(tmp_path, expected_logs):
+    expected_logs("")
+    faults = []
+
+    def move_border(first, second):
+        longer = first._replace(length_bytes=first.length_bytes + 1)
+        return longer, second._replace(length_bytes=second.length_bytes - 1)
+
+    def change_fingerprint(first, second):
+        return first, second._replace(fingerprint=flipped(second.fingerprint, 0))
+
+    def encode_badly(original, recipe):
+        parts = list(recipe.parts)
+        if faults:
+            parts[:2] = faults.pop()(*parts[:2])
+        return original(Recipe(recipe.handle, recipe.shape, parts))
+
+    async def scenario(p: Packs) -> None:
+        for seed, fault in enumerate((move_border, change_fingerprint)):
+            faults.append(fault)
+            await p.write(name := fault.__name__.encode(), sample(seed))
+            await p.apply()
+            assert not faults
+            assert await digests_of(p, name) == {SHA256}
+
+    with Taps() as taps:
+        taps.replace(Framer, "_as_frames", lambda *_: None)  # so fingerprints are the digests
         taps.around(Recipe, "encode", encode_badly)
         simulate(tmp_path, 3, scenario)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from chunkserver.packs import verifying
+from chunkserver.packs import reader
 from chunkserver.packs.stored_ranges import _Range
 from dfs.chunk import segments
 from dfs.client.chunks import batched_reads
@@ -35,10 +35,16 @@ def read_no_frame_length_back(taps: Taps) -> None:
     taps.edit(segments.decompress, "len(piece) != frame.length_bytes", "False")
 
 
-@directed("a_wrong_length_in_a_recipe_shifts_no_small_read")
+@directed("a_recipe_that_adds_up_is_still_compared_with_each_segment")
 def read_no_segment_length_back(taps: Taps) -> None:
     """P15: a new recipe may have a wrong length of a segment."""
-    taps.edit(verifying._check_chunk, "not recipe.adds_up", "False")
+    taps.edit(reader._check_parts, "len(data) != part.length_bytes", "False")
+
+
+@directed("a_recipe_that_adds_up_is_still_compared_with_each_segment")
+def read_no_fingerprint_back(taps: Taps) -> None:
+    """P15: a new recipe may have a wrong fingerprint of a segment."""
+    taps.edit(reader._check_parts, "sha256(data).digest() != part.fingerprint", "False")
 
 
 @directed("a_wrong_length_in_a_recipe_shifts_no_small_read")
