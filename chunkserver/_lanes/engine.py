@@ -61,6 +61,9 @@ class Thread(Protocol):
     def take_counts(self) -> tuple[int, int, int, int, float]:
         """Return the fields of `Counts` since the last call."""
 
+    def lingers(self) -> bool:
+        """Whether it has yet to exit although its lane is closed. It may wait for a disk."""
+
 
 class ServerLane(Lane, Protocol):
     @property

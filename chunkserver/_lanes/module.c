@@ -5,6 +5,8 @@
  */
 #include "ranges.h"
 
+#include <stddef.h>
+
 enum {
     REQUEST_MAX_BYTES = 4 << 10,
     HEADER_MAX_BYTES = 8 << 10, /* of an answer */
@@ -19,6 +21,8 @@ typedef struct {
 typedef struct {
     Lane lane;
     PyObject *sources;
+    Range *range;          /* the thread's, or NULL; an idle lane has none */
+    size_t used_bytes;     /* of its buffer, by any read */
     pthread_mutex_t lock;  /* for the rest */
     double admitted_until; /* CLOCK_BOOTTIME */
     bool needs_permits;
@@ -109,8 +113,10 @@ static void count(ServerLane *self, const Read *read, const Range *range, double
 static bool answer(ServerLane *self, uint64_t id, const Read *read, Range *range, double began)
 {
     Held held = {.table = (Sources *)self->sources};
-    bool is_read = read_range(&held, read, range);
-    bool is_valid = release(&held);
+    bool is_read = lane_go_to_disk(&self->lane) && read_range(&held, read, range);
+    bool is_valid = release(&held); /* this may close a file */
+    lane_leave_disk(&self->lane);
+    self->used_bytes = Py_MAX(self->used_bytes, range->buffered_bytes);
     double now = seconds_of(CLOCK_BOOTTIME);
     uint8_t header[HEADER_MAX_BYTES];
     Writer writer = WRITER_OF(header);
@@ -128,13 +134,22 @@ static bool take(Lane *lane, const Frame *frame)
     Read read;
     if (!parse_request(frame, &read) || !may_read(self, &read.chunk, began))
         return false;
-    Range *range = malloc(sizeof *range); /* so an idle lane has no buffer */
-    bool is_answered = range && answer(self, frame->id, &read, range, began);
-    free(range);
-    return is_answered;
+    if (!self->range && (self->range = malloc(sizeof *self->range)))
+        self->range->buffered_bytes = 0;
+    return self->range && answer(self, frame->id, &read, self->range, began);
 }
 
-static const LaneRole role = {.frame_max_bytes = REQUEST_MAX_BYTES, .take = take};
+static void wipe(Lane *lane)
+{
+    ServerLane *self = (ServerLane *)lane;
+    if (self->range)
+        explicit_bzero(self->range, offsetof(Range, buffer) + self->used_bytes);
+    free(self->range);
+    self->range = NULL;
+    self->used_bytes = 0;
+}
+
+static const LaneRole role = {.frame_max_bytes = REQUEST_MAX_BYTES, .take = take, .wipe = wipe};
 
 /* -- for Python; `engine.py` describes the methods */
 
@@ -194,6 +209,8 @@ static PyObject *take_counts(PyObject *lane, PyObject *nothing)
     return Py_BuildValue("KKKKd", taken.reads, taken.sent_bytes, taken.replica_bytes, taken.packed_bytes, taken.seconds);
 }
 
+static PyObject *lingers(PyObject *lane, PyObject *nothing) { return PyBool_FromLong(lane_lingers((Lane *)lane)); }
+
 static PyObject *new_lane(PyTypeObject *type, PyObject *arguments, PyObject *keywords)
 {
     PyObject *sources, *link;
@@ -212,7 +229,8 @@ static PyObject *new_lane(PyTypeObject *type, PyObject *arguments, PyObject *key
 static void free_lane(PyObject *lane)
 {
     ServerLane *self = (ServerLane *)lane;
-    lane_free(&self->lane);
+    if (!lane_free(&self->lane))
+        return;
     Py_DECREF(self->sources);
     free(self->permits);
     Py_TYPE(lane)->tp_free(lane);
@@ -224,6 +242,7 @@ static PyMethodDef methods[] = {
     {"permit", permit, METH_VARARGS, NULL},
     {"drop_permits", drop_permits, METH_NOARGS, NULL},
     {"take_counts", take_counts, METH_NOARGS, NULL},
+    {"lingers", lingers, METH_NOARGS, NULL},
     {NULL},
 };
 

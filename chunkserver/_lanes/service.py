@@ -5,7 +5,8 @@ Invariants:
   chunk, which its connection gets when Python has checked a token (T10).
 - Permits count only during the credential's lease (T3), and while it has no rate limit. They end
   with the keys of their tokens.
-- A connection beyond `max_lanes` gets no thread, and Python answers all its reads.
+- A connection beyond `max_lanes` gets no thread, and Python answers all its reads. A thread
+  that a disk holds beyond the end of its connection still counts.
 """
 
 from __future__ import annotations
@@ -55,6 +56,7 @@ class Lanes:
         self._packs = packs
         self._admission = admission
         self._peers: dict[Connection, _Peer] = {}
+        self._lingering: list[Thread] = []
         limits = config.limits
         most_files = endpoint.env.usage().max_open_files // DESCRIPTORS_SHARE
         most_files = most_files or USUAL_FILES_MAX
@@ -70,7 +72,8 @@ class Lanes:
     # -- connections
 
     def open_lane(self, stream: Stream, received: bytes) -> ServerLane | None:
-        if len(self._peers) >= self._most_lanes:
+        self._drop_exited()
+        if len(self._peers) + len(self._lingering) >= self._most_lanes:
             return None
         return self._engine.open_lane(stream, received)
 
@@ -83,8 +86,12 @@ class Lanes:
     def disconnected(self, connection: Connection) -> None:
         if connection in self._peers:
             self._count(connection)
-            del self._peers[connection]
+            self._lingering.append(self._peers.pop(connection).thread)
+            self._drop_exited()
             self._store.meter.lanes = len(self._peers)
+
+    def _drop_exited(self) -> None:
+        self._lingering = [thread for thread in self._lingering if thread.lingers()]
 
     # -- permissions
 
@@ -117,6 +124,7 @@ class Lanes:
     def look(self) -> None:
         """Called after each look at the disks."""
         self._sources.revoke_on_sick_disks()
+        self._drop_exited()
         self.count_reads()
 
     def count_reads(self) -> None:

@@ -121,6 +121,7 @@ class TwinServerLane(TwinLane):
         self._needs_permits = True
         self._permits = {}
         self._counts = Counts()
+        self.is_held = False  # by a disk, beyond the lane's end
 
     def admit(self, until, *, needs_permits):
         self._until, self._needs_permits = until, needs_permits
@@ -134,6 +135,9 @@ class TwinServerLane(TwinLane):
     def take_counts(self):
         counts, self._counts = self._counts, Counts()
         return counts
+
+    def lingers(self):
+        return self.is_held
 
     def _check_permission(self, read):
         require(self._engine.clock.boottime() < self._until)

@@ -241,6 +241,19 @@ async def test_python_serves_the_lanes_beyond_the_limit(rig, lane):
     assert rig.store.meter.lanes == 1
 
 
+@on_server(max_lanes=1)
+async def test_a_thread_that_a_disk_holds_keeps_its_place(rig, lane):
+    read = await rig.write(7, b"data")
+    await lane.by_thread(read)
+    (thread,) = (one.lane.thread for one in rig.server._endpoint.inbound if one.lane)
+    thread.is_held = True
+    lane.connection.close()
+    await rig.env.clock.sleep(1)
+    assert await (await rig.dial()).by_python(read) == b"data"
+    thread.is_held = False
+    await (await rig.dial()).by_thread(read)
+
+
 @on_server(rpc=dataclasses.replace(Rpc(), max_payload_bytes=MIB))
 async def test_a_server_with_small_messages_has_no_lanes(rig, lane):
     assert await lane.by_python(await rig.write(7, b"data")) == b"data"

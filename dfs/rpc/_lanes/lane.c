@@ -13,6 +13,8 @@ enum {
     AHEAD_BYTES = 16 << 10, /* that are received beyond the current frame, and moved later */
     RELAY_BYTES = 256 << 10,
     RELAYS_MAX = 16, /* frames of Python in a row */
+    WIPE_MS = 1000,
+    WIPED_STACK_BYTES = 64 << 10, /* `_tls.c` joins small buffers there */
 };
 
 static const TlsCalls *tls;
@@ -239,26 +241,54 @@ static void report_end(Lane *lane)
     lane->is_end_reported = true;
 }
 
+static __attribute__((noinline)) void wipe(Lane *lane)
+{
+    uint8_t stack[WIPED_STACK_BYTES];
+    explicit_bzero(stack, sizeof stack);
+    explicit_bzero(lane->relayed, RELAY_BYTES);
+    lane->role->wipe(lane);
+}
+
 static void *run(void *argument)
 {
     Lane *lane = argument;
     pthread_setname_np(pthread_self(), "lane");
-    while (!lane->has_ended) {
+    bool must_wipe = lane->role->wipe;
+    for (time_t wiped_s = time(NULL);;) {
         size_t wanted = handle_input(lane);
+        if (lane->has_ended) /* the descriptors may be closed by now */
+            break;
+        if (must_wipe && time(NULL) != wiped_s) {
+            wipe(lane);
+            wiped_s = time(NULL);
+            must_wipe = false;
+        }
         bool is_buffered = wanted && lane->session && tls->is_readable(lane->session);
         struct pollfd watched[] = {
             {wanted ? lane->peer : -1, POLLIN, 0},
             {lane->python, wanted ? POLLIN : POLLIN | POLLOUT, 0},
         };
-        poll(watched, 2, is_buffered ? 0 : -1);
+        int ready = poll(watched, 2, is_buffered ? 0 : must_wipe ? WIPE_MS : -1);
+        must_wipe |= lane->role->wipe && (ready || is_buffered);
         if (watched[1].revents & ~POLLOUT)
             relay_frames(lane);
         if (is_buffered || watched[0].revents)
             receive_from_peer(lane, wanted);
     }
+    if (lane->role->wipe)
+        wipe(lane);
     report_end(lane);
     return NULL;
 }
+
+/* `join` sets `has_ended` before it reads `is_at_disk`. So at least one side sees the other's flag. */
+bool lane_go_to_disk(Lane *lane)
+{
+    lane->is_at_disk = true;
+    return !lane->has_ended;
+}
+
+void lane_leave_disk(Lane *lane) { lane->is_at_disk = false; }
 
 /* -- for Python */
 
@@ -315,23 +345,34 @@ PyObject *lane_start(PyObject *self, PyObject *nothing)
     return error ? PyErr_SetFromErrno(PyExc_OSError) : Py_NewRef(Py_None);
 }
 
-static void join(Lane *lane)
+/* Returns false if the thread is left at a disk. */
+static bool join(Lane *lane)
 {
     if (!lane->has_thread)
-        return;
-    lane->has_thread = false;
+        return true;
     end(lane);
+    if (lane->is_at_disk)
+        return false;
+    lane->has_thread = false;
     Py_BEGIN_ALLOW_THREADS
     pthread_join(lane->thread, NULL);
     Py_END_ALLOW_THREADS
+    return true;
+}
+
+bool lane_lingers(Lane *lane)
+{
+    if (lane->has_thread && !pthread_tryjoin_np(lane->thread, NULL))
+        lane->has_thread = false;
+    return lane->has_thread;
 }
 
 PyObject *lane_close(PyObject *self, PyObject *nothing)
 {
     Lane *lane = (Lane *)self;
     end(lane);
-    join(lane);
-    report_end(lane); /* the thread may never have begun */
+    if (join(lane))
+        report_end(lane); /* the thread may never have begun */
     Py_RETURN_NONE;
 }
 
@@ -340,10 +381,14 @@ PyObject *lane_activity(PyObject *self, PyObject *nothing)
     return PyLong_FromUnsignedLongLong(((Lane *)self)->activity);
 }
 
-void lane_free(Lane *lane)
+bool lane_free(Lane *lane)
 {
-    join(lane);
+    if (!join(lane)) {
+        pthread_detach(lane->thread);
+        return false;
+    }
     Py_CLEAR(lane->session);
     free(lane->input);
     free(lane->relayed);
+    return true;
 }

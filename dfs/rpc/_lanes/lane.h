@@ -7,7 +7,8 @@
  *
  * Invariants:
  * - Frames of different senders never mix: each holds `sending` for a whole frame.
- * - The thread never needs the GIL, and `lane_close` ends each of its waits.
+ * - The thread never needs the GIL, and `lane_close` ends each of its waits for a socket.
+ * - `lane_close` never waits for a thread that is at a disk. That one uses no socket any more.
  * - A thread that sends does not receive. So one side, the dialler, sends only small frames.
  * - Python owns both descriptors, and closes them after `lane_close`, which discards unsent frames.
  *
@@ -32,6 +33,9 @@ typedef struct {
     bool (*take)(Lane *, const Frame *);
     /* Called once, if not NULL, when `lane_try_send` has begun to fail; at the latest by `lane_close`. */
     void (*ended)(Lane *);
+    /* If not NULL, the thread calls it within two seconds of any frame and at its end, and wipes its own
+     * copies of what it has sent. */
+    void (*wipe)(Lane *);
 } LaneRole;
 
 struct Lane {
@@ -41,7 +45,7 @@ struct Lane {
     int peer, python;
     pthread_t thread;
     bool has_thread;
-    atomic_bool has_ended;
+    atomic_bool has_ended, is_at_disk;
     atomic_ullong activity; /* rises when the peer sends bytes, or takes some that had to wait */
     pthread_mutex_t sending;
     /* The rest belongs to the thread. */
@@ -53,8 +57,11 @@ struct Lane {
 
 /* With the GIL. `link` is a `Link` of `dfs/runtime/real/_lane.py`. Returns false with an exception. */
 bool lane_init(Lane *, const LaneRole *, PyObject *link);
-/* For tp_dealloc, also after `lane_init` has failed. It ends the thread first. */
-void lane_free(Lane *);
+/* For tp_dealloc, also after `lane_init` has failed. It ends the thread first. Returns false if that
+ * is still at a disk: then the object must never be freed. */
+bool lane_free(Lane *);
+/* After `lane_close`: whether the thread has yet to exit. It does not wait. */
+bool lane_lingers(Lane *);
 
 PyObject *lane_start(PyObject *lane, PyObject *nothing);
 PyObject *lane_close(PyObject *lane, PyObject *nothing);
@@ -63,6 +70,9 @@ PyObject *lane_activity(PyObject *lane, PyObject *nothing);
     {"start", lane_start, METH_NOARGS, NULL}, {"close", lane_close, METH_NOARGS, NULL}, \
         {"activity", lane_activity, METH_NOARGS, NULL}
 
+/* For `take`, around calls that may hang. Begin none of them if the first returns false. */
+bool lane_go_to_disk(Lane *);
+void lane_leave_disk(Lane *);
 /* For `take`: sends a frame. It waits for a slow peer, so hold no lock. Returns false at the end. */
 bool lane_send(Lane *, FrameKind, uint64_t id, Bytes header, const Bytes *payload, size_t parts);
 /* For other threads: sends a small frame without waiting, or returns false. The caller keeps few

@@ -1,6 +1,6 @@
 """Puts the thread of `dfs/rpc/_lanes/lane.c` between a real socket and its `Connection`.
 
-This module owns the socket pair, and closes it only after the thread has ended.
+This module owns the socket pair, and closes it only when the thread no longer uses it.
 """
 
 from __future__ import annotations

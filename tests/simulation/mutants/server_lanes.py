@@ -142,6 +142,12 @@ def give_every_lane_a_thread(taps: Taps) -> None:
     taps.edit(Lanes.open_lane, "self._most_lanes", "math.inf")
 
 
+@directed("a_thread_that_a_disk_holds_keeps_its_place")
+def replace_threads_that_hang(taps: Taps) -> None:
+    """G9: A disk that hangs collects ever more threads."""
+    taps.edit(Lanes.open_lane, " + len(self._lingering)", "")
+
+
 @directed("the_oldest_sources_give_way")
 def publish_without_a_limit(taps: Taps) -> None:
     """G9: Sources have no limit."""
