@@ -78,15 +78,18 @@ void revoke_inode(Carrier *carrier, u64 inode)
 
 size_t return_late_reads(Carrier *carrier)
 {
-    size_t awaited = 0;
+    Read *late[READS_MAX];
+    size_t awaited = 0, late_count = 0;
     double now_s = boottime();
     pthread_mutex_lock(&carrier->lock);
     EACH(Read, read, carrier->reads) {
         if (read->state == SENT && now_s >= read->late_s)
-            give_back(carrier, read, LATE);
+            give_back(carrier, late[late_count++] = read, LATE);
         awaited += read->state == SENT;
     }
     pthread_mutex_unlock(&carrier->lock);
+    for (size_t at = 0; at < late_count; at++) /* or they would stay in the queue of a slow disk */
+        lane_try_send(&late[at]->lane->lane, FRAME_CANCEL, late[at]->id, (Bytes){(uint8_t *)"", 0});
     return awaited;
 }
 

@@ -92,7 +92,7 @@ bool submit(Carrier *, const Request *, const Grant *);
 bool submit_if_granted(Carrier *, const Request *, u64 distance_min);
 
 void revoke_inode(Carrier *, u64 inode);
-/* Returns how many reads are still awaited. */
+/* Cancels them at their servers. Returns how many reads are still awaited. */
 size_t return_late_reads(Carrier *);
 /* Moves the returned reads into an array of READS_MAX. Returns their number. */
 size_t take_back(Carrier *, Read *into);

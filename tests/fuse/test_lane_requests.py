@@ -81,10 +81,13 @@ class Twin:
     def __init__(self):
         self.carrier = TwinCarrier(lambda: 1.0, self._reply, lambda: None)
         self.has_ended, self.counts = False, ([0] * 4, [0] * 4)
-        self.answers, self.request = [], None
+        self.answers, self.request, self.cancelled = [], None, []
 
     def send(self, frame):
-        self.request = frame
+        if frame.kind is Kind.CANCEL:
+            self.cancelled.append(frame)
+        else:
+            self.request = frame
         return True
 
     def _reply(self, raw, data):
@@ -150,6 +153,10 @@ def step(rig, twin, asked, random):
         twin.carrier.revoke(inode)
     elif choice < 0.8:
         assert rig.carrier.return_late_reads() == twin.carrier.return_late_reads()
+        ids = {twins_id: request.id for request, twins_id in asked}
+        expected = {cancel._replace(id=ids[cancel.id]) for cancel in twin.cancelled}
+        assert {rig.request() for _ in expected} == expected
+        twin.cancelled.clear()
     elif asked:
         request, twins_id = random.choice(asked[-4:])
         answer = answer_to(request, random)

@@ -6,6 +6,7 @@ Other tasks run between the arrival of an answer and its check, as they do besid
 import itertools
 from contextlib import asynccontextmanager
 from functools import partial
+from operator import is_
 from struct import Struct
 from typing import NamedTuple
 
@@ -131,7 +132,10 @@ class TwinCarrier:
 
     def return_late_reads(self):
         now_s = self._boottime()
-        self._give_back(Cause.LATE, lambda sent: now_s >= sent.sent_s + sent.grant.patience_s)
+        for number, sent in list(self.sent.items()):
+            if now_s >= sent.sent_s + sent.grant.patience_s:
+                self._give_back(Cause.LATE, partial(is_, sent))
+                sent.thread.send(Frame(Kind.CANCEL, number, b""))
         return len(self.sent)
 
     def take_back(self):

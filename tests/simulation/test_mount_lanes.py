@@ -1,5 +1,6 @@
 """The rules of a mount's grants, on a whole cluster, with the carrier's twin."""
 
+import errno
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
@@ -7,6 +8,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from chunkserver.data_path import DataPath
 from dfs.client import Client, OpenFile, snapshots
 from dfs.client._lanes import granting, pool
 from dfs.client.file.snapshot_file import SnapshotFile
@@ -15,8 +17,12 @@ from dfs.messages.common import ROOT
 from dfs.messages.credentials import RateLimits
 from dfs.messages.operations import SetAttributes
 from tests.simulation.faults.sick_reads import READER, SLOW_S, first_server, reader
-from tests.simulation.mount_lanes import Kernel, kernel_of
+from tests.simulation.lane import TwinLane
+from tests.simulation.mount_lanes import Kernel, TwinReadLane, kernel_of
 from tests.simulation.mutants.directed_runs import check_found, names_in
+from tests.simulation.server_lane import TwinServerLane
+from tests.simulation.taps import Taps
+from tests.simulation.world.disk import SimFile
 from tests.support import sim_packs
 from tests.support.scenarios import content, write_file
 from tests.support.sim_credentials import limited_client, make_credential, make_volume
@@ -230,6 +236,30 @@ async def test_lanes_leave_a_late_server(s):
     assert (s.kernel.meter.lanes, s.kernel.meter.returned_reads["late"]) == (2, 1)
 
 
+@scenario(hedge_after_s=0.05)
+async def test_a_late_read_is_cancelled_at_its_server(s):
+    waiting = []
+
+    async def wait_for_disk(_, read):
+        waiting.append(read)
+        try:
+            await trio.sleep_forever()
+        finally:
+            waiting.remove(read)
+
+    for _ in range(60):  # until their usual time is known
+        await s.grant()
+    with Taps() as taps:
+        taps.replace(SimFile, "pread_cached", lambda *_: None)
+        taps.replace(DataPath, "read_uncached", wait_for_disk)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(s.on_lane, LOW)
+            await s.kernel.clock.sleep(0.02)
+            assert waiting
+        await s.kernel.clock.sleep(0.02)
+        assert not waiting
+
+
 @scenario(stream_bytes_per_s=2 << 20)
 async def test_a_stream_stays_where_it_gets_enough_read_ahead(s):
     async def lane_reads(gap_s=0.0, **how):
@@ -305,6 +335,31 @@ async def test_a_lane_that_cannot_be_opened_costs_no_read(s):
         assert await s.read(offset) == DATA[offset : offset + PAGE]
         await s.kernel.clock.sleep(0.05)
     assert (len(attempts), s.client.shared.meter.failed_reads) == (1, 0)
+
+
+def test_a_lane_without_a_thread_is_not_opened_again_at_once(tmp_path, expected_logs):
+    attempts = []
+
+    async def fail(lane):
+        attempts.append(lane)
+        raise OSError(errno.EAGAIN, "no thread is left")
+
+    async def work(s):
+        for offset in (LOW, HIGH) * 5:
+            s.client.shared.cache.drop(s.file.inode)
+            assert await s.read(offset) == DATA[offset : offset + PAGE]
+            await s.kernel.clock.sleep(0.05)
+        assert len(attempts) == 1
+        await s.kernel.clock.sleep(s.client.shared.limits.avoid_server_s)
+        taps.replace(side, "run", TwinLane.run)
+        await s.grant()
+
+    for side in (TwinReadLane, TwinServerLane):
+        attempts.clear()
+        with Taps() as taps:
+            taps.replace(side, "run", fail)
+            (directory := tmp_path / side.__name__).mkdir()
+            scenario()(work)(directory, expected_logs)
 
 
 @pytest.mark.long

@@ -70,7 +70,7 @@ class Carrier(Protocol):
         """End the inode's grants, and return its reads. This never waits for the network."""
 
     def return_late_reads(self) -> int:
-        """The result is the number of reads that are still awaited."""
+        """Cancel them at their servers, too. The result is the number of reads still awaited."""
 
     def take_back(self) -> list[tuple[bytes, int, int]]:
         """Hand over the returned requests, each with its inode and `Cause`."""

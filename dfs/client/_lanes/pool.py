@@ -3,7 +3,8 @@
 Invariants:
 - No read waits for a lane: it is opened in the background.
 - Each lane's memory is taken from the read cache, of which lanes get at most half (C9).
-- A lane that cannot be opened says nothing about its server.
+- A lane that cannot be opened says nothing about its server. The next attempt waits, and so it does
+  after a lane that has ended at once, as when either side cannot start a thread.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ log = logging.getLogger(__name__)
 LANE_BYTES = 4 << 20  # for an answer, its decompressed data, and zstd
 IDLE_S = 30.0  # an unused lane is closed after one or two of these intervals
 REPLACED_AFTER_S = 2.0  # without use, if another server needs the lane's place
+AT_ONCE_S = 1.0  # a lane that ends within this time, without an answer, has failed
 FAR_S = 0.001  # from this round trip on, the kernel's read-ahead is too short
 
 
@@ -37,6 +39,7 @@ class ServerLane:
     used_at: float  # boottime
     connection: Connection | None = None
     thread: LaneThread | None = None
+    has_answered: bool = False
     has_failed: bool = False
 
     @property
@@ -87,7 +90,10 @@ class LanePool:
             connection = await connect(
                 shared.endpoint, lane.address, shared.nursery, _open_lane=self._open_lane
             )
+            opened_at = shared.env.clock.boottime()
             await self._use_until_idle(lane, connection)
+            if not lane.has_answered and shared.env.clock.boottime() - opened_at < AT_ONCE_S:
+                raise OSError("it has ended at once")
         except (Failure, OSError) as error:
             log.info("%s: no lane to %s: %s", shared.env.name, lane.address, error)
             lane.has_failed = True
@@ -124,6 +130,7 @@ class LanePool:
         for kind, (reads, read_bytes, fetched_bytes, seconds) in by_kind:
             if not reads:
                 continue
+            lane.has_answered = True
             self.meter.reads += reads
             self.meter.read_bytes += read_bytes
             self.meter.timings.observe_many(reads, seconds)

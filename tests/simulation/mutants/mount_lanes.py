@@ -162,6 +162,12 @@ def wait_for_a_late_lane(taps: Taps) -> None:
     taps.edit(granting._grant, "min(late_s,", "max(late_s,")
 
 
+@directed("a_late_read_is_cancelled_at_its_server")
+def leave_a_late_read_at_its_server(taps: Taps) -> None:
+    """A slow disk keeps the reads that others have answered."""
+    taps.edit(TwinCarrier.return_late_reads, "Kind.CANCEL", "Kind.PONG")
+
+
 @directed("lanes_leave_a_late_server")
 def keep_a_grant_despite_verdicts(taps: Taps) -> None:
     """Runs stay with a server that is known to be slow."""
