@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from builds import commit_named
 from hosts import CLIENTS, SERVERS, Hosts, address, network, require
+from page_cache import lock_in_memory
 from processes import Serving
 from systems import System, dfs_command, dfs_snapshot
 from workloads.place import Refused, Snapshot, run
@@ -91,6 +92,9 @@ def running(name: str, start: Starter, work: Path, rtt_ms: float, mbit: int) -> 
     def serving() -> Serving:
         return servers | dict.fromkeys(clients.values(), "client")
 
+    def keep_in_memory() -> None:
+        lock_in_memory(work.glob("chunkserver-*/"))
+
     try:
         with network(work, rtt_ms) as hosts:
             print(f"  {name}: a round trip takes {hosts.round_trip_ms():.2f} ms", file=sys.stderr)
@@ -99,7 +103,7 @@ def running(name: str, start: Starter, work: Path, rtt_ms: float, mbit: int) -> 
             servers, mounter, has_all_copies, pack, snapshot = start(hosts, work)
             mount(first, second)
             hosts.wait_for(f"three copies in {name}", is_whole)
-            yield System(first, second, remount, serving, pack, snapshot)
+            yield System(first, second, remount, serving, pack, snapshot, keep_in_memory)
     finally:
         for place in clients:
             subprocess.run(["umount", "--internal-only", "--lazy", "--quiet", place])

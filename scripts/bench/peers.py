@@ -95,6 +95,7 @@ def perform(
         pack=system.pack,
         snapshot=system.snapshot,
         flush=os.sync,
+        keep_in_memory=system.keep_in_memory,
     )
     try:
         sync(system.first)

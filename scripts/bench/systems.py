@@ -34,6 +34,7 @@ class System:
     processes: Callable[[], Serving] | None = None
     pack: Callable[[Path], None] = lambda _: None
     snapshot: Snapshot = nullcontext
+    keep_in_memory: Callable[[], None] = lambda: None
 
     def renew(self) -> None:
         """Make everything forget what it can."""

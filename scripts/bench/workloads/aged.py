@@ -66,6 +66,7 @@ def prepare(top: Path, place: Place, sizes: Sizes) -> None:
     if top.name == "packed":
         place.pack(top)
     run("find", top, "-type", "f", "-exec", "cat", "{}", "+")
+    place.keep_in_memory()
 
 
 def write_parts(large: Path, folder: Path) -> None:

@@ -33,6 +33,7 @@ class Place:
     `renew` the machine has nothing in its caches either. A workload may leave out the lines that
     nobody `wants`. What it puts into `kept` stays for later runs. `pack` brings a directory into
     the form that it would have after a day. `flush` waits until the disk has nothing left to write.
+    `keep_in_memory` locks what the servers have stored into their page cache.
     """
 
     here: Path
@@ -47,6 +48,7 @@ class Place:
     pack: Callable[[Path], None] = lambda _: None
     snapshot: Snapshot = contextlib.nullcontext
     flush: Callable[[], None] = lambda: None
+    keep_in_memory: Callable[[], None] = lambda: None
 
     def timed(self, what: str, work: Callable[[], object], operations: int = 1) -> float:
         """The seconds that it takes; what its operations cost the servers is noted besides."""
