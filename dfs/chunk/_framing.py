@@ -42,8 +42,11 @@ class Framer:
         )
 
     def compress(self, data: Buffer) -> bytes:
-        """Return the plain form of a segment's item. A single frame needs no table."""
-        return self._as_frames(data) or segments.compress(data, self._for_segments)
+        """Return the plain form of a segment's item.
+
+        Even a single frame gets a table: its digest is far cheaper to verify than a fingerprint.
+        """
+        return self._as_frames(data) or segments.compress_frames([data], self._for_segments)
 
     def _as_frames(self, data: Buffer) -> bytes | None:
         most_frames = round(len(data) / FRAME_AIM_BYTES)

@@ -13,6 +13,7 @@ from dfs.chunk._framing import Framer
 from dfs.errors import Code, Failure
 
 KIB = 1 << 10
+TABLE_BYTES = 18  # of one frame
 PIECES = b"raw", b"zstd" * 20
 STORED = bytes.fromhex(
     "02 02"
@@ -23,12 +24,12 @@ STORED = bytes.fromhex(
 )
 NOISE = Random(1).randbytes(segments.SEGMENT_MAX_BYTES)
 FRAME_COUNTS = {
-    "short": (NOISE[: 47 * KIB], 0),
+    "short": (NOISE[: 47 * KIB], 1),
     "uneven": (NOISE[: 100 * KIB], 3),
     "longest": (NOISE, 8),
     "digits": (NOISE[: 32 * KIB].hex().encode(), 2),
-    "zeros": (bytes(len(NOISE)), 0),
-    "repeats at a distance": (NOISE[: 60 * KIB] * 4, 0),
+    "zeros": (bytes(len(NOISE)), 1),
+    "repeats at a distance": (NOISE[: 60 * KIB] * 4, 1),
 }
 
 
@@ -54,7 +55,7 @@ def test_a_segment_is_split_unless_that_costs_too_much_space(name):
     data, count = FRAME_COUNTS[name]
     item = Framer().compress(memoryview(data))
     assert len(segments.frames_of(memoryview(item))) == count
-    assert len(item) <= 1.1 * len(segments.compress(data))
+    assert len(item) <= 1.1 * len(segments.compress(data)) + TABLE_BYTES
     assert segments.decompress(item) == data
 
 

@@ -216,7 +216,8 @@ def test_a_recipe_that_adds_up_is_still_compared_with_each_segment(tmp_path, exp
             assert await digests_of(p, name) == {SHA256}
 
     with Taps() as taps:
-        taps.replace(Framer, "_as_frames", lambda *_: None)  # so fingerprints are the digests
+        # As in older packs, fingerprints are the digests.
+        taps.replace(Framer, "compress", lambda _, data: segments.compress(data))
         taps.around(Recipe, "encode", encode_badly)
         simulate(tmp_path, 3, scenario)
 
