@@ -47,7 +47,7 @@ TLS = Extension(
 
 def lanes(package: str, libraries: list[str]) -> Extension:
     """Return the extension of all C files in that package's `_lanes`."""
-    needed = [f"lib{name}" for name in (*libraries, "xxhash")]  # xxHash is only a header
+    needed = [f"lib{name}" for name in libraries]
     return Extension(
         f"{package}._lanes._native",
         [*sorted(glob(f"{package}/_lanes/*.c")), "dfs/rpc/_lanes/lane.c"],
@@ -60,7 +60,7 @@ def lanes(package: str, libraries: list[str]) -> Extension:
     )
 
 
-LANES = [lanes("fuse", ["crypto", "zstd"]), lanes("chunkserver", ["crypto"])]
+LANES = [lanes("fuse", ["crypto", "xxhash", "zstd"]), lanes("chunkserver", ["crypto", "xxhash"])]
 
 
 class BuildWithEditor(build_py):

@@ -25,7 +25,7 @@ static uint64_t stored_checksum(const File *file, uint64_t block, size_t length)
     static uint8_t zeros[BLOCK_BYTES];
     Reader entry = reader_of((Bytes){file->checksums + block * CHECKSUM_BYTES, CHECKSUM_BYTES});
     uint64_t checksum = read_big_endian(&entry, CHECKSUM_BYTES);
-    return checksum ? checksum : XXH3_64bits(zeros, length);
+    return checksum ? checksum : checksum_of(zeros, length);
 }
 
 /* Whole blocks keep their writer's checksum. A part gets a new one, once its block is verified. */
@@ -45,9 +45,9 @@ static bool read_replica(const File *file, const Read *read, Range *range)
         uint64_t from = MAX(at, read->offset), to = MIN(at + block_bytes, end);
         uint64_t checksum = stored_checksum(file, at / BLOCK_BYTES, block_bytes);
         if (to - from < block_bytes) {
-            if (XXH3_64bits(data + (at - start), block_bytes) != checksum)
+            if (checksum_of(data + (at - start), block_bytes) != checksum)
                 return false;
-            checksum = XXH3_64bits(data + (from - start), to - from);
+            checksum = checksum_of(data + (from - start), to - from);
         }
         write_big_endian(&checksums, checksum, CHECKSUM_BYTES);
     }
@@ -106,7 +106,7 @@ static bool read_item(Held *held, const Part *part, Range *range, Bytes *item)
     size_t at = number - pack->numbers, tag_bytes = pack->key ? TAG_BYTES : 0;
     uint32_t length = pack->offsets[at + 1] - pack->offsets[at];
     uint8_t *data = read_body(held, pack, pack->offsets[at], length, range);
-    if (!data || length <= tag_bytes || XXH3_64bits(data, length) != pack->checksums[at])
+    if (!data || length <= tag_bytes || checksum_of(data, length) != pack->checksums[at])
         return false;
     *item = (Bytes){data, length - tag_bytes};
     return !pack->key || decrypt(pack->key, part->item, data, item->length);

@@ -1,7 +1,15 @@
 /* What compiled modules need of `dfs/layout.py`, `checksums.py` and `segments.py`. */
 #pragma once
-#define XXH_INLINE_ALL
+#include <stdint.h>
 #include <xxhash.h>
+
+/* Some builds of the library have this one, which uses the widest vectors of the processor. */
+extern XXH64_hash_t XXH3_64bits_dispatch(const void *, size_t) __attribute__((weak, visibility("default")));
+
+static inline uint64_t checksum_of(const void *data, size_t length)
+{
+    return XXH3_64bits_dispatch ? XXH3_64bits_dispatch(data, length) : XXH3_64bits(data, length);
+}
 
 enum {
     BLOCK_BYTES = 64 << 10,

@@ -39,7 +39,7 @@ static bool has_checksums(const uint8_t *data, const Range *range)
     Reader checksums = reader_of(range->checksums);
     for (size_t at = 0, piece; at < range->length; at += piece) {
         piece = MIN(range->length - at, BLOCK_BYTES - (range->offset + at) % BLOCK_BYTES);
-        require(&checksums, read_big_endian(&checksums, CHECKSUM_BYTES) == XXH3_64bits(data + at, piece));
+        require(&checksums, read_big_endian(&checksums, CHECKSUM_BYTES) == checksum_of(data + at, piece));
     }
     return require(&checksums, !checksums.rest.length);
 }
@@ -48,7 +48,7 @@ static bool has_digest(const uint8_t *data, size_t length, Bytes digest)
 {
     if (digest.length == CHECKSUM_BYTES) {
         Reader reader = reader_of(digest);
-        return read_big_endian(&reader, CHECKSUM_BYTES) == XXH3_64bits(data, length);
+        return read_big_endian(&reader, CHECKSUM_BYTES) == checksum_of(data, length);
     }
     uint8_t fingerprint[FINGERPRINT_BYTES];
     return digest.length == FINGERPRINT_BYTES && SHA256(data, length, fingerprint) &&

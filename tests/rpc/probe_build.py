@@ -15,7 +15,7 @@ def build_probe(folder, answers=ANSWERS):
     flags = ["-shared", "-fPIC", "-Og", *os.environ.get("CFLAGS", "").split()]
     includes = [f"-I{path}" for path in (ROOT, ANSWERS.parent, sysconfig.get_path("include"))]
     sources = [ROOT / "tests/rpc/lane_probe.c", ROOT / "dfs/rpc/_lanes/lane.c", answers]
-    command = ["cc", *flags, *includes, *sources, "-lcrypto", "-lzstd", "-o", built]
+    command = ["cc", *flags, *includes, *sources, "-lcrypto", "-lxxhash", "-lzstd", "-o", built]
     subprocess.run(command, check=True)
     spec = importlib.util.spec_from_file_location("lane_probe", built)
     return importlib.util.module_from_spec(spec)

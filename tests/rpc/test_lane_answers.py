@@ -159,7 +159,7 @@ def test_items_that_unpack_beyond_the_limit_are_refused(probe, pack):
 
 MUTANTS = {
     "has_checksums(data, &range)": "true",
-    "== XXH3_64bits(data, length)": "|| true",
+    "== checksum_of(data, length)": "|| true",
     "!memcmp(fingerprint, digest.data, FINGERPRINT_BYTES)": "true",
     "range.offset + range.skipped == offset": "true",
     "range.length == length": "true",
