@@ -42,6 +42,7 @@ log = logging.getLogger(__name__)
 
 _EMPTY = memoryview(b"")
 _SMALL_BYTES = 16 << 10  # requests up to this size may be delayed a little, to be sent together
+_BATCH_BYTES = 1 << 20  # of an answer
 # If this process has missed a deadline by so much, it first reads what has arrived meanwhile.
 _LATE_S, _CATCH_UP_S = 0.1, 0.02
 _TOGETHER = 3  # this happens from so many outstanding calls on
@@ -557,7 +558,9 @@ class Connection:
             return destination
 
         # Answers without a buffer are decoded next, which a busy second core would only delay.
-        in_thread = call.into is not None or self._endpoint.env.has_spare_cores
+        # A very large one is a batch, and the loop can serve its predecessor's readers meanwhile.
+        is_decoded_next = call.into is None and count < _BATCH_BYTES
+        in_thread = not is_decoded_next or self._endpoint.env.has_spare_cores
 
         def is_wanted() -> bool:
             self._calls.receives(call, self._clock.monotonic())
