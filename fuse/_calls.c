@@ -640,7 +640,7 @@ static PyMethodDef methods[] = {
     {NULL, NULL, 0, NULL},
 };
 
-#define FORM 7 /* of what is answered: calls.py, _runs.c and _lanes/module.c have the same; all rise together */
+#define FORM 8 /* of what is answered: calls.py, _runs.c and _lanes/module.c have the same; all rise together */
 
 static struct PyModuleDef module = {PyModuleDef_HEAD_INIT, "_calls", NULL, -1, methods,
                                     NULL,                  NULL,     NULL, NULL};

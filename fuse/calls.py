@@ -49,7 +49,7 @@ STEP = 2  # FUSE_REQ_ID_STEP: distance between the kernel's request numbers
 RESENT = 1 << 63  # FUSE_UNIQUE_RESEND
 MAX_WAITING = 8192  # requests that may wait at a time; others fail with ENOLCK
 
-FORM = 7  # version of the interface to `_calls`, `_runs` and `_lanes`, which have the same number
+FORM = 8  # version of the interface to `_calls`, `_runs` and `_lanes`, which have the same number
 
 
 def fitting(compiled: ModuleType, *others: ModuleType) -> tuple[ModuleType | None, str]:

@@ -308,7 +308,7 @@ class Mounting:
     def _begin_lanes(self, descriptor: int, fast: waiter.Waiter) -> KernelReads:
         pages = self.operations.pages
         lanes = self._lanes = KernelReads(
-            self._env.clock,
+            self._env,
             self._config,
             descriptor,
             handles=self.operations.handles,

@@ -491,7 +491,7 @@ class Mount:
     # `limits.cache_bytes` while it is open. 0: Python carries all reads.
     lanes: int = 16
     # Sequential reads that together are slower than this leave the lanes for a while, and get
-    # `limits.read_ahead_bytes`; 0: never.
+    # `limits.read_ahead_bytes`. The mount's own processor time is not counted. 0: never.
     lane_stream_bytes_per_s: int = 100 << 20
 
 

@@ -1,11 +1,11 @@
 """See `reads.h`, and the protocols in `dfs.client._lanes.carrier`."""
 
-from dfs.client._lanes.carrier import Counts, Grant, LaneThread
+from dfs.client._lanes.carrier import Counts, Grant, Turns
 from dfs.runtime.real._lane import Link
 
 class Carrier:
     def __init__(self, device: int, wakeup: int, /) -> None: ...
-    def submit(self, request: bytes, thread: LaneThread, grant: Grant, /) -> bool: ...
+    def submit(self, request: bytes, threads: Turns, grant: Grant, /) -> bool: ...
     def run(
         self, memory: bytearray, other: int, seconds: float, reads_max: int, distance_min: int, /
     ) -> tuple[int, bytes]: ...

@@ -1,6 +1,6 @@
 """Passes the kernel's READ requests to lanes, and the returned ones to libfuse.
 
-`_calls.c` offers each READ before libfuse sees it. After `STREAK` small ones in a row have gone on
+`_calls.c` offers each READ before libfuse sees it. After `STREAK` of them in a row have gone on
 lanes, a run takes the following ones without Python, as long as the event loop is idle.
 
 Invariants:
@@ -30,7 +30,7 @@ from dfs.client.access_times import Policy
 from dfs.client.chunks._hedging import LARGE_BYTES
 from dfs.config import Client as ClientConfig
 from dfs.config import Mount
-from dfs.runtime import Buffer, Clock
+from dfs.runtime import Buffer, Env
 from dfs.runtime.real._lane import open_compiled
 from dfs.runtime.real.scheduler import InPlace
 from fuse import calls
@@ -53,7 +53,7 @@ REQUEST = Struct("=4xI32xQQII16x")  # opcode, handle, offset, length, flags of t
 HEADER = Struct("=8xQQ")  # of a request: its number, and its inode
 ANSWER = Struct("=IiQ")  # length, negative errno, number of the request
 STREAK = 4
-RUN_S = 0.01
+RUN_S = 0.025
 RUN_READS = 32
 NEAR_BYTES = 512 << 10  # a run leaves a read so near the last one: it may begin a stream
 
@@ -74,7 +74,7 @@ class KernelReads:
 
     def __init__(
         self,
-        clock: Clock,
+        env: Env,
         config: Mount,
         device: int,
         *,
@@ -91,7 +91,7 @@ class KernelReads:
         self._carrier = _native.Carrier(device, self._wakeup)
         open_lane = partial(open_compiled, partial(_native.Thread, self._carrier))
         self._pool = LanePool(open_lane, config.lanes, meter)
-        self._granter = Granter(clock, self._carrier, self._pool, config.lane_stream_bytes_per_s)
+        self._granter = Granter(env, self._carrier, self._pool, config.lane_stream_bytes_per_s)
         meter.update = self._pool.collect
         self._returned = deque[bytes]()
         self._streak = 0
@@ -218,6 +218,7 @@ class KernelReads:
         file = handle.file.settled()
         if file is None or not self._pages.may_be_ignored(handle):
             return None
+        is_far_ahead = length_bytes > LARGE_BYTES and not flags & calls.READ_PAST_CACHE
         # Another open may change what `may_be_ignored` says of a direct handle.
         needs_each_read = handle.is_direct or self._times.policy is Policy.STRICT
         read = Read(
@@ -225,8 +226,8 @@ class KernelReads:
             file_handle=number,
             start=offset,
             stop=offset + length_bytes,
-            is_far_ahead=length_bytes > LARGE_BYTES and not flags & calls.READ_PAST_CACHE,
-            permits_runs=length_bytes < LARGE_BYTES and not needs_each_read,
+            is_far_ahead=is_far_ahead,
+            permits_runs=(length_bytes < LARGE_BYTES or is_far_ahead) and not needs_each_read,
         )
         if not self._granter.offer(file, read):
             return None

@@ -9,7 +9,7 @@
 #include <netinet/in.h>
 #include <poll.h>
 
-#define FORM 7 /* see `fuse/_calls.c` */
+#define FORM 8 /* see `fuse/_calls.c` */
 
 static PyTypeObject carrier_type;
 
@@ -124,8 +124,9 @@ static PyObject *carrier_submit(PyObject *self, PyObject *arguments)
     Grant grant = {0};
     Bytes raw, blocks, token;
     PyObject *recipe;
-    if (!PyArg_ParseTuple(arguments, "y#O!(KKKKKy#KKOy#ddd)", &raw.data, &raw.length, &thread_type,
-                          &grant.lane, &grant.inode, &grant.file_handle, &grant.start, &grant.stop,
+    if (!PyArg_ParseTuple(arguments, "y#(O!O!)(KKKKKy#KKOy#ddd)", &raw.data, &raw.length, &thread_type,
+                          &grant.lane, &thread_type, &grant.next_lane,
+                          &grant.inode, &grant.file_handle, &grant.start, &grant.stop,
                           &grant.source, &blocks.data, &blocks.length, &grant.chunk, &grant.version, &recipe,
                           &token.data, &token.length, &grant.patience_s, &grant.reuse_until_s,
                           &grant.deadline_s))
@@ -135,7 +136,8 @@ static PyObject *carrier_submit(PyObject *self, PyObject *arguments)
         return NULL;
     Request request;
     bool fits = blocks.length == BITMAP_BYTES && token.length <= TOKEN_MAX_BYTES;
-    if (!fits || grant.lane->carrier != (Carrier *)self || !parse_request(raw, &request))
+    bool is_ours = grant.lane->carrier == (Carrier *)self && grant.next_lane->carrier == (Carrier *)self;
+    if (!fits || !is_ours || !parse_request(raw, &request))
         Py_RETURN_FALSE;
     memcpy(grant.blocks, blocks.data, blocks.length);
     memcpy(grant.token, token.data, token.length);

@@ -99,7 +99,7 @@ static void forget_lane(Lane *ended)
     Carrier *carrier = lane->carrier;
     pthread_mutex_lock(&carrier->lock);
     EACH(Grant, grant, carrier->grants)
-        if (grant->lane == lane)
+        if (grant->lane == lane || grant->next_lane == lane)
             grant->lane = NULL;
     EACH(Read, read, carrier->reads)
         if (read->state == SENT && read->lane == lane)
@@ -148,18 +148,24 @@ static bool send_request(const Grant *grant, const Request *request, u64 id)
 }
 
 /* Under the lock. Only a lane whose thread is still to call `forget_lane` gets into the tables. */
+static bool is_running(const MountLane *lane) { return lane->lane.has_thread && !lane->lane.has_ended; }
+
+/* Under the lock. */
 static Read *enter(Carrier *carrier, const Request *request, const Grant *grant)
 {
     size_t at = 0;
     while (at < READS_MAX && carrier->reads[at].state != FREE)
         at++;
-    if (at == READS_MAX || !grant->lane->lane.has_thread || grant->lane->lane.has_ended)
+    if (at == READS_MAX || !is_running(grant->lane) || !is_running(grant->next_lane))
         return NULL;
     double now_s = boottime();
     if (now_s < grant->reuse_until_s) {
         Grant *kept = slot_of(carrier, request, grant->source);
         *kept = *grant;
+        kept->lane = grant->next_lane;
+        kept->next_lane = grant->lane;
         kept->last_offset = request->read.offset;
+        kept->last_bytes = request->read.size;
     }
     carrier->reads[at] = (Read){
         .state = SENT,
@@ -199,8 +205,9 @@ bool submit_if_granted(Carrier *carrier, const Request *request, u64 distance_mi
     pthread_mutex_unlock(&carrier->lock);
     u64 offset = request->read.offset;
     u64 distance = Py_MAX(offset, grant.last_offset) - Py_MIN(offset, grant.last_offset);
-    bool is_random = request->read.size < LARGE_BYTES && distance >= distance_min;
-    return is_random && boottime() < grant.reuse_until_s && submit(carrier, request, &grant);
+    bool is_large = request->read.size >= LARGE_BYTES;
+    bool is_like_last = is_large == (grant.last_bytes >= LARGE_BYTES) && (is_large || distance >= distance_min);
+    return is_like_last && boottime() < grant.reuse_until_s && submit(carrier, request, &grant);
 }
 
 /* -- answering, in the thread of a lane */

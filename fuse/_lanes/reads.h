@@ -48,12 +48,13 @@ typedef struct {
 } MountLane;
 
 typedef struct {
-    MountLane *lane; /* NULL for no grant */
+    MountLane *lane;      /* NULL for no grant */
+    MountLane *next_lane; /* the same, or another to that server; the two take turns */
     u64 inode, file_handle, start, stop, source;
     u64 chunk, version, pack, item;
     bool has_recipe;
     double patience_s, reuse_until_s, deadline_s;
-    u64 last_offset; /* of the latest read */
+    u64 last_offset, last_bytes; /* of the latest read */
     size_t token_bytes;
     uint8_t blocks[BITMAP_BYTES], token[TOKEN_MAX_BYTES];
 } Grant;

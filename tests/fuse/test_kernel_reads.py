@@ -50,7 +50,7 @@ class Session:
         monkeypatch.setattr(calls, "memory_for_request", lambda: bytearray(PAGE))
         self.meter, self.after_offer = LaneMeter(Timings()), lambda: None
         self.lanes = KernelReads(
-            client.shared.env.clock,
+            client.shared.env,
             Mount(),
             device.fileno(),
             handles=self.handles,
@@ -155,7 +155,7 @@ class Busy:
         self._kernel, self.handles = kernel, Handles(lambda inode: None)
         self.pages = Pages(self.handles, None, kernel_drops=True)
         parts = {"handles": self.handles, "pages": self.pages, "meter": LaneMeter(Timings())}
-        self.lanes = KernelReads(RealClock(), Mount(), device.fileno(), times=None, **parts)
+        self.lanes = KernelReads(RealEnv("mount"), Mount(), device.fileno(), times=None, **parts)
         self.carrier = self.lanes._carrier = self.lanes._granter._carrier = Carrier()
         self.pages.revoke_grants = self.carrier.revoke
         self.pages.answer_returned_below = self.lanes.answer_returned_below

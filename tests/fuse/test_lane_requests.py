@@ -33,17 +33,18 @@ GRANT = Grant(7, 1, 0, CHUNK_BYTES, 0, ALL, 5, 1, None, b"", math.inf, math.inf,
 
 
 class Rig(ExitStack):
-    """A compiled carrier with one lane."""
+    """A compiled carrier with one lane. With `beside`, another lane of that rig's carrier."""
 
-    def __init__(self):
+    def __init__(self, beside=None):
         super().__init__()
         self.kernel, device = self._pair(socket.SOCK_SEQPACKET)
         self._server, peer = self._pair(socket.SOCK_STREAM)
         self._python, threads = self._pair(socket.SOCK_STREAM)
         self.callback(os.close, wakeup := os.eventfd(0))
-        self.carrier = _native.Carrier(device, wakeup)
+        self.carrier = beside.carrier if beside else _native.Carrier(device, wakeup)
         self.thread = _native.Thread(self.carrier, Link(peer, None, threads, b""))
         self.enter_context(closing(self.thread)).start()
+        self.threads = self.thread, self.thread
         self._received = bytearray()
 
     def _pair(self, kind):
@@ -142,8 +143,8 @@ def step(rig, twin, asked, random):
     """`asked` keeps all requests, so that some get late answers, or several."""
     choice, raw, grant = random.random(), any_request(random), any_grant(random)
     if choice < 0.4:
-        is_sent = rig.carrier.submit(raw, rig.thread, grant)
-        assert is_sent == twin.carrier.submit(raw, twin, grant)
+        is_sent = rig.carrier.submit(raw, rig.threads, grant)
+        assert is_sent == twin.carrier.submit(raw, (twin, twin), grant)
     elif choice < 0.7:
         distance_min = random.choice((0, BLOCK_BYTES))
         assert rig.run(raw, distance_min) == twin.carrier.submit_if_granted(raw, distance_min)
@@ -195,7 +196,7 @@ def test_no_answer_follows_a_revocation_that_races_with_it():
     random, raw = Random(1), LAYOUT.pack(LAYOUT.size, READ, 2, 7, 1, 0, 60_000)
     with Rig() as rig:
         for _ in range(FUZZ_SEEDS):
-            assert rig.carrier.submit(raw, rig.thread, GRANT)
+            assert rig.carrier.submit(raw, rig.threads, GRANT)
             rig.send(answer_to(rig.request(), random))
             random.randbytes(random.randrange(20_000))  # the thread gets a varying head start
             rig.carrier.revoke(7)
@@ -204,12 +205,29 @@ def test_no_answer_follows_a_revocation_that_races_with_it():
             assert not list(rig.answers())
 
 
+def test_two_lanes_take_turns_until_either_ends():
+    def part(number):
+        return LAYOUT.pack(LAYOUT.size, READ, number, 7, 1, number << 20, 1 << 20)
+
+    with Rig() as first, Rig(beside=first) as second:
+        threads = first.thread, second.thread
+        assert first.carrier.submit(part(0), threads, GRANT)
+        assert all(first.run(part(number), distance_min=0) for number in (1, 2, 3))
+        for number, rig in enumerate((first, second, first, second)):
+            assert codec.decode(rig.request().header).reads[0].offset == number << 20
+        second.thread.close()
+        assert not first.run(part(4), distance_min=0)
+        assert not first.carrier.submit(part(4), threads, GRANT)
+        returned = [(part(number), 7, Cause.DISCONNECTED) for number in (1, 3)]
+        assert first.carrier.take_back() == returned
+
+
 def test_the_reads_in_flight_are_bounded():
     raw = LAYOUT.pack(LAYOUT.size, READ, 2, 7, 1, 0, 1)
     with Rig() as rig:
         for _ in range(READS_MAX):
-            assert rig.carrier.submit(raw, rig.thread, GRANT)
+            assert rig.carrier.submit(raw, rig.threads, GRANT)
             rig.request()
-        assert not rig.carrier.submit(raw, rig.thread, GRANT)
+        assert not rig.carrier.submit(raw, rig.threads, GRANT)
         rig.carrier.revoke(7)
         assert rig.carrier.take_back() == [(raw, 7, Cause.REVOKED)] * READS_MAX

@@ -93,15 +93,22 @@ class TwinCarrier:
         self._grants, self._returned = {}, []
         self.sent = {}
 
-    def submit(self, raw, thread, grant):
+    def submit(self, raw, threads, grant):
         request, now_s = parse(raw), self._boottime()
+        thread, next_thread = threads
         if not request or not covers(grant, request) or len(grant.token) > TOKEN_MAX_BYTES:
             return False
-        if thread.has_ended or len(self.sent) + len(self._returned) == READS_MAX:
+        if thread.has_ended or next_thread.has_ended:
+            return False
+        if len(self.sent) + len(self._returned) == READS_MAX:
             return False
         index, within = divmod(request.offset, CHUNK_BYTES)
         if now_s < grant.reuse_until_s:
-            self._grants[grant.file_handle, index, grant.source] = thread, grant, request.offset
+            self._grants[grant.file_handle, index, grant.source] = (
+                (next_thread, thread),
+                grant,
+                request,
+            )
         number = next(self._ids)
         read = ReadChunk(
             grant.chunk, grant.version, within, request.size, grant.recipe, grant.token
@@ -115,11 +122,14 @@ class TwinCarrier:
         request = parse(raw)
         for source in range(1 + bitmaps.BASES_MAX) if request else ():
             key = request.file_handle, request.offset // CHUNK_BYTES, source
-            thread, grant, last_offset = self._grants.get(key, (None, None, 0))
+            threads, grant, last = self._grants.get(key, (None, None, None))
             if grant and covers(grant, request):
-                if request.size >= LARGE_BYTES or abs(request.offset - last_offset) < distance_min:
+                is_large = request.size >= LARGE_BYTES
+                if is_large != (last.size >= LARGE_BYTES):
                     return False
-                return self._boottime() < grant.reuse_until_s and self.submit(raw, thread, grant)
+                if not is_large and abs(request.offset - last.offset) < distance_min:
+                    return False
+                return self._boottime() < grant.reuse_until_s and self.submit(raw, threads, grant)
         return False
 
     def revoke(self, inode):
@@ -127,7 +137,7 @@ class TwinCarrier:
         self._give_back(Cause.REVOKED, lambda sent: inode in (ALL_INODES, sent.grant.inode))
 
     def forget_lane(self, ended):
-        self._drop_grants(lambda thread, _: thread is ended)
+        self._drop_grants(lambda threads, _: ended in threads)
         self._give_back(Cause.DISCONNECTED, lambda sent: sent.thread is ended)
 
     def return_late_reads(self):
@@ -194,13 +204,13 @@ class TwinReadLane(TwinLane):
 class Kernel:
     """Of one client. A run is always due, so that a grant is used for as long as it exists."""
 
-    def __init__(self, clock, *, lanes=16, stream_bytes_per_s=0):
-        self.clock, self.meter = clock, LaneMeter(Timings())
+    def __init__(self, env, *, lanes=16, stream_bytes_per_s=0):
+        self.clock, self.meter = env.clock, LaneMeter(Timings())
         self.verifying_s, self.round_trip_s, self.in_transit = 0.002, 0.0, lambda answer: answer
         self._changed = Broadcast()
-        self.carrier = TwinCarrier(clock.boottime, self._reply, self._changed.notify_all)
+        self.carrier = TwinCarrier(env.clock.boottime, self._reply, self._changed.notify_all)
         self.pool = pool.LanePool(partial(TwinReadLane, self), lanes, self.meter)
-        self.granter = Granter(clock, self.carrier, self.pool, stream_bytes_per_s)
+        self.granter = Granter(env, self.carrier, self.pool, stream_bytes_per_s)
         self._uniques = itertools.count()
         self._handles, self._files, self._results = {}, {}, {}
 
@@ -237,7 +247,7 @@ class Kernel:
 
 @asynccontextmanager
 async def kernel_of(client, **how):
-    kernel = Kernel(client.shared.env.clock, **how)
+    kernel = Kernel(client.shared.env, **how)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(kernel.granter.watch)
         yield kernel
@@ -255,7 +265,7 @@ class MountedClients:
 
     def add(self, client):
         shared = client.shared
-        kernel = self._kernels[shared.env] = Kernel(shared.env.clock)
+        kernel = self._kernels[shared.env] = Kernel(shared.env)
         shared.nursery.start_soon(kernel.granter.watch)
 
     async def _read(self, original, file, offset, length_bytes):

@@ -10,12 +10,14 @@ from msgspec.structs import replace
 
 from chunkserver.data_path import DataPath
 from dfs.client import Client, OpenFile, snapshots
-from dfs.client._lanes import granting, pool
+from dfs.client._lanes import granting, pool, stream_speed
+from dfs.client.chunks._hedging import LARGE_BYTES
 from dfs.client.file.snapshot_file import SnapshotFile
-from dfs.layout import BLOCK_BYTES
+from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.credentials import RateLimits
 from dfs.messages.operations import SetAttributes
+from dfs.runtime.env import Usage
 from tests.simulation.faults.sick_reads import READER, SLOW_S, first_server, reader
 from tests.simulation.lane import TwinLane
 from tests.simulation.mount_lanes import Kernel, TwinReadLane, kernel_of
@@ -76,10 +78,33 @@ class Scene:
             yield
         assert self.kernel.meter.returned_reads[cause] == before + 1
 
+    async def stream(self, gap_s=0.0):
+        """Read two large parts with a new handle. Returns how many went on lanes, and in a run."""
+        await self.file.close()
+        self.client.shared.cache.drop(self.file.inode)
+        self.file = await self.client.open_file(self.file.inode, ROOT, write=False)
+        await self.read(HIGH, 1, is_far_ahead=False)  # for the chunk's location
+        self.kernel.pool.collect()
+        meter = self.kernel.meter
+        reads, run_reads = meter.reads, meter.run_reads
+        for offset in (0, LARGE_BYTES):
+            assert await self.read(offset, LARGE_BYTES) == DATA[offset : offset + LARGE_BYTES]
+            await self.kernel.clock.sleep(gap_s)
+        self.kernel.pool.collect()
+        return meter.reads - reads, meter.run_reads - run_reads
+
     async def truncate(self, size_bytes):
         await self.client.set_attributes(
             SetAttributes(self.file.inode, ROOT, size_bytes=size_bytes)
         )
+
+
+def spied(function, note):
+    def spy(*arguments):
+        note(*arguments)
+        return function(*arguments)
+
+    return spy
 
 
 def scenario(*, lanes=16, stream_bytes_per_s=0, **limits):
@@ -260,9 +285,9 @@ async def test_a_late_read_is_cancelled_at_its_server(s):
         assert not waiting
 
 
-@scenario(stream_bytes_per_s=2 << 20)
+@scenario()
 async def test_a_stream_stays_where_it_gets_enough_read_ahead(s):
-    async def lane_reads(gap_s=0.0, **how):
+    async def lane_reads(**how):
         await s.file.close()
         s.client.shared.cache.drop(s.file.inode)
         s.file = await s.client.open_file(s.file.inode, ROOT, write=False)
@@ -270,7 +295,6 @@ async def test_a_stream_stays_where_it_gets_enough_read_ahead(s):
         reads, fetched_bytes = s.kernel.meter.reads, s.client.shared.meter.fetched_bytes
         for offset in range(0, len(DATA), BLOCK_BYTES):
             assert await s.read(offset, BLOCK_BYTES, **how) == DATA[offset : offset + BLOCK_BYTES]
-            await s.kernel.clock.sleep(gap_s)
         s.kernel.pool.collect()
         assert s.client.shared.meter.fetched_bytes - fetched_bytes == len(DATA)
         return s.kernel.meter.reads - reads
@@ -280,11 +304,51 @@ async def test_a_stream_stays_where_it_gets_enough_read_ahead(s):
     assert await lane_reads(is_far_ahead=False) == 0
     s.kernel.round_trip_s = pool.FAR_S
     assert await lane_reads() == 0
-    s.kernel.round_trip_s = 0.0
-    await lane_reads(gap_s=0.1)
-    assert await lane_reads() == 0
-    await s.kernel.clock.sleep(granting.SLOW_STREAMS_S)
-    assert await lane_reads() == 9
+    assert (await s.stream())[1] == 0
+
+
+@scenario(stream_bytes_per_s=8 << 20)
+async def test_runs_carry_a_stream_unless_it_waits(s):
+    env = s.client.shared.env
+
+    async def crawl():
+        for _ in range(8):
+            await s.stream(gap_s=stream_speed.GAP_MAX_S)
+
+    await s.grant()
+    assert await s.stream() == (2, 1)
+    await crawl()
+    assert await s.stream() in ((0, 0), (1, 0))  # its first read is no stream yet
+    await s.kernel.clock.sleep(stream_speed.SLOW_S)
+    env.usage = lambda: Usage(cpu_s=env.clock.boottime())  # a mount that is always computing
+    await crawl()
+    assert await s.stream() == (2, 1)
+
+
+@scenario()
+async def test_a_packed_stream_takes_turns_on_two_lanes(s):
+    await s.other.apply()
+    await s.grant()
+    await s.stream(gap_s=0.1)
+    threads = []
+    s.kernel.carrier.submit = spied(
+        s.kernel.carrier.submit, lambda _, turns, __: threads.append(turns[0])
+    )
+    assert await s.stream() == (2, 1)
+    assert len(set(threads)) == s.kernel.meter.lanes == 2
+    s.other.world.reset_links(READER, await first_server(s.client, s.file.inode))
+    await s.kernel.clock.sleep(0.1)
+    assert s.kernel.meter.lanes == 0
+    await s.stream()
+
+
+@scenario()
+async def test_a_stream_finds_the_lane_of_its_next_chunk_open(s):
+    await s.other.overwrite(b"f", CHUNK_BYTES, NEW)
+    await s.grant()
+    assert s.kernel.meter.lanes == 1
+    await s.stream(gap_s=0.1)
+    assert s.kernel.meter.lanes == 2
 
 
 @scenario(lanes=1, avoid_server_s=0.5)

@@ -129,6 +129,7 @@ def test_lanes_carry_fresh_packed_and_overlaid_data(mounts):
     read_ahead = Path(f"/sys/class/bdi/0:{os.minor(here.path.stat().st_dev)}/read_ahead_kb")
     if os.access(read_ahead, os.W_OK):  # otherwise the mount could not raise it
         here.until_counted(stream, READS)
+        here.until_counted(stream, RUN_READS)
     with here.opened("forms", os.O_RDWR | os.O_DIRECT) as descriptor:
         data[5 * MIB : 6 * MIB] = change = bytes(MIB)
         with there.opened("forms", os.O_WRONLY) as writer:

@@ -54,6 +54,9 @@ class LaneThread(Protocol):
         """The shortest one of the network, which a busy process does not lengthen."""
 
 
+Turns = tuple[LaneThread, LaneThread]  # the lane for this read and for the next; often the same
+
+
 class ReadLane(Lane, Protocol):
     @property
     def thread(self) -> LaneThread: ...
@@ -63,7 +66,7 @@ OpenReadLane = Callable[[Stream, bytes], ReadLane | None]
 
 
 class Carrier(Protocol):
-    def submit(self, request: bytes, thread: LaneThread, grant: Grant, /) -> bool:
+    def submit(self, request: bytes, threads: Turns, grant: Grant, /) -> bool:
         """Send a read. Returns False if it stays with the caller."""
 
     def revoke(self, inode: int, /) -> None:

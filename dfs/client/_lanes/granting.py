@@ -17,18 +17,19 @@ from msgspec.structs import replace
 
 from dfs import backoff
 from dfs.chunk import bitmaps
-from dfs.client._lanes.carrier import READ_MAX_BYTES, Carrier, Cause, Grant
+from dfs.client._lanes.carrier import READ_MAX_BYTES, Carrier, Cause, Grant, LaneThread, Turns
 from dfs.client._lanes.pool import LanePool, ServerLane
 from dfs.client._lanes.settled_file import SettledFile
+from dfs.client._lanes.stream_speed import StreamSpeed
 from dfs.client.chunks import overlays
-from dfs.client.chunks._hedging import kind_of
+from dfs.client.chunks._hedging import LARGE_BYTES, kind_of
 from dfs.client.chunks.batched_reads import OVERHANG_BYTES
 from dfs.client.chunks.fetching import replicas_in_order
 from dfs.client.shared import Shared
 from dfs.layout import CHUNK_BYTES
 from dfs.lru import LruCache
 from dfs.messages.metadata import ChunkLocation
-from dfs.runtime import Clock
+from dfs.runtime import Env
 from dfs.runtime.broadcast import Broadcast
 from dfs.upgrade.levels import SPEED
 
@@ -37,9 +38,6 @@ WATCH_S = 0.025  # interval of the search for late reads
 PAUSE_MIN_S = 0.02  # of a file's lanes after a failure; it doubles with each further one
 PAUSE_MAX_S = 2.0
 PAUSED_FILES_MAX = 1024
-STREAM_SAMPLE_S = 0.5  # over which the speed of streams is measured
-STREAM_GAP_MAX_S = 0.1  # a longer time between two reads counts as this
-SLOW_STREAMS_S = 5.0  # for which slow streams stay off the lanes
 
 
 class Read(NamedTuple):
@@ -60,36 +58,14 @@ class _Source(NamedTuple):
     stop: int  # in the file
 
 
-class _StreamSpeed:
-    """Streams that wait for disks or buckets need the client's longer read-ahead, not lanes."""
-
-    def __init__(self, least_bytes_per_s: int) -> None:
-        self._least_bytes_per_s = least_bytes_per_s
-        self._last_read_at = -math.inf
-        self._sampled_s = 0.0
-        self._sampled_bytes = 0
-        self.slow_until_s = -math.inf
-
-    def note(self, length_bytes: int, now_s: float) -> None:
-        self._sampled_s += min(now_s - self._last_read_at, STREAM_GAP_MAX_S)
-        self._sampled_bytes += length_bytes
-        self._last_read_at = now_s
-        if self._sampled_s >= STREAM_SAMPLE_S:
-            if self._sampled_bytes < self._sampled_s * self._least_bytes_per_s:
-                self.slow_until_s = now_s + SLOW_STREAMS_S
-            self._sampled_s, self._sampled_bytes = 0.0, 0
-
-
 class Granter:
     """Of one mount, for all its shards."""
 
-    def __init__(
-        self, clock: Clock, carrier: Carrier, pool: LanePool, stream_bytes_per_s: int
-    ) -> None:
-        self._clock = clock
+    def __init__(self, env: Env, carrier: Carrier, pool: LanePool, stream_bytes_per_s: int) -> None:
+        self._clock = env.clock
         self._carrier = carrier
         self._pool = pool
-        self._streams = _StreamSpeed(stream_bytes_per_s)
+        self._streams = StreamSpeed(env, stream_bytes_per_s)
         # By inode: failures in a row, and until when it is paused.
         self._pauses = LruCache[int, tuple[int, float]](most_entries=PAUSED_FILES_MAX)
         self._submitted = Broadcast()
@@ -101,7 +77,8 @@ class Granter:
             return False
         is_stream = file.ahead.is_stream(read.start, read.stop)
         is_far_ahead = read.is_far_ahead or file.ahead.is_left_to_kernel(read.start)
-        if is_stream and (not is_far_ahead or now_s < self._streams.slow_until_s):
+        are_streams_slow = now_s < self._streams.slow_until_s
+        if is_stream and (not is_far_ahead or are_streams_slow):
             return False
         location = file.locations.known(read.start // CHUNK_BYTES)
         if location is None or not file.is_in_chunks:
@@ -112,23 +89,40 @@ class Granter:
         lane = self._lane_to(file, source.location, now_s) if source else None
         if source is None or lane is None:
             return False
-        if (is_stream or source.location.recipe) and lane.is_far:
+        is_far = lane.is_far
+        if is_far and (is_stream or source.location.recipe):
             return False  # the ordinary path fetches more at a time, which saves round trips
         if read.is_far_ahead:
             file.ahead.leave_to_kernel(read.stop)
         if lane.thread is None or file.reader.has(read.start, read.stop):
             return False
-        reuse_until_s = now_s + REUSE_S if read.permits_runs and not is_stream else 0.0
+        second: LaneThread | None = lane.thread
+        is_reusable = not is_stream
+        if read.stop - read.start >= LARGE_BYTES:  # a run cannot tell whether these are a stream
+            second = self._second_lane(lane, source.location, now_s).thread
+            is_reusable = second is not None and not (is_far or are_streams_slow)
+            self._open_ahead(file, file.locations.known(location.index + 1), now_s)
+        threads = _in_turns(lane.thread, second or lane.thread, read)
+        reuse_until_s = now_s + REUSE_S if read.permits_runs and is_reusable else 0.0
         grant = _grant(file, read, source, now_s=now_s, reuse_until_s=reuse_until_s)
-        if not self._carrier.submit(read.request, lane.thread, grant):
+        if not self._carrier.submit(read.request, threads, grant):
             return False
         file.shared.leases.granted.add(grant.inode, self._carrier)
         file.ahead.note_carried(read.start, read.stop)
         file.count_read(read.stop - read.start)
-        if is_stream:
-            self._streams.note(read.stop - read.start, now_s)
         self.note_submitted()
         return True
+
+    def _second_lane(self, first: ServerLane, source: ChunkLocation, now_s: float) -> ServerLane:
+        """One thread would decompress a packed stream too slowly. Otherwise `first` is enough."""
+        if source.recipe is None:
+            return first
+        return self._pool.get(first.shared, first.address, now_s, is_second=True) or first
+
+    def _open_ahead(self, file: SettledFile, source: ChunkLocation | None, now_s: float) -> None:
+        """Have the lanes of a stream's next chunk ready."""
+        if source and (lane := self._lane_to(file, source, now_s)):
+            self._second_lane(lane, source, now_s)
 
     def _lane_to(self, file: SettledFile, source: ChunkLocation, now_s: float) -> ServerLane | None:
         shared = file.shared
@@ -153,6 +147,7 @@ class Granter:
                 await self._clock.sleep(WATCH_S)
                 is_awaiting = self._carrier.return_late_reads() > 0
                 self._pool.collect()
+                self._streams.note(self._pool.large_bytes)
 
     def take_back(self) -> list[bytes]:
         """Return the requests that lanes will not answer. They must not be offered again."""
@@ -183,6 +178,10 @@ def _may_use_lanes(shared: Shared) -> bool:
     if shared.sessions.level < SPEED or shared.sessions.rate_limits.bytes_per_s:
         return False
     return shared.rpc.max_payload_bytes >= READ_MAX_BYTES + OVERHANG_BYTES
+
+
+def _in_turns(first: LaneThread, second: LaneThread, read: Read) -> Turns:
+    return (second, first) if read.start // READ_MAX_BYTES % 2 else (first, second)
 
 
 def _source_of(file: SettledFile, location: ChunkLocation, read: Read) -> _Source | None:

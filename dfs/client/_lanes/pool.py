@@ -32,10 +32,11 @@ FAR_S = 0.001  # from this round trip on, the kernel's read-ahead is too short
 
 @dataclass(slots=True, eq=False)
 class ServerLane:
-    """The lane to one server. It has a thread while it is open."""
+    """A lane to one server. It has a thread while it is open."""
 
     shared: Shared
     address: str
+    is_second: bool
     used_at: float  # boottime
     connection: Connection | None = None
     thread: LaneThread | None = None
@@ -48,34 +49,41 @@ class ServerLane:
 
 
 class LanePool:
-    """At most one lane for each server."""
+    """One lane for each server, and a second one while there are plenty of places."""
 
     def __init__(self, open_lane: OpenReadLane, lanes_max: int, meter: LaneMeter) -> None:
         self._open_lane = open_lane
         self._lanes_max = lanes_max
         self.meter = meter
-        self._lanes: dict[tuple[Shared, str], ServerLane] = {}
+        self._lanes: dict[tuple[Shared, str, bool], ServerLane] = {}
+        self.large_bytes = 0  # of all large reads that were collected
 
     @property
     def has_far_lanes(self) -> bool:
         return any(lane.is_far for lane in self._lanes.values())
 
-    def get(self, shared: Shared, address: str, now_s: float) -> ServerLane | None:
+    def get(
+        self, shared: Shared, address: str, now_s: float, *, is_second: bool = False
+    ) -> ServerLane | None:
         """Return the server's lane, which may not be open yet. None if it has none for now."""
-        lane = self._lanes.get((shared, address)) or self._begin(shared, address, now_s)
+        lane = self._lanes.get((shared, address, is_second))
+        lane = lane or self._begin(ServerLane(shared, address, is_second, used_at=now_s))
         if lane is None or lane.has_failed:
             return None
         lane.used_at = now_s
         return lane
 
-    def _begin(self, shared: Shared, address: str, now_s: float) -> ServerLane | None:
-        count = len(self._lanes) + 1
-        if count > self._lanes_max or count * LANE_BYTES > shared.limits.cache_bytes // 2:
-            self._close_oldest(now_s)
+    def _begin(self, lane: ServerLane) -> ServerLane | None:
+        shared, count = lane.shared, len(self._lanes) + 1
+        places = min(self._lanes_max, shared.limits.cache_bytes // 2 // LANE_BYTES)
+        if lane.is_second and count > places // 2:
+            return None
+        if count > places:
+            self._close_oldest(lane.used_at)
             return None
         if not shared.cache.reserve(LANE_BYTES):
             return None
-        lane = self._lanes[shared, address] = ServerLane(shared, address, now_s)
+        self._lanes[shared, lane.address, lane.is_second] = lane
         shared.nursery.start_soon(self._keep, lane)
         return lane
 
@@ -99,7 +107,7 @@ class LanePool:
             lane.has_failed = True
             await shared.env.clock.sleep(shared.limits.avoid_server_s)
         finally:
-            del self._lanes[shared, lane.address]
+            del self._lanes[shared, lane.address, lane.is_second]
             shared.cache.unreserve(LANE_BYTES)
 
     async def _use_until_idle(self, lane: ServerLane, connection: Connection) -> None:
@@ -131,6 +139,8 @@ class LanePool:
             if not reads:
                 continue
             lane.has_answered = True
+            if kind is ReadKind.LARGE:
+                self.large_bytes += read_bytes
             self.meter.reads += reads
             self.meter.read_bytes += read_bytes
             self.meter.timings.observe_many(reads, seconds)

@@ -174,10 +174,16 @@ def keep_a_grant_despite_verdicts(taps: Taps) -> None:
     taps.edit(Granter.offer, "now_s + REUSE_S", "math.inf")
 
 
+@directed("runs_carry_a_stream_unless_it_waits")
+def keep_a_slow_stream_in_runs(taps: Taps) -> None:
+    """A stream that waits for disks never gets the client's read-ahead."""
+    taps.edit(Granter.offer, "not (is_far or are_streams_slow)", "not is_far")
+
+
 @directed("lanes_are_bounded_and_give_their_memory_back")
 def open_lanes_without_a_limit(taps: Taps) -> None:
     """Every server gets a lane."""
-    taps.edit(LanePool._begin, "count > self._lanes_max", "False")
+    taps.edit(LanePool._begin, "count > places:", "False:")
 
 
 @directed("a_credential_has_lanes_unless_its_rate_is_limited")
