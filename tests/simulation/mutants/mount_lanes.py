@@ -165,7 +165,7 @@ def wait_for_a_late_lane(taps: Taps) -> None:
 @directed("a_late_read_is_cancelled_at_its_server")
 def leave_a_late_read_at_its_server(taps: Taps) -> None:
     """A slow disk keeps the reads that others have answered."""
-    taps.edit(TwinCarrier.return_late_reads, "Kind.CANCEL", "Kind.PONG")
+    taps.edit(TwinCarrier.return_late_reads, "sent.thread.send", "bool")
 
 
 @directed("lanes_leave_a_late_server")
