@@ -343,9 +343,11 @@ async def test_a_packed_stream_takes_turns_on_two_lanes(s):
 
 
 @scenario()
-async def test_a_stream_finds_the_lane_of_its_next_chunk_open(s):
+async def test_a_stream_opens_its_lanes_ahead(s):
     await s.other.overwrite(b"f", CHUNK_BYTES, NEW)
-    await s.grant()
+    await s.file.read(len(DATA) + CHUNK_BYTES, 1)  # for the lease, without a location
+    assert await s.on_lane(0, LARGE_BYTES) is None
+    await s.kernel.clock.sleep(0.1)
     assert s.kernel.meter.lanes == 1
     await s.stream(gap_s=0.1)
     assert s.kernel.meter.lanes == 2
@@ -354,7 +356,7 @@ async def test_a_stream_finds_the_lane_of_its_next_chunk_open(s):
 @scenario(lanes=1, avoid_server_s=0.5)
 async def test_lanes_are_bounded_and_give_their_memory_back(s):
     cache, first = s.client.shared.cache, await first_server(s.client, s.file.inode)
-    await s.read(LOW)
+    await s.read(LOW, is_far_ahead=False)
     all_bytes = s.client.shared.limits.cache_bytes
     assert cache.reserve(all_bytes)
     assert await s.on_lane(HIGH) is None

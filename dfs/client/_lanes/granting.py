@@ -11,6 +11,7 @@ Invariants:
 from __future__ import annotations
 
 import math
+from contextlib import suppress
 from typing import NamedTuple, NoReturn
 
 from msgspec.structs import replace
@@ -26,6 +27,7 @@ from dfs.client.chunks._hedging import LARGE_BYTES, kind_of
 from dfs.client.chunks.batched_reads import OVERHANG_BYTES
 from dfs.client.chunks.fetching import replicas_in_order
 from dfs.client.shared import Shared
+from dfs.errors import Failure
 from dfs.layout import CHUNK_BYTES
 from dfs.lru import LruCache
 from dfs.messages.metadata import ChunkLocation
@@ -38,6 +40,7 @@ WATCH_S = 0.025  # interval of the search for late reads
 PAUSE_MIN_S = 0.02  # of a file's lanes after a failure; it doubles with each further one
 PAUSE_MAX_S = 2.0
 PAUSED_FILES_MAX = 1024
+LOCATE_S = 1.0  # for which lanes wait for the location of a stream's first chunk
 
 
 class Read(NamedTuple):
@@ -84,6 +87,7 @@ class Granter:
         if location is None or not file.is_in_chunks:
             if read.is_far_ahead and not self._pool.has_far_lanes:
                 file.ahead.leave_to_kernel(read.stop)  # a lane will probably take the next read
+                file.shared.nursery.start_soon(self._open_when_located, file, read)
             return False
         source = _source_of(file, location, read)
         lane = self._lane_to(file, source.location, now_s) if source else None
@@ -119,8 +123,14 @@ class Granter:
             return first
         return self._pool.get(first.shared, first.address, now_s, is_second=True) or first
 
+    async def _open_when_located(self, file: SettledFile, read: Read) -> None:
+        """Later the handshakes would have to take turns with decoding the stream's data."""
+        with suppress(Failure), self._clock.move_on_after(LOCATE_S):  # the read reports failures
+            location = await file.locations.for_read(read.start // CHUNK_BYTES)
+            self._open_ahead(file, location, self._clock.boottime())
+
     def _open_ahead(self, file: SettledFile, source: ChunkLocation | None, now_s: float) -> None:
-        """Have the lanes of a stream's next chunk ready."""
+        """Have the lanes ready for a stream that is about to read that chunk."""
         if source and (lane := self._lane_to(file, source, now_s)):
             self._second_lane(lane, source, now_s)
 
