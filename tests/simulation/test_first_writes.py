@@ -17,7 +17,7 @@ import trio
 from msgspec.structs import replace
 
 from dfs.client import Client, OpenFile
-from dfs.client.chunks import _bases, _whole_blocks
+from dfs.client.chunks import _bases, _small_copies, _whole_blocks
 from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.errors import Code, Failure
@@ -127,6 +127,63 @@ def test_first_writes_take_one_read_one_synced_write_and_one_commit(
         await old.check()
 
     with_old_file(tmp_path, body, is_packed=is_packed)
+
+
+def writes_of(old: Old) -> list[WriteChunk]:
+    return [message for _, message in old.s.doors.asked if isinstance(message, WriteChunk)]
+
+
+@pytest.mark.parametrize(("offset", "chains"), [(len(OLD), [0, 0, 0]), (6 * B - 3, [2, 1, 0])])
+def test_only_a_copy_of_one_block_goes_to_all_replicas_at_once(
+    tmp_path: Path, offset: int, chains: list[int]
+) -> None:
+    async def body(old: Old) -> None:
+        await old.write(offset)
+        assert [len(message.chain) for message in writes_of(old)] == chains
+        await old.check()
+
+    with_old_file(tmp_path, body)
+
+
+def test_a_copy_that_one_replica_refuses_is_made_anew_along_the_chain(tmp_path: Path) -> None:
+    async def body(old: Old) -> None:
+        arrivals = itertools.count(1)
+
+        def refuse_the_third(_: str, message: Any) -> Failure | None:
+            return BUSY if isinstance(message, WriteChunk) and next(arrivals) == 3 else None
+
+        old.s.doors.fault = refuse_the_third
+        await old.write(len(OLD))
+        writes = writes_of(old)
+        [chunk] = (await old.client.chunk_map(old.file.inode, 0, 1)).chunks
+        assert [len(message.chain) for message in writes] == [0, 0, 0, 2, 1, 0]
+        assert writes[0].handle != chunk.handle == writes[-1].handle
+        await old.check()
+
+    with_old_file(tmp_path, body)
+
+
+def test_a_server_that_is_silent_to_a_copy_is_left_out_of_the_next(tmp_path: Path) -> None:
+    async def body(old: Old) -> None:
+        doors, fan_out = old.s.doors, _small_copies.fan_out
+        silent: list[int] = []
+
+        async def to_a_stuck_tail(shared: Any, target: Any, *rest: Any) -> Any:
+            silent.append(target.replicas[-1].server)
+            doors.stuck.append(f"chunkserver-{silent[0]}")
+            return await fan_out(shared, target, *rest)
+
+        with Taps() as taps:
+            taps.replace(_small_copies, "fan_out", to_a_stuck_tail)
+            began = old.s.clock.monotonic()
+            await old.write(len(OLD))
+        assert old.s.clock.monotonic() - began < 1.5 * old.client.shared.limits.data_timeout_s
+        [chunk] = (await old.client.chunk_map(old.file.inode, 0, 1)).chunks
+        assert silent[0] not in [replica.server for replica in chunk.replicas]
+        doors.stuck.clear()
+        await old.check()
+
+    with_old_file(tmp_path, body)
 
 
 def test_below_its_level_a_copy_commits_no_write(
@@ -309,8 +366,7 @@ def test_scattered_writes_are_divided_while_their_blocks_are_borrowed(tmp_path: 
     async def body(old: Old) -> None:
         for messages in (2, 1):
             await old.write(5, 50, B, 3 * B, 4 * B)
-            sent = [message for _, message in old.s.doors.asked if isinstance(message, WriteChunk)]
-            assert sum(bool(message.runs) for message in sent) == 3 * messages
+            assert sum(bool(message.runs) for message in writes_of(old)) == 3 * messages
             assert old.client.shared.meter.in_flight_packets == 0
             await old.check()
 

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 
 from dfs.chunk import bitmaps
 from dfs.chunk.checksums import piece_checksums
-from dfs.client.chunks import _bases, _whole_blocks, overlays
+from dfs.client.chunks import _bases, _small_copies, _whole_blocks, overlays
 from dfs.client.chunks._carried_write import CarriedWrite
 from dfs.client.chunks.holes import (
     ask_any,
@@ -49,7 +49,8 @@ FULL_FOR_S = 2.0  # after so long a refusal for lack of space is out of date
 class Copies:
     """Copies shared chunks for one file.
 
-    `on_copied` gets the old chunk as it was after its data was read.
+    `on_copied` gets the old chunk as it was after its data was read. With `may_fan_out`, a copy of
+    one block goes to all its replicas at once (`_small_copies`).
     """
 
     def __init__(
@@ -58,8 +59,10 @@ class Copies:
         locations: ChunkLocations,
         session: ClientSession,
         on_copied: Callable[[ChunkLocation], None],
+        may_fan_out: bool = False,
     ) -> None:
         self._on_copied = on_copied
+        self._may_fan_out = may_fan_out
         self._shared, self._locations, self._session = shared, locations, session
         self._reader = ChunkReader(shared, locations)
 
@@ -267,28 +270,39 @@ class Copies:
         message: WriteChunk | SyncChunk,
         *payload: Buffer,
     ) -> object:
-        """Send a request along the new chunk's chain. If it fails, other servers are used next.
+        """Send a request to the new chunk's replicas. If it fails, other servers are used next.
 
         `source` is the chunk that is copied.
         """
-        limits, servers = self._shared.limits, self._shared.servers
+        servers = self._shared.servers
         try:
             for replica in target.replicas:
                 if servers.has_failed(replica.server):  # perhaps as the data was read from it
                     await probe(self._shared, source, replica)
-            received = await self._shared.pool.call(
-                target.replicas[0].address,
-                message,
-                payload,
-                timeout_s=limits.slow_timeout_s,
-                silence_s=limits.data_timeout_s,
-            )
+            answer = await self._send(target, message, payload)
         except Failure as failure:
             for server in await self._to_blame(target, failure):
                 servers.failed_write(server, silent=failure.code in SILENT)
             raise
         for replica in target.replicas:
             servers.took_write(replica.server)
+        return answer
+
+    async def _send(
+        self, target: PreallocatedChunk, message: WriteChunk | SyncChunk, payload: Sequence[Buffer]
+    ) -> object:
+        shared = self._shared
+        if isinstance(message, WriteChunk) and message.create and message.sync:  # all of the copy
+            [data] = payload
+            if self._may_fan_out and _small_copies.can_fan_out(shared, target, len(data)):
+                return await _small_copies.fan_out(shared, target, message, data)
+        received = await shared.pool.call(
+            target.replicas[0].address,
+            message,
+            payload,
+            timeout_s=shared.limits.slow_timeout_s,
+            silence_s=shared.limits.data_timeout_s,
+        )
         return received.message
 
     async def _to_blame(self, target: PreallocatedChunk, failure: Failure) -> tuple[int, ...]:

@@ -92,6 +92,7 @@ class _Request:
     change: Change | None = None
     packet: Packet | None = None  # if that is all that it writes
     carried_to: ChunkLocation | None = None  # the copy that was made with that packet in it
+    has_tried_copy: bool = False
     taken: int = 0  # borrowed blocks that the latest attempt changes
     location: ChunkLocation | None = None  # of the latest attempt; None while masters are asked
     tried_at: float = 0.0  # when the latest attempt began
@@ -295,8 +296,11 @@ class ChunkWriter:
 
     async def _copy(self, location: ChunkLocation, request: _Request) -> bool:
         """Try once to replace a shared chunk; whether that succeeded."""
+        # The chain may work where a server refuses this client.
+        copies = self._copies(may_fan_out=not request.has_tried_copy)
+        request.has_tried_copy = True
         async with self._carrying(request.packet) if request.packet else nullcontext() as write:
-            succeeded = await self._copies().replace(
+            succeeded = await copies.replace(
                 location, is_last=request.backoff.is_over, full=request.full, write=write
             )
         request.carried_to = write.location if write else None

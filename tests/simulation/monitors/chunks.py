@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from chunkserver.data_path import DataPath
@@ -18,6 +19,7 @@ from chunkserver.disk import format as layout
 from chunkserver.disk.blocks import Blocks
 from chunkserver.disk.datadir import DataDir
 from dfs.chunk.handles import is_of_pack
+from dfs.client.chunks import _small_copies
 from dfs.client.chunks.fan_out import FanOut
 from dfs.client.chunks.write_batches import WriteBatches
 from dfs.messages.chunks import (
@@ -74,12 +76,14 @@ class ChunkMonitor:
         self._planned: set[tuple[int, int]] = set()  # server and handle, by jobs on packs
         # By session and chunk: the nodes that have answered the last write that fanned out.
         self._answered: dict[tuple[int, int], list[str]] = {}
+        self._copies: set[int] = set()  # new chunks that were sent to all replicas at once
 
     def attach(self, taps: Taps) -> None:
         taps.around(Jobs, "hold", self._hold)
         taps.around(DataPath, "_write", self._write)
         taps.around(WriteBatches, "_send", self._batch)
         taps.around(FanOut, "_send", self._fan_out)
+        taps.replace(_small_copies, "fan_out", partial(self._copy, _small_copies.fan_out))
         taps.around(DataPath, "_truncate", self._cut)
         taps.around(DataPath, "_clear", self._cut)  # either may change any byte
         taps.around(DataPath, "_sync", self._sync)
@@ -134,6 +138,20 @@ class ChunkMonitor:
             self._check_links(location, tuple(answered))
         return failed
 
+    async def _copy(
+        self, original: Callable[..., Any], shared: Any, target: Any, message: WriteChunk, data: Any
+    ) -> Any:
+        """A copy that fans out and succeeds is durable on every replica."""
+        self._copies.add(target.handle)
+        links = tuple(f"chunkserver-{replica.server}" for replica in target.replicas)
+        lives = tuple(map(self._life, links))
+        answer = await original(shared, target, message, data)
+        self._stage.reach["saw.fanned_out_copy"] += 1
+        change = _Change(message.version, message.offset, bytes(data), links, lives)
+        self._changes[target.handle].append(change)
+        self._check_change(target.handle, change, synced=True)
+        return answer
+
     async def _batch(
         self, original: Callable[..., Any], batches: WriteBatches, writes: list[Any], *rest: Any
     ) -> Any:
@@ -186,7 +204,7 @@ class ChunkMonitor:
         answered = self._answered.get((message.session, message.handle))
         if answered is not None and message.note and not message.chain:
             answered.append(data_path._env.name)
-        else:
+        elif not (message.create and message.handle in self._copies):  # see `_copy`
             self._check_primary(data_path._env.name, message)
             self._check_links(message, changes[0].links)
         for change in changes:

@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from chunkserver import data_path
-from dfs.client.chunks import _bases, _whole_blocks, overlays, writer
+from dfs.client.chunks import _bases, _small_copies, _whole_blocks, overlays, writer
 from dfs.client.chunks.copy_on_write import Copies
 from dfs.client.chunks.first_writes import Change, FirstWrites
 from dfs.client.chunks.locations import ChunkLocations
@@ -122,6 +122,12 @@ EVERY_REPLICA = "a_chunk_counts_as_durable_only_if_every_replica_is"
 def commit_a_copy_without_a_sync(taps: Taps) -> None:
     """The last piece of a copy is not synced."""
     taps.edit(Copies.fill, "sync=is_synced", "sync=False")
+
+
+@directed("a_copy_that_one_replica_refuses_is_made_anew_along_the_chain")
+def commit_a_copy_that_a_replica_lacks(taps: Taps) -> None:
+    """A copy that goes to all replicas at once counts as made if any of them has it."""
+    taps.edit(_small_copies.fan_out, "if failures:", "if not answers:")
 
 
 @directed(POWER_CUT)
