@@ -3,25 +3,32 @@
 
     memory.py [--files 300000] [--small 20000] [--gib 2]
 
-Starts a local cluster. Another client makes the files, so that the mount meets them for the first
-time. Prints the mount's anonymous memory in MiB for each kind of work: the most that was seen
-meanwhile, and what is left after a minute without any. A mount may use what `cache_bytes`,
-`dirty_bytes` and `buffer_pool_bytes` allow, and 150 MiB beside.
+Starts a local cluster, and a mount that reads through the servers as it would on another host.
+Other clients make the files, so that the mount meets them for the first time. Prints the mount's
+anonymous memory in MiB for each kind of work: the most that was seen meanwhile, and what is left
+after a minute without any. A mount may use what `cache_bytes`, `dirty_bytes` and
+`buffer_pool_bytes` allow, and 150 MiB beside.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
 import os
+import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 import trio
 from directory import REGULAR, local, resident_mib
+from processes import serving
+from workloads.aged import read_shuffled, read_streams, write_parts
+from workloads.place import Sizes, run
+from workloads.samples import write_libraries, write_pictures
 
 from dfs import config
 from dfs.client import Client, open_client
@@ -34,6 +41,7 @@ PER_DIRECTORY = 1000
 REST_S = 60.0
 LOOK_S = 0.2
 MIB = 1 << 20
+AS_ON_ANOTHER_HOST = "limits.local_replicas = 0", "rpc.encrypt_loopback = true"
 
 
 def main() -> None:
@@ -43,23 +51,58 @@ def main() -> None:
     parser.add_argument("--gib", type=int, default=2)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="dfs-memory-") as name:
-        root, mount = Path(name) / "root", Path(name) / "mnt"
+        root, near, mount = Path(name, "root"), Path(name, "near"), Path(name, "mnt")
         try:
-            local(root, "up", "--mount", str(mount))
+            local(root, "up", "--mount", str(near))
             trio.run(fill, root, options.files)
+            write_packed(root, near / "packed")
             work = {
                 f"list and stat {options.files} files": lambda: look_at_all(mount),
+                "read packed streams and photos together": lambda: read_packed(mount / "packed"),
                 f"write, read, remove {options.small} files": lambda: churn(mount, options.small),
                 f"write and read {options.gib} GiB": lambda: stream(mount / "large", options.gib),
             }
-            measure(mount_pid(root), work)
+            with mounted_remotely(root, mount) as pid:
+                measure(pid, work)
         finally:
             local(root, "down", "--force", "--purge", "--yes")
 
 
-def mount_pid(root: Path) -> int:
-    status = json.loads(local(root, "status", "--json"))
-    return int(next(p["pid"] for p in status["processes"] if p["role"] == "mount"))
+def dfs(settings: Path, *words: str | Path) -> None:
+    run(sys.executable, "-m", "dfs.cli.main", f"--config={settings}", *words)
+
+
+@contextmanager
+def mounted_remotely(root: Path, mount: Path) -> Iterator[int]:
+    """Yields the mount's process."""
+    usual = (root / "client.toml").read_text().splitlines()
+    kept = [line for line in usual if not line.startswith("metrics_listen")]
+    settings = mount.with_suffix(".toml")
+    settings.write_text("\n".join([*AS_ON_ANOTHER_HOST, *kept]))
+    mount.mkdir()
+    dfs(settings, "mount", mount)
+    try:
+        pid = serving(mount)
+        assert pid is not None
+        yield pid
+    finally:
+        dfs(settings, "umount", mount)
+
+
+def write_packed(root: Path, folder: Path) -> None:
+    folder.mkdir()
+    write_libraries(folder / "large", Sizes())
+    write_parts(folder / "large", folder / "parts")
+    write_pictures(folder / "pictures", Sizes())
+    dfs(root / "client.toml", "class", "apply", f"/{folder.name}")
+
+
+def read_packed(folder: Path) -> None:
+    """Lanes and prefetched files share the read cache."""
+    with ThreadPoolExecutor(1) as pool:
+        photos = pool.submit(read_shuffled, folder / "pictures")
+        read_streams(folder / "parts", Sizes().aged_mib)
+        photos.result()
 
 
 def measure(pid: int, work: dict[str, Callable[[], None]]) -> None:
