@@ -75,10 +75,9 @@ class LanePool:
 
     def _begin(self, lane: ServerLane) -> ServerLane | None:
         shared, count = lane.shared, len(self._lanes) + 1
-        places = min(self._lanes_max, shared.limits.cache_bytes // 2 // LANE_BYTES)
-        if lane.is_second and count > places // 2:
+        if lane.is_second and not self._has_places(2 * count, shared):
             return None
-        if count > places:
+        if not self._has_places(count, shared):
             self._close_oldest(lane.used_at)
             return None
         if not shared.cache.reserve(LANE_BYTES):
@@ -86,6 +85,9 @@ class LanePool:
         self._lanes[shared, lane.address, lane.is_second] = lane
         shared.nursery.start_soon(self._keep, lane)
         return lane
+
+    def _has_places(self, count: int, shared: Shared) -> bool:
+        return count <= self._lanes_max and count * LANE_BYTES <= shared.limits.cache_bytes // 2
 
     def _close_oldest(self, now_s: float) -> None:
         oldest = min(self._lanes.values(), key=lambda lane: lane.used_at, default=None)

@@ -183,7 +183,7 @@ def keep_a_slow_stream_in_runs(taps: Taps) -> None:
 @directed("lanes_are_bounded_and_give_their_memory_back")
 def open_lanes_without_a_limit(taps: Taps) -> None:
     """Every server gets a lane."""
-    taps.edit(LanePool._begin, "count > places:", "False:")
+    taps.edit(LanePool._has_places, "count <= self._lanes_max", "True")
 
 
 @directed("a_credential_has_lanes_unless_its_rate_is_limited")
