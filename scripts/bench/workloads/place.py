@@ -88,7 +88,7 @@ class Sizes:
     folders: tuple[str, ...] = (".",)  # of this repository: the source tree
     idle_s: float = 10.0
     aged_mib: int = 192  # of the large file that is read fresh and packed
-    aged_reads: int = 600  # at random places of it
+    aged_reads: int = 2000  # at random places of it; with fewer, connecting would dominate
     pictures: int = 800
     library_folder: str = "."  # of Python's standard library
     image_mib: int = 128  # of each disk image that is changed fresh, after a snapshot, and packed
