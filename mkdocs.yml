@@ -80,6 +80,7 @@ nav:
       - reference/metrics.md
       - reference/checks.md
       - reference/performance.md
+      - reference/scale.md
       - reference/release-notes.md
   - Internals:
       - internals/data-path.md

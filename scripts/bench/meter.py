@@ -2,7 +2,7 @@
 
     scripts/bench/meter.py [--times 200000]
 
-Compare with the cost of a call as `scripts/bench/rpc.py` prints it (40 to 100 us on the machine of
+Compare with the cost of a call as `scripts/bench/rpc.py` prints it (20 to 190 us on the machine of
 docs/reference/performance.md). The last line is what prometheus_client's own counters would cost
 instead.
 """
