@@ -1,6 +1,7 @@
 """The rules of a mount's grants, on a whole cluster, with the carrier's twin."""
 
 import errno
+import errno
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
@@ -311,12 +312,16 @@ async def test_a_stream_stays_where_it_gets_enough_read_ahead(s):
 async def test_runs_carry_a_stream_unless_it_waits(s):
     env = s.client.shared.env
 
+    def without_descriptors():
+        raise OSError(errno.EMFILE, "Too many open files")
+
     async def crawl():
         for _ in range(8):
             await s.stream(gap_s=stream_speed.GAP_MAX_S)
 
     await s.grant()
     assert await s.stream() == (2, 1)
+    env.usage = without_descriptors
     await crawl()
     assert await s.stream() in ((0, 0), (1, 0))  # its first read is no stream yet
     await s.kernel.clock.sleep(stream_speed.SLOW_S)

@@ -23,8 +23,9 @@ class StreamSpeed:
         self._least_bytes_per_s = least_bytes_per_s
         self._noted_at = -math.inf
         self._noted_bytes = 0
+        self._cpu_s = 0.0  # when the sample began
         self.slow_until_s = -math.inf
-        self._begin_sample()
+        self._begin_sample(self._read_cpu_s())
 
     def note(self, total_bytes: int) -> None:
         """So much has been read since the mount began."""
@@ -35,12 +36,19 @@ class StreamSpeed:
         self._noted_at, self._noted_bytes = now_s, total_bytes
         if self._sampled_s < SAMPLE_S:
             return
-        waited_s = self._sampled_s - (self._env.usage().cpu_s - self._first_cpu_s)
+        cpu_s = self._read_cpu_s()
+        waited_s = self._sampled_s - (cpu_s - self._cpu_s)
         if total_bytes - self._first_bytes < waited_s * self._least_bytes_per_s:
             self.slow_until_s = now_s + SLOW_S
-        self._begin_sample()
+        self._begin_sample(cpu_s)
 
-    def _begin_sample(self) -> None:
+    def _read_cpu_s(self) -> float:
+        try:
+            return self._env.usage().cpu_s
+        except OSError:  # it needs a free descriptor
+            return self._cpu_s
+
+    def _begin_sample(self, cpu_s: float) -> None:
         self._sampled_s = 0.0
         self._first_bytes = self._noted_bytes
-        self._first_cpu_s = self._env.usage().cpu_s
+        self._cpu_s = cpu_s
