@@ -1,7 +1,6 @@
 """The rules of a mount's grants, on a whole cluster, with the carrier's twin."""
 
 import errno
-import errno
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
