@@ -3,6 +3,7 @@
 import mmap
 import os
 import random
+import subprocess
 
 STEP_BYTES = 150_000
 
@@ -25,3 +26,14 @@ def step(descriptor: int, model: bytearray, chance: random.Random, file_bytes: i
             assert mapped[start:stop] == model[start:stop]
     else:
         assert os.pread(descriptor, stop - start, start) == model[start:stop]
+
+
+def run_fsx_until(done, paths, *options):
+    """`DFS_FSX` names an fsx that takes several paths to one file, as Lustre's does."""
+    seed = 0
+    while not done.is_set():
+        seed += 1
+        words = os.environ["DFS_FSX"], "-q", "-N", 1500, "-S", seed, *options, *paths
+        ended = subprocess.run(list(map(str, words)), capture_output=True, text=True, check=False)
+        assert ended.returncode == 0, f"seed {seed}: {ended.stdout[:2000]} {ended.stderr}"
+    print(f"{seed} seeds")

@@ -1,7 +1,6 @@
 """Two real mounts with disk caches work on one file, while it is frozen and packed again and again.
 
-`DFS_FSX` names an fsx that takes several paths to one file, as Lustre's does. The test that follows
-its method here reads far more than it writes, so that more of its reads are hits.
+The test that follows the method of fsx reads far more than it writes, so that more reads are hits.
 """
 
 from __future__ import annotations
@@ -9,7 +8,6 @@ from __future__ import annotations
 import json
 import os
 import random
-import subprocess
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -22,7 +20,7 @@ import pytest
 from dfs.runtime.real.private_files import open_private
 from tests.local.driver import Local
 from tests.waiting import pause
-from tests.whole.exerciser import step
+from tests.whole.exerciser import run_fsx_until, step
 
 pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
 
@@ -88,14 +86,7 @@ def test_random_changes_are_seen_on_both_mounts(rig: Rig) -> None:
 
 @pytest.mark.skipif("DFS_FSX" not in os.environ, reason="needs fsx: its path in DFS_FSX")
 def test_fsx_is_clean(rig: Rig, tmp_path: Path) -> None:
-    seed = 0
-    while not rig.done.is_set():
-        seed += 1
-        options = "-q", "-N", 1500, "-S", seed, "-c", 10, "-l", FILE_BYTES, "-P", tmp_path
-        command = [os.environ["DFS_FSX"], *map(str, options), *rig.paths]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, f"seed {seed}: {done.stdout[:2000]} {done.stderr}"
-    print(f"{seed} seeds")
+    run_fsx_until(rig.done, rig.paths, "-c", 10, "-l", FILE_BYTES, "-P", tmp_path)
 
 
 def test_a_cache_on_a_mount_is_refused(local: Local) -> None:

@@ -3,6 +3,7 @@
 import json
 import os
 import random
+import re
 import signal
 import subprocess
 import threading
@@ -13,7 +14,9 @@ from functools import partial
 from itertools import cycle
 from pathlib import Path
 
+import boto3
 import pytest
+import urllib3
 
 from dfs.layout import BLOCK_BYTES
 from dfs.local.state import HOST
@@ -23,7 +26,7 @@ from tests.metrics.scraping import Scrape
 from tests.support.endpoints import asked
 from tests.support.server_lanes import skip_without_cached_reads
 from tests.waiting import pause, until
-from tests.whole.exerciser import step
+from tests.whole.exerciser import run_fsx_until, step
 
 pytestmark = pytest.mark.mount
 
@@ -102,13 +105,22 @@ def mounted(local, name, lanes=16):
         local.dfs("umount", mount.path)
 
 
-@pytest.fixture(scope="module")
-def mounts(tmp_path_factory):
-    local = Local(tmp_path_factory.mktemp("lanes"))
+def two_mounts(base, masters):
+    local = Local(base)
     with ExitStack() as stack:
         stack.callback(local, "down", "--force", "--purge", "--yes")
-        local.ok("up", "--masters", 1)
+        local.ok("up", "--masters", masters)
         yield [stack.enter_context(mounted(local, name)) for name in "ab"]
+
+
+@pytest.fixture(scope="module")
+def mounts(tmp_path_factory):
+    yield from two_mounts(tmp_path_factory.mktemp("lanes"), masters=1)
+
+
+@pytest.fixture
+def mounts_of_three_masters(tmp_path):
+    yield from two_mounts(tmp_path, masters=3)
 
 
 def test_lanes_carry_fresh_packed_and_overlaid_data(mounts):
@@ -209,12 +221,65 @@ def test_the_list_of_sessions_names_a_mount_without_lanes(mounts):
         assert plain.metric("dfs_fuse_lanes") == 0
 
 
+@pytest.mark.long
+def test_s3_and_a_link_agree_with_lanes_on_overlays_of_frozen_and_packed_data(mounts):
+    here, there = mounts
+    printed = dict(re.findall(r"(\w+)='?([^'\s]+)", here.local.ok("up", "--web", "--s3")))
+    s3 = boto3.client(
+        "s3",
+        endpoint_url=printed["AWS_ENDPOINT_URL"],
+        aws_access_key_id=printed["AWS_ACCESS_KEY_ID"],
+        aws_secret_access_key=printed["AWS_SECRET_ACCESS_KEY"],
+        region_name="us-east-1",
+    )
+    (there.path / "images").mkdir()
+    there.dfs("s3", "bucket", "add", "/images")
+    s3.put_object(Bucket="images", Key="disk", Body=(data := contents(5)))
+    inode = (here.path / "images/disk").stat().st_ino
+    shared = urllib3.request(
+        "POST",
+        f"{printed['DFS_WEB_URL']}/api/v1/files/{inode}/share",
+        json={"link": True},
+        headers={"Authorization": f"Bearer {printed['DFS_WEB_TOKEN']}"},
+    )
+    link = shared.json()["shares"][0]["url"] + "?download"
+    chance, etags = random.Random(5), set()
+
+    def overwrite_and_compare(offset):
+        data[offset : offset + PAGE] = change = chance.randbytes(PAGE)
+        with there.opened("images/disk", os.O_WRONLY) as writer:
+            os.pwrite(writer, change, offset)
+        start, stop = offset - BLOCK_BYTES, offset + BLOCK_BYTES
+        wanted = f"bytes={start}-{stop - 1}"
+        got = s3.get_object(Bucket="images", Key="disk", Range=wanted)
+        assert got["Body"].read() == data[start:stop]
+        assert got["ETag"] not in etags
+        etags.add(got["ETag"])
+        assert urllib3.request("GET", link, headers={"Range": wanted}).data == data[start:stop]
+        assert os.pread(descriptor, stop - start, start) == data[start:stop]
+
+    with here.opened("images/disk") as descriptor:
+        for ageing in (("snapshot", "create", "night"), ("class", "apply", "/images")):
+            there.dfs(*ageing)
+            for offset in chance.sample(range(MIB, FILE_BYTES - MIB), 3):
+                here.read_in_runs(descriptor, data)
+                overwrite_and_compare(offset)
+        s3.copy_object(Bucket="images", Key="copy", CopySource="images/disk")
+        s3.put_object(Bucket="images", Key="disk", Body=b"new")
+        read_scattered(descriptor, data)
+    assert (here.path / "images/copy").read_bytes() == data
+    assert urllib3.request("GET", link).data == b"new"
+
+
 def disturb(mount, done):
     try:
         for number in range(1, 4):
             mount.dfs("snapshot", "create", f"round-{number}")
             pause(2.0)
-            os.kill(mount.local.pids()["chunkserver", number], signal.SIGKILL)
+            pids = mount.local.pids()
+            leader = json.loads(mount.dfs("status", "--json"))["leader"]["master"]
+            os.kill(pids["chunkserver", number], signal.SIGKILL)
+            os.kill(pids["master", leader], signal.SIGKILL)
             pause(2.0)
             mount.local.ok("up")
             mount.dfs("class", "apply", "/")
@@ -231,17 +296,31 @@ def keep_reading(mount, done):
             os.pread(descriptor, PAGE, chance.randrange(FILE_BYTES))
 
 
-@pytest.mark.long
-@pytest.mark.timeout(900)
-def test_random_changes_are_seen_during_snapshots_packing_and_kills(mounts):
-    chance, model, done = random.Random(1), contents(3), threading.Event()
-    (mounts[0].path / "exercised").write_bytes(model)
-    before = [mount.metric(READS) for mount in mounts]
-    with ExitStack() as stack:
-        pool = stack.enter_context(ThreadPoolExecutor())
-        stack.callback(done.set)
+@contextmanager
+def disturbed(mounts):
+    """Yields an event that is set after the last of the snapshots, packings and kills."""
+    done = threading.Event()
+    with ThreadPoolExecutor() as pool:
         jobs = [pool.submit(keep_reading, mount, done) for mount in mounts]
         jobs.append(pool.submit(disturb, mounts[0], done))
+        try:
+            yield done
+        finally:
+            done.set()
+        for job in jobs:
+            job.result()
+    for mount in mounts:
+        print(mount.metric(READS), "reads,", mount.metric(RETURNED, cause="revoked"), "revoked")
+        assert mount.metric(READS) > 100
+    mounts[0].dfs("fsck")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_random_changes_are_seen_during_snapshots_packing_and_kills(mounts_of_three_masters):
+    mounts, chance, model = mounts_of_three_masters, random.Random(1), contents(3)
+    (mounts[0].path / "exercised").write_bytes(model)
+    with disturbed(mounts) as done, ExitStack() as stack:
         files = [stack.enter_context(mount.opened("exercised", os.O_RDWR)) for mount in mounts]
         while not done.is_set():
             step(chance.choice(files), model, chance, FILE_BYTES)
@@ -249,15 +328,18 @@ def test_random_changes_are_seen_during_snapshots_packing_and_kills(mounts):
                 os.pwrite(files[0], tail := chance.randbytes(MIB), len(model))
                 model += tail
             read_scattered(chance.choice(files), model)
-        for job in jobs:
-            job.result()
-    for mount, reads in zip(mounts, before, strict=True):
-        print(
-            mount.metric(READS) - reads,
-            "reads,",
-            mount.metric(RETURNED, cause="revoked"),
-            "revoked",
-        )
-        assert mount.metric(READS) > reads + 100
+    for mount in mounts:
         assert (mount.path / "exercised").read_bytes() == model
-    mounts[0].dfs("fsck")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.skipif("DFS_FSX" not in os.environ, reason="needs fsx: its path in DFS_FSX")
+@pytest.mark.parametrize("options", [(), ("-L",)], ids=["truncating", "fixed-size"])
+def test_fsx_is_clean_during_snapshots_packing_and_kills(
+    mounts_of_three_masters, tmp_path, options
+):
+    paths = [mount.path / "exercised" for mount in mounts_of_three_masters]
+    paths[0].write_bytes(contents(3))
+    with disturbed(mounts_of_three_masters) as done:
+        run_fsx_until(done, paths, "-l", FILE_BYTES, "-P", tmp_path, *options)
