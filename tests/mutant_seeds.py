@@ -15,12 +15,13 @@ from pathlib import Path
 import pytest
 
 RECORDS = Path(__file__).with_suffix(".json")
+Seed = int | str  # a text names a seed together with further options
 
 
 def find_mutant(
     request: pytest.FixtureRequest,
-    run: Callable[[int], str],
-    seeds: Iterable[int],
+    run: Callable[[Seed], str],
+    seeds: Iterable[Seed],
     found_by: str | tuple[str, ...],
 ) -> None:
     """Fail unless, for some seed, `run` returns a violation that begins with `found_by`."""
@@ -43,7 +44,7 @@ def find_mutant(
         warnings.warn(f'use --record-seeds to store "{case}": {seed}', stacklevel=2)
 
 
-def _record(case: str, seed: int) -> None:
+def _record(case: str, seed: Seed) -> None:
     with RECORDS.open("r+") as file:
         fcntl.flock(file, fcntl.LOCK_EX)  # other workers record too
         records = json.load(file) | {case: seed}

@@ -15,6 +15,7 @@ from tests.simulation.runner import Job, run_here
 from tests.simulation.taps import Taps
 
 AT_LEAST = 25
+SHORT_S = 6.0  # most mutants show in so short a run, at a quarter of the cost
 
 
 def test_the_catalogue_is_as_large_as_was_promised() -> None:
@@ -39,8 +40,10 @@ def test_every_mutant_still_fits_the_source() -> None:
 def test_a_mutant_is_found(name: str, request, expected_logs: ExpectedLogs) -> None:
     expected_logs(EVEN_BUGS)  # it is broken, and says so
     mutant = CATALOGUE[name]
-
-    def run(seed: int) -> str:
-        return run_here(Job(mutant.profile, seed, mutant.seconds, name)).rule
-
-    find_mutant(request, run, range(mutant.most_seeds), mutant.found_by)
+    durations = [(min(SHORT_S, mutant.seconds), mutant.seeds), (mutant.seconds, mutant.most_seeds)]
+    jobs = {
+        f"--seed {seed} --seconds {seconds:g}": Job(mutant.profile, seed, seconds, name)
+        for seconds, seeds in durations
+        for seed in range(seeds)
+    }
+    find_mutant(request, lambda options: run_here(jobs[options]).rule, jobs, mutant.found_by)
