@@ -12,7 +12,6 @@ import pytest
 import trio
 
 from tests.conftest import ExpectedLogs
-from tests.marks import always
 from tests.simulation.profiles import PROFILES
 from tests.simulation.runner import Job, run_here
 from tests.simulation.world import World
@@ -28,12 +27,16 @@ def earlier_run():
 
 
 @pytest.mark.usefixtures("earlier_run")
-@pytest.mark.parametrize("profile", always(sorted(PROFILES), "double-losses"))
-def test_a_seed_is_replayed_exactly(profile: str, expected_logs: ExpectedLogs) -> None:
-    """Here, where others ran before, and in a process of its own that hashes in its own way."""
+@pytest.mark.seeds(SEED, weight=8)
+def test_a_seed_is_replayed_exactly(seed: int, expected_logs: ExpectedLogs) -> None:
+    """Here, where others ran before, and in a process of its own that hashes in its own way.
+
+    Fresh seeds take the profiles in turn.
+    """
     expected_logs("")
-    here = run_here(Job(profile, SEED, SECONDS))
-    command = [sys.executable, "-m", "tests.simulation.simulate", "--seed", str(SEED)]
+    profile = EARLIER.profile if seed == SEED else sorted(PROFILES)[seed % len(PROFILES)]
+    here = run_here(Job(profile, seed, SECONDS))
+    command = [sys.executable, "-m", "tests.simulation.simulate", "--seed", str(seed)]
     command += ["--profile", profile, "--seconds", str(SECONDS), "--no-shrink"]
     hashing = {**os.environ, "PYTHONHASHSEED": "1"}
     done = subprocess.run(command, env=hashing, capture_output=True, text=True, check=False)
