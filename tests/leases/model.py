@@ -25,7 +25,10 @@ import sys
 import time
 from collections import deque
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 CLIENTS, INODES = range(2), range(3)
 DIRECTORY = 0
@@ -80,12 +83,16 @@ MUTANTS = {  # by the scenario that finds them
 Message = tuple[Any, ...]
 
 
-class Row(NamedTuple):
+class Value(Struct, frozen=True, gc=False, cache_hash=True):
+    """A search mostly copies and hashes these, which named tuples would do far more slowly."""
+
+
+class Row(Value):
     change: int = 0  # the newest change of it
     leads_to: int = 0  # of the directory: where its name leads
 
 
-class Command(NamedTuple):
+class Command(Value):
     kind: str
     client: int
     number: int = 0  # of the operation, among those of its client
@@ -93,7 +100,7 @@ class Command(NamedTuple):
     busy: frozenset[int] = frozenset()
 
 
-class Disk(NamedTuple):
+class Disk(Value):
     """The replicated state."""
 
     rows: tuple[Row, ...] = (Row(0, 1), Row(), Row())
@@ -109,19 +116,19 @@ class Disk(NamedTuple):
 
     def apply(self, command: Command) -> Disk:
         if command.kind == SILENT:
-            return self._replace(silent=self.silent | {command.client})
+            return replace(self, silent=self.silent | {command.client})
         if command.kind == BACK:
-            return self._replace(silent=self.silent - {command.client})
+            return replace(self, silent=self.silent - {command.client})
         if not self.touched(command):
             return self  # it was performed before
         change, victim = self.changes + 1, self.rows[DIRECTORY].leads_to
         rows = put(self.rows, victim, Row(change))
         rows = put(rows, DIRECTORY, Row(change, 3 - victim))
         performed = put(self.performed, command.client, command.number)
-        return self._replace(rows=rows, changes=change, performed=performed)
+        return replace(self, rows=rows, changes=change, performed=performed)
 
 
-class Waiting(NamedTuple):
+class Waiting(Value):
     """An operation at the gate."""
 
     arrival: int  # names it in recalls: an operation may come more than once
@@ -130,13 +137,13 @@ class Waiting(NamedTuple):
     forgot: frozenset[tuple[int, int]] = frozenset()  # and answered
 
 
-class Question(NamedTuple):
+class Question(Value):
     number: int
     inode: int
     change: int  # the newest when it was asked: nothing older may be the answer
 
 
-class Client(NamedTuple):
+class Client(Value):
     link: int = 1  # the connection on which it has told what it holds
     right: bool = True  # to answer from its rows
     leases: frozenset[int] = frozenset()
@@ -148,7 +155,7 @@ class Client(NamedTuple):
     recalls: tuple[tuple[int, int], ...] = ()  # for which arrival, the inode
 
 
-class State(NamedTuple):
+class State(Value):
     clients: tuple[Client, ...] = (Client(),) * len(CLIENTS)
     disk: Disk = Disk()
     log: tuple[Command, ...] = ()  # not applied yet
@@ -175,7 +182,7 @@ class State(NamedTuple):
     deaths: int = 0
 
 
-class Scenario(NamedTuple):
+class Scenario(Value):
     """How often what may happen."""
 
     name: str
@@ -199,7 +206,8 @@ SCENARIOS = (
     Scenario("given back, a connection breaks", asks=2, changes=1, returns=1, breaks=1),
     Scenario("a connection breaks, a leader dies", asks=1, changes=1, breaks=1, deaths=1),
 )
-Step = tuple[str, State, bool]  # what happens, what then is, and whether it must happen some day
+What = str | tuple[Any, ...]  # its parts become text only for a story
+Step = tuple[What, State, bool]  # what happens, what then is, and whether it must happen some day
 
 
 class Broken(Exception):
@@ -207,16 +215,19 @@ class Broken(Exception):
 
 
 def put(items: tuple[Any, ...], at: int, value: Any) -> tuple[Any, ...]:
-    return (*items[:at], value, *items[at + 1 :])
+    changed = list(items)
+    changed[at] = value
+    return tuple(changed)
 
 
 def set_client(s: State, c: int, client: Client) -> State:
-    return s._replace(clients=put(s.clients, c, client))
+    return replace(s, clients=put(s.clients, c, client))
 
 
 def new_connection(s: State, c: int) -> State:
     """What is on its way on the one before may be heard late."""
-    return s._replace(
+    return replace(
+        s,
         links=put(s.links, c, s.links[c] + 1),
         late_up=put(s.late_up, c, s.up[c]),
         late_down=put(s.late_down, c, s.down[c]),
@@ -243,7 +254,7 @@ class Master:
         if kind == "ask":
             return self._answer(s, c, *rest)
         if kind == "return":
-            s = s._replace(held=s.held - {(c, rest[0])})
+            s = replace(s, held=s.held - {(c, rest[0])})
             return self._tell(s, c, link, ("returned", *rest))
         if kind == "change":
             return self._operation(s, Command(CHANGE, c, rest[0], link))
@@ -251,34 +262,35 @@ class Master:
 
     def _operation(self, s: State, command: Command) -> State:
         if self.mutant == "answer-from-the-run" and command in (
-            x._replace(link=command.link, busy=frozenset()) for x in s.log
+            replace(x, link=command.link, busy=frozenset()) for x in s.log
         ):
             return self._tell(s, command.client, command.link, ("changed", command.number))
         arrival = command.number if self.mutant == "old-answer" else s.arrivals + 1
         waiting = Waiting(arrival, command)
-        return self.pass_gate(s._replace(gate=(*s.gate, waiting), arrivals=s.arrivals + 1))
+        return self.pass_gate(replace(s, gate=(*s.gate, waiting), arrivals=s.arrivals + 1))
 
     def _be_told(self, s: State, c: int, link: int, leases: frozenset[int]) -> State:
         """What waits for the client, or was asked of it, on an earlier connection is over."""
         gate = tuple(
-            w if self.mutant == "recall-once" else w._replace(asked=w.asked & w.forgot)
+            w if self.mutant == "recall-once" else replace(w, asked=w.asked & w.forgot)
             for w in s.gate
             if w.command.client != c
         )
         held = frozenset(h for h in s.held if h[0] != c)
         if c in s.void:
             leases = frozenset()
-            s = s._replace(log=(*s.log, Command(BACK, c)))
+            s = replace(s, log=(*s.log, Command(BACK, c)))
             if self.mutant == "note-overlooked" and c not in s.disk.silent:
-                s = s._replace(log=s.log[:-1])
-        s = s._replace(
+                s = replace(s, log=s.log[:-1])
+        s = replace(
+            s,
             gate=gate,
             held=held | {(c, i) for i in leases},
             told=put(s.told, c, link),
             unheard=s.unheard - {c} if link == s.links[c] else s.unheard,
         )
         s = self._tell(s, c, link, ("welcome", leases))
-        return s._replace(void=s.void - {c})
+        return replace(s, void=s.void - {c})
 
     def _answer(self, s: State, c: int, number: int, i: int) -> State:
         """The rows asked for; what a name leads to comes along."""
@@ -287,7 +299,7 @@ class Master:
             inodes = [i]  # the recall of the other would come to the rescue
         leased = [j for j in inodes if self._may_share(s, c, j)]
         rows = tuple((j, s.disk.rows[j], j in leased) for j in inodes)
-        s = s._replace(held=s.held | {(c, j) for j in leased})
+        s = replace(s, held=s.held | {(c, j) for j in leased})
         return self._tell(s, c, s.told[c], ("rows", number, rows))
 
     def _may_share(self, s: State, c: int, i: int) -> bool:
@@ -304,8 +316,8 @@ class Master:
         """An answer to a recall; one that nobody waits for is no matter."""
         for at, w in enumerate(s.gate):
             if w.arrival == arrival and (c, i) in w.asked:
-                s = s._replace(gate=put(s.gate, at, w._replace(forgot=w.forgot | {(c, i)})))
-                return s if keeps else s._replace(held=s.held - {(c, i)})
+                s = replace(s, gate=put(s.gate, at, replace(w, forgot=w.forgot | {(c, i)})))
+                return s if keeps else replace(s, held=s.held - {(c, i)})
         return s
 
     def pass_gate(self, s: State) -> State:
@@ -327,26 +339,27 @@ class Master:
         sharing = {(c, i) for c, i in s.held if i in touched and not self._spared(w.command, c, i)}
         at = s.gate.index(w)
         if sharing <= w.forgot:
-            s = s._replace(gate=s.gate[:at] + s.gate[at + 1 :])
-            return s._replace(log=(*s.log, w.command._replace(busy=touched)))
+            s = replace(s, gate=s.gate[:at] + s.gate[at + 1 :])
+            return replace(s, log=(*s.log, replace(w.command, busy=touched)))
         for c, i in sorted(sharing - w.asked):
             s = self._tell(s, c, s.told[c], ("recall", w.arrival, i))
-        command = w.command._replace(busy=w.command.busy | touched)
-        w = w._replace(command=command, asked=w.asked | sharing)
-        return s._replace(gate=put(s.gate, at, w))
+        command = replace(w.command, busy=w.command.busy | touched)
+        w = replace(w, command=command, asked=w.asked | sharing)
+        return replace(s, gate=put(s.gate, at, w))
 
     def _spared(self, command: Command, c: int, i: int) -> bool:
         return c == command.client and (i == DIRECTORY or self.mutant == "sender-spared")
 
     def apply(self, s: State) -> State:
         command, rest = s.log[0], s.log[1:]
-        s = s._replace(disk=s.disk.apply(command), log=rest)
+        s = replace(s, disk=s.disk.apply(command), log=rest)
         if command.kind == CHANGE:
             s = self._tell(s, command.client, command.link, ("changed", command.number))
         return s
 
     def take_for_silent(self, s: State, c: int) -> State:
-        s = s._replace(
+        s = replace(
+            s,
             void=s.void | {c},
             told=put(s.told, c, 0),
             held=frozenset(h for h in s.held if h[0] != c),
@@ -356,9 +369,9 @@ class Master:
 
     def _tell(self, s: State, c: int, link: int, message: Message) -> State:
         if link == s.links[c]:
-            return s._replace(down=put(s.down, c, (*s.down[c], (link, *message))))
+            return replace(s, down=put(s.down, c, (*s.down[c], (link, *message))))
         if link == s.links[c] - 1:
-            return s._replace(late_down=put(s.late_down, c, (*s.late_down[c], (link, *message))))
+            return replace(s, late_down=put(s.late_down, c, (*s.late_down[c], (link, *message))))
         return s
 
 
@@ -379,13 +392,13 @@ class Mount:
                 if me.rows[i] is None:
                     yield f"client {c} asks for {i}", self._ask(s, c, i), False
         elif me.question and self.mutant == "joined-question":
-            question = me.question._replace(change=s.disk.rows[me.question.inode].change)
-            after = set_client(s, c, me._replace(question=question))
+            question = replace(me.question, change=s.disk.rows[me.question.inode].change)
+            after = set_client(s, c, replace(me, question=question))
             yield f"another program of client {c} asks the same", after, False
         if not me.operation and s.changes < self.scenario.changes:
             yield f"client {c} sends an operation", self._change(s, c), False
         if me.operation and self.mutant == "gives-up":
-            yield f"client {c} gives up", set_client(s, c, me._replace(operation=0)), False
+            yield f"client {c} gives up", set_client(s, c, replace(me, operation=0)), False
         if s.returns < self.scenario.returns:
             for i in me.leases:
                 if not any(r[1] == i for r in me.recalls):
@@ -397,7 +410,7 @@ class Mount:
         leases = me.leases
         if self.mutant == "half-forgotten":
             leases -= {i for _, i in me.recalls}
-        me = me._replace(link=s.links[c], returning=frozenset(), recalls=())
+        me = replace(me, link=s.links[c], returning=frozenset(), recalls=())
         s = self._send(set_client(s, c, me), c, ("tell", leases))
         if me.question:
             s = self._send(s, c, ("ask", me.question.number, me.question.inode))
@@ -412,7 +425,7 @@ class Mount:
             keeps = i == DIRECTORY and i in me.leases  # for the other names
             after = self._forget(s, c, i, keeps)
             rest = tuple(r for r in me.recalls if r != recall)
-            after = set_client(after, c, after.clients[c]._replace(recalls=rest))
+            after = set_client(after, c, replace(after.clients[c], recalls=rest))
             if self.mutant != "early-answer":
                 after = self._send(after, c, ("forgot", arrival, i, keeps))
             yield f"client {c} forgets {i}", after, True
@@ -420,31 +433,31 @@ class Mount:
     def _forget(self, s: State, c: int, i: int, keeps: bool) -> State:
         me = s.clients[c]
         leases = me.leases if keeps else me.leases - {i}
-        return set_client(s, c, me._replace(rows=put(me.rows, i, None), leases=leases))
+        return set_client(s, c, replace(me, rows=put(me.rows, i, None), leases=leases))
 
     def _ask(self, s: State, c: int, i: int) -> State:
         question = Question(s.asks + 1, i, s.disk.rows[i].change)
-        s = set_client(s, c, s.clients[c]._replace(question=question))
-        return self._send(s._replace(asks=s.asks + 1), c, ("ask", question.number, i))
+        s = set_client(s, c, replace(s.clients[c], question=question))
+        return self._send(replace(s, asks=s.asks + 1), c, ("ask", question.number, i))
 
     def _change(self, s: State, c: int) -> State:
-        s = self._forget(s, c, DIRECTORY, True)._replace(changes=s.changes + 1)
-        s = set_client(s, c, s.clients[c]._replace(operation=s.changes))
+        s = replace(self._forget(s, c, DIRECTORY, True), changes=s.changes + 1)
+        s = set_client(s, c, replace(s.clients[c], operation=s.changes))
         return self._send(s, c, ("change", s.changes))
 
     def _return(self, s: State, c: int, i: int) -> State:
-        s = self._forget(s, c, i, False)._replace(returns=s.returns + 1)
+        s = replace(self._forget(s, c, i, False), returns=s.returns + 1)
         me = s.clients[c]
-        s = set_client(s, c, me._replace(returning=me.returning | {i}))
+        s = set_client(s, c, replace(me, returning=me.returning | {i}))
         return self._send(s, c, ("return", i))
 
     def fall_silent(self, s: State, c: int) -> State:
         """The right to answer has run out. All is forgotten; when it comes back it tells so."""
-        me = s.clients[c]._replace(right=self.mutant == "from-the-reply")
+        me = replace(s.clients[c], right=self.mutant == "from-the-reply")
         if self.mutant not in ("from-the-reply", "silence-keeps"):
-            me = me._replace(leases=frozenset(), rows=(None,) * len(INODES))
+            me = replace(me, leases=frozenset(), rows=(None,) * len(INODES))
         s = new_connection(set_client(s, c, me), c)
-        return s._replace(unheard=s.unheard | {c}, silences=s.silences + 1)
+        return replace(s, unheard=s.unheard | {c}, silences=s.silences + 1)
 
     def hear(self, s: State, c: int, message: Message) -> State:
         link, kind, *rest = message
@@ -454,17 +467,17 @@ class Mount:
         if link != me.link and not (kind == "changed" and self.mutant == "late-operation"):
             return s
         if kind == "changed" and rest[0] == me.operation:
-            me = me._replace(operation=0, answered=rest[0])
+            me = replace(me, operation=0, answered=rest[0])
         elif kind == "returned":
-            me = me._replace(returning=me.returning - {rest[0]})
+            me = replace(me, returning=me.returning - {rest[0]})
         elif kind == "recall":
-            me = me._replace(recalls=(*me.recalls, tuple(rest)))
+            me = replace(me, recalls=(*me.recalls, tuple(rest)))
             if self.mutant == "early-answer":
                 s = self._send(s, c, ("forgot", *rest, False))
         elif kind == "welcome" and c not in s.void:  # else it is so late that the right is over
-            s = s._replace(unheard=s.unheard - {c})
+            s = replace(s, unheard=s.unheard - {c})
             rows = tuple(r if i in rest[0] else None for i, r in enumerate(me.rows))
-            me = me._replace(right=True, leases=me.leases & rest[0], rows=rows)
+            me = replace(me, right=True, leases=me.leases & rest[0], rows=rows)
         return set_client(s, c, me)
 
     def _take(self, me: Client, link: int, number: int, rows: tuple[Any, ...]) -> Client:
@@ -473,11 +486,11 @@ class Mount:
             if rows[0][1].change < me.question.change:
                 text = f"a program is told change {rows[0][1].change} of inode {rows[0][0]}"
                 raise Broken(f"{text}; {me.question.change} had been seen when it asked")
-            me = me._replace(question=None)
+            me = replace(me, question=None)
         for i, row, leased in rows:
             covered = self.mutant == "lease-covers" and i in me.leases
             if (leased or covered) and self._may_keep(me, link, i):
-                me = me._replace(rows=put(me.rows, i, row), leases=me.leases | {i})
+                me = replace(me, rows=put(me.rows, i, row), leases=me.leases | {i})
         return me
 
     def _may_keep(self, me: Client, link: int, i: int) -> bool:
@@ -490,7 +503,7 @@ class Mount:
         return not (me.operation and i == DIRECTORY) or self.mutant == "sender-believes"
 
     def _send(self, s: State, c: int, message: Message) -> State:
-        return s._replace(up=put(s.up, c, (*s.up[c], (s.clients[c].link, *message))))
+        return replace(s, up=put(s.up, c, (*s.up[c], (s.clients[c].link, *message))))
 
 
 class Model:
@@ -507,7 +520,7 @@ class Model:
                 after = self.master.take_for_silent(s, c)
                 yield f"the leader takes client {c} for silent", after, True
         for command in s.left:
-            after = s._replace(log=(*s.log, command), left=())
+            after = replace(s, log=(*s.log, command), left=())
             yield "an operation passes the gate of the leadership before", after, False
         if s.log:
             yield f"applied: {s.log[0].kind} of {s.log[0].client}", self.master.apply(s), True
@@ -520,13 +533,13 @@ class Model:
                 continue
             message, hearer = queue[c][0], self.master if name.endswith("up") else self.mount
             taken: dict[str, Any] = {name: put(queue, c, queue[c][1:])}
-            after = hearer.hear(s._replace(**taken), c, message)
+            after = hearer.hear(replace(s, **taken), c, message)
             who = "the leader" if hearer is self.master else "client"
-            yield f"{who} hears ({name} {c}): {message[1:]}", after, not name.startswith("late")
+            yield (who, "hears", name, c, message[1:]), after, not name.startswith("late")
 
     def _troubles(self, s: State) -> Iterator[Step]:
         if s.breaks < self.scenario.breaks:
-            after = new_connection(s, 0)._replace(breaks=s.breaks + 1)
+            after = replace(new_connection(s, 0), breaks=s.breaks + 1)
             yield "client 0 makes a new connection", after, False
         if s.silences < self.scenario.silences and s.clients[0].right:
             yield "the right of client 0 runs out", self.mount.fall_silent(s, 0), False
@@ -540,7 +553,8 @@ class Model:
         for command in s.log[:count]:
             disk = disk.apply(command)
         links = s.links if self.mutant == "not-told" else tuple(link + 1 for link in s.links)
-        return s._replace(
+        return replace(
+            s,
             disk=disk,
             log=(),
             gate=(),
@@ -581,7 +595,7 @@ def explore(
 ) -> tuple[int, list[str] | None, bool]:
     """States seen, the shortest story that breaks a property, and whether all was seen."""
     model, first = Model(mutant, scenario), State()
-    came: dict[State, tuple[State, str] | None] = {first: None}
+    came: dict[State, tuple[State, What] | None] = {first: None}
     waiting = deque([first])
     while waiting and len(came) <= limit:
         state = at = waiting.popleft()
@@ -602,11 +616,11 @@ def explore(
     return len(came), None, not waiting
 
 
-def story_of(came: dict[State, tuple[State, str] | None], at: State, end: str) -> list[str]:
+def story_of(came: dict[State, tuple[State, What] | None], at: State, end: str) -> list[str]:
     story = [end]
     while (link := came[at]) is not None:
         at, what = link
-        story.append(what)
+        story.append(what if isinstance(what, str) else " ".join(map(str, what)))
     return story[::-1]
 
 
