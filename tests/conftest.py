@@ -22,6 +22,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
+from unittest import mock
 
 import hypothesis
 import pytest
@@ -212,6 +213,13 @@ def expected_logs() -> Iterator[ExpectedLogs]:
 @pytest.fixture(autouse=True, scope="session")
 def _with_a_fork_server() -> None:
     fork_server.install()
+
+
+@pytest.fixture(autouse=True)
+def _with_its_own_variables() -> Iterator[None]:
+    """Dask leaves PYTHONHASHSEED set, for example. No later command would use the fork server."""
+    with mock.patch.dict(os.environ):
+        yield
 
 
 @pytest.fixture

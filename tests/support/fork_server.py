@@ -47,16 +47,12 @@ FORKED = (
     "tests.fuse.cluster_mount",
     "tests.fuse.memory_mount",
 )
-# Besides all of `dfs.cli`. A module that is missing here is only imported later.
-_PRELOADED = (
+_GATEWAYS = ("dfs.gateway.s3.process", "dfs.gateway.web.process", "dfs.local.web")
+_SERVERS = (
     "chunkserver.command",
     "chunkserver.server",
-    "dfs.gateway.s3.process",
-    "dfs.gateway.web.process",
-    "dfs.local.web",
     "fuse.command",
     "fuse.mounting",
-    "importlib.metadata",
     "master.command",
     "master.server",
 )
@@ -64,16 +60,21 @@ _READ_AT_START = ("PYTHON", "LD_", "LANG", "LC_", "TZ", "MALLOC_", "COVERAGE_", 
 _REPOSITORY = Path(__file__).resolve().parents[2]
 _PR_SET_CHILD_SUBREAPER, _PR_GET_CHILD_SUBREAPER = 36, 37
 _PACKET_BYTES = 1 << 17
+# By its path, since an earlier release has a package `tests` of its own.
+_START = f"import runpy; runpy.run_path({__file__!r}, run_name='__main__')"
 
 _execute_child = subprocess.Popen._execute_child  # it has the pipes, and sets the pid
 
 
-def install(connection: socket.socket | None = None, **variables: str) -> None:
+def install(
+    connection: socket.socket | None = None, source: Path = _REPOSITORY, **variables: str
+) -> None:
     """Use a fork server from now on. Without a connection, one starts at the first need.
 
-    A further call with `variables` adds a server for the commands that have these.
+    A further call with `variables` adds a server for the commands that have these. `source` is
+    their code, which may be that of an earlier release.
     """
-    client, signature = _Client(connection, variables), inspect.signature(_execute_child)
+    client, signature = _Client(connection, source, variables), inspect.signature(_execute_child)
     fallback = subprocess.Popen._execute_child
 
     def execute_child(process: subprocess.Popen, *arguments: object) -> None:
@@ -93,7 +94,10 @@ def install(connection: socket.socket | None = None, **variables: str) -> None:
 
 
 class _Client:
-    def __init__(self, connection: socket.socket | None, variables: dict[str, str]) -> None:
+    def __init__(
+        self, connection: socket.socket | None, source: Path, variables: dict[str, str]
+    ) -> None:
+        self._source = source
         self._connection, self._lock = connection, threading.Lock()
         self._environment = os.environ | variables
         self._inherited = _inherited(self._environment)
@@ -113,7 +117,7 @@ class _Client:
         variables = os.environ if call["env"] is None else call["env"]
         environment = {os.fsdecode(name): os.fsdecode(text) for name, text in variables.items()}
         directory = Path(call["cwd"] or ".").absolute()
-        has_other_code = directory != _REPOSITORY and os.path.exists(directory / "dfs/__init__.py")
+        has_other_code = directory != self._source and os.path.exists(directory / "dfs/__init__.py")
         if has_other_code or _inherited(environment) != self._inherited:
             return None
         request = {
@@ -142,10 +146,10 @@ class _Client:
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
             self._server = subprocess.Popen(
-                [sys.executable, "-m", "tests.support.fork_server"],
+                [sys.executable, "-c", _START],
                 stdin=theirs,
                 stdout=subprocess.DEVNULL,
-                cwd=_REPOSITORY,
+                cwd=self._source,
                 env=self._environment,
             )
         ours.recv(1)  # its imports are done
@@ -186,16 +190,28 @@ def _adopting_orphans() -> Iterator[None]:
 def main() -> None:
     from setproctitle import setproctitle
 
-    import dfs.cli
-
     setproctitle("fork server of the tests")  # the first call needs the original environment
+    sys.path[0] = os.getcwd()  # instead of "", which would follow each command's directory
     gc.disable()
-    commands = [module.name for module in pkgutil.walk_packages(dfs.cli.__path__, "dfs.cli.")]
-    for name in (*commands, *_PRELOADED):
+    for name in _preloaded():
         importlib.import_module(name)
     connection = socket.socket(fileno=os.dup(0))
     connection.send(b".")
     _serve(connection)
+
+
+def _preloaded() -> list[str]:
+    """A module that is missing here is only imported later."""
+    import dfs.cli
+
+    if _source() != _REPOSITORY:  # it has to be compiled first, and serves few tests
+        return [name for name in _SERVERS if Path(name.replace(".", "/") + ".py").exists()]
+    commands = [module.name for module in pkgutil.walk_packages(dfs.cli.__path__, "dfs.cli.")]
+    return [*commands, *_SERVERS, *_GATEWAYS, "importlib.metadata"]
+
+
+def _source() -> Path:
+    return Path(sys.modules["dfs"].__file__).resolve().parents[1]
 
 
 def _serve(connection: socket.socket) -> NoReturn:
@@ -283,7 +299,7 @@ def _fork_own_server() -> None:
         ours.close()
         _serve(theirs)
     theirs.close()
-    install(ours)
+    install(ours, _source())
 
 
 def _reopen_streams() -> None:

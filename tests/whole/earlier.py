@@ -20,6 +20,7 @@ import pytest
 from dfs.local import processes
 from dfs.local.layout import Member, Root
 from tests.local.driver import Local
+from tests.support import fork_server
 
 REPOSITORY = Path(__file__).parents[2]
 _built: dict[str, Path] = {}  # by commit
@@ -42,6 +43,7 @@ def source_of(commit: str, directory: Path) -> Path:
     subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
     build = [sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"]
     subprocess.run(build, cwd=directory, capture_output=True, check=True)
+    fork_server.install(source=directory, PYTHONPATH=str(directory))
     _built[commit] = directory
     return directory
 
