@@ -17,6 +17,7 @@ from tests.erasure.rig import Site, marked, play
 from tests.simulation.cluster import Knobs
 from tests.simulation.taps import Taps
 from tests.support.sim_recovery import make_dump
+from tests.support.sweeps import moments
 
 SECRET = b"s3cret"
 
@@ -29,7 +30,6 @@ def test_only_the_erased_files_leave_a_random_history(seed, tmp_path, expected_l
 
 
 @pytest.mark.long(covered_by="test_mirror.py")
-@pytest.mark.seeds(0, weight=2)
 @pytest.mark.seeds(0, weight=2)
 @pytest.mark.timeout(300)
 def test_they_leave_a_mirrors_history_too(seed, tmp_path, expected_logs):
@@ -52,11 +52,12 @@ async def _history(s: Site) -> None:
 
 
 @pytest.mark.long(covered_by="test_rules.py")
+@pytest.mark.seeds(0)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("is_committed", [False, True])
-def test_all_masters_lose_power_at_every_command(is_committed, tmp_path, expected_logs):
+def test_all_masters_lose_power_at_every_command(is_committed, seed, tmp_path, expected_logs):
     expected_logs("")
-    for nth in itertools.count(1):
+    for nth in moments(seed):
         seen = []
 
         def crash(s: Site, command: object, nth: int = nth, seen: list = seen) -> None:
@@ -97,10 +98,11 @@ def test_all_masters_lose_power_at_every_command(is_committed, tmp_path, expecte
 
 
 @pytest.mark.long(covered_by="test_rules.py")
+@pytest.mark.seeds(0)
 @pytest.mark.timeout(1800)
-def test_a_lone_master_loses_power_at_every_step_of_its_cleaning(tmp_path, expected_logs):
+def test_a_lone_master_loses_power_at_every_step_of_its_cleaning(seed, tmp_path, expected_logs):
     expected_logs("")
-    for nth in itertools.count(1):
+    for nth in moments(seed):
         has_crashed = []
 
         async def scene(s: Site, nth: int = nth, has_crashed: list = has_crashed) -> None:

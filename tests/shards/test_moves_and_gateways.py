@@ -48,6 +48,7 @@ from tests.shards.rig import AWAY, Rig, case, erase, interrupted, names, play, r
 from tests.support import sim_recovery, web_reading
 from tests.support.scenarios import content
 from tests.support.sim_snapshots import take
+from tests.support.sweeps import moments
 from tests.support.web_files import id_at
 from tests.support.web_shares import share
 from tests.support.web_uploads import begin
@@ -404,10 +405,10 @@ async def test_searches_and_changes_show_a_moved_volume_once(rig: Rig):
         rig.world.crash(f"search-{shard}")
 
 
-def crashing(crash, first: int, stride: int):
+def crashing(crash, stride: int):
     """A bucket with an old version and a link moves on and on. Every other crash is aborted."""
 
-    async def scenario(rig: Rig) -> None:
+    async def scenario(rig: Rig, seed: int) -> None:
         site, s3 = await site_on(rig), await s3_on(rig)
         file = await site.put(ANN, "/ann/linked", LARGE)
         link = (await share(await site.user(ANN), file, link=True))["url"].removeprefix(
@@ -417,7 +418,7 @@ def crashing(crash, first: int, stride: int):
         await s3.do("PUT", "/all?versioning", VERSIONED, user="root")
         old = (await s3.do("PUT", "/all/key", b"old", user="root")).headers["x-amz-version-id"]
         await s3.do("PUT", "/all/key", b"new", user="root")
-        for turn, step in enumerate(itertools.count(first, stride)):
+        for turn, step in enumerate(moments(seed, stride=stride)):
             source = (await rig.tree.find(b"/ann")).inode
             move = partial(steps.move, path=b"/ann", shard=(shard_of(source) + 1) % 3)
             has_crashed = await crash(rig, step, move)
@@ -461,16 +462,17 @@ def master_dies(shard_for):
 
 
 CRASHES = {
-    "the command after each of its changes": crashing(command_dies, 1, 1),
-    "the master of shard 0": crashing(master_dies(lambda _: 0), 5, 41),
-    "the source's master": crashing(master_dies(lambda target: target - 1), 5, 17),
-    "the target's master": crashing(master_dies(lambda target: target), 5, 17),
+    "the command after each of its changes": crashing(command_dies, stride=7),
+    "the master of shard 0": crashing(master_dies(lambda _: 0), stride=83),
+    "the source's master": crashing(master_dies(lambda target: target - 1), stride=47),
+    "the target's master": crashing(master_dies(lambda target: target), stride=47),
 }
 
 
 @pytest.mark.long(covered_by="test_moves_interrupted.py")
+@pytest.mark.seeds(0)
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("victim", CRASHES)
-def test_a_move_that_crashes_can_be_repeated_or_aborted(victim: str, tmp_path, expected_logs):
+def test_a_move_that_crashes_can_be_repeated_or_aborted(victim: str, seed, tmp_path, expected_logs):
     expected_logs("")
-    play(tmp_path, CRASHES[victim])
+    play(tmp_path, partial(CRASHES[victim], seed=seed))

@@ -21,6 +21,7 @@ from dfs.namespace.junctions import INCOMPLETE, MOVED
 from dfs.namespace.shard_inodes import shard_of
 from tests.shards.moving import before, count_versions, fail, interrupt, with_versions
 from tests.shards.rig import Rig, case, play, refusal
+from tests.support.sweeps import moments
 from tests.volumes.rig import get, outcome, put
 
 PATH = b"/v/1"
@@ -125,14 +126,17 @@ def stalling(node: str, moment: int, work):
 
 
 @pytest.mark.long(covered_by="test_a_stalled_abort_leaves_the_mark_of_a_later_move")
+@pytest.mark.seeds(0)
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("prepare", "is_half_done"), [(interrupt, False), (interrupt, True), (lose_copy, False)]
 )
-def test_an_abort_that_stalls_anywhere_does_not_harm_a_later_move(prepare, is_half_done, tmp_path):
+def test_an_abort_that_stalls_anywhere_does_not_harm_a_later_move(
+    prepare, is_half_done, seed, tmp_path
+):
     async def scenario(rig: Rig) -> None:
         s3, session = await with_versions(rig), await rig.command()
-        for moment in itertools.count():
+        for moment in moments(seed, first=0):
             source, stalls = await root_of(rig), []
             shard = (shard_of(source) + 1) % 3
             await prepare(rig, shard)

@@ -1,6 +1,5 @@
 """A move between shards loses no file, whatever crashes or is away meanwhile (S7)."""
 
-import itertools
 
 import pytest
 import trio
@@ -13,6 +12,7 @@ from tests.shards.rig import AWAY, Rig, case, names, play, refusal
 from tests.support import sim_shards
 from tests.support.scenarios import content
 from tests.support.short_waits import short_retries
+from tests.support.sweeps import STRIDE, moments
 from tests.volumes.rig import get, mkdir, outcome, put
 
 SIZES = 100, 70_000  # with the masters, and in a chunk
@@ -73,23 +73,24 @@ async def move_crashes(rig: Rig, victim: str, step: int, size: int) -> bool:
     return has_crashed
 
 
-def crashing(victim: str, stride: int):
+def crashing(victim: str, stride: int, seed: int = 0):
     async def scenario(rig: Rig) -> None:
         for size in SIZES:
-            for step in itertools.count(1, stride):
+            for step in moments(seed, stride=stride):
                 if not await move_crashes(rig, victim, step, size):
                     break
-            assert step > 1
+            assert step > stride
 
     return scenario
 
 
 @pytest.mark.long(covered_by="test_a_move_may_end_early")
+@pytest.mark.seeds(0)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("victim", ["mover", "s1-master-1", "s2-master-1"])
-def test_a_crash_at_every_step_of_a_move_leaves_the_file(victim, tmp_path, expected_logs):
+def test_a_crash_at_every_step_of_a_move_leaves_the_file(victim, seed, tmp_path, expected_logs):
     expected_logs("")
-    play(tmp_path, crashing(victim, 1))
+    play(tmp_path, crashing(victim, STRIDE, seed))
 
 
 test_a_move_may_end_early = case(

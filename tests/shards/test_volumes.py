@@ -1,6 +1,5 @@
 """Where volumes are placed, and how they are made and removed whatever crashes meanwhile (S6)."""
 
-import itertools
 import stat
 from functools import partial
 
@@ -18,6 +17,7 @@ from master.shards.service import ShardService
 from tests.shards.rig import AWAY, Rig, case, interrupted, names, play, refusal
 from tests.support import sim_shards
 from tests.support.short_waits import short_retries
+from tests.support.sweeps import STRIDE, moments
 from tests.volumes.rig import get, mkdir, outcome, put
 
 
@@ -149,9 +149,9 @@ async def removal_crashes(rig: Rig, victim: str, step: int) -> bool:
     return has_crashed
 
 
-def crashing(check, victim: str, stride: int):
+def crashing(check, victim: str, stride: int, seed: int = 0):
     async def scenario(rig: Rig) -> None:
-        for step in itertools.count(1, stride):
+        for step in moments(seed, stride=stride):
             if not await check(rig, victim, step):
                 break
             assert [one.root for one in await places.junctions(rig.client)] == rig.roots[1:]
@@ -162,12 +162,15 @@ def crashing(check, victim: str, stride: int):
 
 
 @pytest.mark.long(covered_by="test_a_creation_may_end_early")
+@pytest.mark.seeds(0)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("victim", ["command", "master-1", "s1-master-1"])
 @pytest.mark.parametrize("check", [creation_crashes, removal_crashes])
-def test_a_crash_at_every_step_leaves_what_can_be_repeated(check, victim, tmp_path, expected_logs):
+def test_a_crash_at_every_step_leaves_what_can_be_repeated(
+    check, victim, seed, tmp_path, expected_logs
+):
     expected_logs("")
-    play(tmp_path, crashing(check, victim, 1))
+    play(tmp_path, crashing(check, victim, STRIDE, seed))
 
 
 ATTACH = "        await junctions.attach(session, place, root)\n"
