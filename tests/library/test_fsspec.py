@@ -13,6 +13,8 @@ from dfs.fsspec import DfsFileSystem, _shared
 
 pytestmark = pytest.mark.mount
 fsspec.register_implementation("dfs", DfsFileSystem, clobber=True)
+# Patterns are expanded above the backends, so their many edge cases need only one.
+one_backend = pytest.mark.parametrize("backend", ["cluster"])
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -40,17 +42,17 @@ class Fixtures(abstract.AbstractFixtures):
 
 @pytest.mark.long
 class TestCopy(abstract.AbstractCopyTests, Fixtures):
-    pass
+    test_copy_glob_edge_cases = one_backend(abstract.AbstractCopyTests.test_copy_glob_edge_cases)
 
 
 @pytest.mark.long
 class TestGet(abstract.AbstractGetTests, Fixtures):
-    pass
+    test_get_glob_edge_cases = one_backend(abstract.AbstractGetTests.test_get_glob_edge_cases)
 
 
 @pytest.mark.long
 class TestPut(abstract.AbstractPutTests, Fixtures):
-    pass
+    test_put_glob_edge_cases = one_backend(abstract.AbstractPutTests.test_put_glob_edge_cases)
 
 
 class TestOpen(abstract.AbstractOpenTests, abstract.AbstractPipeTests, Fixtures):

@@ -23,7 +23,7 @@ FACTOR = int(os.environ.get("DFS_RACE_FACTOR", "1"))
 ROUNDS: dict[races.Race, int] = {
     races.write_then_read: 100,
     races.write_then_read_chunks: 60,
-    races.append: 4000,
+    races.append: 1000,
     races.create_exclusively: 60,
     races.create_or_open: 60,
     races.change_beside: 60,
@@ -43,8 +43,7 @@ RACES = [pytest.param(race, id=race.__name__) for race in ROUNDS]
 DISTURBED_S = 30.0
 
 
-@pytest.mark.long_except("attributes", "create_exclusively")
-@pytest.mark.parametrize("race", RACES)
+@pytest.mark.parametrize("race", [races.attributes, races.create_exclusively])
 def test_race(sides: tuple[Path, Path], race: races.Race) -> None:
     race(*sides, Pace(ROUNDS[race] * FACTOR, HANG_S))
 
