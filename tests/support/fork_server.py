@@ -3,7 +3,8 @@
 A new interpreter needs most of a second for its imports, and a typical command then a hundredth.
 After `install`, `subprocess.Popen` gives `python -m MODULE` to a fork server, for the modules of
 `FORKED`. The result is a real child of the caller, with the streams, directory, environment and
-umask that were asked for. So signals, exit codes and `wait` work as usual.
+umask that were asked for. So signals, exit codes and `wait` work as usual. The command may
+follow `nsenter --net=PATH`.
 
 A new interpreter is started whenever a fork would differ from it: with other code (PYTHONPATH),
 LD_PRELOAD, another user, other limits or namespaces. Tests of the start itself, or of a process's
@@ -59,6 +60,7 @@ _SERVERS = (
 _READ_AT_START = ("PYTHON", "LD_", "LANG", "LC_", "TZ", "MALLOC_", "COVERAGE_", "ASAN_")
 _REPOSITORY = Path(__file__).resolve().parents[2]
 _PR_SET_CHILD_SUBREAPER, _PR_GET_CHILD_SUBREAPER = 36, 37
+_CLONE_NEWNET = 0x40000000
 _PACKET_BYTES = 1 << 17
 # By its path, since an earlier release has a package `tests` of its own.
 _START = f"import runpy; runpy.run_path({__file__!r}, run_name='__main__')"
@@ -106,7 +108,7 @@ class _Client:
         """Return the request for these arguments of Popen, or None if a fork will not do."""
         if not isinstance(call["args"], list | tuple):
             return None
-        words = [os.fsdecode(word) for word in call["args"]]
+        network, words = _without_nsenter([os.fsdecode(word) for word in call["args"]])
         if words[:3] not in ([sys.executable, "-m", module] for module in FORKED):
             return None
         special = "executable", "preexec_fn", "pass_fds", "shell", "uid", "gid", "gids"
@@ -122,6 +124,7 @@ class _Client:
             return None
         request = {
             "words": words,
+            "network": network,
             "environment": environment,
             "directory": str(directory),
             "umask": _umask() if call["umask"] == -1 else call["umask"],
@@ -154,6 +157,13 @@ class _Client:
             )
         ours.recv(1)  # its imports are done
         return ours
+
+
+def _without_nsenter(words: list[str]) -> tuple[str, list[str]]:
+    """Split `nsenter --net=PATH COMMAND`. The path is "" for any other command."""
+    if len(words) > 2 and words[0] == "nsenter" and words[1].startswith("--net="):
+        return words[1].removeprefix("--net="), words[2:]
+    return "", words
 
 
 def _inherited(environment: dict[str, str]) -> tuple[object, ...]:
@@ -247,6 +257,8 @@ def _fork_orphan(connection: socket.socket, request: dict[str, Any], streams: li
     try:
         connection.close()
         _use_as_streams(streams)
+        if request["network"]:
+            _enter_network(request["network"])
         if request["new_session"]:
             os.setsid()
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -259,6 +271,12 @@ def _fork_orphan(connection: socket.socket, request: dict[str, Any], streams: li
         traceback.print_exc()
     finally:
         _exit(code)
+
+
+def _enter_network(path: str) -> None:
+    with open(path) as namespace:
+        if ctypes.CDLL(None, use_errno=True).setns(namespace.fileno(), _CLONE_NEWNET):
+            raise OSError(ctypes.get_errno(), f"setns {path}")
 
 
 def _use_as_streams(descriptors: list[int]) -> None:
