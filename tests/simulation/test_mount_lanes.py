@@ -357,6 +357,18 @@ async def test_a_stream_opens_its_lanes_ahead(s):
     assert s.kernel.meter.lanes == 2
 
 
+@scenario()
+async def test_lanes_do_not_wait_long_for_the_location_of_a_stream(s):
+    await s.file.read(len(DATA), 1)  # for the lease, without a location
+    s.other.world.isolate(READER)
+    assert await s.on_lane(0, LARGE_BYTES) is None
+    await s.kernel.clock.sleep(granting.LOCATE_S + 0.1)
+    s.other.world.heal()
+    await s.kernel.clock.sleep(1.0)
+    assert s.kernel.meter.lanes == 0
+    await s.grant()
+
+
 @scenario(lanes=1, avoid_server_s=0.5)
 async def test_lanes_are_bounded_and_give_their_memory_back(s):
     cache, first = s.client.shared.cache, await first_server(s.client, s.file.inode)

@@ -190,3 +190,9 @@ def open_lanes_without_a_limit(taps: Taps) -> None:
 def grant_under_a_rate_limit(taps: Taps) -> None:
     """Throttled reads go on lanes."""
     taps.edit(granting._may_use_lanes, "shared.sessions.rate_limits.bytes_per_s", "False")
+
+
+@directed("lanes_do_not_wait_long_for_the_location_of_a_stream")
+def wait_for_a_location_without_a_limit(taps: Taps) -> None:
+    """Each read of a stream leaves a task that waits for silent masters."""
+    taps.edit(Granter._open_when_located, "LOCATE_S", "math.inf")
