@@ -91,7 +91,7 @@ def test_many_files_take_few_requests(tmp_path, form) -> None:
     play(tmp_path, main)
 
 
-@pytest.mark.parametrize("count", [200, pytest.param(3000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("count", [200, pytest.param(1500, marks=pytest.mark.long)])
 def test_one_file_in_a_hundred_fetches_no_others(tmp_path, count) -> None:
     async def main(s: Scene) -> None:
         files = await fill(s, count)

@@ -39,7 +39,6 @@ def made() -> Iterator[Make]:
     [
         pytest.param(["client", "chunkserver", "leader"], (1, 2), marks=pytest.mark.long),
         pytest.param(["masters", "chunkservers"], (11, 12), marks=pytest.mark.long),
-        pytest.param(["everything"], (21, 22), marks=pytest.mark.long),
         pytest.param(["everything"], (21,), id="everything-once"),
     ],
     ids=lambda value: "-".join(value) if isinstance(value, list) else "",

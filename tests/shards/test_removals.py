@@ -1,6 +1,5 @@
 """A move between shards loses no file, whatever crashes or is away meanwhile (S7)."""
 
-
 import pytest
 import trio
 

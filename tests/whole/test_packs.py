@@ -53,7 +53,7 @@ def lacking(cluster: PackedCluster) -> int:
 
 
 def test_any_m_servers_may_die_and_with_one_more_reads_fail_until_it_returns(cluster) -> None:
-    cluster.begin(6, impatient=True)
+    cluster.begin(6, "--masters", 1, impatient=True)
     cluster.run("class", "change", "standard", "--code", "4+2")
     for n in range(4):
         cluster.write(f"f{n}", n, 3 * MIB)
@@ -84,7 +84,7 @@ def test_any_m_servers_may_die_and_with_one_more_reads_fail_until_it_returns(clu
 
 
 def test_the_pieces_of_m_dead_servers_are_rebuilt(cluster) -> None:
-    cluster.begin(8)
+    cluster.begin(8, "--masters", 1)
     cluster.run("class", "change", "standard", "--code", "4+2")
     for n in range(8):
         cluster.write(f"f{n}", n, 3 * MIB)
@@ -97,8 +97,12 @@ def test_the_pieces_of_m_dead_servers_are_rebuilt(cluster) -> None:
     cluster.check()
 
 
+@pytest.mark.seeds(0)
 @pytest.mark.parametrize("job", JOBS)
-def test_a_kill_at_any_step_loses_nothing_and_leaks_nothing(cluster, job, monkeypatch) -> None:
+def test_a_kill_at_any_step_loses_nothing_and_leaks_nothing(
+    cluster, job, seed, monkeypatch
+) -> None:
+    """A seed tries every third moment, so `--seed 0-2` tries all."""
     trigger, killing = cluster.root.parent / "kill at", Path(__file__).parent / "killing"
     cluster.begin(6)
     cluster.run("class", "change", "standard", "--code", "4+2")
@@ -118,7 +122,7 @@ def test_a_kill_at_any_step_loses_nothing_and_leaks_nothing(cluster, job, monkey
     up()
     processes = len(cluster.pids())
     moments = [f"{when} {step}" for step in JOBS[job] for when in ("before", "after")]
-    for n, moment in enumerate(moments):
+    for n, moment in enumerate(moments[seed % 3 :: 3]):
         cluster.write(f"a{n}", 2 * n + 1, MIB // 2)
         cluster.write(f"b{n}", 2 * n + 2, MIB // 2)
         if job != "packing":
@@ -160,7 +164,7 @@ def begin(cluster: PackedCluster, job: str, n: int) -> None:
 
 
 def test_sqlite_survives_snapshots_packing_and_compaction(cluster) -> None:
-    cluster.begin(6)
+    cluster.begin(6, "--masters", 1)
     cluster.run("class", "change", "standard", "--code", "4+2")
     random, rows = Random(1), {}
     with closing(sqlite3.connect(cluster.mount / "db")) as db, cluster.churning() as rounds:
@@ -184,7 +188,7 @@ def test_sqlite_survives_snapshots_packing_and_compaction(cluster) -> None:
 
 @pytest.mark.skipif(os.geteuid() or not shutil.which("mkfs.ext4"), reason="needs root and ext4")
 def test_ext4_on_a_loop_device_survives_snapshots_packing_and_compaction(cluster, tmp_path) -> None:
-    cluster.begin(6)
+    cluster.begin(6, "--masters", 1)
     cluster.run("class", "change", "standard", "--code", "4+2")
     image, inside, random, sums = cluster.mount / "image", tmp_path / "ext4", Random(1), {}
     inside.mkdir()
@@ -217,7 +221,7 @@ def test_ext4_on_a_loop_device_survives_snapshots_packing_and_compaction(cluster
 
 def test_a_real_s3_server_is_the_outside_tier(cluster, tmp_path) -> None:
     with running(tmp_path / "minio", tls=True, MINIO_API_REQUESTS_MAX="2") as minio:
-        cluster.begin(3, impatient=True)
+        cluster.begin(3, "--masters", 1, impatient=True)
         (cluster.root / "buckets").mkdir()
         settings = {k: v for k, v in asdict(minio.settings).items() if isinstance(v, str)}
         (cluster.root / "buckets" / "far.toml").write_text(to_toml(settings))

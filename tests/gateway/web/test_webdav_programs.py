@@ -7,17 +7,20 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import NamedTuple
-from urllib.parse import urlsplit
 
 import pytest
 
 from tests.local.driver import Local
+from tests.support.endpoints import free_port
+from tests.support.programs import serving
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(300)]
+ENTRIES = 20_000
 NAMES = ("plain.txt", "Grüße & 100% #1?.txt", "inner/日本語 (2).bin")
 
 
@@ -118,18 +121,29 @@ def test_davfs2(served: Served, tmp_path: Path) -> None:
     assert (served.home / "from-a-mount").read_text() == "bye"
 
 
+@pytest.fixture
+def small_gateway(served: Served) -> Iterator[tuple[int, int]]:
+    """The pid and port of a gateway whose cache of rows is full after few files."""
+    usual, port = served.local.root / "client.toml", free_port()
+    config = usual.with_name("small.toml")
+    config.write_text(f"limits.leased_inodes = {ENTRIES // 10}\n{usual.read_text()}")
+    command = [sys.executable, "-m", "dfs.cli.main", "web", "run", f"--config={config}"]
+    with serving([*command, f"--listen=127.0.0.1:{port}"], port) as gateway:
+        yield gateway.pid, port
+
+
 @pytest.mark.long
-@pytest.mark.timeout(1800)
-def test_a_listing_of_100_000_entries_streams(served: Served) -> None:
+def test_a_large_listing_streams(served: Served, small_gateway) -> None:
+    pid, port = small_gateway
     (folder := served.home / "many").mkdir()
-    for number in range(100_000):
+    for number in range(ENTRIES):
         os.mknod(folder / f"file {number}")
-    status = Path(f"/proc/{served.local.pids()['web', 1]}/status")
+    status = Path(f"/proc/{pid}/status")
 
     def resident_kib() -> int:
         return int(re.findall(r"RssAnon:\s+(\d+)", status.read_text())[0])
 
-    before, connection = resident_kib(), HTTPConnection(urlsplit(served.url).netloc)
+    before, connection = resident_kib(), HTTPConnection("127.0.0.1", port)
     headers = {"Authorization": f"Bearer {served.token}", "Depth": "1"}
     connection.request("PROPFIND", "/dav/many/", headers=headers)
     answer, pieces, most = connection.getresponse(), [], before
@@ -138,5 +152,5 @@ def test_a_listing_of_100_000_entries_streams(served: Served) -> None:
         most = max(most, resident_kib())
     connection.close()
     assert answer.getheader("Transfer-Encoding") == "chunked"
-    assert (listing := b"".join(pieces)).count(b"<D:response>") == 100_001
-    assert (most - before) << 10 < len(listing)  # the bounded cache of rows takes half as much
+    assert (listing := b"".join(pieces)).count(b"<D:response>") == ENTRIES + 1
+    assert (most - before) << 10 < len(listing)
