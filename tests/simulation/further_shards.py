@@ -34,7 +34,11 @@ Work = Callable[[Client], Awaitable[None]]
 def is_further(subject: object) -> bool:
     """Whether an object, or else the running task, belongs to one of the nodes here."""
     env = getattr(subject, "_env", None) or current_env.get(None)
-    return env is not None and bool(_FURTHER.match(env.name))
+    return env is not None and is_further_node(env.name)
+
+
+def is_further_node(name: str) -> bool:
+    return bool(_FURTHER.match(name))
 
 
 class FurtherShards:

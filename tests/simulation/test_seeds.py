@@ -37,6 +37,15 @@ def test_a_seed_holds(profile: str, seed: int, expected_logs: ExpectedLogs) -> N
     _hold(Job(profile, seed, SECONDS, packs=seed != 0 or profile == "packs"))
 
 
+@pytest.mark.long(covered_by="test_a_seed_holds")
+@pytest.mark.parametrize("number", [4, 5], ids=["a mover's small copy", "a client goes away"])
+def test_the_monitors_accept_a_run_without_strikes(
+    number: int, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("")
+    _hold(Job("shards", number, seconds=6.0))
+
+
 @pytest.mark.seeds(1, weight=10)
 def test_a_seed_holds_with_a_second_site(seed: int, expected_logs: ExpectedLogs) -> None:
     """The fixed seed has the profile `packs`; fresh seeds take the profiles in turn."""

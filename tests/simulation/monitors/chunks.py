@@ -36,6 +36,7 @@ from dfs.runtime.current import current_env
 from master.packs.jobs import Job, Jobs
 from master.state import queries
 from master.tables import Tables
+from tests.simulation.further_shards import is_further_node
 from tests.simulation.stage import Stage
 from tests.simulation.taps import Taps
 from tests.simulation.world.disk import Media
@@ -121,6 +122,8 @@ class ChunkMonitor:
         answer = original(data_path, request)
         if request.connection.peer.role != "client":
             return answer
+        if message.create and not message.chain and is_further_node(request.connection.address):
+            self._copies.add(message.handle)  # `_copy` does not see that client
         changes = [self._noted(data_path, message, *run) for run in _runs(request)]
         if isinstance(answer, ChunkChanged):
             self._acknowledged(data_path, message, changes)

@@ -1,7 +1,7 @@
 """What our programs log at WARNING and above is expected, and no error of programming hides.
 
 A traceback is never expected: every broad `except` of the product logs one (`log.exception`).
-Neither is an error or the end of a node in a run without strikes. What dead nodes raise on their
+Neither is an error or the end of a node in a run without faults. What dead nodes raise on their
 way out is of no concern, unless it is of a type that only a mistake in the code raises.
 """
 
@@ -117,7 +117,9 @@ class LogMonitor:
                 return any(why in record.getMessage() for why in ENDS)
             if record.name == "master.leases.leases" and "rogue" in self._stage.plan.workloads:
                 return True  # `sessions` checks whose session is in error
-            return bool(self._stage.plan.strikes) and record.name in ERRORS
+            plan = self._stage.plan
+            has_faults = bool(plan.strikes) or "sessions" in plan.workloads  # it cuts clients off
+            return has_faults and record.name in ERRORS
         return record.name in WARNINGS
 
 
