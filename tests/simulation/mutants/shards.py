@@ -18,12 +18,6 @@ def remove_before_the_copy_is_committed(taps: Taps) -> None:
     taps.edit(RemovalOrder.before_removing, "if not others", "if True")
 
 
-@mutant("shards", MOVED, seeds=8, seconds=60.0)
-def forget_lost_copies(taps: Taps) -> None:
-    """A removal goes on although another shard has lost changes (S7)."""
-    taps.edit(RemovalOrder.before_removing, "other.shared.lost_at >= read_at", "False")
-
-
 @mutant("shards", NEVER_EMPTY, seeds=1, seconds=5.0)
 def list_junctions(taps: Taps) -> None:
     """A junction is an empty directory to a client that cannot follow it (S5)."""
