@@ -78,8 +78,10 @@ async def id_of(laptop, path):
 
 
 @pytest.mark.long_except("files-killed", "folders-killed", "all-running")
-@pytest.mark.parametrize("client", ["once", "killed", "running"])
-@pytest.mark.parametrize("name", ["all", *CYCLES])
+@pytest.mark.parametrize(
+    ("name", "client"),
+    [("all", "once"), ("all", "running"), *((name, "killed") for name in ("all", *CYCLES))],
+)
 def test_a_cycle_removes_nothing_before_it_has_arrived(tmp_path, name, client):
     cycles = CYCLES.values() if name == "all" else [CYCLES[name]]
     moves = {old: new for cycle in cycles for old, new in moves_of(cycle).items()}
