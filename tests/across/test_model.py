@@ -21,6 +21,7 @@ from tests.local.driver import Local
 from tests.support.saves import DOCUMENT, SAVES
 
 LAYOUTS = {
+    "one-shard": None,
     "team-in-one": {TEAM: 1},
     "team-in-all": {f"{TEAM}/limited": 1, f"{TEAM}/plans": 2},
 }
@@ -35,6 +36,12 @@ pytestmark = [
 @pytest.fixture
 def office(tmp_path, request):
     yield from _running_office(tmp_path, getattr(request, "param", None))
+
+
+@pytest.fixture
+def office_of_seed(tmp_path, seed):
+    """Seeds take the layouts in turn."""
+    yield from _running_office(tmp_path, list(LAYOUTS.values())[seed % len(LAYOUTS)])
 
 
 @pytest.fixture(scope="module")
@@ -73,12 +80,9 @@ def test_files_stay_what_people_expect_on_three_shards(office, seed):
 
 @pytest.mark.long
 @pytest.mark.seeds(1, weight=8)
-@pytest.mark.parametrize(
-    "office", [None, *LAYOUTS.values()], ids=["one-shard", *LAYOUTS], indirect=True
-)
 @pytest.mark.timeout(1800)
-def test_files_stay_what_people_expect_through_copies_and_moves(office, seed):
-    _play(office, seed, Actions.deck_of_copies_and_moves)
+def test_files_stay_what_people_expect_through_copies_and_moves(office_of_seed, seed):
+    _play(office_of_seed, seed, Actions.deck_of_copies_and_moves)
 
 
 def _play(office, seed, deck=Actions.deck):
