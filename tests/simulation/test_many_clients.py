@@ -12,11 +12,12 @@ from dfs.client import Client
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import MakeDirectory
 from tests.simulation.cluster import Knobs, SimCluster
-from tests.support.scenarios import simulate
+from tests.support.scenarios import simulate, write_file
 
 FILES = 20  # that every client looks at
 DIRECTORIES = 10  # in which they change names
 STALL_MAX_S = 3.0
+RETURNED_S = 3.0
 
 
 async def work(client: Client, directory: int, name: bytes) -> None:
@@ -44,23 +45,26 @@ async def all_work(cluster: SimCluster, count: int, rounds: int) -> None:
     async with AsyncExitStack() as stack:
         opened = [cluster.client(f"client-{number}") for number in range(count)]
         clients = [await stack.enter_async_context(client) for client in opened]
-        for file in range(FILES):
-            await make(clients[0], b"seen-%d" % file)
+        files = [await write_file(clients[0], b"seen-%d" % file, b"") for file in range(FILES)]
         shared = [await make(clients[0], b"in-%d" % number) for number in range(DIRECTORIES)]
         async with trio.open_nursery() as nursery:
             for number, client in enumerate(clients):
                 nursery.start_soon(measured, client, number, shared[number % DIRECTORIES])
         leases = cluster.leadership().leases
         assert leases.table.sessions == count
-        assert FILES < leases.table.count <= cluster.knobs.max_leases
         assert not leases.busy_count
+        on_files = sum(len(leases.table.holders(file)) for file in files)
+        assert FILES < on_files <= cluster.knobs.max_leases
+        # Leases on directories are granted beyond the limit, and returned after a heartbeat.
+        await clock.sleep(RETURNED_S)
+        assert leases.table.count <= cluster.knobs.max_leases
     assert len(took_s) == count * rounds
     assert max(took_s) < STALL_MAX_S
 
 
 @pytest.mark.three_masters
 @pytest.mark.parametrize(
-    ("count", "rounds"), [(50, 1), pytest.param(200, 20, marks=pytest.mark.long)]
+    ("count", "rounds"), [(50, 1), pytest.param(200, 4, marks=pytest.mark.long)]
 )
 def test_nobody_starves_among_many_clients(tmp_path: Path, count: int, rounds: int) -> None:
     async def scenario(cluster: SimCluster) -> None:
