@@ -13,6 +13,7 @@ import shutil
 import subprocess
 import sys
 import tomllib
+from contextlib import ExitStack
 from pathlib import Path
 from random import Random
 
@@ -84,6 +85,9 @@ class Windows:
             "DFS_WEB_URL": url,
             "DFS_WEB_TOKEN": token,
         }
+        (directory / ".wine").mkdir()
+        # Otherwise each command would boot Wine, and wait until it has shut down.
+        subprocess.run(["wineserver", "--persistent"], env=self.variables, check=True)
         subprocess.run(["wine", "winecfg", "-v", "win10"], env=self.variables, check=True)
         self.work = directory / ".wine/drive_c/Jürgen"
         self.work.mkdir()
@@ -103,12 +107,13 @@ class Windows:
 @pytest.fixture(scope="module")
 def windows(tmp_path_factory):
     local = Local(tmp_path_factory.mktemp("cluster"))
-    try:
+    with ExitStack() as stack:
+        stack.callback(local, "down", "--force", "--purge", "--yes")
         printed = local.ok("up", "--web", "--masters", 1)
         gateway = re.findall(r"^export DFS_WEB_(?:URL|TOKEN)=(\S+)$", printed, re.MULTILINE)
-        yield Windows(tmp_path_factory.mktemp("windows"), *gateway)
-    finally:
-        local("down", "--force", "--purge", "--yes")
+        machine = Windows(tmp_path_factory.mktemp("windows"), *gateway)
+        stack.callback(subprocess.run, ["wineserver", "--kill"], env=machine.variables)
+        yield machine
 
 
 @pytest.fixture
