@@ -21,10 +21,11 @@ from tests.support.endpoints import free_port
 from tests.waiting import until
 
 PROGRAM = os.environ.get("DFS_OPENSEARCH") or shutil.which("opensearch")
+ONE_SERVER = pytest.mark.xdist_group("tests/gateway/search")  # or each worker would start one
 NOBODY = 65534  # it refuses to run as root
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def opensearch() -> Iterator[str]:
     if not PROGRAM:
         pytest.skip("OpenSearch is not installed")
@@ -46,6 +47,7 @@ def opensearch() -> Iterator[str]:
         environment = os.environ | {
             "OPENSEARCH_PATH_CONF": f"{work}/config",
             "OPENSEARCH_TMPDIR": work,
+            "OPENSEARCH_JAVA_OPTS": "-XX:TieredStopAtLevel=1",  # optimizing would not pay off
         }
         if (java := Path(PROGRAM).parents[1] / "lib/jvm").exists():  # as conda-forge has it
             environment["OPENSEARCH_JAVA_HOME"] = str(java)
@@ -81,7 +83,7 @@ def _without_logs(options: str, home: Path) -> str:
 @pytest.fixture(
     params=[
         "tantivy",
-        pytest.param("opensearch", marks=[pytest.mark.long, pytest.mark.timeout(400)]),
+        pytest.param("opensearch", marks=[pytest.mark.long, pytest.mark.timeout(400), ONE_SERVER]),
     ]
 )
 def engine(request: pytest.FixtureRequest, tmp_path: Path) -> Engine:
