@@ -34,7 +34,6 @@ def test_a_mutant_is_found(name, tmp_path, expected_logs):
 
 @pytest.mark.long(covered_by="test_a_rule_holds")
 @pytest.mark.seeds(0, weight=4)
-@pytest.mark.seeds(0, weight=4)
 @pytest.mark.timeout(300)
 def test_a_storm_of_changes_faults_and_roles(seed, tmp_path, expected_logs):
     expected_logs("")

@@ -321,11 +321,11 @@ def test_a_server_starts_without_a_hung_disk_and_adds_it_later(tmp_path):
             world.restart(name)
             await world.clock.sleep(20)
             hung, sound = cluster.storing[name].store.directories
-            reported, was_serving = hung.report(), sound.vouched
+            reported = hung.report()
+            assert sound.vouched
             pause = ControlScrub(ScrubAction.PAUSE)
             await client.shared.pool.call(cluster.chunkservers[1], pause, timeout_s=1.0)
             world.disk(name).go_on()
-            assert was_serving
             assert not reported.healthy
             await world.clock.sleep(5)
             assert hung.vouched

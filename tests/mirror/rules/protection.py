@@ -259,9 +259,11 @@ async def m6_another_source_has_other_chunks(sites: Sites) -> None:
     """During the first copy the source is replaced by one that uses the same handles."""
     other = SimSite.new(sites.world, sites.directory, "c", "b", masters=1)
     await other.start()
+    await sites.clock.sleep(3)  # until its link has reserved handles, like that of the first source
     for site, seed in ((sites.a, 1), (other, 2)):
         async with site.client() as client:
             await write(client, b"file", content(seed, 100_000))
+    assert dict(sites.a.tables.scan("chunks")).keys() == dict(other.tables.scan("chunks")).keys()
 
     async def never(note: Callable[..., Any], transfer: Any, cursor: Any) -> None:
         if sites.a is not other:
