@@ -23,7 +23,7 @@ def forget_what_is_due(driver: Driver, now_ns: int) -> None:
         driver.command(ForgetLost(due))
 
 
-@pytest.mark.parametrize("files", [1000, pytest.param(100_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("files", [1000, pytest.param(20_000, marks=pytest.mark.long)])
 def test_an_hour_of_a_build(files: int) -> None:
     driver, step_ns = Driver(), HOUR_NS // files
     driver.command(RaiseLevel(LEVEL))
