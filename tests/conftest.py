@@ -22,7 +22,6 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from unittest import mock
 
 import hypothesis
 import pytest
@@ -216,10 +215,12 @@ def _with_a_fork_server() -> None:
 
 
 @pytest.fixture(autouse=True)
-def _with_its_own_variables() -> Iterator[None]:
+def _without_leftover_variables() -> Iterator[None]:
     """Dask leaves PYTHONHASHSEED set, for example. No later command would use the fork server."""
-    with mock.patch.dict(os.environ):
-        yield
+    before = set(os.environ)
+    yield
+    for name in set(os.environ) - before:
+        del os.environ[name]
 
 
 @pytest.fixture
