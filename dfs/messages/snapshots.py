@@ -11,6 +11,7 @@ from dfs.upgrade import levels
 
 LEVEL = levels.HISTORY
 TOO_EARLY = "snapshots begin when all masters and chunkservers run dfs 0.3.0; see `dfs status`"
+BEFORE_REWIND, ON_ALERT = "rewind", "alert"
 
 # -- operators and the leader
 
@@ -28,6 +29,7 @@ class Snapshot(Message, tag=280):
     root: int  # its root directory (`dfs.namespace.snapshot_inodes`)
     cursor: tuple[int, int] | None = None
     erased_ns: int = 0  # when an erasure has last changed it; 0: never
+    occasion: str = ""  # BEFORE_REWIND or ON_ALERT, if dfs has taken it without a schedule
 
 
 class CreateSnapshot(Message, tag=281):
@@ -36,10 +38,14 @@ class CreateSnapshot(Message, tag=281):
     `token` is a random number above 0; requests with the same one mean the same snapshot. Without a
     `name` the snapshot is named after its time. Raises EEXIST, EINVAL, ENOSPC, and EBUSY with the
     reason why no snapshot can be taken now.
+
+    `rewinds_to` (from level 15 on) is the number of the snapshot to which a folder is about to be
+    rewound. That one is protected for a while, and the new one expires by itself.
     """
 
     token: int
     name: bytes = b""
+    rewinds_to: int | None = None  # 0: to none in particular
 
 
 class Creating(Message, tag=282):

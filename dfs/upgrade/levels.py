@@ -63,6 +63,7 @@ LEVELS = (
     Level("0.13.0", 4),
     Level("0.14.0", 4),
     Level("0.15.0", 4),
+    Level("0.16.0", 4),
 )
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
 RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
@@ -89,6 +90,7 @@ OPEN_FILES = 13  # the level of `GetOpenFiles`
 MIRRORED_VOLUMES = 13  # the level from which a mirror gets volumes without credentials, too
 FRAMES = 14  # the level from which new segments are stored as frames
 FIRST_WRITES = 14  # the level from which `ReplaceChunk` may commit a write
+REWIND = 15  # the level of rewinds, hourly snapshots, and alerts about mass changes
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 
