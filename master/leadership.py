@@ -106,6 +106,7 @@ from master.credentials.service import CredentialService
 from master.erasure.cleaning import Parts
 from master.erasure.service import ErasureService
 from master.gateway_keys import GatewayKeyReports
+from master.history._rewinds import RewindService
 from master.history.audit import AuditService
 from master.history.feed import FeedReader
 from master.history.snapshots.service import SnapshotService
@@ -265,6 +266,7 @@ class Leadership:
             **self._names.handlers(),
             **IdentityService(shared, self.leases, self._names.want).handlers(),
             **self.trash.handlers(),
+            **RewindService(shared, self.sessions, self.leases, self._names.want).handlers(),
             **self.feed.handlers(),
             **self.audit.handlers(),
             **self.search.handlers(),

@@ -34,6 +34,8 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     as_uid: int | None = None
     link: str = ""
     shard: int = 0
+    device: str = ""  # of `dfs drive`; from level 15 on, like the next one
+    is_rewind: bool = False  # a step of `dfs rewind --by`
 
     @property
     def source(self) -> str:

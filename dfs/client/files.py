@@ -33,12 +33,13 @@ from dfs.client.prefetch.first_read import FirstRead
 from dfs.client.prefetch.prefetcher import Prefetcher
 from dfs.client.shared import Shared
 from dfs.errors import Code, Failure
+from dfs.messages._rewind import FindWriters, Writers
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.rows import Wanted
 from dfs.namespace import queries
 from dfs.namespace.snapshot_inodes import is_history
 from dfs.namespace.tables import Readable
-from dfs.rpc import Endpoint
+from dfs.rpc import Endpoint, Request
 from dfs.runtime import Env
 from dfs.runtime.shielding import run_shielded
 
@@ -66,6 +67,7 @@ class Files:
         self.gives_up = False  # the client ends without writing out what is left
         self.loss_level = logging.ERROR  # lower for a client whose unfinished work is done again
         self.shared = Shared(env, config, endpoint, nursery, description, self)
+        self.shared._handlers[FindWriters] = self._find_writers
         self.locking, self.access_times = self.shared.locking, self.shared.access_times
         self.use = FileUse(self.shared, self._files)
         self.prefetcher = Prefetcher(self.shared, self._files)
@@ -78,6 +80,10 @@ class Files:
     def is_open(self, inode: int) -> bool:
         """Whether any handle of the inode is open here."""
         return inode in self._files
+
+    def _find_writers(self, request: Request) -> Writers:
+        opened = (self._files[inode] for inode in request.message.inodes if inode in self._files)
+        return Writers({file.inode: "" for file in opened if file._write_handles})
 
     def _shown(self, row: Attributes) -> Attributes:
         """Return an inode as programs here see it, with what its row does not have yet."""

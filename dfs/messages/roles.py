@@ -12,6 +12,7 @@ from types import MappingProxyType
 
 from dfs.errors import INSUFFICIENT, Code, Failure
 from dfs.messages import (
+    _rewind,
     audit,
     batched_reads,
     chunks,
@@ -39,6 +40,11 @@ _SESSION = (
     metadata.CloseSession,
 )
 _VOLUME_AT_MASTERS = (
+    _rewind.CheckGrowth,
+    _rewind.CompareFiles,
+    _rewind.FindWriters,
+    _rewind.ListDifferences,
+    _rewind.TraceFiles,
     classes.ReportUse,
     locks.ChangeLocks,
     locks.InheritLocks,
@@ -56,6 +62,7 @@ _VOLUME_AT_MASTERS = (
     rows.GetRows,
     rows.ReturnLeases,
     sizes.AnnounceSize,
+    snapshots.CreateSnapshot,
     snapshots.ListSnapshots,
     trash.BringBack,
     trash.FindLosses,
@@ -121,6 +128,8 @@ def check_allowed(credential: Credential, kind: type) -> None:
 def insufficient(credential: Credential, kind: type) -> Failure:
     """Return the error that says what would allow the request."""
     others = [role for role in Role if role is not credential.role and kind in ALLOWED[role]]
+    if kind is snapshots.CreateSnapshot:  # a volume's credential may send it only for a rewind
+        others = [Role.OPERATOR]
     needed = "the cluster key"
     if others:
         other = "a volume's credential" if others[0] is Role.VOLUME else f"the role {others[0]}"

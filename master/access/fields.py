@@ -19,14 +19,14 @@ from msgspec import Meta
 
 from dfs.errors import Code, Failure
 from dfs.layout import NAME_MAX_BYTES
-from dfs.messages import locks, metadata, rows, sizes, trash
+from dfs.messages import _rewind, locks, metadata, rows, sizes, trash
 from dfs.messages import operations as ops
 from dfs.messages._health import NAMED_MAX
 from dfs.messages.classes import ReportUse
 from dfs.messages.cluster import GetMasters
 from dfs.messages.common import Credentials
 from dfs.messages.mirror import PinVersion
-from dfs.messages.snapshots import ListSnapshots
+from dfs.messages.snapshots import CreateSnapshot, ListSnapshots
 from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, TIME_MIN_NS
 from dfs.rpc.codec import Message, encode
 
@@ -244,6 +244,7 @@ _classify(PinVersion, session=SESSION, inode=INODE)
 # -- history
 
 _TRASH = {"directory": INODE, "caller": CALLER}
+_classify(CreateSnapshot, token=NUMBER, name=NAME, rewinds_to=NUMBER | None)
 _classify(ListSnapshots, before=NUMBER)
 _classify(
     trash.ListLost,
@@ -295,6 +296,21 @@ _classify(
     earliest_ns=MOMENT,
     asked_ns=MOMENT,
 )
+
+_REWOUND = _many(INODE, _rewind.FILES_MAX)
+_classify(
+    _rewind.ListDifferences,
+    top=INODE,
+    caller=CALLER,
+    older=SEQUENCE,
+    newer=SEQUENCE,
+    holder=SEQUENCE,
+    after=Annotated[bytes, Meta(max_length=NAME_MAX_BYTES + 64)],
+)
+_classify(_rewind.TraceFiles, top=INODE, caller=CALLER, snapshot=SEQUENCE, inodes=_REWOUND)
+_classify(_rewind.CompareFiles, pairs=_many(_group(INODE, INODE), _rewind.FILES_MAX))
+_classify(_rewind.CheckGrowth, growth=_many(_group(INODE, SIGNED, SIGNED), 4096))
+_classify(_rewind.FindWriters, inodes=_REWOUND)
 
 
 def check(message: Message) -> None:

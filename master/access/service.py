@@ -19,19 +19,19 @@ from msgspec.structs import replace
 
 from dfs.errors import Code, Failure, ignoring
 from dfs.lru import LruCache
-from dfs.messages import locks, metadata, trash
+from dfs.messages import _rewind, locks, metadata, trash
 from dfs.messages.classes import ReportUse
 from dfs.messages.cluster import GetMasters
 from dfs.messages.credentials import Credential
 from dfs.messages.mirror import Pinned, PinVersion
 from dfs.messages.rows import Changing, GetRows, ReturnLeases, Rows
 from dfs.messages.sizes import AnnounceSize, SizeTaken
-from dfs.messages.snapshots import ListSnapshots
+from dfs.messages.snapshots import CreateSnapshot, ListSnapshots
 from dfs.namespace import rights
 from dfs.namespace.snapshot_inodes import is_history
 from dfs.rpc import Handler, Request
 from dfs.upgrade.levels import TENANTS
-from master.access import fields, history, ownership_proofs, rows
+from master.access import _rewinds, fields, history, ownership_proofs, rows
 from master.access.changes import CLOCK_ERROR_NS, ChangeRules
 from master.access.holdings import CACHED_SHARE, HoldingRules
 from master.access.scope import Scope, selected
@@ -115,7 +115,13 @@ class VolumeAccess:
             **dict.fromkeys((trash.BringBack, trash.RestorePage), self._history.restore),
             trash.FindLosses: history.find_losses,
             trash.GetKeep: history.get_keep,
+            CreateSnapshot: history.create_snapshot,
             ListSnapshots: history.list_snapshots,
+            _rewind.ListDifferences: _rewinds.list_differences,
+            _rewind.TraceFiles: _rewinds.trace_files,
+            _rewind.CompareFiles: _rewinds.compare_files,
+            _rewind.CheckGrowth: _rewinds.check_growth,
+            _rewind.FindWriters: _rewinds.find_writers,
         }
 
     def scope(self, credential: Credential) -> Scope:

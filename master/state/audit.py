@@ -28,6 +28,8 @@ from dfs.errors import Code, Failure, ignoring
 from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
 from dfs.messages import operations as ops
 from dfs.messages.audit import (
+    _DEVICE_MARK,
+    _REWIND_MARK,
     EVENTS_MAX,
     LINK_MARK,
     NOBODY,
@@ -43,7 +45,7 @@ from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import FORMAT, NUMBER_END, key, key_number
 from dfs.namespace.tables import DENTRIES
 from dfs.rpc import codec
-from dfs.upgrade.levels import IDENTITY, OFFICE, SPEED
+from dfs.upgrade.levels import IDENTITY, OFFICE, REWIND, SPEED
 from master.state import copy_moves, credentials, name_index, storage_classes
 from master.state.chunks import commits_write
 from master.state.commands import RestoreName
@@ -127,21 +129,26 @@ class Recorder:
         if self._lost:
             self.note_gap()
         address, link = address[:TEXT_MAX], ""
+        device = rewind = ""
+        if self._transaction.level >= REWIND:
+            address, _, device = address.partition(_DEVICE_MARK)
+            address, rewind, _ = address.partition(_REWIND_MARK)
         if self._has_links:
             address, _, link = address.partition(LINK_MARK)
-        self._queue(uid, action, *paths, detail[:TEXT_MAX], address, self._via, as_uid, link)
+        fields = uid, action, *paths, detail[:TEXT_MAX], address, self._via, as_uid, link
+        self._queue(*fields, device=device, is_rewind=bool(rewind))
 
     def note_gap(self) -> None:
         if self._lost and self._last < self._full_at:
             lost, self._lost = self._lost, 0
             self._queue(NOBODY, "gap", "", "", f"{lost} records are missing: the queue was full")
 
-    def _queue(self, *fields: Any) -> None:
+    def _queue(self, *fields: Any, **named: Any) -> None:
         if self._last >= self._full_at:
             self._lost += 1
             return
         self._last += 1
-        line = encode(Record(self._last, self._now_ns, *fields))
+        line = encode(Record(self._last, self._now_ns, *fields, **named))
         self._tables.put(SETTINGS, QUEUE + key(self._last), _MARK + line)
 
     # -- paths

@@ -43,6 +43,7 @@ class OpenFile:
         self._state = state
         self._caller = caller
         self._write = write
+        state._write_handles += write
         self._errors = ErrorCursor(state.errors)
         self._read_ahead = ReadAhead(state.limits)
         self._closed = False
@@ -217,6 +218,7 @@ class OpenFile:
             return
         self._closed = True
         if self._write:
+            self._state._write_handles -= 1
             self._state.note_closed()
         try:
             if self._write and self._state.lost is None and not self._state.closes_at_once:

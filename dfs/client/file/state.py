@@ -54,6 +54,7 @@ class FileState(ChangingFile):
         super().__init__(shared, attributes, history, created=created)
         self._on_released = on_released
         self.handles = 0  # the last one is kept until its data is written
+        self._write_handles = 0
         self.first_read: FirstRead | None = None
         self._read_bytes = 0
 

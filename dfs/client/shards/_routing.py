@@ -21,7 +21,7 @@ BY_FIELD = MappingProxyType(
         **dict.fromkeys(("EmptyTrash", "PurgeLost", "SetKeep", "GetKeep"), "directory"),
         **dict.fromkeys(("ExpectCopyMove", "ReadEntries"), "directory"),
         "CreateCredential": "credential.volume",
-        "FindLosses": "top",
+        **dict.fromkeys(("FindLosses", "ListDifferences", "TraceFiles"), "top"),
         "GetHolder": "number",
         "PassIdentity": "identity.holder",
         "RestorePage": "step.directory",
@@ -41,6 +41,7 @@ PER_SHARD = (
     *("GetSessions", "GetLeases", "GetLocks", "DropSession", "GetRecovery"),
     *("CreateSnapshot", "ListSnapshots", "RemoveSnapshot", "SetSchedule", "SetAccess"),
     *("ListTouched", "GetParents", "GetQuotas", "GetUsage", "GetVolumes"),
+    *("CompareFiles", "CheckGrowth", "FindWriters"),
     *("PutShard", "GetJunctions"),
 )
 

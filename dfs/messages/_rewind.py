@@ -1,0 +1,140 @@
+"""What a rewind asks of the leader, from level 15 on. Wire ids 1760 to 1779.
+
+None of these changes anything, and none is stored. Snapshots are named by their numbers, and 0 is
+the present. `docs/internals/rewind.md` has the rules.
+"""
+
+from __future__ import annotations
+
+import enum
+
+from dfs.messages.common import Attributes, Credentials
+from dfs.rpc.codec import Message
+
+TOO_EARLY = "rewinding needs dfs 0.16.0 on all masters and chunkservers; see `dfs status`"
+FILES_MAX = 256  # in one request
+
+
+class ListDifferences(Message, tag=1760):
+    """Answers `Differences`: a page of the names below `top` that differ between two snapshots.
+
+    It leaves out hidden names, directories that are closed to the caller, and the contents of new
+    directories. `holder` and `after` are from the page before.
+    """
+
+    top: int
+    caller: Credentials
+    older: int
+    newer: int = 0
+    holder: int = 0
+    after: bytes = b""
+
+
+class Change(enum.StrEnum):
+    ADDED = "added"
+    REMOVED = "removed"
+    CHANGED = "changed"
+    OTHER = "other"  # such as its extended attributes, or a directory's entries
+
+
+class Difference(Message, tag=1761):
+    """`time_ns` is the last change of the file, or of the directory of a removed name."""
+
+    directory: int
+    name: bytes
+    change: Change
+    time_ns: int
+
+
+class Differences(Message, tag=1762):
+    """Several pages may have the same name. `holder` is 0 on the last one.
+
+    `folders` has the present parent and name of the directories that lead to the differences.
+    `common` are those of them that both sides have below the top.
+    """
+
+    differences: tuple[Difference, ...]
+    folders: dict[int, tuple[int, bytes]]
+    common: tuple[int, ...]
+    holder: int
+    after: bytes
+
+
+class TraceFiles(Message, tag=1763):
+    """What has become of inodes that were below `top` in that snapshot? Answers `Traces`."""
+
+    top: int
+    caller: Credentials
+    snapshot: int
+    inodes: tuple[int, ...]
+
+
+class TrashedFile(Message, tag=1764):
+    """A record of the trash, as `dfs.messages.trash.BringBack` names it."""
+
+    directory: int
+    name: bytes
+    id: int
+    lost_ns: int
+    attributes: Attributes
+
+
+class Traces(Message, tag=1765):
+    """By inode: the file that has replaced it by saves, and where the trash has it.
+
+    `private` are those whose owner has since closed them to the caller, wherever they are.
+    """
+
+    successors: dict[int, int]
+    trashed: dict[int, TrashedFile]
+    private: list[int]
+
+
+class CompareFiles(Message, tag=1766):
+    """Compare inodes of snapshots with present ones, which may be 0. Answers `Comparisons`."""
+
+    pairs: tuple[tuple[int, int], ...]
+
+
+class Comparison(Message, tag=1767):
+    """`is_other_file`: the present file has shares or comments, and is no version of the old one.
+
+    `has_identity`: the old one had these. `lacks_identity`: they now lead to no file.
+    """
+
+    same_contents: bool = False
+    same_xattrs: bool = False
+    is_erased: bool = False
+    is_other_file: bool = False
+    has_identity: bool = False
+    lacks_identity: bool = False
+
+
+class Comparisons(Message, tag=1768):
+    """One for each pair."""
+
+    comparisons: tuple[Comparison, ...]
+
+
+class CheckGrowth(Message, tag=1769):
+    """Could quotas grow so much? Each has its directory, files and bytes. Answers Done.
+
+    Raises EDQUOT, and EROFS at a mirror or in a volume that is being moved.
+    """
+
+    growth: tuple[tuple[int, int, int], ...]
+
+
+class FindWriters(Message, tag=1770):
+    """Which of these files are open for writing? Answers `Writers`.
+
+    The leader passes it on to the clients that may have them open.
+    """
+
+    inodes: tuple[int, ...]
+
+
+class Writers(Message, tag=1771):
+    """Inodes, each with the description of a client. A client leaves its own empty."""
+
+    files: dict[int, str]

@@ -1,0 +1,25 @@
+"""The rules on which the leader and the client of a rewind have to agree. Pure."""
+
+from __future__ import annotations
+
+from dfs.messages.common import Credentials
+from dfs.namespace.permissions import EXECUTE, READ, Owned, may, owns
+
+
+def may_chmod(file: Owned, caller: Credentials) -> bool:
+    """A share does not pass on its maker's right to change permissions."""
+    return caller.actor is None and owns(file, caller)
+
+
+def can(file: Owned, caller: Credentials, want: int) -> bool:
+    """Whether the caller has these permissions, or could get them by a chmod."""
+    return may(file, caller, want) or may_chmod(file, caller)
+
+
+def can_list(directory: Owned, caller: Credentials) -> bool:
+    return can(directory, caller, READ | EXECUTE)
+
+
+def is_peoples_xattr(name: bytes) -> bool:
+    """Only these extended attributes are rewound, apart from ACLs."""
+    return name.startswith(b"user.") and not name.startswith(b"user.dfs.")

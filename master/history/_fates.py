@@ -1,0 +1,137 @@
+"""Finds what has become of a snapshot's files, and compares them with present ones. Pure."""
+
+from __future__ import annotations
+
+import stat
+from collections.abc import Iterator
+from itertools import zip_longest
+
+from dfs.messages._rewind import Comparison, TraceFiles, Traces, TrashedFile
+from dfs.messages.trash import How
+from dfs.namespace._rewinding import can, is_peoples_xattr
+from dfs.namespace.permissions import READ
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import Extent, Inode, key, key_number, range_of
+from dfs.namespace.snapshot_inodes import present_of
+from dfs.namespace.tables import CONTENTS, EXTENTS, SYMLINKS, XATTRS, Readable
+from master.history._differences import OpenTree
+from master.history.restore_steps import inode_at
+from master.history.snapshots.view import View
+from master.state import name_index, trash
+from master.state.erasure import records as erasures
+from master.state.identities import records as identities
+from master.state.past import is_named
+from master.tables import Tables
+
+
+def trace(tables: Tables, asked: TraceFiles) -> Traces:
+    """See `TraceFiles`."""
+    trees = [OpenTree(tables, number, asked.top, asked.caller) for number in (asked.snapshot, 0)]
+    found = Traces({}, {}, [])
+    for number in asked.inodes:
+        if successor := _successor(tables, number):
+            found.successors[number] = successor
+        inode = find_inode(tables, number)
+        then, latest = trees[0].inode(number), find_inode(tables, successor)
+        if then is None or latest is None or latest.uid != then.uid:  # not its owner's save
+            latest = inode
+        if latest is not None and not can(latest, asked.caller, READ):
+            found.private.append(number)
+        if inode is None or inode.nlink:
+            continue
+        for directory, name, (id, lost), _ in _records(tables, number):
+            if any(tree.has(directory) for tree in trees):
+                trashed = TrashedFile(directory, name, id, lost.lost_ns, inode.attributes())
+                found.trashed[number] = trashed
+    return found
+
+
+def _records(
+    tables: Tables, inode: int
+) -> Iterator[tuple[int, bytes, trash.Found, list[trash.Found]]]:
+    """Yield the inode's records in the trash: directory, name, record, and the later ones there."""
+    for directory, name in dict.fromkeys(trash.lost_names(tables, inode, trash.LOOKS_AT)):
+        versions = trash.of_name(tables, directory, name)
+        for index, (_, lost) in enumerate(versions):
+            if lost.inode == inode:
+                yield directory, name, versions[index], versions[index + 1 :]
+
+
+def _successor(tables: Tables, inode: int) -> int:
+    if (version := identities.version_of(tables, inode)) is not None:
+        return identities.holder_of(tables, version.identity)
+    for directory, name, own, later in _records(tables, inode):
+        if all(lost.how == How.REPLACED and not lost.is_final for _, lost in (own, *later)):
+            return inode_at(tables, directory, name)
+    return 0
+
+
+class Comparing:
+    """Answers the pairs of one `CompareFiles`."""
+
+    def __init__(self, tables: Tables) -> None:
+        self._tables, self._view = tables, View(tables)
+        self._erasures = [one.number for one in erasures.listed(tables)]
+
+    def pair(self, frozen: int, present: int) -> Comparison:
+        tables, view, original = self._tables, self._view, present_of(frozen)
+        old, new = find_inode(view, frozen), find_inode(tables, present)
+        if old is None or any(erasures.is_taken(tables, one, original) for one in self._erasures):
+            return Comparison(is_erased=True)
+        version = identities.version_of(tables, original) or identities.version_of(view, frozen)
+        if new is None:
+            return Comparison(has_identity=version is not None)
+        holder = None if version is None else identities.holder_of(tables, version.identity)
+        is_holder = identities.held_by(tables, present) is not None
+        if holder is None:
+            is_other_file = is_holder and self._is_unrelated(old, new)
+        else:
+            is_other_file = is_holder and holder != present
+        return Comparison(
+            same_contents=_have_same_contents(view, old, new),
+            same_xattrs=_xattrs(view, old) == _xattrs(view, new),
+            is_other_file=is_other_file and present != original,
+            has_identity=holder is not None,
+            lacks_identity=not (holder is None or is_holder or is_named(tables, holder)),
+        )
+
+    def _is_unrelated(self, old: Inode, new: Inode) -> bool:
+        """Without an identity, a file counts as a later version unless something speaks against."""
+        tables, original = self._tables, present_of(old.number)
+        if _successor(tables, original) == new.number:
+            return False
+        was_there = find_inode(self._view, old.number - original + new.number) is not None
+        if was_there or not stat.S_ISREG(old.mode) or is_named(tables, original):
+            return True
+        names = name_index.names_of(tables, new.number, 1)
+        losses = (lost for at in names for _, lost in trash.of_name(tables, *at))
+        since = (lost for lost in losses if lost.lost_ns > old.btime_ns)
+        return any(lost.is_deleted or lost.has_moved_on for lost in since)
+
+
+def _have_same_contents(view: Readable, old: Inode, new: Inode) -> bool:
+    if stat.S_ISDIR(old.mode):
+        return True
+    if not stat.S_ISREG(old.mode):
+        targets = [view.get(SYMLINKS, key(one.number)) for one in (old, new)]
+        return old.rdev == new.rdev and targets[0] == targets[1]
+    if old.size_bytes != new.size_bytes:
+        return False
+    is_untouched = (present_of(old.number), old.data_version) == (new.number, new.data_version)
+    if is_untouched or not old.size_bytes:
+        return True
+    if old.contents or new.contents:
+        return view.get(CONTENTS, key(old.number)) == view.get(CONTENTS, key(new.number))
+    return all(one == other for one, other in zip_longest(_chunks(view, old), _chunks(view, new)))
+
+
+def _chunks(view: Readable, file: Inode) -> Iterator[tuple[int, int, int | None]]:
+    """Nobody writes to a chunk of a snapshot, so equal handles mean equal bytes."""
+    for at, value in view.scan(EXTENTS, *range_of(file.number)):
+        extent = Extent.decode(value)
+        yield key_number(at, 8), extent.handle, extent.cut_bytes
+
+
+def _xattrs(view: Readable, inode: Inode) -> list[tuple[bytes, bytes]]:
+    rows = view.scan(XATTRS, *range_of(inode.number))
+    return [(at[8:], value) for at, value in rows if is_peoples_xattr(at[8:])]
