@@ -38,6 +38,7 @@ from dfs.messages.snapshots import (
 )
 from dfs.namespace.shared_settings import name_at, schedule_terms
 from dfs.rpc.codec import Message
+from dfs.upgrade.levels import LEVELS, REWIND
 
 
 async def create(
@@ -135,10 +136,10 @@ async def _remove_named(client: Client, name: bytes) -> None:
             await _change(client, RemoveSnapshot(one.number))
 
 
-async def schedule(client: Client, every_s: int, keep: int) -> None:
+async def schedule(client: Client, every_s: int, keep: int, *, if_changed: bool = False) -> None:
     """Add or change the schedule with that interval. `keep` 0 ends it."""
     first, *others = await client.clients()
-    await _change(first, SetSchedule(Schedule(every_s, keep)))
+    await _change(first, SetSchedule(Schedule(every_s, keep, if_changed=if_changed)))
     for shard in others:
         await copy_settings(first, shard)
 
@@ -166,6 +167,10 @@ async def copy_settings(source: Client, target: Client) -> None:
 async def _change(client: Client, message: Message) -> Any:
     if not await has_level(client, LEVEL):
         raise Failure(Code.ERRNO, TOO_EARLY, errno=errno.EBUSY)
+    is_new = isinstance(message, SetSchedule) and message.schedule.if_changed
+    if is_new and not await has_level(client, REWIND):  # an older leader would ignore the field
+        text = f"a schedule with --if-changed needs dfs {LEVELS[REWIND].release} on all servers"
+        raise Failure(Code.ERRNO, f"{text}; see `dfs status`", errno=errno.EBUSY)
     return await client.cluster_call(message)
 
 

@@ -40,7 +40,8 @@ class CreateSnapshot(Message, tag=281):
     reason why no snapshot can be taken now.
 
     `rewinds_to` (from level 15 on) is the number of the snapshot to which a folder is about to be
-    rewound. That one is protected for a while, and the new one expires by itself.
+    rewound (ENOENT). That one is protected for a day, and the new one expires by itself. If its
+    name is taken, it gets a number. A volume's credential must name a snapshot, and give no name.
     """
 
     token: int
@@ -67,11 +68,16 @@ class ListSnapshots(Message, tag=283):
 
 
 class Schedule(Message, tag=284):
-    """A snapshot every so many seconds, of which the newest `keep` stay. `due_ns`: the next one."""
+    """A snapshot every so many seconds, of which the newest `keep` stay. `due_ns`: the next one.
+
+    With `if_changed` (from level 15 on), one is skipped unless people's files have changed. They
+    expire after `keep` intervals, and are the first to go when space runs out.
+    """
 
     every_s: int
     keep: int
     due_ns: int = 0
+    if_changed: bool = False
 
 
 class Snapshots(Message, tag=285):

@@ -103,7 +103,7 @@ class Serving:
         return replace(
             greeting,
             classes=tuple((one.number, one.name, bool(one.key)) for one in classes),
-            snapshots=tuple(one.taken_ns for one in taken if not one.every_s),
+            snapshots=tuple(one.taken_ns for one in taken if not (one.every_s or one.occasion)),
             definitions=classes,
         )
 

@@ -20,9 +20,10 @@ def class_terms(one: StorageClass, known: Sequence[StorageClass]) -> tuple[objec
     return one.name.lower(), one.after_s, then, one.idle_s, one.erase_within_s, one.key, one.bucket
 
 
-def schedule_terms(one: Schedule) -> tuple[int, int, int]:
+def schedule_terms(one: Schedule) -> tuple[int, ...]:
     """Snapshots are named after the time at which they are due, so that has to agree (S9)."""
-    return one.every_s, one.keep, one.due_ns // 10**9 % one.every_s
+    terms = one.every_s, one.keep, one.due_ns // 10**9 % one.every_s
+    return (*terms, 1) if one.if_changed else terms  # older releases compute the same checksum
 
 
 def name_at(time_ns: int) -> bytes:

@@ -6,22 +6,26 @@ it keeps was in the volume itself.
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterator
 from typing import Any
 
 from msgspec.structs import replace
 
-from dfs.messages.snapshots import Snapshots
+from dfs.errors import Failure
+from dfs.messages.snapshots import CreateSnapshot, Creating, Snapshot, Snapshots
 from dfs.messages.trash import BringBack, FindLosses, Kept, ListLost, Losses, RestorePage
 from dfs.namespace import rights
 from dfs.namespace.records import NUMBER_END
+from dfs.namespace.refusals import refusal
 from dfs.namespace.snapshot_inodes import in_slot, slot_of
 from dfs.rpc import Handler, Request
 from master.access.scope import Scope
 from master.access.space import SpaceGuard
+from master.history.snapshots.taking import busy
 from master.history.trash import Trash
 from master.leases.dry_run import Scratch
-from master.state import volumes
+from master.state import snapshots, volumes
 from master.state.trash import NAMES, Lost, records
 from master.tables import SETTINGS, Tables
 
@@ -103,11 +107,35 @@ def list_snapshots(scope: Scope, handler: Handler, request: Request) -> Snapshot
     """Return the next page that has snapshots of the volume, each with the volume as its root."""
     while True:
         page: Snapshots = handler(request)
-        moved = (
-            replace(one, root=in_slot(slot_of(one.root), scope.volume), cursor=None)
-            for one in page.snapshots
-        )
+        moved = (_of_volume(scope, one) for one in page.snapshots)
         shown = tuple(one for one in moved if scope.contains(one.root))
         if shown or page.ends:
             return replace(page, snapshots=shown)
         request.message = replace(request.message, before=page.snapshots[-1].number)
+
+
+def _of_volume(scope: Scope, one: Snapshot) -> Snapshot:
+    return replace(one, root=in_slot(slot_of(one.root), scope.volume), cursor=None)
+
+
+async def create_snapshot(scope: Scope, handler: Handler, request: Request) -> Creating:
+    """Allow only the snapshot before a rewind. Neither answers nor errors name other clients."""
+    message: CreateSnapshot = request.message
+    if not message.rewinds_to or message.name:
+        raise rights.insufficient(scope.credential, "take snapshots, except to rewind to one")
+    rights.check_writable(scope.credential)
+    target = snapshots.by_number(scope.tables, message.rewinds_to)
+    if target is None or not target.shown or not scope.reaches(in_slot(target.slot, scope.volume)):
+        raise refusal(errno.ENOENT, f"snapshot {message.rewinds_to}")
+    try:
+        answer: Creating = await handler(request)
+    except Failure as failure:
+        if failure.errno != errno.EBUSY:
+            raise
+        raise busy("the cluster cannot take one now; try again, or ask its operator") from failure
+    if answer.snapshot is None:
+        return Creating("waiting for a snapshot")
+    taken = _of_volume(scope, answer.snapshot)
+    if not scope.contains(taken.root):  # the token is that of an older one
+        raise busy(f"{message.token} is no token")
+    return Creating("done", taken, unended=tuple(filter(scope.reaches, answer.unended)))

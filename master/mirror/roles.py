@@ -118,7 +118,8 @@ class Roles:
             )
 
     async def _keep_own_snapshots(self) -> None:
-        keeps = {one.every_s: one.keep for one in snapshots.schedules(self._tables)}
+        known = snapshots.schedules(self._tables)
+        keeps = {one.every_s: one.keep for one in known if not one.if_changed}
         for schedule in OWN_SNAPSHOTS:
             if keeps.get(schedule.every_s, 0) < schedule.keep:
                 with ignoring(errno.EINVAL):  # there are as many schedules as there can be

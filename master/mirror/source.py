@@ -43,7 +43,7 @@ from master.mirror import dump_holds, reading
 from master.mirror.reading import Moment
 from master.mirror.site import SiteKeeper, refused, status_of
 from master.shared import Shared
-from master.state import audit, chunkmap, snapshots
+from master.state import _occasions, audit, chunkmap, snapshots
 from master.state.level import level_of
 from master.state.mirror import records
 from master.state.mirror.commands import Marked, PutMark
@@ -218,7 +218,8 @@ class Source:
         for record in snapshots.up_to(self._tables) if number and asked.takes_snapshots else ():
             if record.number <= number:
                 break
-            found = record if record.shown and not record.every_s else found
+            expires = record.every_s or _occasions.find(self._tables, record.number)
+            found = record if record.shown and not expires else found
         return found
 
     async def _offer(self, asked: NextMark) -> Offer:

@@ -1,5 +1,7 @@
 """The commands of the replicated log. Wire ids 211 to 217, 220 to 249, 300 to 309, 410 to 419.
 
+Those of level 15 have 1790 to 1799.
+
 The leader decides everything that is not a function of the state (ids, times, placement) and writes
 it into the command; applying one is then the same on every master (C7). One log entry, a
 `CommandBatch`, carries many commands. Answers: `Submitted` for `ApplyOperations`, `Done` for the
@@ -390,6 +392,7 @@ class TakeSnapshot(Message, tag=300):
     `every_s` names its schedule, and `token` the request for it; 0 for none. `lineage` is that of
     the masters, which is part of the feed's name. From level 7 on, one without a name is for a mark
     and stays hidden, and one that a mirror has received has the source's time, `taken_ns`.
+    From level 15 on it may have an `occasion`, and the `volume` whose credential has asked for it.
     """
 
     name: bytes
@@ -397,6 +400,21 @@ class TakeSnapshot(Message, tag=300):
     token: int
     lineage: int = 0
     taken_ns: int = 0
+    occasion: str = ""
+    volume: int = 0
+
+
+class ProtectSnapshot(Message, tag=1790):
+    """A rewind to that snapshot begins (`master.state._occasions`). Answers Done, or ENOENT."""
+
+    number: int
+    volume: int
+
+
+class SkipSnapshot(Message, tag=1791):
+    """That schedule needs no snapshot until its next time. Answers Done."""
+
+    every_s: int
 
 
 class ShowSnapshot(Message, tag=301):

@@ -13,6 +13,7 @@ from typing import Any
 
 from dfs.errors import Code, Failure
 from dfs.messages import operations as ops
+from dfs.messages._alerts import Alert, DismissAlert
 from dfs.messages.audit import AuditMoved, AuditSettings, RecordEvents
 from dfs.messages.cluster import NoteTime, ResetTime
 from dfs.messages.common import Credentials, Done, Refused
@@ -38,9 +39,11 @@ from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
 from dfs.rpc.codec import decode, decode_as
-from dfs.upgrade.levels import AT_REST, SPEED
+from dfs.upgrade.levels import AT_REST, HARDWARE, REWIND, SPEED
 from master.history.snapshots import view  # as a module: it imports this package, too
 from master.state import (
+    _alerts,
+    _occasions,
     _quota_moves,
     access_times,
     audit,
@@ -106,6 +109,7 @@ from master.state.commands import (
     NoteAccesses,
     NoteEpochs,
     NoteSilence,
+    ProtectSnapshot,
     PruneFeed,
     RaiseCopies,
     RaiseLevel,
@@ -115,6 +119,7 @@ from master.state.commands import (
     SetMode,
     SetServer,
     ShowSnapshot,
+    SkipSnapshot,
     StrikeServer,
     SweepPast,
     TakeNumbers,
@@ -250,6 +255,8 @@ def _raise_level(transaction: Transaction, command: RaiseLevel) -> Done:
         recovery.freeze_late(transaction)
     if before < SPEED <= command.level:
         founding.begin(transaction.tables, command.founding)
+    if command.is_new and before < HARDWARE and command.level >= REWIND:  # no node was older
+        snapshots.begin_hourly(transaction)
     return answer
 
 
@@ -302,6 +309,10 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     TakeSnapshot: snapshots.take_snapshot,
     ShowSnapshot: snapshots.show_snapshot,
     DropSnapshot: snapshots.drop_snapshot,
+    ProtectSnapshot: snapshots.protect_snapshot,
+    SkipSnapshot: snapshots.skip_snapshot,
+    Alert: _alerts.put_alert,
+    DismissAlert: _alerts.dismiss_alert,
     SweepPast: effects.sweep_past,
     SetSchedule: snapshots.set_schedule,
     SetAccess: snapshots.set_access,
@@ -353,12 +364,14 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     erasing.EraseOldRows: erased_history.erase_old_rows,
     erasing.BlankOldLists: erased_history.blank_old_lists,
 }
-# What has to be true of a mirror before some commands. Operations are refused one by one.
+# What has to be true before some commands. A mirror refuses operations one by one.
 _GUARDS: dict[type, Callable[[Tables], None]] = {
     **dict.fromkeys((RestoreName, AttachInode, pack_commands.PassOnIdle), mirror.must_be_writable),
     **dict.fromkeys((AssignIdentity, PassIdentity, ExpectCopyMove), mirror.must_be_writable),
     **dict.fromkeys((TakeSnapshot, ReapOrphans), mirror.must_be_whole),
     **dict.fromkeys((MendRecords, AdjustInode), mirror.before_repair),
+    **dict.fromkeys((ProtectSnapshot, SkipSnapshot), _occasions.must_have_level),
+    **dict.fromkeys((Alert, DismissAlert), _occasions.must_have_level),
     erasing.RemoveNames: mirror.must_be_writable,
     **dict.fromkeys((erasing.EraseOldNames, erasing.EraseOldRows), mirror.must_be_whole),
 }

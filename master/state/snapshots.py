@@ -18,6 +18,9 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "snap g", # number            nothing: it is being deleted
     "snap f", # number            # feed, # number in it: its cursor; from level 5 on
     "snap e", # seconds           # how many are kept, # when the next one is due (ns)
+    "snap h", # seconds           nothing: that schedule has `if_changed`; from level 15 on
+
+`_occasions` has further records.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ from typing import NamedTuple
 from dfs.errors import Code, ignoring
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Done
-from dfs.messages.snapshots import Schedule, SetAccess, SetSchedule, Snapshot
+from dfs.messages.snapshots import ON_ALERT, Schedule, SetAccess, SetSchedule, Snapshot
 from dfs.namespace import queries, snapshot_inodes
 from dfs.namespace.records import (
     FORMAT,
@@ -44,9 +47,15 @@ from dfs.namespace.records import (
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import Readable
 from dfs.upgrade import levels
-from dfs.upgrade.levels import MIRROR, SYNC
-from master.state import evictions, feed
-from master.state.commands import DropSnapshot, ShowSnapshot, TakeSnapshot
+from dfs.upgrade.levels import MIRROR, REWIND, SYNC
+from master.state import _alerts, _occasions, evictions, feed
+from master.state.commands import (
+    DropSnapshot,
+    ProtectSnapshot,
+    ShowSnapshot,
+    SkipSnapshot,
+    TakeSnapshot,
+)
 from master.state.erasure import records as erasures
 from master.state.level import level_at_least
 from master.state.mirror import records as mirror
@@ -58,10 +67,12 @@ LEVEL = levels.HISTORY  # from here on there are snapshots
 SNAPSHOTS_MAX = 10_000
 SCHEDULES_MAX = 16
 DAILY, NEW_NS = Schedule(86_400, 7), 600 * 10**9
+HOURLY = Schedule(3600, 24, if_changed=True)
 EVERY_MIN_S, EVERY_MAX_S = 60, 3660 * 86_400
 
 CATALOG, BY_NUMBER, BY_NAME, BY_SLOT = b"snap c", b"snap s", b"snap n", b"snap l"
 DELETING, SCHEDULES, CURSORS = b"snap g", b"snap e", b"snap f"
+IF_CHANGED = b"snap h"
 _CATALOG, _RECORD = struct.Struct(">B6Q?"), struct.Struct(">BQq4Q?")
 _SCHEDULE, _CURSOR = struct.Struct(">BQq"), struct.Struct(">BQQ")
 
@@ -103,7 +114,8 @@ class Record(NamedTuple):
         cursor = None if tables is None else _cursor(tables, self.number)
         erased_ns = 0 if tables is None else erasures.changed_ns(tables, self.number)
         about = self.number, self.name, self.taken_ns, self.every_s, root
-        return Snapshot(*about, cursor, erased_ns)
+        occasion = "" if tables is None else _occasions.kind_of(tables, self.number)
+        return Snapshot(*about, cursor, erased_ns, occasion)
 
     def encode(self) -> bytes:
         return _RECORD.pack(FORMAT, *self[:-1]) + self.name
@@ -181,10 +193,13 @@ def deleting(tables: Readable) -> Iterator[int]:
 def schedules(tables: Readable) -> tuple[Schedule, ...]:
     """Return the schedules, the most frequent one first."""
     found = tables.scan(SETTINGS, SCHEDULES, SCHEDULES + b"\xff")
-    return tuple(
-        Schedule(key_number(at, len(SCHEDULES)), *fields_of(_SCHEDULE, value, "settings"))
-        for at, value in found
-    )
+    return tuple(_schedule(tables, key_number(at, len(SCHEDULES)), value) for at, value in found)
+
+
+def _schedule(tables: Readable, every_s: int, value: bytes) -> Schedule:
+    keep, due_ns = fields_of(_SCHEDULE, value, "settings")
+    if_changed = tables.get(SETTINGS, IF_CHANGED + key(every_s)) is not None
+    return Schedule(every_s, keep, due_ns, if_changed)
 
 
 def check_new(tables: Readable, name: bytes) -> None:
@@ -224,6 +239,8 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
     about = command.every_s, command.token, False, command.name
     record = Record._make((number, _time_of(transaction, command), *borders, *about))
     _put(tables, record)
+    if command.occasion and transaction.level >= REWIND:
+        _occasions.put(tables, number, _occasions.Occasion(command.occasion, command.volume))
     put_catalog(tables, with_newest(before._replace(last=number, kept=before.kept + 1), record))
     if level_at_least(tables, SYNC) and (now := feed.find(tables)) is not None:
         cursor = _CURSOR.pack(FORMAT, now.name(command.lineage) % 2**64, now.last)
@@ -274,11 +291,33 @@ def show_snapshot(transaction: Transaction, command: ShowSnapshot) -> Done:
         _put(tables, record := record._replace(name=command.name))
     tables.put(SETTINGS, _at(record.number), record._replace(shown=True).encode())
     at_ns = transaction.now_ns if mirror.is_mirror(tables) else record.taken_ns
+    _advance(tables, record.every_s, at_ns)
+    if _occasions.kind_of(tables, record.number) == ON_ALERT:
+        _alerts.note_snapshot(tables, record.number)
+    return Done()
+
+
+def skip_snapshot(transaction: Transaction, command: SkipSnapshot) -> Done:
+    """See `SkipSnapshot`."""
+    _advance(transaction.tables, command.every_s, transaction.now_ns)
+    return Done()
+
+
+def _advance(tables: Tables, every_s: int, at_ns: int) -> None:
+    """Make that schedule due at its first time after `at_ns`."""
     for schedule in schedules(tables):
-        if schedule.every_s == record.every_s:
+        if schedule.every_s == every_s:
             every_ns = schedule.every_s * 10**9
             passed = max(0, (at_ns - schedule.due_ns) // every_ns + 1)
             _put_schedule(tables, schedule, schedule.due_ns + passed * every_ns)
+
+
+def protect_snapshot(transaction: Transaction, command: ProtectSnapshot) -> Done:
+    """See `ProtectSnapshot`."""
+    record = by_number(transaction.tables, command.number)
+    if record is None or not record.shown:
+        raise refusal(errno.ENOENT, f"snapshot {command.number}")
+    _occasions.protect(transaction.tables, record.number, command.volume, transaction.now_ns)
     return Done()
 
 
@@ -290,6 +329,7 @@ def drop_snapshot(transaction: Transaction, command: DropSnapshot) -> Done:
         tables.delete(SETTINGS, BY_NAME + record.name)
         tables.delete(SETTINGS, BY_SLOT + key(record.slot))
         tables.delete(SETTINGS, mirror.RECEIVED + key(record.number))
+        _occasions.forget(tables, record.number)
     if record is not None and mirror.is_marked(tables, record.number):
         _put(tables, record._replace(shown=False, name=b""))
     elif record is not None:
@@ -314,9 +354,16 @@ def set_schedule(transaction: Transaction, command: SetSchedule) -> Done:
     due = {one.every_s: one.due_ns for one in schedules(tables)}
     if not schedule.keep:
         tables.delete(SETTINGS, SCHEDULES + key(schedule.every_s))
+        tables.delete(SETTINGS, IF_CHANGED + key(schedule.every_s))
         return Done()
     if schedule.every_s not in due and len(due) >= SCHEDULES_MAX:
         raise refusal(errno.EINVAL, f"there are {SCHEDULES_MAX} schedules; end one first")
+    flag = IF_CHANGED + key(schedule.every_s)
+    if schedule.if_changed and transaction.level >= REWIND:
+        tables.put(SETTINGS, flag, bytes([FORMAT]))
+    elif tables.get(SETTINGS, flag) is not None:  # an ordinary schedule replaces it, as a new one
+        tables.delete(SETTINGS, flag)
+        due.pop(schedule.every_s, None)
     every_ns = schedule.every_s * 10**9
     next_ns = due.get(schedule.every_s, (transaction.now_ns // every_ns + 1) * every_ns)
     _put_schedule(tables, schedule, schedule.due_ns or next_ns)
@@ -331,6 +378,18 @@ def begin(transaction: Transaction) -> None:
     root = queries.find_inode(transaction.tables, ROOT_INODE)
     if root is not None and transaction.now_ns - root.btime_ns < NEW_NS:
         _put_schedule(transaction.tables, DAILY, transaction.now_ns + DAILY.every_s * 10**9)
+
+
+def begin_hourly(transaction: Transaction) -> None:
+    """Give a new cluster hourly snapshots, unless its schedules were changed already.
+
+    They are half an hour apart from the daily ones, so no two are due at once.
+    """
+    tables = transaction.tables
+    if [(one.every_s, one.keep) for one in schedules(tables)] == [(DAILY.every_s, DAILY.keep)]:
+        lead_s = DAILY.every_s - HOURLY.every_s // 2
+        _put_schedule(tables, HOURLY, schedules(tables)[0].due_ns - lead_s * 10**9)
+        tables.put(SETTINGS, IF_CHANGED + key(HOURLY.every_s), bytes([FORMAT]))
 
 
 def bring_forward(tables: Tables, now_ns: int) -> None:

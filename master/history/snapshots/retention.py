@@ -1,17 +1,22 @@
-"""Chooses the scheduled snapshots to delete. Manual snapshots are never chosen.
+"""Chooses the snapshots to delete. Manual snapshots are never chosen.
 
 A schedule keeps its newest ones. If a writer finds no free space and the trash cannot free enough,
 old scheduled snapshots are evicted, one after the other, as far as that frees something. That
 includes those of schedules that have ended.
 
 A program that destroys files by rewriting them fills the disks, too. So it must not be able to
-evict the snapshots from before it began. These are *protected*: all of the last day, the newest one
+evict the snapshots from before it began. These stay: all of the last day, the newest one
 before that, and the newest one of each schedule.
+
+Snapshots of a schedule with `if_changed` are an extra for which nobody has planned space. They are
+evicted first, however young (*thinning*). They expire by age, too, as do those with an occasion.
+A snapshot that a rewind or an alert protects is never chosen (`master.state._occasions`).
 """
 
 from __future__ import annotations
 
 import math
+from collections.abc import Iterator
 from itertools import islice, takewhile
 
 from dfs.messages.trash import Eviction
@@ -19,13 +24,14 @@ from dfs.namespace.records import Extent
 from dfs.namespace.tables import EXTENTS
 from master.history.trash_limits import TrashLimits
 from master.shared import Shared
-from master.state import past, queries, snapshots
+from master.state import _occasions, past, queries, snapshots
 from master.state.mirror import records as mirror
 from master.state.references import freed_blocks
 from master.state.snapshots import Record
 
 FREED_S = 15.0  # until deleted replicas show as free space
 PROTECTED_NS = 86_400 * 10**9
+OCCASIONS_NS = 7 * 86_400 * 10**9  # until an alert, or a snapshot with an occasion, expires
 LOOKS_AT = 4096  # old extents, to see whether a snapshot frees chunks
 KNOWN_S = 1.0  # for how long that answer is used: each waiting writer asks
 
@@ -37,6 +43,8 @@ class Retention:
         self._clock, self._tables, self._limits = shared.env.clock, shared.tables, shared.limits
         self._trash, self._retention_ns = trash, shared.retention_ns
         self._scheduled: dict[int, list[Record]] = {}
+        self._occasional: dict[_occasions.Occasion, list[Record]] = {}
+        self._chunks_at_thinning = -1  # how many there were, if the last eviction was one
         self._read_at: object = None  # what the catalog was when they were read
         self._evicted_at = -math.inf  # monotonic
         self._evictable: dict[Eviction, tuple[float, Record | None]] = {}  # with when it was found
@@ -46,18 +54,40 @@ class Retention:
         now = snapshots.catalog(self._tables).kept, next(snapshots.up_to(self._tables), None)
         if now != self._read_at:
             self._scheduled, self._read_at, self._evictable = {}, now, {}
+            self._occasional = {}
             for record in snapshots.up_to(self._tables):
                 if record.shown and record.every_s:
                     self._scheduled.setdefault(record.every_s, []).append(record)
+                elif record.shown and (occasion := _occasions.find(self._tables, record.number)):
+                    self._occasional.setdefault(occasion, []).append(record)
         return self._scheduled
 
+    def occasional(self) -> dict[_occasions.Occasion, list[Record]]:
+        """Return the snapshots that have an occasion, the newest first."""
+        self.scheduled()
+        return self._occasional
+
     def next(self) -> Record | None:
-        """Return a snapshot that its schedule does not keep any more, or None."""
-        scheduled = self.scheduled()
-        for schedule in snapshots.schedules(self._tables):
-            if len(scheduled.get(schedule.every_s, ())) > schedule.keep:
-                return scheduled[schedule.every_s][-1]
+        """Return a snapshot that has expired, or is one too many; or None."""
+        now_ns = self._retention_ns()
+        protected = _occasions.protected(self._tables, now_ns)
+        for records, keep, kept_ns in self._series():
+            for place, record in reversed(list(enumerate(records))):
+                is_over = place >= keep or now_ns - record.taken_ns > kept_ns
+                if is_over and record.number not in protected:
+                    return record
         return None
+
+    def _series(self) -> Iterator[tuple[list[Record], int, float]]:
+        """Yield snapshots that are counted together, how many of them stay, and for how long."""
+        for one in snapshots.schedules(self._tables):
+            kept_ns = one.keep * one.every_s * 10**9 if one.if_changed else math.inf
+            yield self.scheduled().get(one.every_s, []), one.keep, kept_ns
+        for occasion, records in self.occasional().items():
+            yield records, _occasions.limit_of(occasion.volume), OCCASIONS_NS
+
+    def _thinned_intervals(self) -> list[int]:
+        return [one.every_s for one in snapshots.schedules(self._tables) if one.if_changed]
 
     def to_evict(self) -> tuple[Record, Eviction] | None:
         """Return a snapshot that has to go now for lack of space, or None."""
@@ -65,15 +95,19 @@ class Retention:
         record = None if reason is None or not self._is_due() else self.evictable(reason)
         if reason is None or record is None:
             return None
-        self._evicted_at = self._clock.monotonic()
+        self.note_evicted()
+        if reason == Eviction.CHUNKSERVERS_FULL and record.every_s in self._thinned_intervals():
+            self._chunks_at_thinning = queries.counts(self._tables).chunks
         return record, reason
 
     def note_evicted(self) -> None:
         """Something else has gone for lack of space, and may free enough."""
-        self._evicted_at = self._clock.monotonic()
+        self._evicted_at, self._chunks_at_thinning = self._clock.monotonic(), -1
 
     def _is_due(self) -> bool:
         """Whether the trash has failed to free enough since the last eviction took effect."""
+        if self._chunks_at_thinning == queries.counts(self._tables).chunks:
+            return True  # others have the same chunks, and a writer cannot wait for each of them
         servers = queries.servers(self._tables)
         is_deleting = any(queries.deletions(self._tables, id, 1) for id, _, _ in servers)
         wait_s = FREED_S + self._limits.deletion_grace_s * is_deleting
@@ -86,20 +120,25 @@ class Retention:
         return [one for one in named if one.number not in evictable]
 
     def _unprotected(self) -> list[Record]:
-        """Return the scheduled snapshots that may be evicted, the oldest first."""
+        """Return the snapshots that may be evicted, in the order in which they go."""
         if mirror.is_mirror(self._tables):
             return []  # a source must not be able to erase its history by flooding it (M5)
-        scheduled = self.scheduled().values()
-        before_ns = self._retention_ns() - PROTECTED_NS
+        now_ns, thinned = self._retention_ns(), self._thinned_intervals()
+        scheduled = [its for every_s, its in self.scheduled().items() if every_s not in thinned]
+        before_ns = now_ns - PROTECTED_NS
         old = sorted(one for its in scheduled for one in its if one.taken_ns < before_ns)
         newest = {its[0].number for its in scheduled}
-        return [record for record in old[:-1] if record.number not in newest]
+        occasional = (one for its in self.occasional().values() for one in its)
+        found = sorted(one for every_s in thinned for one in self.scheduled().get(every_s, ()))
+        found += sorted((*old[:-1], *(one for one in occasional if one.taken_ns < before_ns)))
+        staying = newest | _occasions.protected(self._tables, now_ns)
+        return [record for record in found if record.number not in staying]
 
     def evictable(self, reason: Eviction) -> Record | None:
-        """Return the oldest snapshot that may be evicted, and frees that kind of space."""
+        """Return the first snapshot that may be evicted, and frees that kind of space."""
         unprotected, now = self._unprotected(), self._clock.monotonic()
         found_at, found = self._evictable.get(reason, (-math.inf, None))
-        if now > found_at + KNOWN_S:
+        if now > found_at + KNOWN_S or (found and found not in unprotected):
             staying = self.staying() if unprotected else []
             found = next((one for one in unprotected if self._frees(one, staying, reason)), None)
             self._evictable[reason] = now, found
@@ -109,11 +148,13 @@ class Retention:
         if reason == Eviction.MASTERS_FULL:
             return next(past.held_by(self._tables, record.number), None) is not None
         frontier = max((one.frontier for one in staying if one.number < record.number), default=0)
+        # Overlays of successive hours borrow from each other, so they may be freed only together.
+        is_thinned = record.every_s in self._thinned_intervals()
         held = past.held_by(self._tables, record.number, past.Old(EXTENTS, b"", 0).encode())
         for old in islice(takewhile(lambda old: old.table == EXTENTS, held), LOOKS_AT):
             value = past.AsOf(self._tables, old.number).get(EXTENTS, old.row_key)
             handle = 0 if value is None else Extent.decode(value).handle
             chunk = queries.readable_chunk(self._tables, handle) if handle >= frontier else None
-            if chunk is not None and freed_blocks(self._tables, chunk, 0):
+            if chunk is not None and (is_thinned or freed_blocks(self._tables, chunk, 0)):
                 return True
         return False

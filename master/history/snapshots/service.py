@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import errno
 import logging
+import math
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import count, islice
@@ -20,8 +21,12 @@ from msgspec.structs import replace
 
 from dfs.errors import Code, Failure, ignoring, quoted
 from dfs.layout import NAME_MAX_BYTES
+from dfs.lru import LruCache
+from dfs.messages._alerts import DismissAlert
 from dfs.messages.common import Done
 from dfs.messages.snapshots import (
+    BEFORE_REWIND,
+    ON_ALERT,
     TOO_EARLY,
     CreateSnapshot,
     Creating,
@@ -43,14 +48,22 @@ from dfs.runtime.lock import Lock
 from master.clients.disk_space import DiskSpace
 from master.connections import required
 from master.history.snapshots import diff
-from master.history.snapshots.retention import Retention
+from master.history.snapshots._changes import needs_snapshot
+from master.history.snapshots.retention import OCCASIONS_NS, Retention
 from master.history.snapshots.scheduling import Timetable
 from master.history.snapshots.taking import Taking, accepted, busy, commit
 from master.history.trash import Trash
 from master.leases.leases import Leases
 from master.shared import Shared
-from master.state import shards, snapshots
-from master.state.commands import DropSnapshot, ShowSnapshot, SweepPast, TakeSnapshot
+from master.state import _alerts, _occasions, shards, snapshots
+from master.state.commands import (
+    DropSnapshot,
+    ProtectSnapshot,
+    ShowSnapshot,
+    SkipSnapshot,
+    SweepPast,
+    TakeSnapshot,
+)
 from master.state.level import level_at_least
 from master.state.mirror import records as mirror
 from master.state.mirror.commands import Marked, PutMark
@@ -63,6 +76,9 @@ ANSWER_S = 0.5  # seconds until a request gets the reply that its snapshot is no
 LOOK_S = 5.0
 RETRY_S = 60.0  # until a scheduled snapshot that has failed is tried again
 JOBS_MAX = 64  # snapshots that are asked for, or whose outcome nobody has fetched
+VOLUME_GAP_S = 10.0  # between the snapshots that one volume asks for; each pauses all writers
+VOLUME_JOBS_MAX = 4  # unfinished ones of all volumes
+OF_VOLUMES_MAX = 1000  # snapshots that all volumes together have asked for
 
 
 @dataclass(slots=True)
@@ -72,6 +88,7 @@ class _Job:
     taking: Taking
     done: trio.Event = field(default_factory=trio.Event)
     outcome: Snapshot | Failure | None = None
+    volume: int = 0  # of the credential that has asked
 
 
 class SnapshotService:
@@ -86,11 +103,14 @@ class SnapshotService:
         self._jobs: dict[int, _Job] = {}  # by token
         self._changed = Broadcast()  # of schedules and snapshots
         self._retention, self._disk_space = Retention(shared, trash.limits), DiskSpace(shared)
-        self._trash_limits = trash.limits
+        self._trash_limits, self._retention_ns = trash.limits, shared.retention_ns
         trash.limits.snapshots_can_free_space = self.can_free_space
         trash.limits.staying_snapshots = self._retention.staying
         self._asked, self._to_take = trio.open_memory_channel[CreateSnapshot](JOBS_MAX)
         self._retry_at = 0.0  # monotonic
+        self._alert_retry_at = 0.0
+        self._volume_turns = LruCache[int, float](most_entries=OF_VOLUMES_MAX)  # monotonic
+        self.on_look: Callable[[], None] = lambda: None  # at least every `LOOK_S`
         self._timetable, self._meter = Timetable(shared), shared.meter
         self._meter.schedule_problem = ""
         self.on_change: Callable[[], None] = lambda: None  # a snapshot is shown, or removed
@@ -117,20 +137,48 @@ class SnapshotService:
             for record in islice(snapshots.up_to(self._tables), JOBS_MAX):
                 if record.shown and record.token == message.token:  # by an earlier leader
                     return Creating("done", record.to_message(self._tables))
-            job = self._begin(message)
+            credential = request.connection.credential
+            volume = credential.volume if credential else 0
+            if volume and not self._is_turn_of(volume):
+                await self._env.clock.sleep(ANSWER_S)
+                return Creating("waiting for another snapshot")
+            job = self._begin(message, volume)
         await self._env.clock.wait(job.done, ANSWER_S)
         if isinstance(job.outcome, Failure):
             self._jobs.pop(message.token, None)
             raise job.outcome
         return Creating(job.taking.step, job.outcome, job.taking.silent, job.taking.unended)
 
-    def _begin(self, message: CreateSnapshot) -> _Job:
+    def _is_turn_of(self, volume: int) -> bool:
+        running = sum(1 for job in self._jobs.values() if job.volume and job.outcome is None)
+        turn_at = self._volume_turns.get(volume) or -math.inf
+        return running < VOLUME_JOBS_MAX and self._env.clock.monotonic() >= turn_at
+
+    def _must_allow_rewind(self, volume: int) -> None:
+        _occasions.must_have_level(self._tables)
+        mirror.must_be_writable(self._tables)
+        kept = {one.volume: len(its) for one, its in self._retention.occasional().items()}
+        kept.pop(0, None)
+        adds_one = volume and kept.get(volume, 0) < _occasions.limit_of(volume)
+        if adds_one and sum(kept.values()) >= OF_VOLUMES_MAX:
+            raise busy(f"volumes have {OF_VOLUMES_MAX} snapshots of rewinds")
+        if volume:
+            self._must_have_space()
+
+    def _must_have_space(self) -> None:
+        if not self._disk_space.has_for_names():
+            raise busy("the masters' disks are nearly full")
+
+    def _begin(self, message: CreateSnapshot, volume: int) -> _Job:
         self._must_be_possible()
+        if message.rewinds_to is not None:
+            self._must_allow_rewind(volume)
         if len(self._jobs) >= JOBS_MAX:
             self._jobs = {token: job for token, job in self._jobs.items() if job.outcome is None}
         if len(self._jobs) >= JOBS_MAX:
             raise busy(f"{JOBS_MAX} others are asked for already")
-        job = self._jobs[message.token] = _Job(self._taking())
+        job = self._jobs[message.token] = _Job(self._taking(), volume=volume)
+        self._volume_turns.put(volume, math.inf)
         self._asked.send_nowait(message)
         return job
 
@@ -166,6 +214,8 @@ class SnapshotService:
 
     async def _set_schedule(self, request: Request) -> Done:
         self._must_be_possible()
+        if request.message.schedule.if_changed:
+            _occasions.must_have_level(self._tables)
         await commit(self._leases, request.message)
         self._changed.notify_all()
         return Done()
@@ -223,7 +273,7 @@ class SnapshotService:
     async def _take(self, taking: Taking, command: TakeSnapshot, patience_s: float) -> Snapshot:
         async with self.turn:
             await self._drop_hidden()
-            name = command.name or self._unused(self.name_for_now())
+            name = self._name_for(command)
             self._check_name(name)
             command = replace(command, name=name, lineage=self._raft.lineage)
             snapshot = await taking.run(command, patience_s)
@@ -236,6 +286,11 @@ class SnapshotService:
         self.on_change()
         self.on_frozen()
         return snapshot
+
+    def _name_for(self, command: TakeSnapshot) -> bytes:
+        if not command.occasion:
+            return command.name or self._unused(self.name_for_now())
+        return self._unused(command.name or command.occasion.encode() + b"-" + self.name_for_now())
 
     def _check_name(self, name: bytes) -> None:
         if snapshots.by_name(self._tables, name) is not None:
@@ -311,12 +366,40 @@ class SnapshotService:
 
     async def _take_asked(self) -> None:
         async for message in self._to_take:
-            job, command = self._jobs[message.token], TakeSnapshot(message.name, 0, message.token)
+            job = self._jobs[message.token]
             try:
-                job.outcome = await self._take(job.taking, command, self._limits.hand_over_s)
+                job.outcome = await self._take_for(job, message)
             except Failure as failure:
                 job.outcome = failure
+            self._volume_turns.put(job.volume, self._env.clock.monotonic() + VOLUME_GAP_S)
             job.done.set()
+
+    async def _take_for(self, job: _Job, message: CreateSnapshot) -> Snapshot:
+        """A volume's request ends no silent client's session: it waits as a schedule does."""
+        command = TakeSnapshot(message.name, 0, message.token)
+        if message.rewinds_to is not None:
+            command = replace(command, occasion=BEFORE_REWIND, volume=job.volume)
+        if message.rewinds_to:
+            await commit(self._leases, ProtectSnapshot(message.rewinds_to, job.volume))
+        patience_s = self._limits.session_ttl_s if job.volume else self._limits.hand_over_s
+        return await self._take(job.taking, command, patience_s)
+
+    def wake(self) -> None:
+        """An alert was raised or dismissed."""
+        self._changed.notify_all()
+
+    async def _take_for_alerts(self) -> None:
+        """Take the snapshot that an alert lacks, even if an earlier leader has raised it."""
+        is_wanted = any(not alert.taken for alert in _alerts.listed(self._tables))
+        if not is_wanted or self._env.clock.monotonic() < self._alert_retry_at:
+            return
+        try:
+            self._must_have_space()
+            command = TakeSnapshot(b"", 0, 0, occasion=ON_ALERT)
+            await self._take(self._taking(), command, self._limits.session_ttl_s)
+        except Failure:
+            self._alert_retry_at = self._env.clock.monotonic() + RETRY_S
+            raise
 
     async def _repeat(self, step: Callable[[], Awaitable[bool]], pause_s: float) -> None:
         """Take steps as long as they find work, and then look again after a while."""
@@ -332,6 +415,7 @@ class SnapshotService:
 
     async def _take_due(self) -> bool:
         """Take a scheduled snapshot. It waits for a silent client until its session expires."""
+        await self._take_for_alerts()
         due = self._timetable.due()
         if not due:
             self._meter.schedule_problem = ""
@@ -340,9 +424,11 @@ class SnapshotService:
         first = min(due, key=lambda one: one.due_ns)
         command = TakeSnapshot(self._scheduled_name(first), first.every_s, 0)
         try:
-            if not self._disk_space.has_for_names():
-                raise busy("the masters' disks are nearly full")
-            await self._take(self._taking(), command, self._limits.session_ttl_s)
+            if first.if_changed and not await needs_snapshot(self._tables):
+                await commit(self._leases, SkipSnapshot(first.every_s))
+            else:
+                self._must_have_space()
+                await self._take(self._taking(), command, self._limits.session_ttl_s)
             self._timetable.taken(command.every_s)
         except Failure as failure:
             self._leases.check_leading()
@@ -353,6 +439,10 @@ class SnapshotService:
 
     async def _tidy(self) -> bool:
         """Do one step of removing. Returns whether there may be more."""
+        self.on_look()
+        for alert in _alerts.listed(self._tables):
+            if self._retention_ns() - alert.began_ns > OCCASIONS_NS:
+                await commit(self._leases, DismissAlert(alert.number))
         if not snapshots.catalog(self._tables).last:
             return False
         if next(snapshots.deleting(self._tables), 0):

@@ -1,0 +1,50 @@
+"""Alerts about mass changes. Wire ids 1780 to 1789. Known from level 15 on.
+
+`master.history._mass_changes` raises them, and `master.state._alerts` has their records.
+"""
+
+from __future__ import annotations
+
+from dfs.rpc.codec import Message
+
+
+class Alert(Message, tag=1780):
+    """One user of one client has changed many files as ransomware does.
+
+    It is a command of the log, too, which adds an alert. With a `number`, the command changes
+    `folder`, `files` and `last_ns` of that one if it is still there. Answers Done.
+    """
+
+    number: int  # unique in its shard
+    session: int
+    client: str
+    volume: int  # of the client's credential; 0: it has the cluster key
+    uid: int
+    folder: int  # the deepest directory above all files that were noticed
+    files: int  # at least so many
+    began_ns: int
+    last_ns: int
+    protected: int  # the number of the newest snapshot from before `began_ns`; 0: there was none
+    taken: int = 0  # the number of the snapshot that was taken for it; 0: none yet
+    # These are never stored, and are empty if they are not known.
+    protected_name: bytes = b""
+    path: bytes = b""  # only in the status of shard 0, and only for the cluster key
+
+
+class ListAlerts(Message, tag=1781):
+    """Answers `Alerts`."""
+
+
+class Alerts(Message, tag=1782):
+    """The open alerts of a shard, the oldest first."""
+
+    alerts: tuple[Alert, ...]
+
+
+class DismissAlert(Message, tag=1783):
+    """End an alert and its protection. Answers Done, also if it is gone already.
+
+    It is a command of the log, too.
+    """
+
+    number: int
