@@ -1,8 +1,9 @@
 """Finds the earlier versions of a file in snapshots. `dfs.client.trash` has the other ones.
 
 A file is looked for by its path. If a snapshot has none there, the file or a directory above it may
-have been renamed since, and it is looked for by its inode. That passes over the permissions of the
-directories in which it was, so it is only for the file's owner, and root.
+have been renamed since, and it is looked for by its inode. Its owner and root find it wherever it
+was. Others find it if it was in the same directory, and they could list that and read the file
+then. A snapshot does not say in which other directory a file was, nor thus who could reach it.
 """
 
 from __future__ import annotations
@@ -10,17 +11,20 @@ from __future__ import annotations
 import errno
 import stat
 from collections.abc import Iterable
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from dfs.client import Client, snapshots
+from dfs.client.paging import entries_of
 from dfs.client.trash import TrashCan
 from dfs.client.tree import Tree
 from dfs.errors import NO_SNAPSHOT, Failure
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import How
+from dfs.namespace.paths import HIDDEN
+from dfs.namespace.permissions import EXECUTE, READ, may
 from dfs.namespace.snapshot_inodes import present_of
 
 _ABSENT = errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ELOOP, errno.ESTALE
@@ -79,7 +83,7 @@ async def in_snapshot(
 ) -> Frozen | None:
     """Return the regular file at that path, if the caller could reach it then.
 
-    Otherwise return a file that the caller owns at one of the `trails`.
+    Otherwise return what `by_trails` finds.
     """
     found = await _file(Tree(client, caller, snapshot.root), path)
     return (
@@ -90,19 +94,55 @@ async def in_snapshot(
 
 
 async def by_trails(
-    client: Client, caller: Credentials, snapshot: Snapshot, trails: Iterable[Trail]
+    client: Client, caller: Credentials, snapshot: Snapshot, trails: Iterable[Trail], top: int = 0
 ) -> Frozen | None:
-    """Return the first regular file at one of the trails that belongs to the caller."""
+    """Return the first regular file at one of the trails that the caller owns or could read.
+
+    A trail with a name says in which directory to look for other people's files. With `top`, only
+    what was below that directory counts, also for the owner.
+    """
+    trails = list(trails)
     for inode, name in trails:
         try:
             then = await client.in_snapshot(snapshot.root, inode)
+            if (found := await _file(Tree(client, ROOT, then), name)) is None:
+                continue
+            if not top and caller.uid in (0, found.uid):
+                return Frozen(snapshot, found)
+            for place in (one for one in trails if one.name and may(found, caller, READ)):
+                directory = await client.in_snapshot(snapshot.root, place.inode)
+                is_open = await _was_open(client, caller, snapshot, directory, top)
+                if is_open and await _contains(client, directory, found.inode, place.name):
+                    return Frozen(snapshot, found)
         except Failure as failure:
             _raise_unless_absent(failure)
-            continue
-        found = await _file(Tree(client, ROOT, then), name)
-        if found is not None and caller.uid in (0, found.uid):
-            return Frozen(snapshot, found)
     return None
+
+
+async def _was_open(
+    client: Client, caller: Credentials, snapshot: Snapshot, directory: int, top: int
+) -> bool:
+    """Whether the caller could reach and list a snapshot's directory, by way of `top` if given."""
+    at, wanted, passed = await client.attributes(directory), READ | EXECUTE, list[int]()
+    while may(at, caller, wanted) and present_of(at.inode) not in passed:
+        passed.append(present_of(at.inode))
+        if at.inode == snapshot.root:
+            return not top or top in passed
+        at, wanted = await client.lookup(at.inode, b".."), EXECUTE
+    return False
+
+
+async def _contains(client: Client, directory: int, file: int, name_now: bytes) -> bool:
+    """The likely names come first, which mostly saves the listing."""
+    for name in (name_now, name_now.rpartition(b".")[0]):
+        found = await _file(Tree(client, ROOT, directory), name)
+        if found is not None and found.inode == file:
+            return True
+    async with aclosing(entries_of(client, directory)) as entries:
+        async for entry in entries:
+            if entry.attributes.inode == file and not entry.name.startswith(HIDDEN):
+                return True
+    return False
 
 
 async def _file(tree: Tree, path: bytes) -> Attributes | None:

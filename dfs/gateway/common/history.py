@@ -304,15 +304,16 @@ class History:
         return [InTrash(name, holder, lost) for lost in page.lost]
 
     async def _in(self, snapshot: Snapshot, name: bytes) -> InSnapshot | None:
-        """The regular file at the same path, or else the principal's own under an earlier name."""
+        """The regular file at the same path, or else the present one under an earlier path."""
         if snapshot.taken_ns < self._right.since_ns:
             return None
         found = await self._at_path(snapshot, name)
         now = await self._entry(self.folder.inode, name)
-        if found is not None or now is None or not self._is_unlimited:
+        if found is not None or now is None:
             return found
-        trails = [versions.Trail(now.inode)]
-        then = await versions.by_trails(self._client, self.caller, snapshot, trails)
+        trails = [versions.Trail(now.inode), versions.Trail(self.folder.inode, name)]
+        top = 0 if self._is_unlimited else self._right.top
+        then = await versions.by_trails(self._client, self.caller, snapshot, trails, top)
         return None if then is None else InSnapshot(name, snapshot, then.attributes)
 
     async def _at_path(self, snapshot: Snapshot, name: bytes) -> InSnapshot | None:
