@@ -1,4 +1,4 @@
-"""Lets one confirmation of a mass removal count on all of a person's devices (D6).
+"""Lets one confirmation of a mass removal or change count on all of a person's devices (D6).
 
 A device tells the gateway the ids of the files before it removes them. Another one, whose local
 removals wait, asks for them. Without an answer it goes on waiting for the user.
@@ -33,19 +33,24 @@ class Confirmations:
         self._asked = []
 
     async def ask(self) -> bool:
-        """Returns whether removals no longer wait. Raises Failure."""
-        held, now_s = ids_of(self._removals.held[LOCAL]), self._clock.monotonic()
+        """Returns whether removals or changes no longer wait. Raises Failure."""
+        removed = ids_of(self._removals.held[LOCAL])
+        changed = sorted(one.id for one in self._removals.held_changes[LOCAL])
+        held, now_s = removed + changed, self._clock.monotonic()
         if held == self._asked and now_s < self.due_s:
             return False
         confirmed = set(await self._api.confirmed(held))
         self._asked = held
         self.due_s = now_s + ASK_EVERY_S if held else math.inf
-        others = sum(id not in confirmed for id in held)
-        if not confirmed or self._removals.are_many(others, confirmed=len(confirmed)):
-            return False
-        self._removals.confirm([len(held), 0])
-        self._told.update(held)
-        return True
+        known = sum(id in confirmed for id in removed)
+        if not known or self._removals.are_many(len(removed) - known, confirmed=known):
+            removed = []
+        known = sum(id in confirmed for id in changed)
+        if not known or self._removals.are_many_changes(len(changed) - known):
+            changed = []
+        self._removals.confirm([len(removed), 0], [len(changed), 0])
+        self._told.update(removed, changed)
+        return bool(removed or changed)
 
     async def tell(self, due: Sequence[Step]) -> None:
         """Pass on what the user has confirmed of these steps. Raises Failure."""

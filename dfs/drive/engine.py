@@ -22,6 +22,7 @@ from dfs.crypt import marks
 from dfs.crypt.keys import Key
 from dfs.drive import follower, planner
 from dfs.drive._crossings import Crossings, Finder
+from dfs.drive._damage import DamageFinder
 from dfs.drive._team_modes import TeamModes
 from dfs.drive.activity import Event
 from dfs.drive.api import REPAIRS, STAMP, TOP_GONE, Api
@@ -61,6 +62,7 @@ TRANSFERS_MAX, SUMS_MAX = 256, 2048  # between two rounds
 IDENTITY, RULES, DOUBTED, UNDOING = "identity", "rules", "doubted", "undoing"
 VIEW_ONLY = "the folder is shared for viewing only"
 HELD = "its removal waits for `dfs drive confirm` or `dfs drive undo`"
+HELD_CHANGE = "its change waits for `dfs drive confirm` or `dfs drive undo`"
 ENDED = (
     "it is no longer shared with you, or was removed. Your files stay, and syncing continues "
     "if it returns; `dfs drive remove` gives it up. If it was moved and `dfs drive shares` "
@@ -145,6 +147,7 @@ class Engine:
         work = transfers, self._jobs(TRANSFERS_AT_ONCE, TRANSFERS_MAX), self._sums, advance
         self._executor = Executor(env, state, folder, api, self._follower, sides, *work)
         self._removals = MassRemovals(env.clock, state)
+        self._damage = DamageFinder(state, folder)
         self._confirmations = Confirmations(env.clock, api, self._removals)
         self._delay = RemovalDelay()
         self._crossings = Crossings(env.clock, state, self._outcomes, setup.finder)
@@ -199,13 +202,13 @@ class Engine:
 
         self._order(order)
 
-    def confirm(self, numbers: Sequence[int], top: int = 0) -> None:
-        """Allow so many of the removals that wait, and the folder that was offered."""
+    def confirm(self, numbers: Sequence[int], top: int = 0, changes: Sequence[int] = ()) -> None:
+        """Allow so many of the removals and changes that wait, and the folder that was offered."""
         self._accepted = top
-        self._order(lambda: self._removals.confirm(numbers))
+        self._order(lambda: self._removals.confirm(numbers, changes))
 
     def undo(self) -> None:
-        """Copy back the files whose removal waits."""
+        """Copy back the files whose removal or change waits."""
         self._is_undoing, self.phase = True, "syncing"
         self._state.set_setting(UNDOING, True)
         self._wake()
@@ -289,7 +292,8 @@ class Engine:
         if self._is_undoing and not self._scanner.is_busy and not self._follower.is_due:
             self._is_undoing = False
             state.set_setting(UNDOING, False)
-            self._removals.undo()
+            if remains := self._removals.undo():
+                await self._executor.run(remains, math.inf)
             return "syncing", 0.0
         is_settled = not (self._scanner.is_busy or self._follower.is_due or self._is_undoing)
         if is_settled:
@@ -396,7 +400,7 @@ class Engine:
             self._planned = [undone(s) if self._is_view_only(s) else s for s in steps]
             steps = [step for step in self._planned if not self._is_view_only(step)]
         outcomes.keep_only([*self._planned, *self._crossings.renames.values()])
-        steps = self._removals.admit(steps)
+        steps = self._removals.admit(steps, self._damage.find(steps, planning.local_moves))
         if self._setup.is_share:
             steps = self._delay.admit(steps, self._clock.monotonic())
         self._held = {step for held in self._removals.held for step in held}
@@ -503,6 +507,8 @@ class Engine:
             return VIEW_ONLY
         if step in self._held and step not in self._held_moves:
             return HELD
+        if step in self._removals.steps_of_changes:
+            return HELD_CHANGE
         reason = self._crossings.problem(step)
         return reason or self._outcomes.reason(step) or self._restless.reason(step)
 
@@ -536,4 +542,5 @@ class Engine:
             self._offered,
             conflicts=self._state.conflict_copies(),
             is_exhaustive=self._is_exhaustive,
+            held_changes=[len(held) for held in self._removals.held_changes],
         )

@@ -138,6 +138,11 @@ class FileMoves:
     def is_leaving(self, spot: Spot) -> bool:
         return spot in self._moves
 
+    def local_moves(self) -> dict[Spot, At]:
+        """Return the new names that files have got here, as far as their folders are synced."""
+        own = (move for move in self._moves.values() if move.leader == LOCAL)
+        return {move.home.at.spot: move.target for move in own if move.target.pair}
+
     # -- what has moved
 
     @cached_property

@@ -61,7 +61,7 @@ def plan(state: State, sums: Mapping[tuple[int, int], bytes], unmovable: Contain
 
 
 class Planner:
-    """Makes one plan. Then `unexplained_files` and `possible_copies` are as in `FileMoves`."""
+    """Makes one plan. Then its public attributes have what `FileMoves` returns by these names."""
 
     def __init__(
         self, state: State, sums: Mapping[tuple[int, int], bytes], unmovable: Container[int]
@@ -71,6 +71,7 @@ class Planner:
         self._seen = [Seen.of(state, self._folders.at(spot)) for spot in state.dirty()]
         self.unexplained_files = Unexplained()
         self.possible_copies: list[tuple[Seen, Arrival]] = []
+        self.local_moves: dict[Spot, At] = {}
 
     def plan(self) -> Plan:
         moves = FileMoves(
@@ -84,6 +85,7 @@ class Planner:
         decided = moves.decide()
         self.unexplained_files = moves.unexplained_files()
         self.possible_copies = moves.possible_copies()
+        self.local_moves = moves.local_moves()
         found: dict[Step, None] = dict.fromkeys(inherited(self._state, self._seen, moves))
         spots, pairs = [], []
         for seen in self._seen:

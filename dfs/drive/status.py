@@ -48,6 +48,7 @@ class Status(Struct, frozen=True):
     `offered` is the id of a folder that the user may accept in place of the synced one.
     `conflicts` are the paths of conflict copies, synced or not.
     `is_exhaustive`: all has been looked at, so a path that is not listed is synced.
+    `held_changes` is like `held`, for files that the other side seems to have encrypted or wiped.
     """
 
     phase: Phase
@@ -60,6 +61,12 @@ class Status(Struct, frozen=True):
     offered: int = 0
     conflicts: list[bytes] = []
     is_exhaustive: bool = False
+    held_changes: list[int] = []
+
+    @property
+    def held_files(self) -> int:
+        """How many files wait for the user's decision."""
+        return sum(self.held) + sum(self.held_changes)
 
 
 def unsynced(state: State, step: steps.Step, problem: str) -> Unsynced:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dfs.drive.desktop.alerts import OFFLINE_S, Alerts
+from dfs.drive.engine import HELD_CHANGE
 from dfs.drive.status import Status, Unsynced
 
 SYNCED, SYNCING = Status("synced"), Status("syncing")
@@ -43,3 +44,9 @@ def test_only_new_conflicts_and_new_reasons_are_named():
     ]
     states = [(Status("incomplete", unsynced=files[:count]), 60) for count in (1, 2, 3)]
     assert told(*states) == ["a in /d: link", "c in /d: full (and 2 more)"]
+
+
+def test_held_changes_are_told_once():
+    held = Status("incomplete", unsynced=[Unsynced(b"a", HELD_CHANGE, True)], held_changes=[0, 60])
+    (text,) = told((held, 60), (held, 60))
+    assert "wiped: 60. `dfs drive undo /d`" in text

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from dfs.cli.drive import tray
 from tests.drive.colleagues import Folder
 from tests.drive.devices import Killed
 from tests.drive.laptops import Link
@@ -70,6 +71,39 @@ def test_an_ended_share_keeps_work_and_gives_it_to_no_namesake(office, laptop, h
     plans.share()
     assert laptop.sync()["plans"]["held_removals"]["at_cluster"] == 1
     assert (plans.names(), namesake.names(), home.names()) == (["a", "work"], [], ["rescued"])
+
+
+def test_mass_changes_in_a_share_are_undone_or_confirmed(laptop, plans, here, monkeypatch):
+    def add_endings():
+        for file in list(here.glob("*.txt*")):
+            file.rename(f"{file}.locked")
+        assert laptop.sync()["plans"]["held_changes"] == {"here": 0, "at_cluster": 10}
+
+    for number in range(10):
+        plans.write(f"{number}.txt", b"good")
+    laptop.sync()
+    good, names = laptop.files(), plans.names()
+    add_endings()
+    assert "encrypted or wiped 10 files here" in laptop.attempt("status").stdout
+    assert "10 files will be copied back" in laptop.ok("undo", here)
+    laptop.ok("status", "--wait")
+    assert (laptop.files(), plans.names()) == (good, names)
+    for number in range(10):
+        plans.remove(f"{number}.txt")
+        plans.write(f"{number}.txt.locked", b"evil")
+    assert laptop.sync()["plans"]["held_changes"] == {"here": 10, "at_cluster": 0}
+    laptop.ok("undo", here)
+    laptop.ok("status", "--wait")
+    assert (laptop.files(), plans.names()) == (good, names)
+    add_endings()
+    assert "10 files will be changed" in laptop.ok("confirm", here)
+    laptop.ok("status", "--wait")
+    add_endings()
+    monkeypatch.setenv("XDG_CONFIG_HOME", laptop.variables["XDG_CONFIG_HOME"])
+    commands = {entry.label: entry.command for entry in tray.describe().entries}
+    tray.perform(commands["Confirm the change of 10 files"])
+    laptop.ok("status", "--wait")
+    assert plans.read("0.txt.locked.locked") == b"good"
 
 
 def test_a_file_moved_into_a_view_only_share_stays_and_is_reported(laptop, plans, here):

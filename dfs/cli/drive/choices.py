@@ -11,6 +11,7 @@ from dfs.cli.drive import folders
 from dfs.drive.names import SHARED, folded
 from dfs.drive.real.process import GONE
 from dfs.drive.real.settings import Order, Own
+from dfs.drive.status import Status
 from dfs.errors import Code, Failure, quoted
 
 
@@ -87,40 +88,38 @@ def resume(folder: str | None) -> None:
     set_paused(folder, False)
 
 
-def _waiting(folder: str) -> tuple[Own, list[int], int]:
-    """Return the folder, its held removals, and the id of the folder that it offers."""
+def _last_status(folder: str) -> tuple[Own, Status]:
     (own,) = folders.meant(folder)
     report = own.last_report()
-    if report is None:
-        return own, [0, 0], 0
-    return own, report.status.held or [0, 0], report.status.offered
+    return own, Status("syncing") if report is None else report.status
 
 
 @click.command()
 @click.argument("folder")
 def confirm(folder: str) -> None:
-    """Carry out the removals that wait, or accept another folder at the cluster."""
-    own, held, offered = _waiting(folder)
-    if not any(held) and not offered:
+    """Carry out the removals and changes that wait, or accept another folder at the cluster."""
+    own, status = _last_status(folder)
+    if not status.held_files and not status.offered:
         raise Failure(Code.CONFIG, f"nothing in {own.folder} waits for a confirmation")
-    own.give(Order("confirm", held, offered))
-    what = (
-        "the new folder is used"
-        if offered
-        else f"{output.counted(sum(held), 'file')} will be removed"
+    own.give(Order("confirm", status.held or [0, 0], status.offered, status.held_changes))
+    what = " and ".join(
+        f"{output.counted(sum(numbers), 'file')} will be {done}"
+        for numbers, done in ((status.held, "removed"), (status.held_changes, "changed"))
+        if any(numbers)
     )
-    output.line(f"{what}{_when(own)}")
+    output.line(f"{'the new folder is used' if status.offered else what}{_when(own)}")
 
 
 @click.command()
 @click.argument("folder")
 def undo(folder: str) -> None:
-    """Copy back the files whose removal waits."""
-    own, held, _ = _waiting(folder)
-    if not any(held):
-        raise Failure(Code.CONFIG, f"no removal in {own.folder} waits; older ones are in the trash")
+    """Copy back the files whose removal or change waits. Spoiled files go to the trash."""
+    own, status = _last_status(folder)
+    if not status.held_files:
+        text = f"no removal or change in {own.folder} waits; earlier files are in the trash"
+        raise Failure(Code.CONFIG, text)
     own.give(Order("undo"))
-    output.line(f"{output.counted(sum(held), 'file')} will be copied back{_when(own)}")
+    output.line(f"{output.counted(status.held_files, 'file')} will be copied back{_when(own)}")
 
 
 COMMANDS = exclude, include, pause, resume, confirm, undo

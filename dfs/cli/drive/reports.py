@@ -49,10 +49,15 @@ def lines(own: Own, status: Status, inner: bytes = b"", path: str | None = None)
     found = [f"{os.path.join(own.folder, output.shown(inner)).rstrip(os.sep)}: {summary(status)}"]
     if name := _encrypted_as(own):
         found.append(f"  (end-to-end encrypted, as {SCHEME}{name})")
+    top = f'"{own.folder}"' if windows.is_windows() else shlex.quote(own.folder)
+    for count, where in zip(status.held_changes, ("at the cluster", "here"), strict=False):
+        if count:
+            files_there = f"{output.counted(count, 'file')} {where}"
+            found.append(f"  A program may have encrypted or wiped {files_there}.")
+            found.append(f"  `dfs drive undo {top}` copies the good ones back; `confirm` syncs it.")
     for count, where in zip(status.held, ("here", "at the cluster"), strict=False):
         if count:
             found.append(f"  {output.counted(count, 'file')} would be removed {where}.")
-            top = f'"{own.folder}"' if windows.is_windows() else shlex.quote(own.folder)
             found.append(f"  `dfs drive confirm {top}` does it; `undo` copies them back.")
     copies = [Unsynced(one, CONFLICT, is_problem=True) for one in status.conflicts]
     files = sorted((*status.unsynced, *copies), key=lambda one: (not one.is_problem, one.path))
@@ -99,7 +104,6 @@ def fields(own: Own, status: Status) -> dict[str, object]:
     source, url, excluded = None, None, list[bytes]()
     with suppress(OSError, Failure):
         source, url, excluded = (known := own.read()).source, known.url, _excluded(own)
-    held = dict(zip(("here", "at_cluster"), status.held or (0, 0), strict=True))
     unsynced = [
         {"path": text_of(one.path), "reason": one.reason, "is_problem": one.is_problem}
         for one in status.unsynced
@@ -113,11 +117,16 @@ def fields(own: Own, status: Status) -> dict[str, object]:
         "message": status.message,
         "unsynced": unsynced,
         "conflicts": [text_of(one) for one in status.conflicts],
-        "held_removals": held,
+        "held_removals": _by_side(status.held),
+        "held_changes": _by_side(status.held_changes),
         "excluded": [text_of(one) for one in excluded],
         "left_bytes": status.left_bytes,
         "left_s": status.left_s,
     }
+
+
+def _by_side(numbers: list[int]) -> dict[str, int]:
+    return dict(zip(("here", "at_cluster"), numbers or (0, 0), strict=True))
 
 
 def narrowed(own: Own, status: Status, inner: bytes) -> Status:

@@ -83,7 +83,7 @@ def describe() -> View:
 def _look(status: Status) -> Look:
     if status.phase == "stopped" or status.phase == "incomplete":
         return "attention"
-    needs_user = status.phase != "paused" and (status.conflicts or any(status.held))
+    needs_user = status.phase != "paused" and (status.conflicts or status.held_files)
     return "attention" if needs_user else status.phase
 
 
@@ -92,12 +92,13 @@ def _for_folder(own: Own, status: Status) -> Iterator[Entry]:
     first, *others = _wrapped(f"{os.path.basename(own.folder)}: {state}")
     yield first._replace(command=("open", own.folder))
     yield from others
-    if any(status.held):
-        files = output.counted(sum(status.held), "file")
+    if status.held_files:
+        files = output.counted(status.held_files, "file")
         yield Entry(f"Copy {files} back", ("undo", own.folder))
-        yield Entry(
-            f"Confirm the removal of {files}", ("confirm", own.folder, *map(str, status.held))
-        )
+        kinds = ("removal", status.held), ("change", status.held_changes)
+        what = " or ".join(kind for kind, numbers in kinds if any(numbers))
+        shown = map(str, (*status.held, *status.held_changes))
+        yield Entry(f"Confirm the {what} of {files}", ("confirm", own.folder, *shown))
         return
     problems = [(path, "conflict copy") for path in status.conflicts]
     problems += [(one.path, one.reason) for one in status.unsynced if one.is_problem]
@@ -123,7 +124,8 @@ def perform(command: tuple[str, ...]) -> None:
             case ("pause" | "resume" as verb,):
                 choices.set_paused(None, is_paused=verb == "pause")
             case ("confirm", folder, *numbers):
-                Own(folder).give(Order("confirm", [*map(int, numbers)]))
+                shown = [*map(int, numbers)]
+                Own(folder).give(Order("confirm", shown[:2], changes=shown[2:]))
             case ("undo", folder):
                 Own(folder).give(Order("undo"))
             case ("quit",):

@@ -10,7 +10,7 @@ import shlex
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from dfs.drive.engine import HELD
+from dfs.drive.engine import HELD, HELD_CHANGE
 from dfs.drive.status import Status
 from dfs.errors import printable, quoted
 
@@ -75,6 +75,13 @@ class Alerts:
                 f"`dfs drive confirm {shlex.quote(folder)}` removes them; `undo` copies them back."
             )
             yield Alert(("held",), "Removals wait for your decision", text, is_urgent=True)
+        if any(status.held_changes):
+            text = (
+                f"Files that look encrypted or wiped: {sum(status.held_changes)}. "
+                f"`dfs drive undo {shlex.quote(folder)}` copies the good ones back; "
+                "`confirm` syncs the changes."
+            )
+            yield Alert(("changes",), "Changes wait for your decision", text, is_urgent=True)
         if status.conflicts:
             new = [path for path in status.conflicts if path not in self._told] or status.conflicts
             text = f"Both versions are kept in {folder}: {quoted(new[0])}{_more(len(new))}"
@@ -83,7 +90,7 @@ class Alerts:
             yield from self._for_problems()
 
     def _for_problems(self) -> Iterator[Alert]:
-        problems = [one for one in self._status.unsynced if one.reason != HELD]
+        problems = [one for one in self._status.unsynced if one.reason not in (HELD, HELD_CHANGE)]
         if problems:
             first = next((one for one in problems if one.reason not in self._told), problems[0])
             text = f"{quoted(first.path)} in {self._folder}: {printable(first.reason)}"

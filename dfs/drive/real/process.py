@@ -205,7 +205,7 @@ class Syncer:
     def _take_orders(self, engine: Engine) -> None:
         for name, order in self._own.take_orders().items():
             if order.kind == "confirm":
-                engine.confirm(order.numbers, order.top)
+                engine.confirm(order.numbers, order.top, order.changes)
             elif order.kind == "undo":
                 engine.undo()
             engine.check_all()

@@ -113,11 +113,12 @@ class Accepted(Struct):
 
 
 class Order(Struct):
-    """The user has confirmed so many removals, here and at the cluster, or that `top`."""
+    """The user has confirmed so many removals and `changes`, on each side, or that `top`."""
 
     kind: Literal["check", "confirm", "undo"]
     numbers: list[int] = []
     top: int = 0
+    changes: list[int] = []
 
 
 class Report(Struct):
