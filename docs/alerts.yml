@@ -176,6 +176,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A scheduled snapshot has been due for {{ $value }} s"
+      - alert: DfsMassChange
+        expr: max(dfs_master_mass_change_alerts) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A client has changed many files as ransomware does"
 
   - name: dfs-mirror
     rules:

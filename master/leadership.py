@@ -25,6 +25,7 @@ are:
     search        knows which search processes run
     gateway_keys  knows which S3 gateways cannot unwrap their keys
     snapshots     takes and removes them, as asked or scheduled
+    alerts        notices mass changes
     access        confines credentials to their volumes
     usage         counts who fills the cluster
     mirror        serves a second site, or follows one
@@ -106,6 +107,7 @@ from master.credentials.service import CredentialService
 from master.erasure.cleaning import Parts
 from master.erasure.service import ErasureService
 from master.gateway_keys import GatewayKeyReports
+from master.history._mass_changes.service import AlertService
 from master.history._rewinds import RewindService
 from master.history.audit import AuditService
 from master.history.feed import FeedReader
@@ -170,6 +172,7 @@ class Leadership:
         parts = self.sessions, self.leases, self.chunkservers, self.resync
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
+        self.alerts = AlertService(shared, self.leases, self.snapshots.wake)
         self.mirror = MirrorService(shared, self.leases, self.snapshots, self.trash.limits)
         self.maintenance = Maintenance(
             shared, self.chunkservers, self.resync, self.repair, self.deletions
@@ -189,6 +192,7 @@ class Leadership:
             retention=self.usage.retention,
             want_names=self._names.want,
         )
+        self.access.space.thins_snapshots = self.snapshots.thins
         self.locks.limited_locks = self.access.returned_locks
         self.checking = CheckService(shared, self.chunkservers, self.leases, self.answer)
         self.checking.rewrite = self.packs.upkeep.rewrite
@@ -274,6 +278,7 @@ class Leadership:
             **self.erasure.handlers(),
             **self.credentials.handlers(),
             **self.snapshots.handlers(),
+            **self.alerts.handlers(),
             **self.mirror.handlers(),
             **self.mirror.class_handlers(self.packs),
             **self._timekeeping.handlers(),
@@ -346,6 +351,7 @@ class Leadership:
                 nursery.start_soon(self.feed.job.run)
                 nursery.start_soon(self.audit.job.run)
                 nursery.start_soon(self.erasure.job.run)
+                self.snapshots.on_look = partial(self.alerts.look, nursery)
                 nursery.start_soon(self.snapshots.run)
                 nursery.start_soon(self.mirror.run)
                 nursery.start_soon(self.access.run)

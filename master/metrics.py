@@ -32,7 +32,7 @@ from master.packs.service import PackService
 from master.raft import RaftNode
 from master.raft.core import Core
 from master.shared import Shared
-from master.state import queries, storage_classes
+from master.state import _alerts, queries, storage_classes
 
 log = logging.getLogger(__name__)
 
@@ -284,6 +284,8 @@ class MasterMetrics:
         yield _of_leader("newest_snapshot_age_seconds", about, age_s)
         about = "for how long a scheduled snapshot has been due."
         yield _of_leader("snapshot_late_seconds", about, late_s)
+        about = "open alerts about mass changes."
+        yield _of_leader("mass_change_alerts", about, len(_alerts.listed(self._store)))
         yield _of_leader("trash_names", "names in the trash.", found.trash_names)
         about = "names that have left the trash early in the last week."
         yield _of_leader("evicted_names", about, sum(day.names for day in found.evicted))

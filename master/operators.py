@@ -59,6 +59,7 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, statuses
 from master.chunks.work_queue import WorkKind
 from master.connections import required
+from master.history._mass_changes.service import open_alerts
 from master.history.snapshots import scheduling
 from master.history.snapshots.summary import summary
 from master.mirror.site import status_of
@@ -150,7 +151,7 @@ class Operators:
             release=OURS,
             level=level,
             level_awaits=self._level_awaits(),
-            history=self._history() if level >= snapshots.LEVEL else None,
+            history=self._history(request) if level >= snapshots.LEVEL else None,
             started_ns=raft.started_ns,
             born_ns=self._born_ns(),
             setup=setup_of(self._keyring, raft.loopback),
@@ -197,15 +198,16 @@ class Operators:
         except Failure:  # the root's record is damaged, and the rest of the status is still of use
             return 0
 
-    def _history(self) -> History:
+    def _history(self, request: Request) -> History:
         tables, now_ns = self._tables, self._raft.clock.now_ns()
         try:
             found = summary(tables, now_ns)
+            alerts = open_alerts(tables, with_paths=request.connection.credential is None)
             late_s = scheduling.late_s(tables, now_ns, self._limits.clock_doubt_s)
         except Failure as failure:  # a record is damaged, and the rest of the status is of use
             return History(0, 0.0, 0, 0.0, 0, failure.message)
         problem = self._meter.schedule_problem if self._raft.is_leader() else ""
-        return msgspec.structs.replace(found, late_s=late_s, problem=problem)
+        return msgspec.structs.replace(found, late_s=late_s, problem=problem, alerts=alerts)
 
     def _time(self) -> ClusterTime:
         clock_ns = self._raft.clock.now_ns()

@@ -58,7 +58,8 @@ class MasterServer:
         endpoint = Endpoint(env, key, identity, config.rpc, config.encrypt)
         store = open_store(env, config)
         self.tables: Tables = store
-        self.raft = RaftNode(env, endpoint, config, store, StateMachine(store))
+        self._machine = StateMachine(store)
+        self.raft = RaftNode(env, endpoint, config, store, self._machine)
         self.raft.on_leadership = self._leadership_changed
         self.raft.dry_run = lambda command: dry_run(store, command, self.raft.clock.now_ns())
         self.leadership: Leadership | None = None
@@ -131,11 +132,12 @@ class MasterServer:
         """Raft has started to serve as leader here, or has stopped leading."""
         if self.leadership is not None:
             self.leadership.end()
-            self.leadership = None
+            self.leadership = self._machine.observer = None
         if leads:
             assert self._nursery is not None
             self.leadership = Leadership(self._shared)
             self.leadership.snapshots.on_change = self._dumps.follow_snapshot
+            self._machine.observer = self.leadership.alerts.suspects.observe
             self._nursery.start_soon(self.leadership.run)
 
     async def run(

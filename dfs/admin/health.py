@@ -10,7 +10,7 @@ These functions use only the masters' answers. The cluster has the worst state t
                  with data on it, blocks that match their checksums, free space. Or names or data
                  cannot be written, a server is not who it claims to be, or a schedule does not run.
                  Or a second site is not kept up to date, or the audit trail loses records.
-                 Or a key management service does not unwrap keys.
+                 Or a key management service does not unwrap keys, or a mass change was noticed.
                  Or the cluster may well work, but its leader does not answer this machine.
     safe         nothing of all that. A cluster without any chunkserver yet is safe, too.
 
@@ -66,6 +66,7 @@ def judge(answers: Sequence[Answer]) -> Health:
         found += mirror_health.of_site(status.mirror)
         found += [*service_health.of_audit(status.audit), *service_health.of_search(status.search)]
         found += service_health.of_erasures(status.erasures)
+        found += service_health.of_alerts(status)
         for server in chunkservers.joined(status, repair):
             found += _server(server, is_stuck=bool(repair and repair.stuck))
     if view is not None:

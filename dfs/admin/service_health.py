@@ -1,12 +1,15 @@
-"""Judges the audit trail, the search processes and erasures, for `dfs.admin.health`."""
+"""Judges the audit trail, the search processes, erasures and alerts, for `dfs.admin.health`."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
+from dfs.admin._alerts import remedy, what_happened
 from dfs.admin.findings import Finding, State
 from dfs.admin.formatting import counted
+from dfs.client._alerts import id_of
 from dfs.messages.audit import QUEUE_MAX, AuditStatus
+from dfs.messages.cluster import ClusterStatus
 from dfs.messages.erasure import ErasureStatus
 from dfs.messages.search import SearchStatus
 
@@ -40,3 +43,13 @@ def of_erasures(status: ErasureStatus | None) -> Iterator[Finding]:
     elif status and status.pending:
         text = f"{counted(status.pending, 'erasure')} not finished yet: see `dfs erasure`"
         yield Finding(State.SAFE, "ERASURE_PENDING", text)
+
+
+def of_alerts(status: ClusterStatus) -> Iterator[Finding]:
+    for alert in status.history.alerts if status.history else ():
+        id = id_of(status.shard.number if status.shard else 0, alert)
+        more = "" if alert.path else "; `dfs snapshot alerts` names the folder"
+        text = f"{what_happened(alert)}: {remedy(alert)}{more}"
+        yield Finding(
+            State.DEGRADED, "MASS_CHANGE", f"{text}; `dfs snapshot dismiss {id}` ends this alert"
+        )

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import enum
 
+from dfs.messages._alerts import Alert
 from dfs.messages._health import Evidence
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus, Storage
@@ -397,6 +398,7 @@ class History(Message, tag=316):
     trash_names: int
     problem: str = ""  # why the last attempt at a scheduled snapshot has failed
     evicted: tuple[Evicted, ...] = ()  # in the last week
+    alerts: tuple[Alert, ...] = ()  # about mass changes
 
 
 class MasterDisk(Message, tag=454):

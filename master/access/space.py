@@ -8,6 +8,9 @@ The *headroom* is the free space above the point at which the trash is evicted. 
 neighbours may hold `HEADROOM_TIMES` as much. So the largest is blocked first, and leaves space for
 the others. All are blocked only when the headroom is used up and there is history to lose.
 
+Snapshots that can be thinned block nobody. They count against no limit of a volume, and go before a
+volume is blocked for the cluster's space, unless the trash is about to be evicted meanwhile.
+
 What clients have accepted before has `GRACE_S` to arrive. After that the volume is *stopped*, and
 gets no chunks. Neither does one that has exceeded its byte quota for so long. Committed writes are
 never refused: their data is on the disks already.
@@ -18,11 +21,14 @@ from __future__ import annotations
 import errno
 import logging
 import math
+from collections.abc import Callable
+from functools import cache
 
 from dfs.errors import Code, Failure
 from dfs.messages.volumes import Volume
 from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
+from master.connections import required
 from master.history import trash_limits
 from master.shared import Shared
 from master.state import quota_use, snapshots, trash, trash_usage, volumes
@@ -52,6 +58,7 @@ class SpaceGuard:
         self._chunkservers = chunkservers
         self._retention = retention
         self._blocked: dict[int, tuple[float, str]] = {}  # volume -> since when, and why
+        self.thins_snapshots: Callable[[], bool] = required(lambda: False)
         self._overdrawn: dict[int, float] = {}  # volume -> since when
 
     def why_blocked(self, volume: int) -> str:
@@ -92,7 +99,7 @@ class SpaceGuard:
         every = list(volumes.listed(self._tables))
         is_full = bool(every) and self._is_cluster_full(MARGIN)
         size_max = self._size_max() if len(every) > 1 else math.inf
-        blocked, overdrawn = {}, {}
+        blocked, overdrawn, awaits_thinning = {}, {}, cache(self._awaits_thinning)
         for volume in every:
             inode = volume.inode
             quotas = list(quota_use.chain(self._tables, inode))
@@ -100,12 +107,16 @@ class SpaceGuard:
                 overdrawn[inode] = self._overdrawn.get(inode, now)
             quota = quotas[0] if quotas else quota_use.Quota(inode)
             why = CLUSTER_FULL if is_full else self._excess(volume, quota, size_max)
-            if not why:
+            if not why or (why in (CLUSTER_FULL, TOO_LARGE) and awaits_thinning()):
                 continue
             if inode not in self._blocked:
                 log.warning("credentials cannot add data to the volume at inode %d: %s", inode, why)
             blocked[inode] = (self._blocked.get(inode, (now,))[0], why)
         self._blocked, self._overdrawn = blocked, overdrawn
+
+    def _awaits_thinning(self) -> bool:
+        is_coming = self._disk_space.has_for_names(MARGIN) and self.thins_snapshots()
+        return is_coming and not self._is_cluster_full(margin=1.0)
 
     def _is_cluster_full(self, margin: float) -> bool:
         if not self._disk_space.has_for_names(margin):
@@ -129,7 +140,11 @@ class SpaceGuard:
 
     def _excess(self, volume: Volume, quota: quota_use.Quota, size_max: float) -> str:
         retained = self._retention.of(volume.inode)
-        if 0 < volume.retained_limit(quota.bytes_max) < retained.total_bytes:
+        if (
+            0
+            < volume.retained_limit(quota.bytes_max)
+            < retained.total_bytes - retained.thinnable_bytes
+        ):
             return "the trash and snapshots hold too much of the volume"
         if quota.bytes_used + retained.total_bytes > size_max:
             return TOO_LARGE

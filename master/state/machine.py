@@ -135,7 +135,7 @@ from master.state.mirror import commands as mirror_commands
 from master.state.mirror import landing, pins, staging
 from master.state.mirror import records as mirror
 from master.state.mirror._volumes import follow_volume
-from master.state.transaction import Transaction
+from master.state.transaction import Observer, Transaction
 from master.tables import Tables
 
 # Operations that also change records outside the namespace.
@@ -232,6 +232,8 @@ def _apply_operations(transaction: Transaction, command: ApplyOperations) -> Sub
             transaction.check_rows = confinement.check_rows
         if recorder is not None:
             perform = partial(_recorded, recorder, perform)
+        if transaction.observer is not None and transaction.level >= REWIND:
+            perform = partial(transaction.observer, transaction, perform)
         return sessions.apply_operations(transaction, command, perform)
     finally:
         quota_use.settle(transaction)
@@ -392,6 +394,7 @@ class StateMachine:
 
     def __init__(self, tables: Tables) -> None:
         self._tables = tables
+        self.observer: Observer | None = None  # while this master leads
 
     def apply(self, command: bytes) -> list[Any]:
         """Apply an encoded `CommandBatch`: one answer per command, in order.
@@ -407,6 +410,7 @@ class StateMachine:
         except Failure as failure:
             return [as_answer(failure)]
         transaction = Transaction(self._tables, batch.now_ns)
+        transaction.observer = self.observer
         has_jumped = clock_jumps.follow(transaction)
         answers = [_apply(transaction, encoded) for encoded in batch.commands]
         if has_jumped or any(type(answer) is not Refused for answer in answers):

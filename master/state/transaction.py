@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 
 from dfs.chunk.redundancy import Redundancy
 from dfs.layout import ROOT_INODE
+from dfs.messages.metadata import Answer, Numbered
 from dfs.namespace import shard_inodes
 from dfs.namespace.records import NUMBER_END, encode_blob, key, new_root
 from dfs.namespace.rows import Rows
@@ -22,6 +23,9 @@ from master.state import records, shards
 from master.state.level import level_of
 from master.state.records import Counters, Orphan, SessionRecord
 from master.tables import Tables
+
+# Has an operation performed, and returns its answer. It must change nothing else of the state (C7).
+Observer = Callable[["Transaction", Callable[[Numbered], Answer], Numbered], Answer]
 
 
 class Transaction:
@@ -41,6 +45,7 @@ class Transaction:
         "keep",
         "level",
         "now_ns",
+        "observer",
         "operation",
         "quota_growth",
         "sender",
@@ -54,6 +59,7 @@ class Transaction:
         self.sender = 0  # the session whose operation is applied; 0: it is no operation
         self.is_answered = False  # whether the client has answered the operation by itself
         self.operation: object = None
+        self.observer: Observer | None = None
         self.called_ns = 0  # when the client has answered it; 0: it has not
         # the file that the operation truncates to 0 bytes, perhaps in several steps
         self.empties = 0

@@ -12,6 +12,7 @@ again while volumes have credentials, and a limit takes effect after the next wa
 from __future__ import annotations
 
 import struct
+from bisect import bisect_right
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 from functools import cache, partial
@@ -23,7 +24,7 @@ from dfs.namespace.records import NUMBER_END, Extent, key_number, range_of
 from dfs.namespace.tables import CONTENTS, EXTENTS
 from master.periodic import LeaderJob
 from master.shared import Shared
-from master.state import credentials, past, volumes
+from master.state import _occasions, credentials, past, snapshots, volumes
 from master.state.chunkmap import find_chunk
 from master.tables import ORPHANS, SETTINGS
 from master.usage.walking import walk
@@ -38,6 +39,7 @@ class Retained:
     trash_files: int = 0
     trash_bytes: int = 0
     snapshot_bytes: int = 0
+    thinnable_bytes: int = 0  # the part of those that only schedules with `if_changed` hold
 
     @property
     def total_bytes(self) -> int:
@@ -47,6 +49,7 @@ class Retained:
         self.trash_files += other.trash_files
         self.trash_bytes += other.trash_bytes
         self.snapshot_bytes += other.snapshot_bytes
+        self.thinnable_bytes += other.thinnable_bytes
 
 
 class Retention:
@@ -101,6 +104,11 @@ class _Count:
         self._references = Counter[int]()  # seen so far, of chunks that have more
         self._large: list[tuple[int, Retained]] = []  # files that need a walk of their own
         self._nearest = cache(partial(volumes.nearest, shared.tables))
+        thinned = [one.every_s for one in snapshots.schedules(self._tables) if one.if_changed]
+        protected = _occasions.protected(self._tables, shared.retention_ns())
+        every = sorted(snapshots.up_to(self._tables)) if thinned else []
+        self._lasting = [s for s in every if s.every_s not in thinned or s.number in protected]
+        self._has_thinnable = len(self._lasting) < len(every)
 
     async def run(self) -> dict[int, Retained]:
         await walk(self._shared, ORPHANS, self._visit_orphan)
@@ -142,6 +150,17 @@ class _Count:
             tags = volumes.tags_from(then, volumes.tag_of(then, key_number(old.row_key)))
             volume = next((tag for tag in tags if self._nearest(tag) == tag), 0)
             self._found[volume].snapshot_bytes += size_bytes
+            if self._has_thinnable and not self._lasts(old):
+                self._found[volume].thinnable_bytes += size_bytes
+
+    def _lasts(self, old: past.Old) -> bool:
+        """Whether a snapshot that is not thinned has this record."""
+        place = bisect_right(self._lasting, old.number, key=lambda one: one.number)
+        if not place:
+            return False
+        record, inode = self._lasting[place - 1], key_number(old.row_key)
+        is_read = inode < record.next_inode and past.serves(self._tables, old, record.number)
+        return is_read and past.is_named(past.AsOf(self._tables, record.number), inode)
 
     def _own_blocks(self, extent: Extent) -> int:
         """Return the blocks that the chunk stores, if this is the last reference to it; else 0."""

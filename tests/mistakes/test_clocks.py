@@ -137,7 +137,8 @@ def test_only_an_operator_sets_the_time_back_before_any_leap(tmp_path: Path) -> 
         assert (await site.status()).state is State.DEGRADED
         await site.call(ResetTime())
         assert await new_directory_is_off_s(site, b"goes") < 2
-        (daily,) = (await site.call(ListSnapshots())).schedules
+        hourly, daily = (await site.call(ListSnapshots())).schedules
+        assert hourly.due_ns - clock_ns(site) <= 3600 * NS
         assert daily.due_ns - clock_ns(site) <= DAY_S * NS
         await site.until_agreed()
 

@@ -22,7 +22,9 @@ from dfs.kms.wrapped import FORMAT, WrappedKey, key_file_text
 from dfs.messages.classes import StorageClass
 from dfs.messages.cluster import AcceptDisk, ResetTime, TransferLeadership
 from dfs.messages.common import ROOT
+from dfs.messages.operations import Rename
 from dfs.messages.snapshots import Schedule, SetSchedule
+from dfs.namespace._mass_changes import SUSPICIOUS_FILES
 from master.state import clock_jumps
 from master.state.pack_commands import PutClass
 from tests.conftest import ExpectedLogs
@@ -483,6 +485,16 @@ async def a_schedule_cannot_take_its_snapshot(site: Site) -> None:
     site.leave_free("master-1", 40 * MIB)
     due_ns = clock_jumps.time_of(site.leading().tables)
     await site.call(SetSchedule(Schedule(3600, 24, due_ns)))
+
+
+@row(DEGRADED, "MASS_CHANGE", "as ransomware does", masters=1)
+async def a_program_locks_many_files(site: Site) -> None:
+    async with site.client() as client:
+        for number in range(SUSPICIOUS_FILES):
+            name, root = b"%d.docx" % number, client.root_inode
+            await write_file(client, name, b"an offer")
+            await client.perform(Rename(root, name, root, name + b".locked", 0, ROOT))
+    await site.wait(6)
 
 
 @pytest.mark.parametrize("name", ROWS)

@@ -10,6 +10,7 @@ from typing import Any
 
 import click
 
+from dfs.admin._alerts import of_all_shards, remedy, rewind_command, what_happened
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
@@ -17,11 +18,13 @@ from dfs.cli.outcome import Outcome
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session, shard_filter
 from dfs.client import Client, diff, snapshots
+from dfs.client._alerts import dismiss
 from dfs.client.changed_ranges import Delta, changed_ranges
 from dfs.client.feed import Cursor, Positions, positions_text
 from dfs.client.shards import diffs
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import NAME_MAX_BYTES
+from dfs.messages._alerts import Alert
 from dfs.messages.snapshots import Schedule, Snapshot
 from dfs.namespace.shard_inodes import shard_of
 
@@ -109,7 +112,7 @@ async def _cursors(client: Client) -> dict[bytes, str]:
 
 
 def _as_row(one: Snapshot, missing_shards: list[int]) -> list[str]:
-    by = f"schedule {_interval(one.every_s)}" if one.every_s else "command"
+    by = f"schedule {_interval(one.every_s)}" if one.every_s else one.occasion or "command"
     if missing_shards:
         by += f"; incomplete: not in shard {', '.join(map(str, missing_shards))}"
     if one.erased_ns:
@@ -125,6 +128,7 @@ def _as_dict(one: Snapshot) -> dict[str, Any]:
         "every_s": one.every_s or None,
         "cursor": None if one.cursor is None else str(Cursor(*one.cursor)),
         "erased_ns": one.erased_ns or None,
+        "occasion": one.occasion or None,
     }
 
 
@@ -141,6 +145,56 @@ async def remove_command(session: CommandSession, names: tuple[str, ...]) -> int
     return outcome.exit_code()
 
 
+@command.command("alerts")
+@in_session
+@json_option
+async def alerts_command(session: CommandSession, as_json: bool) -> None:
+    """List the alerts about mass changes, each with the command that undoes the change.
+
+    An alert protects the last snapshot from before the change. It ends after 7 days.
+    """
+    from dfs.cli.operators.accounts import registry_of
+    from dfs.gateway.accounts.accounts import Names
+
+    found = await of_all_shards(session.client, lambda f: output.remark(f"warning: {f.message}"))
+    if as_json:
+        output.emit_json([_alert_as_dict(id, one) for id, one in found.items()])
+    elif not found:
+        output.remark("there are no alerts")
+    else:
+        names = Names(registry_of(session).accounts)
+        for id, one in found.items():
+            person = await names.of(one.uid, one.began_ns)
+            output.lines([f"{id}: {what_happened(one, person)}", f"  {remedy(one)}"])
+
+
+def _alert_as_dict(id: str, one: Alert) -> dict[str, Any]:
+    return {
+        "id": id,
+        "client": one.client,
+        "session": f"{one.session:#x}",
+        "uid": one.uid,
+        "path": os.fsdecode(one.path) or None,
+        "files": one.files,
+        "began_ns": one.began_ns,
+        "last_ns": one.last_ns,
+        "snapshot": os.fsdecode(one.protected_name) or None,
+        "command": rewind_command(one) or None,
+    }
+
+
+@command.command("dismiss")
+@in_session
+@click.argument("ids", metavar="ALERT...", nargs=-1, required=True)
+async def dismiss_command(session: CommandSession, ids: tuple[str, ...]) -> int:
+    """End alerts about mass changes. The snapshots that they protect may then expire at once."""
+    outcome = Outcome()
+    for id in dict.fromkeys(ids):
+        with outcome.attempt():
+            await dismiss(session.client, id)
+    return outcome.exit_code()
+
+
 @command.command("schedule")
 @cluster_options
 @click.option(
@@ -151,48 +205,64 @@ async def remove_command(session: CommandSession, names: tuple[str, ...]) -> int
 )
 @click.option("--keep", type=click.IntRange(1, KEEP_MAX), metavar="N", help="The newest N stay.")
 @click.option("--off", is_flag=True, help="End that schedule. Its snapshots stay.")
+@click.option(
+    "--if-changed",
+    is_flag=True,
+    help="Only if files have changed. These expire after N intervals, and go first for space.",
+)
 @json_option
 def schedule_command(
-    target: Target, every: float | None, keep: int | None, off: bool, as_json: bool
+    target: Target,
+    every: float | None,
+    keep: int | None,
+    off: bool,
+    as_json: bool,
+    if_changed: bool = False,
 ) -> int:
     """Add, change or end a schedule, and show all of them.
 
     `--every 1h --keep 24` takes a snapshot at each full hour, and removes the oldest one of 25.
     When space is short, scheduled snapshots are removed earlier.
 
-    Times are in UTC, so 1d is due at midnight. Only the default schedule counts from the creation
+    Times are in UTC, so 1d is due at midnight. Only the default schedules count from the creation
     of the cluster. A second snapshot in one minute ends in -2. A failed snapshot is tried again
     after a minute, and one is taken in place of all that were missed without a leader.
     """
     if (keep is not None) + off != (every is not None):
         raise click.UsageError("Say --every TIME with either --keep N or --off.")
+    if if_changed and keep is None:
+        raise click.UsageError("--if-changed goes with --every and --keep.")
 
     async def work(session: CommandSession) -> int:
         if every is not None:
-            await _set_schedule(session, round(every), keep or 0)
+            await _set_schedule(session, round(every), keep or 0, if_changed)
         _show_schedules((await snapshots.listed(session.client)).schedules, as_json=as_json)
         return Exit.OK
 
     return target.run(work)
 
 
-async def _set_schedule(session: CommandSession, every_s: int, keep: int) -> None:
+async def _set_schedule(session: CommandSession, every_s: int, keep: int, if_changed: bool) -> None:
     if not keep and all(
         one.every_s != every_s for one in (await snapshots.listed(session.client)).schedules
     ):
         text = f"there is no schedule {_interval(every_s)}; `dfs snapshot schedule` shows all"
         raise Failure(Code.CONFIG, text)
-    await snapshots.schedule(session.client, every_s, keep)
+    await snapshots.schedule(session.client, every_s, keep, if_changed=if_changed)
 
 
 def _show_schedules(schedules: tuple[Schedule, ...], *, as_json: bool) -> None:
-    rows = [[_interval(s.every_s), str(s.keep), output.timestamp(s.due_ns)] for s in schedules]
+    rows = [[_interval(s.every_s), str(s.keep), _next(s)] for s in schedules]
     if as_json:
         output.emit_json(schedules)
     elif rows:
         output.lines(output.table([["every", "keep", "next"], *rows], right=frozenset({1})))
     else:
         output.line("there is no schedule")
+
+
+def _next(schedule: Schedule) -> str:
+    return output.timestamp(schedule.due_ns) + ", if files have changed" * schedule.if_changed
 
 
 def _interval(every_s: int) -> str:

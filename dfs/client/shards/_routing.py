@@ -42,7 +42,7 @@ PER_SHARD = (
     *("CreateSnapshot", "ListSnapshots", "RemoveSnapshot", "SetSchedule", "SetAccess"),
     *("ListTouched", "GetParents", "GetQuotas", "GetUsage", "GetVolumes"),
     *("CompareFiles", "CheckGrowth", "FindWriters"),
-    *("PutShard", "GetJunctions"),
+    *("PutShard", "GetJunctions", "ListAlerts", "DismissAlert"),
 )
 
 # These pass no router: a session, a server or a mirror's link sends them to its own leader.

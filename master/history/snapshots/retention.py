@@ -33,6 +33,7 @@ FREED_S = 15.0  # until deleted replicas show as free space
 PROTECTED_NS = 86_400 * 10**9
 OCCASIONS_NS = 7 * 86_400 * 10**9  # until an alert, or a snapshot with an occasion, expires
 LOOKS_AT = 4096  # old extents, to see whether a snapshot frees chunks
+ASKED_S = 5.0  # for how long a request for thinning counts
 KNOWN_S = 1.0  # for how long that answer is used: each waiting writer asks
 
 
@@ -45,6 +46,7 @@ class Retention:
         self._scheduled: dict[int, list[Record]] = {}
         self._occasional: dict[_occasions.Occasion, list[Record]] = {}
         self._chunks_at_thinning = -1  # how many there were, if the last eviction was one
+        self._thinning_asked_at = -math.inf  # monotonic
         self._read_at: object = None  # what the catalog was when they were read
         self._evicted_at = -math.inf  # monotonic
         self._evictable: dict[Eviction, tuple[float, Record | None]] = {}  # with when it was found
@@ -92,7 +94,7 @@ class Retention:
     def to_evict(self) -> tuple[Record, Eviction] | None:
         """Return a snapshot that has to go now for lack of space, or None."""
         reason = self._trash.shortage()
-        record = None if reason is None or not self._is_due() else self.evictable(reason)
+        record = self.evictable(reason) if reason and self._is_due(self._trash.spent_at) else None
         if reason is None or record is None:
             return None
         self.note_evicted()
@@ -100,18 +102,37 @@ class Retention:
             self._chunks_at_thinning = queries.counts(self._tables).chunks
         return record, reason
 
+    def thins(self) -> bool:
+        """Ask for thinning, since a volume would be blocked. Returns whether space is coming."""
+        self._thinning_asked_at = self._clock.monotonic()
+        is_freeing = self._chunks_at_thinning >= 0 and not self._is_due(self._thinning_asked_at)
+        return is_freeing or self._thinnable() is not None
+
+    def to_thin(self) -> Record | None:
+        """Return a snapshot that has to go now because `thins` was asked, or None."""
+        now = self._clock.monotonic()
+        is_wanted = now < self._thinning_asked_at + ASKED_S and self._is_due(now)
+        record = self._thinnable() if is_wanted else None
+        if record is not None:
+            self._evicted_at, self._chunks_at_thinning = now, queries.counts(self._tables).chunks
+        return record
+
+    def _thinnable(self) -> Record | None:
+        record = self.evictable(Eviction.CHUNKSERVERS_FULL)
+        return record if record and record.every_s in self._thinned_intervals() else None
+
     def note_evicted(self) -> None:
         """Something else has gone for lack of space, and may free enough."""
         self._evicted_at, self._chunks_at_thinning = self._clock.monotonic(), -1
 
-    def _is_due(self) -> bool:
-        """Whether the trash has failed to free enough since the last eviction took effect."""
+    def _is_due(self, short_at: float) -> bool:
+        """Whether the last eviction had taken effect when space was found short."""
         if self._chunks_at_thinning == queries.counts(self._tables).chunks:
             return True  # others have the same chunks, and a writer cannot wait for each of them
         servers = queries.servers(self._tables)
         is_deleting = any(queries.deletions(self._tables, id, 1) for id, _, _ in servers)
         wait_s = FREED_S + self._limits.deletion_grace_s * is_deleting
-        return self._trash.spent_at >= self._evicted_at + wait_s
+        return short_at >= self._evicted_at + wait_s
 
     def staying(self) -> list[Record]:
         """Return the snapshots that are never evicted, the newest first."""

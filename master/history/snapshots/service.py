@@ -455,6 +455,8 @@ class SnapshotService:
             await self._drop(surplus)
         elif not self._has_marks() and (evicted := self._retention.to_evict()) is not None:
             await self._drop(*evicted)
+        elif (thinned := self._retention.to_thin()) is not None:
+            await self._drop(thinned, Eviction.CHUNKSERVERS_FULL)
         return surplus is not None
 
     def _has_marks(self) -> bool:
@@ -465,6 +467,10 @@ class SnapshotService:
         """Marks go for lack of space. No snapshot does until it is known what that has freed."""
         self._retention.note_evicted()
         self._trash_limits.note_evicted()
+
+    def thins(self) -> bool:
+        """See `Retention.thins`."""
+        return self._retention.thins()
 
     def can_free_space(self, reason: Eviction) -> bool:
         """Whether a snapshot is being removed, or can be evicted to free that kind of space."""

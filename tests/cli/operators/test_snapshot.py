@@ -93,13 +93,15 @@ def test_snapshots_are_taken_listed_compared_and_removed(dfs: Dfs) -> None:
 
 def test_schedules_are_set_shown_and_ended(dfs: Dfs) -> None:
     shown = dfs.ok("snapshot", "schedule", "--every", "3000d", "--keep", 3)
-    assert [line.split()[:2] for line in shown[1:]] == [["1d", "7"], ["3000d", "3"]]
-    (left,) = dfs.json("snapshot", "schedule", "--every", "3000d", "--off")
+    assert [line.split()[:2] for line in shown[1:]] == [["1h", "24"], ["1d", "7"], ["3000d", "3"]]
+    hourly, left = dfs.json("snapshot", "schedule", "--every", "3000d", "--off")
     assert (left["every_s"], left["keep"]) == (86_400, 7)
+    assert (hourly["if_changed"], left["if_changed"]) == (True, False)
     for wrong in (
         "schedule --every 5h --off",
         "schedule --every 1h",
         "schedule --keep 3",
+        "schedule --if-changed",
         "schedule --every 1h --keep 3 --off",
         "schedule --every 5s --keep 3",
         "create a/b",

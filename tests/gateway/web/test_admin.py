@@ -16,8 +16,12 @@ from dfs.gateway.web.admin.charts import Sample, Samples, charts_of
 from dfs.gateway.web.admin.frame import TABS
 from dfs.gateway.web.pages import _templates
 from dfs.gateway.web.routes import ROUTES
+from master.history._mass_changes import service as alerting
 from tests.gateway.web.site import ANN, BOB, Answer, Site, User, on_site
+from tests.master.history.expiring import first_alert
+from tests.support.scenarios import content
 from tests.support.sim_credentials import make_credential, make_volume
+from tests.support.sim_snapshots import take
 from tests.volumes.rig import put
 
 PASSWORD = "a long password"
@@ -91,6 +95,27 @@ def test_usage_is_plotted_by_volume(tmp_path: Path) -> None:
         assert b"/&lt;acme&gt;" in page
         assert b"<rect" in page
         assert b"<polyline" in page
+
+    on_site(tmp_path, work)
+
+
+def test_a_mass_change_by_webdav_is_shown_and_dismissed(
+    tmp_path: Path, expected_logs, monkeypatch
+) -> None:
+    expected_logs("mass change of", required=True)
+    monkeypatch.setattr(alerting, "SUSPICIOUS_FILES", 3)
+
+    async def work(site: Site) -> None:
+        ann, bob = await browser(site, ANN), await site.user(BOB)
+        for name, data in ((b"good", b"an offer"), (b"bad", content(3, 100))):
+            for number in range(3):
+                assert (await bob.ask("PUT", f"/dav/{number}.docx", data)).status < 300
+            await take(site.mount, name)
+        assert (await first_alert(site.mount)).uid == BOB.uid
+        for page in ("/admin", "/admin/snapshots"):
+            assert b"dfs rewind /bob --to good" in (await ann.ask("GET", page)).data
+        await post(ann, "snapshots", "dismiss", alert=1, sure="yes", proof=PASSWORD)
+        assert b"dfs rewind" not in (await ann.ask("GET", "/admin/snapshots")).data
 
     on_site(tmp_path, work)
 

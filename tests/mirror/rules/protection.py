@@ -109,7 +109,7 @@ async def m5_a_full_mirror_frees_no_snapshot(sites: Sites) -> None:
         await sites.until_current()
         await sites.b.take_scheduled_snapshot()
     sites.taps.replace(retention, "PROTECTED_NS", 0)
-    sites.taps.replace(Retention, "_is_due", lambda self: True)
+    sites.taps.replace(Retention, "_is_due", lambda *_: True)
     short_of_space(sites, sites.b)
     await sites.clock.sleep(12)
     assert len(sites.b.snapshot_names()) == 4

@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 
 from dfs.admin import mirror_health, storage_classes
+from dfs.admin._alerts import of_all_shards, remedy, what_happened
 from dfs.client import classes, snapshots
+from dfs.client._alerts import dismiss
 from dfs.client.shards.clients import naming_shard
 from dfs.client.tree import naming
 from dfs.config import units
@@ -25,7 +27,18 @@ async def _snapshots(call: Call) -> Values:
     found = await snapshots.listed(call.parts.client)
     newest = sorted(found.snapshots, key=lambda one: -one.taken_ns)
     shown = [(os.fsdecode(one.name), one) for one in newest[:SHOWN]]
-    return {"snapshots": shown, "count": len(newest), "schedules": found.schedules}
+    raised = await of_all_shards(call.parts.client, lambda _: None)
+    alerts = [(id, what_happened(one), remedy(one)) for id, one in raised.items()]
+    return {
+        "snapshots": shown,
+        "count": len(newest),
+        "schedules": found.schedules,
+        "alerts": alerts,
+    }
+
+
+async def _dismiss(call: Call, form: Form) -> None:
+    await dismiss(call.parts.client, form["alert"])
 
 
 async def _take(call: Call, form: Form) -> None:
@@ -99,6 +112,11 @@ _OF_SNAPSHOTS = {
     "take": Action(_take, "The snapshot is taken."),
     "remove": Action(
         _remove, "The snapshot is removed.", question="Remove the snapshot {name} for good?"
+    ),
+    "dismiss": Action(
+        _dismiss,
+        "The alert is dismissed.",
+        question="Dismiss this alert? The snapshot from before the change may then expire at once.",
     ),
     "schedule": Action(_schedule, "The schedule is set.", question=_FEWER),
     "end": Action(

@@ -1,0 +1,54 @@
+"""Lists and dismisses the alerts about mass changes. Each function needs the cluster key.
+
+`shard` is the client of one shard, from `Client.client_of` or `Client.clients`.
+"""
+
+from __future__ import annotations
+
+import errno
+
+from dfs.client import Client
+from dfs.client.snapshot_names import name_of
+from dfs.client.snapshots import has_level
+from dfs.errors import Code, Failure, ignoring
+from dfs.layout import PATH_MAX_BYTES
+from dfs.messages._alerts import Alert, Alerts, DismissAlert, ListAlerts
+from dfs.upgrade.levels import REWIND
+
+
+async def open_alerts(shard: Client) -> tuple[Alert, ...]:
+    """Return the open alerts of a shard, the oldest first."""
+    if not await has_level(shard, REWIND):
+        return ()
+    return (await shard.cluster_call(ListAlerts(), Alerts)).alerts
+
+
+def id_of(shard: int, alert: Alert) -> str:
+    """Return what people call an alert. It is unique among all shards."""
+    return f"{shard}.{alert.number}" if shard else str(alert.number)
+
+
+async def dismiss(client: Client, id: str) -> None:
+    """End the alert with that id, in whichever shard it is. Raises ENOENT."""
+    silent = list[Failure]()
+    for shard in await client.clients(silent.append):
+        for alert in await open_alerts(shard):
+            if id_of(shard.shard, alert) == id:
+                await shard.cluster_call(DismissAlert(alert.number))
+                return
+    text = f"there is no alert {id!r}; `dfs snapshot alerts` shows all"
+    raise silent[0] if silent else Failure(Code.ERRNO, text, errno=errno.ENOENT)
+
+
+async def folder_path(client: Client, alert: Alert) -> bytes:
+    """Return the present path of an alert's folder, or b"" if that is removed."""
+    at, path = alert.folder, b""
+    with ignoring(errno.ENOENT):
+        while at != client.root_inode:
+            parent = (await client.lookup(at, b"..")).inode
+            name = await name_of(client, parent, at)
+            if name is None or len(path) > PATH_MAX_BYTES:
+                return b""
+            at, path = parent, b"/" + name + path
+        return path or b"/"
+    return b""

@@ -1,0 +1,222 @@
+"""The leader raises an alert for what ransomware does, and for no ordinary work."""
+
+from __future__ import annotations
+
+import pytest
+
+from dfs.admin._alerts import of_all_shards
+from dfs.admin.service_health import of_alerts
+from dfs.client._alerts import dismiss, open_alerts
+from dfs.layout import ROOT_INODE
+from dfs.messages._alerts import Alert
+from dfs.messages.cluster import GetClusterStatus
+from dfs.messages.common import ROOT, Credentials
+from dfs.messages.credentials import Role
+from dfs.messages.operations import Rename, SetXattr, Unlink
+from dfs.messages.snapshots import ON_ALERT
+from dfs.namespace.paths import HIDDEN
+from dfs.namespace.rights import S3_RECORD
+from dfs.upgrade.levels import REWIND
+from master.history._mass_changes import service
+from master.history.snapshots import service as snapshot_service
+from master.state import _alerts, snapshots
+from master.state.commands import RaiseLevel
+from tests.gateway.s3.inside import BUCKET, USERS, Inside, play_inside
+from tests.master.history.expiring import before_rewind, eventually, first_alert, listed, next_hour
+from tests.master.state.machine_driver import Driver
+from tests.shards import rig as sharded
+from tests.support.scenarios import content
+from tests.support.sim_credentials import limited_client, make_credential
+from tests.support.sim_snapshots import SLOW, take
+from tests.volumes.rig import Rig, case, mkdir, outcome, play, put
+
+FILES, ANN = 6, Credentials(1001, 1001)
+TEXT, NOISE = b"an offer\n" * 3000, content(3, 27_000)
+RAISED = "mass change of"
+
+
+@pytest.fixture(autouse=True)
+def few_files_are_enough(monkeypatch):
+    monkeypatch.setattr(service, "SUSPICIOUS_FILES", FILES)
+    monkeypatch.setattr(snapshot_service, "LOOK_S", 1.0)
+
+
+async def documents(client, top: int, ending: bytes = b".docx") -> list[tuple[int, bytes, int]]:
+    """Make small and large files in two folders. Returns directory, name and size of each."""
+    folders = [await mkdir(client, top, name) for name in (b"a", b"b")]
+    made = [(folders[n % 2], b"%d" % n + ending, len(TEXT) if n % 3 else 90) for n in range(FILES)]
+    for folder, name, size in made:
+        await put(client, folder, name, TEXT[:size], 0o666)
+    return made
+
+
+async def rename(client, folder, name, _size, ending=b".locked"):
+    await client.perform(Rename(folder, name, folder, name + ending, 0, ANN))
+
+
+async def overwrite(client, folder, name, size, data=NOISE):
+    await put(client, folder, name, data[:size], caller=ANN)
+
+
+async def write_beside(client, folder, name, size, ending=b".id-7.[a@b.cc].crypt"):
+    await overwrite(client, folder, name + ending, size)
+    await client.perform(Unlink(folder, name, ANN))
+
+
+async def save_over(client, folder, name, size, record=b"{}"):
+    inode = await put(client, folder, HIDDEN + b"-1", NOISE[:size], caller=ANN)
+    await client.perform(SetXattr(inode, S3_RECORD, record, 0, ROOT))
+    await client.perform(Rename(folder, HIDDEN + b"-1", folder, name, 0, ANN))
+
+
+async def remove_first(client, folder, name, size):
+    await client.perform(Unlink(folder, name, ANN))
+    await overwrite(client, folder, name, size)
+
+
+async def examined(rig, client, cluster=None) -> list[Alert]:
+    """Wait until the leader has judged all changes, and taken the snapshots for them."""
+    cluster = cluster or rig.cluster
+    await client.commit()
+    alerts, tables = cluster.leadership().alerts, cluster.leading().tables
+    actors = alerts.suspects.actors.newest_first
+    await eventually(
+        rig, lambda: not (alerts._is_examining or any(a.has_news for _, a in actors()))
+    )
+    await eventually(rig, lambda: all(one.taken for one in _alerts.listed(tables)))
+    return _alerts.listed(tables)
+
+
+@pytest.mark.parametrize("damage", [rename, overwrite, write_beside, save_over, remove_first])
+def test_an_alert_names_client_user_folder_and_the_snapshot_before(tmp_path, expected_logs, damage):
+    expected_logs(RAISED, required=True)
+
+    async def scenario(rig: Rig):
+        first, *others = await documents(rig.client, rig.ours)
+        await put(rig.client, rig.theirs, b"own.docx", TEXT, 0o666)
+        before = await take(rig.client, b"before")
+        async with rig.cluster.client("laptop") as client:
+            await overwrite(client, rig.theirs, b"own.docx", 100, TEXT)
+            await damage(client, *first)
+            await take(rig.client, b"too late")
+            assert not await examined(rig, client)
+            for file in others:
+                await damage(client, *file)
+            [alert] = await examined(rig, client)
+        assert (alert.client, alert.uid, alert.folder) == ("laptop", ANN.uid, rig.ours)
+        assert (alert.files, alert.protected) == (FILES, before.number)
+        assert (await listed(rig.client))[-1].occasion == ON_ALERT
+
+    play(tmp_path, scenario, knobs=SLOW)
+
+
+@case(knobs=SLOW)
+async def test_ordinary_work_raises_none(rig: Rig):
+    async with rig.cluster.client("laptop") as client:
+        for top, ending, work, *more in (
+            (b"edited", b".docx", overwrite, TEXT[1:]),
+            (b"database", b".ibd", overwrite),
+            (b"rotated", b".log", rename, b".2027-01-01"),
+            (b"compressed", b".csv", write_beside, b".1.gz"),
+            (b"sealed", b".pdf", save_over, b'{"sealed":{}}'),
+            (HIDDEN, b".json", overwrite),
+        ):
+            for file in await documents(rig.client, await mkdir(client, ROOT_INODE, top), ending):
+                await work(client, *file, *more)
+            assert not await examined(rig, client), top
+        for number in range(FILES):
+            await put(client, rig.ours, b"%d.jpg" % number, NOISE)
+        assert not await examined(rig, client)
+
+
+@case(knobs=SLOW)
+async def test_a_rewind_to_the_damage_raises_none(rig: Rig):
+    client = rig.client
+    files = await documents(client, rig.ours, b".docx.locked")
+    damaged = await take(client, b"damaged")
+    for folder, name, _ in files:
+        await client.perform(Rename(folder, name, folder, name.removesuffix(b".locked"), 0, ANN))
+    await before_rewind(client, damaged.number)
+    for folder, name, size in files:
+        await rename(client, folder, name.removesuffix(b".locked"), size)
+    assert not await examined(rig, client)
+
+
+@case(logs=f"{RAISED}|master", masters=3)
+async def test_it_grows_under_the_next_leader_and_protects_until_it_is_dismissed(rig: Rig):
+    client = rig.client
+    files = await documents(client, await mkdir(client, rig.ours, b"our files"))
+    before = await next_hour(client, keep=1)
+    for file in files:
+        await rename(client, *file)
+    async with rig.cluster.leadership().snapshots.turn:  # this leader takes no snapshot
+        await eventually(rig, lambda: _alerts.listed(rig.tables))
+        await rig.fail_over()
+    await examined(rig, client)
+    await next_hour(client, keep=1)
+    [finding] = of_alerts(await client.cluster_call(GetClusterStatus()))
+    assert f"`dfs rewind '/ours/our files' --to {before.name.decode()}`" in finding.text
+    await make_credential(rig.cluster, client, "operator", role=Role.OPERATOR)
+    async with limited_client(rig.cluster, "operator") as operator:
+        status = await operator.cluster_call(GetClusterStatus())
+        assert status.history.alerts
+        assert "our files" not in repr(status)
+        assert await outcome(dismiss(operator, "1")) == "EACCES"
+    await rename(client, rig.theirs, b"secret", 0)
+    [alert] = await examined(rig, client)
+    assert (alert.folder, alert.files) == (ROOT_INODE, FILES + 1)
+    assert before in await listed(client)
+    await dismiss(client, "1")
+    await eventually(rig, lambda: not snapshots.by_number(rig.tables, before.number))
+    assert await outcome(dismiss(client, "1")) == "ENOENT"
+
+
+@case(logs=RAISED, constants=((snapshot_service, "OCCASIONS_NS", 5 * 10**9),), knobs=SLOW)
+async def test_it_names_a_credential_and_expires(rig: Rig):
+    client = await rig.honest()
+    for file in await documents(client, rig.ours):
+        await rename(client, *file)
+    [alert] = await examined(rig, client)
+    assert (alert.client, alert.protected) == ("credential tenant-1: tenant-1", 0)
+    assert await outcome(open_alerts(client)) == "EACCES"
+    await eventually(rig, lambda: not _alerts.listed(rig.tables))
+
+
+@case(logs=RAISED, play=sharded.play)
+async def test_one_of_another_shard_has_its_whole_path(rig: sharded.Rig):
+    top = await mkdir(rig.client, rig.roots[1], b"team")
+    for file in await documents(rig.client, top):
+        await rename(rig.client, *file)
+    await examined(rig, rig.client, rig.shards[1])
+    client = (await rig.command()).client
+    assert (await of_all_shards(client, print))["1.1"].path == b"/v/1/team"
+    assert "dismiss 1.1" in (await rig.health()).problems[0].text
+    await dismiss(client, "1.1")
+    assert not await rig.problems()
+
+
+def test_alerts_are_limited_and_displace_none():
+    driver = Driver()
+    driver.command(RaiseLevel(REWIND))
+    for volume in [7] * 5 + list(range(8, 40)) + [0] * 40:
+        driver.command(Alert(0, 1, "client", volume, 0, ROOT_INODE, 50, 1, 1, 0))
+    volumes = [one.volume for one in _alerts.listed(driver.tables)]
+    assert volumes == [7, 7, *range(8, 22), *[0] * 16]
+
+
+@pytest.mark.parametrize("has_versions", [False, True])
+def test_objects_that_s3_overwrites_raise_one(tmp_path, expected_logs, has_versions):
+    expected_logs(RAISED, required=True)
+
+    async def scene(s: Inside):
+        await open_alerts(s.client)  # it waits for the level
+        if has_versions:
+            on = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+            await s.do("PUT", f"{BUCKET}?versioning", on)
+        for data in (TEXT, NOISE):
+            for number in range(FILES):
+                await s.do("PUT", f"{BUCKET}/d/{number}.pdf", data[: 90 if number % 2 else None])
+        alert = await first_alert(s.client)
+        assert (alert.path, alert.uid) == (b"/s3/bucket/d", USERS["alice"])
+
+    play_inside(tmp_path, scene)
