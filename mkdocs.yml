@@ -34,6 +34,7 @@ nav:
       - use/copies.md
       - use/trash.md
       - use/snapshots.md
+      - use/rewind.md
       - use/changes.md
       - use/python.md
       - use/s3.md
@@ -89,6 +90,7 @@ nav:
       - internals/failures.md
       - internals/health.md
       - internals/history.md
+      - internals/rewind.md
       - internals/gateways.md
       - internals/invariants.md
       - internals/leases.md

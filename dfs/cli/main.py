@@ -48,6 +48,7 @@ SECTIONS: dict[str, dict[str, str]] = {
         "find": "List all paths below a directory, by name and kind.",
         "trash": "What was removed or replaced: list it, bring it back.",
         "versions": "What a file has contained before: list it, bring it back.",
+        "rewind": "Put a folder back as it was at an earlier time.",
         "changes": "What changes, for programs: lines of JSON.",
     },
     "On a laptop": {
@@ -123,7 +124,7 @@ PACKAGES = {
     "S3": "dfs.cli.operators",
     "In the browser": "dfs.cli.operators",
 }
-MODULES = {"class": "classes"}  # commands whose names cannot be those of modules
+MODULES = {"class": "classes", "rewind": "_rewind"}  # where a module is not named like its command
 # The small installation has these sections.
 EVERYWHERE = ("Files, without a mount", "On a laptop", "The shell")
 # Commands with these words must survive SIGHUP. If such a word is only a file's name, that is

@@ -104,6 +104,7 @@ class Comparison(Message, tag=1767):
 
     same_contents: bool = False
     same_xattrs: bool = False
+    same_default_acl: bool = True
     is_erased: bool = False
     is_other_file: bool = False
     has_identity: bool = False

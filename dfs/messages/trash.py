@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 
-from dfs.messages.common import Credentials
+from dfs.messages.common import Attributes, Credentials
 from dfs.rpc.codec import Message
 from dfs.upgrade import levels
 
@@ -45,6 +45,7 @@ class ListLost(Message, tag=260):
     below: int = 0
     since_ns: int = 0
     place: int = 0
+    with_attributes: bool = False  # leaders before 0.16.0 ignore it
 
 
 class ListEmptied(Message, tag=400):
@@ -77,6 +78,7 @@ class LostName(Message, tag=261):
     has_moved_on: bool = False  # it has followed its file from this name to another
     is_deleted: bool = False  # it was removed, and certainly not as a step of a save
     born_ns: int = 0  # when the inode was created
+    attributes: Attributes | None = None  # if they were asked for
 
 
 class LostNames(Message, tag=262):

@@ -248,7 +248,7 @@ _classify(CreateSnapshot, token=NUMBER, name=NAME, rewinds_to=NUMBER | None)
 _classify(ListSnapshots, before=NUMBER)
 _classify(
     trash.ListLost,
-    "evicted moved",
+    "evicted moved with_attributes",
     **_TRASH,
     name=NAME | None,
     after=NAME,

@@ -325,7 +325,9 @@ class Finder:
     def _mentions(self, value: object) -> bool:
         """Whether a stored answer has an erased name. Losing one about a namesake does no harm."""
         if isinstance(value, dict):
-            names = (one for field, one in value.items() if field.endswith("name"))
+            names = [one for field, one in value.items() if field.endswith("name")]
+            if "actions" in value or "reason" in value:  # in the summary of a rewind
+                names += f"{value.get('path')}/{value.get('to') or ''}".split("/")
             is_named = any(isinstance(one, str) and self._is_erased_name(raw(one)) for one in names)
             return is_named or self._mentions(list(value.values()))
         return isinstance(value, list) and any(map(self._mentions, value))

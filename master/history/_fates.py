@@ -90,6 +90,7 @@ class Comparing:
         return Comparison(
             same_contents=_have_same_contents(view, old, new),
             same_xattrs=_xattrs(view, old) == _xattrs(view, new),
+            same_default_acl=old.default_acl == new.default_acl,
             is_other_file=is_other_file and present != original,
             has_identity=holder is not None,
             lacks_identity=not (holder is None or is_holder or is_named(tables, holder)),
@@ -110,6 +111,8 @@ class Comparing:
 
 
 def _have_same_contents(view: Readable, old: Inode, new: Inode) -> bool:
+    if stat.S_IFMT(old.mode) != stat.S_IFMT(new.mode):
+        return False
     if stat.S_ISDIR(old.mode):
         return True
     if not stat.S_ISREG(old.mode):

@@ -129,7 +129,7 @@ class Trash:
         def shown(name: bytes, versions: list[Found]) -> Iterable[LostName]:
             for id, lost in versions:
                 if lost.lost_ns >= since_ns and self._is_shown(asked, name, lost):
-                    yield from self._listed(name, (id, lost), extension.end_of(id, lost))
+                    yield from self._listed(asked, name, (id, lost), extension.end_of(id, lost))
 
         return shown
 
@@ -187,7 +187,9 @@ class Trash:
             await self._leases.propose(WakeKept(lost.inode))
         return Done()
 
-    def _listed(self, name: bytes, found: Found, ends_ns: int) -> Iterable[LostName]:
+    def _listed(
+        self, asked: ListLost, name: bytes, found: Found, ends_ns: int
+    ) -> Iterable[LostName]:
         id, lost = found
         inode = self._inode(lost.inode)
         record = partial(
@@ -212,6 +214,7 @@ class Trash:
                 has_moved_on=lost.has_moved_on,
                 is_deleted=lost.is_deleted,
                 born_ns=inode.btime_ns,
+                attributes=inode.attributes() if asked.with_attributes else None,
             )
 
     def _inode(self, number: int) -> Inode | None:

@@ -7,6 +7,7 @@ to `deck`, a new way in adds a class to `ways`, and a new promise adds a check t
 from __future__ import annotations
 
 import os
+import signal
 from functools import partial
 from itertools import count
 from posixpath import basename, dirname
@@ -15,7 +16,7 @@ from urllib.parse import quote
 import dfs
 from tests.across.model import Document, Grant
 from tests.across.office import ENCRYPTED, OTHER_TEAM, SHARDS, TEAM
-from tests.across.ways import COPYING_WAYS, WAYS, Dav, Device, Editor, Mount, Pages
+from tests.across.ways import COPYING_WAYS, S3, WAYS, Dav, Device, Editor, Mount, Pages
 from tests.waiting import until
 
 DOCUMENTS_MAX = 7
@@ -49,7 +50,8 @@ class Actions:
         cards.insert(len(cards) // 3, self.erase_and_reuse_name)
         cards.insert(len(cards) * 2 // 3, self.pass_through_encrypted_folder)
         cards += [partial(self.move_between_teams, way) for way in (Pages, Dav)]
-        return [*cards, self.hand_over]
+        cards.insert(len(cards) * 4 // 5, self.rewind)
+        return [*cards, self.rewind, self.hand_over]
 
     def short_deck(self):
         """Return a save by each way in, some moves, and the actions where most features meet."""
@@ -58,7 +60,8 @@ class Actions:
         cards += [partial(self.rename_folder, Device), partial(self.delete_and_reuse_name, Pages)]
         cards += [self.end_share_with_lock, self.restore_from_snapshot]
         self._chance.shuffle(cards)
-        return [*cards, self.save_with_credentials, self.erase_and_reuse_name, self.hand_over]
+        cards += [self.save_with_credentials, self.erase_and_reuse_name]
+        return [*cards, self.rewind, self.hand_over]
 
     def begin(self):
         """Each folder gets a document of the same name. One has a quota."""
@@ -450,6 +453,36 @@ class Actions:
         document.contents.append(earlier)
         return ["root", way.person.name]
 
+    def rewind(self):
+        """A member undoes what any way has done to the team's documents. An ended link stays so."""
+        office, chance, snapshot = self._office, self._chance, f"good-{next(self._numbers)}"
+        shared = [one for one in self._model.present if len(self._model.users_of(one)) > 1]
+        ending = [(one, self._share(one, office.ann, link=True)) for one in shared[:1]]
+        office.dfs("snapshot", "create", snapshot)
+        for document, link in ending:
+            self._end(document, link)
+        for document in shared:
+            kind, good = chance.choice((Mount, Pages, Dav, S3, Device)), document.contents[-1]
+            with kind(office, office.ann).in_use() as way:
+                self._save(document, way, chance.choice(way.saves))
+            with way.in_use():
+                if hasattr(way, "delete") and chance.random() < 0.3:
+                    way.delete(document.path)
+                elif hasattr(way, "move"):
+                    way.move(document.path, f"{document.path}.locked")
+            document.contents.append(good)
+        Pages(office, office.ann).write(f"{self._model.folders[0]}/ransom.txt", self._text())
+        self._kill_rewind(snapshot)
+        office.bob.dfs("rewind", TEAM, "--to", snapshot, "--yes")
+        return [one.name for one in office.members]
+
+    def _kill_rewind(self, snapshot):
+        """Bob's first attempt has the cluster's key, and is killed before one of its changes."""
+        office, bob = self._office, self._office.bob
+        steps = self._chance.randrange(25)
+        words = steps, bob.uid, office.team_gid, "rewind", TEAM, "--to", snapshot, "--yes"
+        office.dfs(*words, module="tests.across.killed_command", or_code=-signal.SIGKILL)
+
     # -- privacy
 
     def erase_and_reuse_name(self):
@@ -472,7 +505,7 @@ class Actions:
         return [way.person.name]
 
     def pass_through_encrypted_folder(self):
-        """Ann encrypts a text in a folder. It is renamed, deleted and restored without the key."""
+        """Ann encrypts a text in a folder. It is renamed, deleted, restored and rewound."""
         ann, scratch, old = self._office.ann, self._office.scratch, "/home/ann/safe"
         new, kinds = f"{old} {next(self._numbers)}", [one for one in WAYS if one.reaches_homes]
         way = self._chance.choice([one for one in kinds if hasattr(one, "move")])(self._office, ann)
@@ -487,6 +520,11 @@ class Actions:
             assert stored.name != plain.name
             assert text[:20] not in stored.read_bytes()
         ann.dfs("crypt", "unlock", "safe", new, "--passphrase-file", scratch / "safe.pass")
+        self._office.dfs("snapshot", "create", snapshot := f"safe-{next(self._numbers)}")
+        plain.write_bytes(self._text())
+        ann.dfs("put", plain, "crypt://safe/")
+        ann.dfs("mv", "crypt://safe/plain.txt", "crypt://safe/plain.txt.locked")
+        ann.dfs("rewind", "crypt://safe", "--to", snapshot, "--yes")
         assert ann.dfs("cat", "crypt://safe/plain.txt").encode() == text
         return []
 

@@ -74,8 +74,8 @@ class Office:
         self.dfs("audit", "on", "--reads")
         self._records_seen = self._lawyers = 0
 
-    def dfs(self, *words, text="", code=0, or_code=None, **variables):
-        command = [sys.executable, "-m", "dfs.cli.main", *map(str, words)]
+    def dfs(self, *words, text="", code=0, or_code=None, module="dfs.cli.main", **variables):
+        command = [sys.executable, "-m", module, *map(str, words)]
         done = subprocess.run(
             command, input=text, env=self._variables | variables, text=True, capture_output=True
         )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from dfs.cli.drive import choices, history, link, login, running, setup, shares, tray
+from dfs.cli.drive import _rewind, choices, history, link, login, running, setup, shares, tray
 
 
 @click.group("drive")
@@ -25,6 +25,7 @@ for _one in (
     *choices.COMMANDS,
     *shares.COMMANDS,
     *history.COMMANDS,
+    _rewind.rewind,
     link.link,
     tray.tray,
 ):

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import datetime
 import errno
 import os
 import sys
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -16,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from dfs.cli import output
+from dfs.cli._times import time_ns as time_ns
 from dfs.cli.exits import Exit
 from dfs.cli.files import synced_paths
 from dfs.cli.files.plain_names import keep_out_plain
@@ -23,7 +22,6 @@ from dfs.cli.numbers import COUNT
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
 from dfs.cli.target import CommandSession, FileSession, Target, WebSession, cluster_options
-from dfs.config import units
 from dfs.crypt.marks import NAME_MAX_BYTES
 from dfs.errors import Code, Failure, quoted
 from dfs.namespace._program_names import COMPANIONS, transient_ending
@@ -47,28 +45,6 @@ _REMEDIES = {
     errno.EACCES: "become its owner or root",
     errno.EPERM: "become its owner or root",
 }
-
-
-def time_ns(context: click.Context, parameter: click.Parameter, value: str | None) -> int | None:
-    """Parse `10m` (ago), `14:30` (the last one), or a date and time. Local, if it has no zone."""
-    if value is None:
-        return None
-    value = value.strip()
-    now, found = time.time(), None
-    with suppress(ValueError):
-        found = now - units.seconds(value.removesuffix("ago")) if value[-1:].isalpha() else None
-    with suppress(ValueError):
-        if ":" in value:
-            clock = datetime.time.fromisoformat(f"0{value}" if value[1:2] == ":" else value)
-            found = datetime.datetime.combine(datetime.date.today(), clock).timestamp()
-            found -= 86_400 * (found > now + 3600)
-    with suppress(ValueError, OverflowError, OSError):
-        found = units.moment(value).timestamp()
-    if found is None:
-        raise click.BadParameter(f"{value!r} is no time such as 10m, 14:30 or '2026-03-01 14:30'.")
-    if found > now + 1:
-        raise click.BadParameter(f"{value!r} has not come yet.")
-    return max(1, int(found * 1e9))
 
 
 @dataclass(frozen=True)

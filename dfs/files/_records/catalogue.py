@@ -162,6 +162,7 @@ KINDS = (
     Kind("providers"),
     Kind("samples", is_sharded=True),
     Kind("search", is_sharded=True),
+    Kind("rewound-files"),
     Kind("settings"),
     Kind("state"),
     Kind("turns"),

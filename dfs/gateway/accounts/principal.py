@@ -23,3 +23,4 @@ class Principal:
     ends_ns: int = 0
     token: str = ""
     is_device: bool = False
+    token_name: str = ""  # as its owner has called it

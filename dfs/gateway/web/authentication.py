@@ -43,7 +43,14 @@ async def _by_token(parts: Parts, secret: str) -> Principal | None:
         return None
     may_change, name = token.scope == "write", tokens.name_of(tokens.digest_of(secret), token)
     return Principal(
-        account, may_change, token.directory, "", token.expires_ns, name, token.is_device
+        account,
+        may_change,
+        token.directory,
+        "",
+        token.expires_ns,
+        name,
+        token.is_device,
+        token.name,
     )
 
 

@@ -29,6 +29,7 @@ from dfs.http.connection import Refusal, Request, Response
 from dfs.http.proxies import Proxies
 from dfs.http.tls import Certificate
 from dfs.runtime import Env
+from dfs.upgrade.levels import REWIND
 
 log = logging.getLogger(__name__)
 
@@ -121,6 +122,8 @@ class Gateway:
         if principal is not None:
             request.who = str(principal.account.uid)
             origin.identify(principal.account.uid)
+            if principal.token_name and self._client.level >= REWIND:
+                origin._identify_device(principal.token_name)
         elif not route.is_open:
             raise authentication.unknown()
         call = Call(self.parts, request, segments, principal)

@@ -19,6 +19,7 @@ from dfs.errors import Failure
 from dfs.files.trees import HalfRemovedError, Progress, StoppedError
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import earlier_files, errors
+from dfs.gateway.web.api._rewinding import rewind
 from dfs.gateway.web.api.schemas import text_of
 from dfs.gateway.web.call import API, Call
 from dfs.gateway.web.errors import WebError
@@ -81,7 +82,7 @@ class Run:
         done, of, size = self._progress.done, self._progress.of, self._progress.bytes
         job = replace(self._job, done=done, of=of, bytes=size)
         top, now_ns = self._call.principal.top, self._env.clock.wall_ns()
-        return Record(self._order.do, self._digest, top, job, now_ns)
+        return Record(self._order._kind, self._digest, top, job, now_ns)
 
     def claim(self) -> None:
         """Claim the memory for the order and its results. Raises OverloadedError."""
@@ -201,6 +202,9 @@ class Run:
             to = None if order.to is None else await call.node(order.to)
             return await work.restore(id, history, version, to)
         node = await self._named(await call.node(id))
+        if order.do == "rewind" and order.rewind:
+            summary = await rewind(call, node, order.rewind, self._progress, self._note_snapshot)
+            return Result(id, self._file_name, rewind=summary)
         if order.do == "delete":
             return await work.delete(node)
         if order.do in ("copy", "move"):
@@ -210,6 +214,9 @@ class Run:
             await work.size(node)
         node.caller_for(READ)
         return Result(id)
+
+    def _note_snapshot(self, name: str) -> None:
+        self._job.undo_snapshot = name
 
     async def _named(self, node: Node) -> Node:
         self._file_name = text_of(node.name)

@@ -7,11 +7,13 @@ and can ask it to stop. A job whose gateway has been silent for `SILENT_NS` coun
 from __future__ import annotations
 
 import hashlib
+from datetime import datetime
 from typing import Annotated, Literal
 
-from msgspec import Meta, Struct, json
+from msgspec import UNSET, Meta, Struct, UnsetType, json
 from msgspec.structs import replace
 
+from dfs._rewind.summary import RewindSummary
 from dfs.client import Client
 from dfs.files.documents import Documents
 from dfs.files.trees import NAMES_MAX
@@ -25,10 +27,23 @@ SMALL_NAMES = 500  # a tree with no more than these is always admitted
 KEPT = 100  # jobs of one user; beyond these the older half goes
 SILENT_NS = 60 * 10**9
 
-Do = Literal["copy", "move", "delete", "restore", "zip", "size"]
+Do = Literal["copy", "move", "delete", "restore", "zip", "size", "rewind"]
 READING = "zip", "size"
 OnConflict = Literal["fail", "skip", "keep_both", "replace"]
 Id = Annotated[str, Meta(max_length=400)]
+
+
+class RewindOrder(Struct):
+    """Back to a `snapshot`, or to the newest one before `time`. `limit` is for the summary's lists.
+
+    `by` is `PERSON`, `DEVICE` or `PERSON/DEVICE`, whose changes alone are undone.
+    """
+
+    snapshot: Id | None = None
+    time: Annotated[datetime, Meta(tz=True)] | None = None
+    by: Id | None = None
+    dry_run: bool = False
+    limit: Annotated[int, Meta(ge=0, le=1000)] = 100
 
 
 class Order(Struct):
@@ -42,6 +57,14 @@ class Order(Struct):
     to: Id | None = None
     on_conflict: OnConflict = "fail"
     folder: Id | None = None
+    rewind: RewindOrder | UnsetType = UNSET
+
+    @property
+    def _kind(self) -> Do:
+        """For rights and records, a rewind counts as a job that older gateways know."""
+        if self.do != "rewind":
+            return self.do
+        return "size" if self.rewind and self.rewind.dry_run else "restore"
 
     def digest(self) -> str:
         """Return what identifies this order."""
@@ -57,6 +80,7 @@ class Result(Struct, omit_defaults=True):
     new_file_name: str | None = None
     kept_id: str | None = None
     from_folder_id: str | None = None
+    rewind: RewindSummary | None = None
 
 
 class Failed(Struct):
@@ -71,7 +95,8 @@ class Failed(Struct):
 class Job(Struct, omit_defaults=True):
     """`done` and `of` count files and folders. `of` grows while the job looks into folders.
 
-    `more_failed` counts the failures that do not fit into `failed`.
+    `more_failed` counts the failures that do not fit into `failed`. A rewind has its
+    `undo_snapshot` before it changes anything.
     """
 
     state: Literal["running", "done", "stopped"]
@@ -82,6 +107,7 @@ class Job(Struct, omit_defaults=True):
     bytes: int
     download_url: str | None = None
     more_failed: int = 0
+    undo_snapshot: str | None = None
 
 
 class Record(Struct):

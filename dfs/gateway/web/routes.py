@@ -10,6 +10,7 @@ from dfs.gateway.web import assets
 from dfs.gateway.web.admin import cluster, storage, tenants, trail, usage
 from dfs.gateway.web.admin import people as managing
 from dfs.gateway.web.api import (
+    _rewinding,
     comments,
     content,
     credentials,
@@ -73,6 +74,7 @@ ROUTES: tuple[Route, ...] = (
     # -- jobs, trash, search, news
     *jobs.ROUTES,
     *trash.ROUTES,
+    *_rewinding.ROUTES,
     *dav.ROUTES,
     # -- administrators
     *(

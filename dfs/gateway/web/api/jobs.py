@@ -92,7 +92,11 @@ def _must_be_allowed(call: Call, do: Do) -> None:
 
 
 async def _check(call: Call, order: Order) -> None:
-    _must_be_allowed(call, order.do)
+    _must_be_allowed(call, order._kind)
+    has_moment = order.rewind and (order.rewind.snapshot or order.rewind.time)
+    if order.do == "rewind" and not (has_moment and len(order.files) == 1):
+        text = "A rewind needs one folder and a moment."
+        raise invalid(text, "Give `rewind.snapshot` or `rewind.time`.")
     if order.do != "restore" and not all(map(_ID.fullmatch, order.files)):
         raise invalid("One of `files` is no id.", "Use the `file_id` of each file.")
     if order.do in ("copy", "move") and order.to is None:

@@ -1,5 +1,6 @@
 // The views of files: a folder, a collection and the results of a search, with their actions.
 
+import { showActivity } from "./activity.js";
 import { API, call, children, folderName, get, PARTIAL, present, query, Refusal, session, trail } from "./api.js";
 import { showComments } from "./comments.js";
 import { askName, byId, h, save, showingErrors, sizeText } from "./dom.js";
@@ -61,6 +62,7 @@ function fileActions(files) {
     may("remove") && { label: "Move", run: () => move(files) },
     may("read") && { label: "Copy", run: () => copy(files) },
     isOne && file.kind === "file" && { label: "Versions", run: () => showVersions(file) },
+    isOne && file.kind === "folder" && may("read") && { label: "Activity", run: () => showActivity(file) },
     isOne && here.folder && list.rows.get(rowOf(file).key)?.sizeText?.startsWith(">") && { label: "Count size", run: () => count(list.rows.get(rowOf(file).key), 1e7) },
     may("remove") && { label: "Delete", key: "Delete", run: () => remove(files) },
     isOne && !here.folder && file.parent_folder_id && { label: "Show folder", run: () => (location.hash = `#/folder/${file.parent_folder_id}`) },
@@ -74,6 +76,7 @@ function folderActions(folder) {
     { label: "Upload folder", run: () => byId("pick-folder").click() },
     { label: "New folder", run: () => makeFolder(folder) },
     { label: "New text", run: () => makeText(folder) },
+    { label: "Activity", run: () => showActivity(folder) },
   ];
 }
 

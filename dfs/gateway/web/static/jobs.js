@@ -20,9 +20,9 @@ const FOLDERS_ASKED = 50; // selected folders whose own trash is looked at befor
 const uuid = () => "xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx".replace(/x/g, () => (crypto.getRandomValues(new Uint8Array(1))[0] % 16).toString(16));
 
 /** Run a job to its end, and return it. @param {Order} order @param {Note} note */
-async function finished(order, note) {
+export async function finished(order, note, doing = `${WORDS[order.do][0]} ${counted(order.files.length)}…`) {
   const [path, bar] = [`/jobs/${uuid()}`, h("progress", { "aria-label": "Progress" })];
-  note.show(h("span", {}, `${WORDS[order.do][0]} ${counted(order.files.length)}…`), button("Stop", () => call("DELETE", path)), bar);
+  note.show(h("span", {}, doing), button("Stop", () => call("DELETE", path)), bar);
   let job = null;
   for (let round = 1, failed = 0; !job || job.state === "running"; round++) {
     try {

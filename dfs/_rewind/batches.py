@@ -1,0 +1,50 @@
+"""Spreads the work on many files over tasks, and the questions about them over requests."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from typing import TypeVar
+
+import trio
+
+from dfs.client import Client
+from dfs.errors import Failure, Refusal
+from dfs.files.trees import StoppedError
+from dfs.messages._rewind import FILES_MAX, CompareFiles, Comparison, Comparisons
+
+T = TypeVar("T")
+
+AT_ONCE = 16
+
+
+def batches(items: Sequence[T]) -> Iterator[tuple[T, ...]]:
+    return (tuple(items[at : at + FILES_MAX]) for at in range(0, len(items), FILES_MAX))
+
+
+async def in_parallel(items: Sequence[T], work: Callable[[T], Awaitable[None]]) -> None:
+    """After an error no more items are begun. Those in progress are finished, not cancelled."""
+    following, errors = iter(items), list[Exception]()
+
+    async def run() -> None:
+        try:
+            for item in following:
+                if errors:
+                    return
+                await work(item)
+        except (Failure, Refusal, StoppedError) as error:
+            errors.append(error)
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(min(AT_ONCE, len(items))):
+            nursery.start_soon(run)
+    if errors:
+        raise errors[0]
+
+
+async def compare(client: Client, pairs: Sequence[tuple[int, int]]) -> list[Comparison]:
+    """See `CompareFiles`. All inodes are of one shard."""
+    found = list[Comparison]()
+    for some in batches(pairs):
+        leader = (await client.client_of(some[0][0])).shared.leader
+        found += (await leader.call(CompareFiles(some), Comparisons)).comparisons
+    return found

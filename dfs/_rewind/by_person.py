@@ -1,0 +1,274 @@
+"""Plans the undoing of one person's or device's changes, from the audit trail.
+
+A file's earlier contents and permissions come from the newest snapshot before the suspect's first
+change. If a colleague has written it since that snapshot, the version in the trash is preferred.
+Nothing is planned, or told, of names in directories that the user cannot list (R3).
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections.abc import Callable
+from contextlib import aclosing
+from typing import NamedTuple
+
+from dfs._rewind.batches import compare, in_parallel
+from dfs._rewind.folder import Folder, RefusedError, time_text
+from dfs._rewind.nodes import Node, Place, Reason
+from dfs._rewind.stories import ACTIONS, Aspect, Spot, Stories, Story
+from dfs._rewind.to_snapshot import note_differences
+from dfs.audit import reading
+from dfs.audit.records import Record, path_text
+from dfs.client.tree import Tree
+from dfs.errors import NO_SNAPSHOT, Failure, ignoring
+from dfs.messages._rewind import TrashedFile
+from dfs.messages.common import ROOT, Attributes
+from dfs.messages.snapshots import Snapshot
+from dfs.messages.trash import ListLost, LostNames
+from dfs.namespace._rewinding import can_list
+from dfs.namespace.snapshot_inodes import present_of
+
+CLOCKS_DIFFER_NS = 10**9  # the trash has a client's time, and the trail the leader's
+
+
+class Suspect(NamedTuple):
+    """`is_person` gets a record's uid and time. `device` is a laptop's name or a mount's host."""
+
+    is_person: Callable[[int, int], bool] | None
+    device: str
+
+    def has_made(self, record: Record) -> bool:
+        if self.is_person is not None and not self.is_person(record.uid, record.time_ns):
+            return False
+        return self.device in ("", device_of(record), record.address)
+
+
+def device_of(record: Record) -> str:
+    """A mount describes itself as `HOST pid PID MOUNTPOINT`, after the name of its credential."""
+    host, is_mount, _ = record.via.partition(" pid ")
+    return record.device or (host.rpartition(": ")[2] if is_mount and "," not in host else "")
+
+
+async def audited_since_ns(folder: Folder) -> int | None:
+    """Return when the trail began; None unless it covers the folder, and the user can read it."""
+    if folder.files.client.rights is not None:
+        return None
+    status = await reading.status_of(shard := await folder.shard())
+    is_covered = not status.settings.folders
+    for audited in status.settings.folders:
+        is_covered |= await Tree(shard, ROOT).is_within(folder.inode, audited)
+    return status.trail if status.settings.is_on and is_covered else None
+
+
+async def plan(folder: Folder, suspect: Suspect, since_ns: int) -> list[Node]:
+    snapshots = await folder.snapshots()
+    # A file's path in the snapshot before is known only from the records since that one.
+    first_ns = next((one.taken_ns for one in snapshots if one.taken_ns <= since_ns), since_ns)
+    stories = Stories(
+        folder.path, lambda one: one.time_ns > since_ns and suspect.has_made(one), folder.admit
+    )
+    top = path_text(folder.path)
+    question = reading.Question(path=top, actions=ACTIONS, since_ns=first_ns + 1)
+    async with aclosing(reading.oldest_first(folder.files.client, question)) as pages:
+        async for page in pages:
+            for record in page:
+                if record.action == "rename" and f"{top}/".startswith(f"{record.to}/"):
+                    text = f"the folder has its path only since {time_text(record.time_ns)}"
+                    raise RefusedError("moved", errno.EINVAL, f"{text}: rewind a folder above it")
+                stories.add(record)
+    usable = [one for one in snapshots if one.taken_ns >= first_ns]
+    return await _Planning(folder, stories, usable, first_ns).run()
+
+
+class _Planning:
+    def __init__(
+        self, folder: Folder, stories: Stories, snapshots: list[Snapshot], first_ns: int
+    ) -> None:
+        self._folder, self._client, self._caller = folder, folder.files.client, folder.files.caller
+        self._stories, self._snapshots, self._first_ns = stories, snapshots, first_ns
+        self._nodes = {story: Node(None, None) for story in (stories.top, *stories.all)}
+        self._seen = {stories.top}
+        self._tops: dict[int, Attributes | None] = {}  # the folder in each snapshot
+
+    async def run(self) -> list[Node]:
+        top = self._nodes[self._stories.top]
+        top.place = top.target = Place(None, b"")
+        top.present = await self._client.attributes(self._folder.inode)
+        for story in self._stories.all:
+            node = self._nodes[story]
+            node.place = node.target = self._place(story.spot)
+        suspected = [
+            story
+            for story in self._stories.all
+            if story.suspect_since and (story.spot or story.target)
+        ]
+        for story in suspected:
+            await self._find(story)
+            if story.target is not None:
+                await self._find(story.target.parent)
+        await in_parallel(suspected, self._plan)
+        return list(self._nodes.values())
+
+    def _place(self, spot: Spot | None) -> Place | None:
+        return None if spot is None else Place(self._nodes[spot.parent], spot.name)
+
+    # -- where each file is
+
+    async def _find(self, story: Story) -> None:
+        """Look up a story's file, after the folders that it is or was last in."""
+        above = list[Story]()
+        while story not in self._seen:
+            self._seen.add(story)
+            above.append(story)
+            story = story.last_spot.parent if story.last_spot else story
+        for one in reversed(above):
+            await self._look_up(one)
+
+    async def _look_up(self, story: Story) -> None:
+        node, spot = self._nodes[story], story.spot
+        if spot is None and not story.has_crossed:
+            await self._look_up_removed(story, node)
+        elif spot is not None and self._is_open(spot.parent):
+            with ignoring(errno.ENOENT, errno.ENOTDIR):
+                directory = self._nodes[spot.parent].known.inode
+                node.present = await self._client.lookup(directory, spot.name)
+
+    async def _look_up_removed(self, story: Story, node: Node) -> None:
+        removed_ns = story.spots[-1][0]
+        changed_ns = min(story.suspect_since.values(), default=removed_ns)
+        frozen = await self._frozen(story, changed_ns)
+        found = await self._losses_at(story.last_spot)
+        if frozen is not None and self._is_in_snapshot(story, changed_ns):
+            found = [one for one in found if one.attributes.inode == present_of(frozen.inode)]
+        elif story.target is not None:
+            settled_ns = self._settled_ns(story, removed_ns)
+            found = [one for one in found if one.attributes.btime_ns <= settled_ns < one.lost_ns]
+        if trashed := min(found, key=lambda one: abs(one.lost_ns - removed_ns), default=None):
+            node.present = trashed.attributes
+            node.trashed = None if story.target is None else trashed
+        else:
+            node.frozen = frozen
+
+    def _is_open(self, story: Story) -> bool:
+        known = self._nodes[story].present or self._nodes[story].frozen
+        return known is not None and can_list(known, self._caller)
+
+    # -- what each file shall become
+
+    async def _plan(self, story: Story) -> None:
+        node = self._nodes[story]
+        node.target = self._place(story.target)
+        if not all(self._is_open(one.parent) for one in (story.spot, story.target) if one):
+            node.leave()
+        elif story.has_crossed and Aspect.PLACE in story.suspect_since:
+            node.leave(Reason.MOVED_OUT)
+        elif node.present is None and node.frozen is None:
+            node.leave("" if node.place else Reason.NOT_KEPT)
+        elif node.target is not None and node.present is None:
+            await self._compare(node)
+        elif node.target is not None:
+            await self._plan_state(story, node)
+
+    async def _plan_state(self, story: Story, node: Node) -> None:
+        since = {one: at for one, at in story.suspect_since.items() if one is not Aspect.PLACE}
+        written_ns = since.get(Aspect.CONTENTS)
+        if written_ns and await self._plan_version(story, node, written_ns):
+            del since[Aspect.CONTENTS]
+        if not since:
+            return
+        frozen = node.frozen = await self._frozen(story, min(since.values()))
+        if frozen is None or stat.S_ISDIR(frozen.mode) != node.is_folder:
+            node.frozen, node.problem = None, Reason.NOT_KEPT
+            return
+        await self._compare(node)
+        node.contents &= Aspect.CONTENTS in since
+        node.attributes &= Aspect.CONTENTS in since
+        node.permissions &= Aspect.PERMISSIONS in since
+        node.in_place = node.known.nlink > 1 and node.known.inode == present_of(frozen.inode)
+
+    async def _plan_version(self, story: Story, node: Node, changed_ns: int) -> bool:
+        """Take what the suspect's first change has replaced or emptied, if no snapshot has that."""
+        if not story.left_version or self._is_in_snapshot(story, changed_ns):
+            return False
+        found, settled_ns = list[TrashedFile](), self._settled_ns(story, changed_ns)
+        for spot in dict.fromkeys((story.last_spot, story.spot_at(changed_ns))):
+            found += await self._losses_at(spot)
+        for inode in dict.fromkeys((node.known.inode, *(one.attributes.inode for one in found))):
+            found += await self._losses(inode, b"")
+        fitting = [
+            one
+            for one in found
+            if one.attributes.btime_ns <= settled_ns < one.lost_ns <= changed_ns + CLOCKS_DIFFER_NS
+        ]
+        if not fitting:  # an earlier rewind may have brought the removed file back as that version
+            return story.is_back and node.known.mtime_ns <= settled_ns
+        node.trashed = min(fitting, key=lambda one: one.lost_ns)
+        if node.place is None:
+            node.present = node.trashed.attributes
+        return True
+
+    async def _compare(self, node: Node) -> None:
+        assert node.frozen is not None
+        pair = node.frozen.inode, 0 if node.present is None else node.present.inode
+        note_differences(node, (await compare(self._client, [pair]))[0], self._folder)
+
+    # -- the trash
+
+    def _settled_ns(self, story: Story, changed_ns: int) -> int:
+        """Return a time between the last write that stays and a change of the suspect."""
+        written_ns = max(story.written_ns, self._first_ns)
+        return written_ns + min(CLOCKS_DIFFER_NS, (changed_ns - written_ns) // 2)
+
+    async def _losses_at(self, spot: Spot | None) -> list[TrashedFile]:
+        directory = None if spot is None else self._nodes[spot.parent].present
+        return await self._losses(directory.inode, spot.name) if spot and directory else []
+
+    async def _losses(self, directory: int, name: bytes) -> list[TrashedFile]:
+        """Return what the trash has under a name, the oldest first."""
+        with ignoring(errno.ENOENT, errno.EACCES):
+            asked = ListLost(directory, self._caller, name, moved=True, with_attributes=True)
+            return [
+                TrashedFile(directory, name, one.id, one.lost_ns, one.attributes)
+                for one in (await self._client.cluster_call(asked, LostNames)).lost
+                if one.attributes is not None and not one.has_moved_on
+            ]
+        return []
+
+    # -- snapshots
+
+    def _before(self, time_ns: int) -> Snapshot | None:
+        return next((one for one in self._snapshots if one.taken_ns < time_ns), None)
+
+    def _is_in_snapshot(self, story: Story, changed_ns: int) -> bool:
+        """Whether a snapshot has the contents that the file had before that change."""
+        snapshot = self._before(changed_ns)
+        return snapshot is not None and story.written_ns <= snapshot.taken_ns
+
+    async def _frozen(self, story: Story, before_ns: int) -> Attributes | None:
+        """Return the file in the newest snapshot before that time, if the user could list it."""
+        snapshot = self._before(before_ns)
+        if snapshot is None:
+            return None
+        names = list[bytes]()
+        while story is not self._stories.top:
+            if (spot := story.spot_at(snapshot.taken_ns)) is None:
+                return None
+            story = spot.parent
+            names.append(spot.name)
+        if snapshot.number not in self._tops:
+            self._tops[snapshot.number] = await self._folder.in_snapshot(snapshot)
+        found = self._tops[snapshot.number]
+        for name in reversed(names):
+            found = await self._entry(found, name)
+        return found
+
+    async def _entry(self, folder: Attributes | None, name: bytes) -> Attributes | None:
+        if folder is None or not can_list(folder, self._caller):
+            return None
+        try:
+            return await self._client.lookup(folder.inode, name)
+        except Failure as failure:
+            if failure.errno in (errno.ENOENT, errno.ENOTDIR) or failure.detail == NO_SNAPSHOT:
+                return None
+            raise

@@ -1,0 +1,156 @@
+"""Takes out of a plan what its user may not do, and what depends on that. Pure.
+
+Afterwards the targets form a tree in which no two nodes have the same place. The masters check each
+operation again, apart from the few that `contents` makes as root.
+"""
+
+from __future__ import annotations
+
+import stat
+from collections import defaultdict
+from collections.abc import Container, Iterator, Sequence
+
+from dfs._rewind.nodes import Node, Place, Reason
+from dfs.messages.common import Credentials
+from dfs.namespace._program_names import COMPANIONS
+from dfs.namespace._rewinding import can, may_chmod
+from dfs.namespace.flags import FIXED, JUNCTION
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, in_group, sticky_forbids
+
+
+def restrict(nodes: Sequence[Node], caller: Credentials, managed: Container[int]) -> None:
+    """`managed` are directories whose permissions stay."""
+    for node in nodes:
+        if not node.changes:
+            continue
+        if reason := _obstacle(node, caller):
+            node.leave(reason)
+        elif node.permissions and node.known.inode in managed:
+            node.permissions, node.problem = False, Reason.MANAGED
+        elif node.permissions and not _may_restore_permissions(node, caller):
+            node.permissions, node.problem = False, Reason.NOT_OWNER
+        if node.contents and not _may_change_name(node.target, node, caller):
+            node.in_place = True
+    _leave_databases(nodes)
+    _leave_dependants(nodes)
+
+
+def _obstacle(node: Node, caller: Credentials) -> Reason | None:
+    places = [place for place in (node.place, node.target) if place and node.moves]
+    changed = [node.present, *(place.parent.present for place in places if place.parent)]
+    if any(one is not None and one.flags & FIXED and not one.flags & JUNCTION for one in changed):
+        return Reason.LOCKED
+    if not all(_may_change_name(place, node, caller) for place in places):
+        return Reason.FORBIDDEN
+    return None if _may_restore(node, caller) else Reason.FORBIDDEN
+
+
+def _may_change_name(place: Place | None, node: Node, caller: Credentials) -> bool:
+    if place is None or place.parent is None:
+        return False
+    above = place.parent.known
+    is_writable = can(above, caller, WRITE | EXECUTE) and not above.flags & FIXED
+    return is_writable and not sticky_forbids(above, node.known, caller)
+
+
+def _may_restore(node: Node, caller: Credentials) -> bool:
+    is_copied = node.contents or node.attributes or node.present is None
+    if node.frozen is None or not is_copied:
+        return True
+    if node.present is not None and not can(node.present, caller, READ | WRITE):
+        return False
+    if node.contents and not _may_change_name(node.target, node, caller):
+        is_plain = stat.S_ISREG(node.known.mode) and node.link_of is None
+        if not is_plain or not (node.in_place or node.known.nlink == 1):
+            return False
+    return can(node.frozen, caller, READ)
+
+
+def _may_restore_permissions(node: Node, caller: Credentials) -> bool:
+    assert node.frozen is not None
+    keeps_group = node.frozen.gid == node.known.gid or in_group(caller, node.frozen.gid)
+    return may_chmod(node.known, caller) and (keeps_group or caller.uid == 0)
+
+
+def _leave_databases(nodes: Sequence[Node]) -> None:
+    """A database must not meet a log or journal of another time."""
+    staying = (node for node in nodes if node.problem and not node.changes)
+    left = {one for node in staying if node.problem != Reason.NOT_OWNER for one in _databases(node)}
+    for node in nodes:
+        if node.changes and not left.isdisjoint(_databases(node)):
+            node.leave(Reason.DATABASE)
+
+
+def _databases(node: Node) -> Iterator[Place]:
+    """Yield the places of the node's database, if it is a log; else those that its logs yield."""
+    for parent, name in filter(None, (node.place, node.target or node.missed)):
+        endings = [ending for ending in COMPANIONS if name.endswith(ending)]
+        yield Place(parent, name.removesuffix(endings[0]) if endings else name)
+
+
+def _leave_dependants(nodes: Sequence[Node]) -> None:
+    arriving, links = defaultdict[Place, list[Node]](list), defaultdict[Node, list[Node]](list)
+    children = defaultdict[Node | None, list[Node]](list)
+    for node in (one for one in nodes if one.changes):
+        if node.target is not None and node.moves:
+            arriving[node.target].append(node)
+            children[node.target.parent].append(node)
+        if node.link_of is not None:
+            links[node.link_of].append(node)
+    staying = [node for node in nodes if not node.moves]
+
+    def leave(some: Sequence[Node], reason: str) -> None:
+        for node in (one for one in some if one.changes):
+            is_told = node.place is not None or reason != Reason.NO_FOLDER
+            node.leave(reason if is_told else "")
+            staying.append(node)
+
+    for place, rivals in arriving.items():
+        leave(rivals[1:], Reason.NAME_TAKEN)
+        if place.parent is not None and place.parent.target is None and place.parent.moves:
+            leave([place.parent], "")
+    while staying:
+        node = staying.pop()
+        if node.place is None:
+            leave(children[node], Reason.NO_FOLDER)
+        else:
+            leave(arriving[node.place], Reason.NAME_TAKEN)
+            if node.place.parent is not None and node.place.parent.target is None:
+                leave([node.place.parent], "")
+        if node.missed is not None:
+            leave(links[node], node.problem)
+        if not staying:
+            leave([one for one in nodes if one.moves and _is_in_loop(one)], Reason.NO_FOLDER)
+
+
+def _is_in_loop(node: Node) -> bool:
+    """A folder that stays may lie in the one that was to move into it."""
+    passed = set[Node | None]()
+    for place in node.places(target=True):
+        if place.parent is node or place.parent in passed:
+            return place.parent is node
+        passed.add(place.parent)
+    return False
+
+
+def growth(nodes: Sequence[Node]) -> dict[int, list[int]]:
+    """Return by how many files and bytes each quota grows, by its directory."""
+    found = defaultdict[int, list[int]](lambda: [0, 0])
+    for node in (one for one in nodes if one.changes and one.link_of is None):
+        if node.place is not None and (node.target or node.is_folder or node.known.nlink == 1):
+            found[node.known.quota][0] -= 1
+            found[node.known.quota][1] -= node.known.allocated_bytes
+        if node.target is not None:
+            state = node.frozen if node.contents else node.trashed and node.trashed.attributes
+            found[_quota_of(node)][0] += 1
+            found[_quota_of(node)][1] += (state or node.known).allocated_bytes
+    return {quota: amounts for quota, amounts in found.items() if quota}
+
+
+def _quota_of(node: Node) -> int:
+    """Return the quota against which a node counts in the end."""
+    while node.moves and node.target is not None and node.target.parent is not None:
+        if node.place is not None and node.known.quota == node.known.inode:
+            break
+        node = node.target.parent
+    return node.known.quota

@@ -1,0 +1,305 @@
+"""One rewind: it is planned and checked, and after a snapshot planned again and applied."""
+
+from __future__ import annotations
+
+import errno
+import json
+import stat
+from collections import defaultdict
+from collections.abc import Callable, Container, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from itertools import count
+from typing import NamedTuple, Protocol
+
+from dfs._rewind import by_person, checks, to_snapshot
+from dfs._rewind.applying import Applying
+from dfs._rewind.batches import batches
+from dfs._rewind.by_person import Suspect
+from dfs._rewind.contents import Restorer
+from dfs._rewind.folder import Folder, RefusedError, time_text
+from dfs._rewind.nodes import Node, Reason
+from dfs._rewind.summary import RewindSummary, shown_path, summarize, text_of
+from dfs.client import Client, origin, snapshots
+from dfs.crypt import marks
+from dfs.errors import Failure, ignoring, os_failure, printable, quoted
+from dfs.files.leftovers import Leftovers
+from dfs.files.trees import Progress
+from dfs.files.user_files import attribute_of, is_errno
+from dfs.messages._rewind import TOO_EARLY, CheckGrowth, FindWriters, Writers
+from dfs.messages.audit import _DEVICE_MARK, _REWIND_MARK
+from dfs.messages.common import ROOT, Attributes
+from dfs.messages.snapshots import BEFORE_REWIND, CreateSnapshot, Creating, Snapshot
+from dfs.namespace import read_only
+from dfs.namespace._rewinding import can_list
+from dfs.namespace.flags import JUNCTION
+from dfs.namespace.paths import join
+from dfs.namespace.shard_inodes import shard_of
+from dfs.upgrade.levels import REWIND
+
+NAMES_MAX = 500_000  # that differ; each takes about 2 KB of memory
+KEY_FILE_BYTES_MAX = 1 << 16
+
+
+class Target(NamedTuple):
+    """A snapshot's name, or a time. With both, the time counts in shards that lack the name."""
+
+    snapshot: bytes | None = None
+    time_ns: int | None = None
+    suspect: Suspect | None = None
+
+
+class Gateways(Protocol):
+    """What a rewind needs of the gateways' records."""
+
+    leftovers: Leftovers
+
+    def record(self, own: bytes, then: Attributes, present: bytes, file: Attributes) -> bytes:
+        """See `dfs.files.from_snapshot.Records`."""
+
+    async def managed_folders(self) -> Container[int]:
+        """Return the directories of teams and buckets."""
+
+    async def locked_names(self) -> Container[tuple[int, bytes]]:
+        """Return the directories and names that clients of WebDAV have locked."""
+
+    async def prepare(self, going: Mapping[bytes, int], returning: Sequence[int]) -> None:
+        """Files are about to be removed or replaced, by path, or to come back from the trash."""
+
+
+@dataclass
+class _Plan:
+    time_ns: int
+    snapshot: bytes | None = None
+    nodes: list[Node] = field(default_factory=list)
+    targets: dict[Client, int] = field(default_factory=dict)  # the snapshot's number by shard
+
+
+class Rewind:
+    """Its methods raise Failure, above all `RefusedError`. `limit` is for a summary's lists."""
+
+    def __init__(self, folder: Folder, target: Target, gateways: Gateways, *, limit: int) -> None:
+        self._folder, self._target, self._gateways, self._limit = folder, target, gateways, limit
+        self._files, self._client = folder.files, folder.files.client
+        self._admitted = 0
+        self._shards: dict[Client, int] = {}  # the `targets` of the last plan
+
+    async def preview(self) -> RewindSummary:
+        """Return what `run` would do. Later calls keep to the snapshot that this one has chosen."""
+        plan = await self._checked_plan()
+        return summarize(plan.nodes, plan.time_ns, plan.snapshot, limit=self._limit)
+
+    async def run(self, progress: Progress, on_snapshot: Callable[[str], None]) -> RewindSummary:
+        """Call `preview` first. `on_snapshot` gets the name of the one that undoes the rewind."""
+        undo = b""
+        for shard, number in self._shards.items():  # R1
+            taken = await _take_snapshot(shard, number, undo)
+            undo = undo or taken.name
+        on_snapshot(text_of(undo))
+        plan = await self._checked_plan()
+        going = (node for node in plan.nodes if node.place and _loses_inode(node))
+        await self._gateways.prepare(
+            {join(self._folder.path, node.path(target=False)): node.known.inode for node in going},
+            returning=[node.trashed.attributes.inode for node in plan.nodes if node.trashed],
+        )
+        leftovers = self._gateways.leftovers
+        restorer = Restorer(self._folder, leftovers, self._gateways.record)
+        applying = Applying(self._files, restorer, leftovers, progress)
+        with origin.working_for(self._origin()):
+            await applying.run(plan.nodes)
+        summary = summarize(
+            plan.nodes, plan.time_ns, plan.snapshot, limit=self._limit, failed=applying.failed
+        )
+        summary.undo_snapshot = text_of(undo)
+        return summary
+
+    def _origin(self) -> origin.Origin | None:
+        """The steps of a rewind by person are marked in the audit trail."""
+        own = origin.current()
+        if self._target.suspect is None:
+            return own
+        own = own or origin.Origin("", notes_reads=False, uid=self._files.caller.uid)
+        address, mark, device = own.address.partition(_DEVICE_MARK)
+        return replace(own, address=address + _REWIND_MARK + mark + device)
+
+    # -- planning
+
+    async def _checked_plan(self) -> _Plan:
+        await must_be_possible(self._folder)
+        folder = replace(self._folder, admit=self._admitting())
+        if self._target.suspect is None:
+            plan = await self._plan_to_snapshot(folder)
+        else:
+            plan = await self._plan_by_person(folder, self._target.suspect)
+        await self._leave_key_files(plan.nodes)
+        checks.restrict(plan.nodes, self._files.caller, await self._gateways.managed_folders())
+        await self._must_fit(plan)
+        await self._must_have_no_writers(plan.nodes)
+        self._shards = plan.targets
+        return plan
+
+    def _admitting(self) -> Callable[[], None]:
+        """Each plan takes the memory of the one before."""
+        numbers = count(1)
+
+        def admit() -> None:
+            if (number := next(numbers)) > NAMES_MAX:
+                text = f"more than {NAMES_MAX:,} names differ: rewind the folders in it one by one"
+                raise RefusedError("too_large", errno.E2BIG, text)
+            if number > self._admitted:
+                self._admitted = number
+                self._folder.admit()
+
+        return admit
+
+    async def _plan_to_snapshot(self, folder: Folder) -> _Plan:
+        snapshot = _chosen(await folder.snapshots(), self._target)
+        frozen = await folder.in_snapshot(snapshot)
+        if frozen is None:
+            text = f"the snapshot of {time_text(snapshot.taken_ns)} lacks this folder"
+            remedy = "or it was closed to you then: choose a later time, or a folder above it"
+            raise RefusedError("no_history", errno.ENOENT, f"{text}, {remedy}")
+        self._target = self._target._replace(snapshot=snapshot.name)
+        nodes = await to_snapshot.plan(folder, snapshot, frozen, b"")
+        plan = _Plan(
+            snapshot.taken_ns, snapshot.name, nodes, {await folder.shard(): snapshot.number}
+        )
+        for junction in [node for node in nodes if node.known.flags & JUNCTION]:
+            if junction.place is not None and junction.frozen and junction.missed is None:
+                is_planned = await self._plan_volume(folder, junction, plan)
+                if not is_planned and snapshot.occasion != BEFORE_REWIND:
+                    junction.problem = Reason.NO_SNAPSHOT
+        return plan
+
+    async def _plan_volume(self, folder: Folder, junction: Node, plan: _Plan) -> bool:
+        """Returns False if the volume has no such snapshot."""
+        prefix = junction.path(target=False)
+        volume = replace(folder, inode=junction.known.rdev, path=join(folder.path, prefix))
+        if not can_list(await self._client.attributes(volume.inode), self._files.caller):
+            return True
+        await must_be_possible(volume)
+        found = await volume.snapshots()
+        snapshot = _named(found, plan.snapshot) or _newest(found, self._target.time_ns or 0)
+        frozen = None if snapshot is None else await volume.in_snapshot(snapshot)
+        if snapshot is None or frozen is None:
+            return False
+        plan.nodes += await to_snapshot.plan(volume, snapshot, frozen, prefix)
+        plan.targets[await volume.shard()] = snapshot.number
+        return True
+
+    async def _plan_by_person(self, folder: Folder, suspect: Suspect) -> _Plan:
+        began_ns, found = await by_person.audited_since_ns(folder), await folder.snapshots()
+        if began_ns is None:
+            text = "undoing one person's changes needs the audit trail of this folder"
+            remedy = "rewind all changes instead, and ask the operator for `dfs audit on`"
+            raise RefusedError("no_audit", errno.EOPNOTSUPP, f"{text}: {remedy}")
+        since_ns = self._target.time_ns or _chosen(found, self._target).taken_ns
+        plan = _Plan(max(since_ns, began_ns, folder.since_ns))
+        plan.nodes = await by_person.plan(folder, suspect, plan.time_ns)
+        before = _newest(found, plan.time_ns)
+        plan.targets[await folder.shard()] = 0 if before is None else before.number
+        for node in (one for one in plan.nodes if one.changes):
+            plan.targets.setdefault(await self._client.client_of(node.known.inode), 0)
+        return plan
+
+    # -- checks that have to ask
+
+    async def _leave_key_files(self, nodes: Sequence[Node]) -> None:
+        """An earlier passphrase may have been changed because somebody has learnt it."""
+        for node in nodes:
+            parent, name = node.place or (None, b"")
+            if name == marks.CONFIG_NAME and parent and parent.target and _loses_inode(node):
+                is_marked = await attribute_of(self._client, parent.known.inode, marks.MARK, ROOT)
+                if is_marked is not None and await self._is_json(node.known):
+                    node.leave(Reason.KEY_FILE)
+
+    async def _is_json(self, file: Attributes) -> bool:
+        if stat.S_ISREG(file.mode) and file.size_bytes <= KEY_FILE_BYTES_MAX:
+            with suppress(ValueError, RecursionError), ignoring(errno.EACCES):
+                return isinstance(json.loads(await self._files.read_all(file.inode)), dict)
+        return False
+
+    async def _must_fit(self, plan: _Plan) -> None:
+        growth = checks.growth(plan.nodes)
+        for shard in plan.targets:
+            own = [
+                (at, more[0], more[1]) for at, more in growth.items() if shard_of(at) == shard.shard
+            ]
+            try:
+                await shard.cluster_call(CheckGrowth(tuple(own)))
+            except Failure as failure:
+                if not is_errno(failure, errno.EDQUOT):
+                    raise
+                raise RefusedError("quota", errno.EDQUOT, failure.message) from None
+
+    async def _must_have_no_writers(self, nodes: Sequence[Node]) -> None:
+        """R7."""
+        locked, by_shard = (
+            await self._gateways.locked_names(),
+            defaultdict[int, dict[int, Node]](dict),
+        )
+        for node in (one for one in nodes if _loses_inode(one) or one.moves):
+            parent, name = node.place or (None, b"")
+            if parent is not None and (parent.known.inode, name) in locked:
+                raise _in_use(node, "locked", "WebDAV")
+            if parent is not None and not node.is_folder:
+                by_shard[shard_of(node.known.inode)][node.known.inode] = node
+        for number, files in by_shard.items():
+            shard = await self._client.client_in(number)
+            for some in batches(list(files)):
+                found = await shard.cluster_call(FindWriters(some), Writers)
+                for inode, client in found.files.items():
+                    raise _in_use(files[inode], "open for writing", client)
+
+
+async def must_be_possible(folder: Folder) -> None:
+    found = await folder.files.attributes(folder.inode)
+    if not stat.S_ISDIR(found.mode):
+        text = "only a folder can be rewound: restore one of this file's versions instead"
+        raise RefusedError("not_folder", errno.ENOTDIR, text)
+    read_only.check_inode(folder.inode)
+    if not can_list(found, folder.files.caller):
+        raise os_failure(errno.EACCES, quoted(folder.path))
+    if not await snapshots.has_level(await folder.shard(), REWIND):
+        raise RefusedError("too_early", errno.EBUSY, TOO_EARLY)
+
+
+async def _take_snapshot(shard: Client, rewinds_to: int, name: bytes) -> Snapshot:
+    token = 1 + (int.from_bytes(shard.env.random.token(8)) >> 2)
+    asked, taken = CreateSnapshot(token, name, rewinds_to), None
+    while taken is None:
+        taken = (await shard.cluster_call(asked, Creating)).snapshot
+    return taken
+
+
+def _loses_inode(node: Node) -> bool:
+    """Whether a file is removed, or gets other contents."""
+    return node.contents or node.trashed is not None or (node.moves and node.target is None)
+
+
+def _in_use(node: Node, how: str, client: str) -> RefusedError:
+    text = f"the file {shown_path(node)} is {how} ({client}): close it, and try again"
+    return RefusedError("in_use", errno.ETXTBSY, printable(text), printable(client))
+
+
+def _named(found: Sequence[Snapshot], name: bytes | None) -> Snapshot | None:
+    return next((one for one in found if one.name == name), None)
+
+
+def _newest(found: Sequence[Snapshot], time_ns: int) -> Snapshot | None:
+    return next((one for one in found if one.taken_ns <= time_ns), None)
+
+
+def _chosen(found: Sequence[Snapshot], target: Target) -> Snapshot:
+    if target.snapshot is not None:
+        chosen = _named(found, target.snapshot)
+        text = f"there is no snapshot {quoted(target.snapshot)} that you can use"
+    else:
+        chosen = _newest(found, target.time_ns or 0)
+        text = f"the history that you can use does not reach {time_text(target.time_ns or 0)}"
+    if chosen is not None:
+        return chosen
+    remedy = "it has no snapshot yet, so restore files from the trash"
+    if found:
+        remedy = f"give a time after {time_text(found[-1].taken_ns)}"
+    raise RefusedError("no_history", errno.ENOENT, f"{text}: {remedy}")

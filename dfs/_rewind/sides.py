@@ -1,0 +1,132 @@
+"""Reads the part of a folder that may differ from a snapshot, once on each side.
+
+In a directory that both sides have, only the names are looked up that the leader has listed. Any
+other is listed whole. Hidden names are left out (R4), and closed directories are not entered (R3).
+"""
+
+from __future__ import annotations
+
+import errno
+import stat
+from collections import defaultdict
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from itertools import zip_longest
+
+from msgspec.structs import replace
+
+from dfs._depth_first import DepthFirst
+from dfs._rewind.batches import in_parallel
+from dfs._rewind.folder import Folder
+from dfs.client import Client
+from dfs.client.paging import Pages
+from dfs.client.shards import places
+from dfs.errors import ignoring
+from dfs.files.user_files import listed
+from dfs.messages._rewind import Differences, ListDifferences
+from dfs.messages.common import Attributes
+from dfs.namespace._rewinding import can_list
+from dfs.namespace.flags import JUNCTION
+from dfs.namespace.paths import HIDDEN
+from dfs.namespace.snapshot_inodes import present_of
+
+
+@dataclass(eq=False, slots=True)
+class Entry:
+    """A name on one side."""
+
+    parent: Entry | None
+    name: bytes
+    attributes: Attributes
+
+    @property
+    def inode(self) -> int:
+        """The number that it has, or had, in the present."""
+        return present_of(self.attributes.inode)
+
+    @property
+    def is_folder(self) -> bool:
+        return stat.S_ISDIR(self.attributes.mode)
+
+
+def differences(shard: Client, first: ListDifferences) -> Pages[ListDifferences, Differences]:
+    def following(asked: ListDifferences, page: Differences) -> ListDifferences | None:
+        return replace(asked, holder=page.holder, after=page.after) if page.holder else None
+
+    return Pages(shard.cluster_call, first, following)
+
+
+class Sides:
+    """`common` are the directories that are not listed whole."""
+
+    def __init__(self, folder: Folder, shard: Client) -> None:
+        self._folder, self._shard = folder, shard
+        self._names = defaultdict[int, dict[bytes, None]](dict)  # by directory
+        self.common = set[int]()
+
+    async def narrow(self, snapshot: int) -> None:
+        """Ask the leader what differs. The snapshot must have the folder's own inode."""
+        top, client = self._folder.inode, self._folder.files.client
+        self.common.add(top)
+        first = ListDifferences(top, self._folder.files.caller, snapshot)
+        async for page in differences(self._shard, first):
+            self.common.update(page.common)
+            for one in page.differences:
+                self._add(one.directory, one.name)
+            for directory, name in page.folders.values():
+                self._add(directory, name)
+        for junction in await places.junctions_below(client, top):
+            await self._add_path_to(junction.inode)
+
+    async def _add_path_to(self, inode: int) -> None:
+        """A volume's changes are in its own shard, so no difference leads to its junction."""
+        path = list[tuple[int, bytes]]()
+        while inode != self._folder.inode and (names := await places.names_of(self._shard, inode)):
+            path.append(names[0])
+            inode = names[0][0]
+        for (directory, name), below in zip_longest(path[::-1], path[-2::-1]):
+            is_unchanged = directory in self.common and name not in self._names[directory]
+            if is_unchanged and below is not None:
+                self.common.add(below[0])
+            self._add(directory, name)
+
+    def _add(self, directory: int, name: bytes) -> None:
+        if name not in self._names[directory]:
+            self._folder.admit()
+            self._names[directory][name] = None
+
+    def is_entered(self, entry: Entry) -> bool:
+        is_plain = entry.is_folder and not entry.attributes.flags & JUNCTION
+        return is_plain and self.can_list(entry.attributes)
+
+    def can_list(self, directory: Attributes) -> bool:
+        return can_list(directory, self._folder.files.caller)
+
+    async def read(self, top: Attributes) -> list[Entry]:
+        """Return the top and the names below it, each after its folder."""
+        first = Entry(None, b"", top)
+        below = [one async for one in DepthFirst(first, self._entries, self.is_entered)]
+        await self._shard.attributes(top.inode)  # a removed snapshot must not pass for an empty one
+        return [first, *below]
+
+    async def _entries(self, folder: Entry) -> AsyncIterator[Entry]:
+        if folder.inode in self.common:
+            for entry in await self._looked_up(folder):
+                yield entry
+            return
+        with ignoring(errno.ENOENT):  # it has just been removed
+            async for one in listed(self._shard, folder.attributes.inode):
+                if not one.name.startswith(HIDDEN):
+                    self._add(folder.inode, one.name)
+                    yield Entry(folder, one.name, one.attributes)
+
+    async def _looked_up(self, folder: Entry) -> list[Entry]:
+        found = list[Entry]()
+
+        async def look_up(name: bytes) -> None:
+            with ignoring(errno.ENOENT):
+                attributes = await self._shard.lookup(folder.attributes.inode, name)
+                found.append(Entry(folder, name, attributes))
+
+        await in_parallel(list(self._names[folder.inode]), look_up)
+        return sorted(found, key=lambda entry: entry.name)

@@ -1,0 +1,182 @@
+"""Replays the audit trail's records into the story of each file below a folder. Pure.
+
+Records have only paths, so a story follows its file through renames, and those of its folders. For
+each `Aspect` it knows since when only the *suspect* has changed it: the person or device whose work
+is undone. Another's change ends that, and so is kept.
+"""
+
+from __future__ import annotations
+
+import codecs
+import enum
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from dfs.audit.records import Record
+from dfs.namespace.saves import NEW_NS
+
+
+class Aspect(enum.Enum):
+    PLACE = enum.auto()
+    CONTENTS = enum.auto()
+    PERMISSIONS = enum.auto()
+
+
+class Spot(NamedTuple):
+    parent: Story
+    name: bytes
+
+
+_CREATING = ("create", "mkdir", "symlink", "save", "restore")
+_REMOVING = ("delete", "rmdir", "hide")
+_ASPECTS = {
+    **dict.fromkeys(("write", "truncate"), Aspect.CONTENTS),
+    **dict.fromkeys(("chmod", "chown", "acl"), Aspect.PERMISSIONS),
+}
+ACTIONS = (*_CREATING, *_REMOVING, *_ASPECTS, "rename", "exchange", "link")
+
+
+@dataclass(eq=False, slots=True)
+class Story:
+    """`spots` has each place with the time from which on the file was there; None: nowhere."""
+
+    spots: list[tuple[int, Spot | None]]
+    suspect_since: dict[Aspect, int] = field(default_factory=dict)
+    home: Spot | None = None  # its place before the suspect's changes
+    written_ns: int = 0  # by others, last
+    maker: int | None = None  # the uid that has made it, while nobody else has changed it
+    left_version: bool = False  # the suspect's first change has replaced or emptied the file
+    is_back: bool = False  # a rewind has undone its removal
+    has_crossed: bool = False  # the suspect has moved it into the folder, or out of it
+
+    @property
+    def spot(self) -> Spot | None:
+        return self.spots[-1][1]
+
+    @property
+    def target(self) -> Spot | None:
+        return self.home if Aspect.PLACE in self.suspect_since else self.spot
+
+    @property
+    def last_spot(self) -> Spot | None:
+        return next((spot for _, spot in reversed(self.spots) if spot is not None), None)
+
+    def spot_at(self, time_ns: int) -> Spot | None:
+        return next(spot for since_ns, spot in reversed(self.spots) if since_ns <= time_ns)
+
+
+def path_bytes(text: str) -> bytes:
+    """The reverse of `dfs.audit.records.path_text`."""
+    return codecs.decode(text.encode(), "unicode_escape").encode("latin-1")
+
+
+class Stories:
+    """`top` is the story of the folder with that path. `admit` is called for each new one."""
+
+    def __init__(
+        self, path: bytes, is_suspect: Callable[[Record], bool], admit: Callable[[], None]
+    ) -> None:
+        self._prefix, self._is_suspect, self._admit = path.rstrip(b"/") + b"/", is_suspect, admit
+        self.top = Story([(0, None)])
+        self.all: list[Story] = []
+        self._at: dict[Spot, Story | None] = {}  # None: the name is known to be free
+        self._removed: dict[Spot | None, Story] = {}  # by the suspect, under their homes
+
+    def add(self, record: Record) -> None:
+        spot, to = self._spot_of(record.path), self._spot_of(record.to)
+        if record.action == "rename":
+            self._rename(record, spot, to)
+        elif record.action == "exchange" and spot is not None and to is not None:
+            one, other = self._story_at(spot), self._story_at(to)
+            self._move(record, one, to)
+            self._move(record, other, spot)
+        elif record.action == "link" and to is not None:
+            self._create(record, to)
+        elif spot is None:
+            return
+        elif record.action in _REMOVING:
+            self._move(record, self._story_at(spot), None)
+        elif record.action in _CREATING:
+            self._arrive(record, spot)
+        elif record.action in _ASPECTS and not record.is_rewind:
+            self._change(record, self._story_at(spot), _ASPECTS[record.action])
+
+    def _spot_of(self, text: str) -> Spot | None:
+        path = path_bytes(text)
+        if not path.startswith(self._prefix) or path == self._prefix:
+            return None
+        *above, last = path.removeprefix(self._prefix).split(b"/")
+        parent = self.top
+        for name in above:
+            parent = self._story_at(Spot(parent, name))
+        return Spot(parent, last)
+
+    def _story_at(self, spot: Spot) -> Story:
+        story = self._at[spot] = self._at.get(spot) or self._new(spot)
+        return story
+
+    def _new(self, spot: Spot | None) -> Story:
+        self._admit()
+        self.all.append(Story([(0, spot)]))
+        return self.all[-1]
+
+    def _arrive(self, record: Record, spot: Spot) -> None:
+        may_replace = record.action == "restore" and self._at.get(spot) is not None
+        if may_replace or (record.action == "save" and record.detail):
+            self._change(record, self._story_at(spot), Aspect.CONTENTS)
+        elif record.is_rewind and spot in self._removed:
+            self._removed[spot].is_back = True
+            self._move(record, self._removed.pop(spot), spot)
+        else:
+            self._create(record, spot)
+
+    def _create(self, record: Record, spot: Spot) -> None:
+        story = self._new(None)
+        self._move(record, story, spot)
+        story.maker = None if record.action == "mkdir" else record.uid
+        if not story.suspect_since:
+            story.written_ns = record.time_ns
+
+    def _rename(self, record: Record, spot: Spot | None, to: Spot | None) -> None:
+        story = self._new(None) if spot is None else self._story_at(spot)
+        if to is not None and record.detail:  # it replaces a file
+            is_fresh = story.maker == record.uid and story.spots[1][0] > record.time_ns - NEW_NS
+            is_own = bool(story.suspect_since) == self._is_suspect(record)
+            if is_fresh and is_own:  # a save by way of a temporary file
+                self._move(record, story, None)
+                self._change(record, self._story_at(to), Aspect.CONTENTS)
+                return
+            self._move(record, self._story_at(to), None)
+        self._move(record, story, to)
+        if spot is None:
+            story.written_ns = record.time_ns
+        story.has_crossed = None in (spot, to) and self._is_suspect(record)
+
+    def _move(self, record: Record, story: Story, to: Spot | None) -> None:
+        if not record.is_rewind:
+            if Aspect.PLACE not in story.suspect_since:
+                story.home = story.spot
+            self._change(record, story, Aspect.PLACE)
+        if story.spot is not None and self._at[story.spot] is story:
+            self._at[story.spot] = None
+        story.spots.append((record.time_ns, to))
+        if to is not None:
+            self._at[to] = story
+        elif story.target is not None:
+            self._removed[story.target] = story
+
+    def _change(self, record: Record, story: Story, aspect: Aspect) -> None:
+        if self._is_suspect(record) and not record.is_rewind:
+            if aspect is Aspect.CONTENTS and aspect not in story.suspect_since:
+                is_emptied = record.detail.partition(",")[0] == "size 0"
+                story.left_version = is_emptied or record.action not in _ASPECTS
+            story.suspect_since.setdefault(aspect, record.time_ns)
+            return
+        if story.target is None:  # a colleague has taken over what the suspect has made
+            story.suspect_since.clear()
+        story.suspect_since.pop(aspect, None)
+        if aspect is Aspect.CONTENTS:
+            story.written_ns = record.time_ns
+        if story.maker != record.uid:
+            story.maker = None

@@ -1,0 +1,102 @@
+"""What people are told about a plan: the JSON of the REST interface, and of `--json`. Pure."""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter
+from collections.abc import Container, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Literal
+
+from msgspec import Struct
+
+from dfs._rewind.nodes import Node
+
+Action = Literal["restore", "remove", "rename", "contents", "permissions", "attributes"]
+
+
+class RewindChange(Struct):
+    """Paths begin at the rewound folder. `to` is the earlier path of what is renamed."""
+
+    path: str
+    is_folder: bool
+    actions: list[Action]
+    to: str | None
+
+
+class RewindSkip(Struct):
+    path: str
+    reason: str
+
+
+class RewindSummary(Struct):
+    """`time` is the moment that is really reached: that of `snapshot`, unless `by` was given.
+
+    `counts` has the number of names for each action. `changes` and `skips` list the first of the
+    `changed` and `skipped` ones. A rewind to `undo_snapshot` undoes this one.
+    """
+
+    time: datetime
+    snapshot: str | None
+    changed: int
+    counts: dict[Action, int]
+    changes: list[RewindChange]
+    skipped: int
+    skips: list[RewindSkip]
+    undo_snapshot: str | None = None
+
+
+def text_of(name: bytes) -> str:
+    return name.decode(errors="replace")
+
+
+def time_of(time_ns: int) -> datetime:
+    """It is rounded up, so that a rewind to a snapshot's time reaches that snapshot."""
+    return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=-(-time_ns // 1000))
+
+
+def shown_path(node: Node) -> str:
+    """Return its present path, or else the one that it had."""
+    return text_of(node.path(target=node.place is None)) or "."
+
+
+def summarize(
+    nodes: Sequence[Node],
+    time_ns: int,
+    snapshot: bytes | None,
+    *,
+    limit: int,
+    failed: Container[Node] = (),
+) -> RewindSummary:
+    changing = [node for node in nodes if node.changes and node not in failed]
+    skipped = [node for node in nodes if node.problem]
+    return RewindSummary(
+        time=time_of(time_ns),
+        snapshot=None if snapshot is None else text_of(snapshot),
+        changed=len(changing),
+        counts=dict(Counter(action for node in changing for action in _actions(node))),
+        changes=[_change(node) for node in heapq.nsmallest(limit, changing, key=shown_path)],
+        skipped=len(skipped),
+        skips=[
+            RewindSkip(shown_path(node), str(node.problem))
+            for node in heapq.nsmallest(limit, skipped, key=shown_path)
+        ],
+    )
+
+
+def _change(node: Node) -> RewindChange:
+    actions = _actions(node)
+    to = text_of(node.path(target=True)) if "rename" in actions else None
+    return RewindChange(shown_path(node), node.is_folder, actions, to)
+
+
+def _actions(node: Node) -> list[Action]:
+    if node.place is None or node.target is None:
+        return ["restore" if node.place is None else "remove"]
+    found: dict[Action, bool] = {
+        "rename": node.moves,
+        "contents": node.contents or node.trashed is not None,
+        "permissions": node.permissions,
+        "attributes": node.attributes and not node.contents,
+    }
+    return [action for action, applies in found.items() if applies]

@@ -1,0 +1,222 @@
+"""Plans the rewind of a folder to a snapshot, within one shard.
+
+Each old name is paired with the present file that it has become, if there is one. Present names
+without a partner are removed. What an earlier rewind has restored is paired by its name, and found
+equal, so a repeated rewind does only the rest.
+"""
+
+from __future__ import annotations
+
+import stat
+from collections import Counter, defaultdict
+from itertools import groupby
+
+from dfs._rewind.batches import batches, compare
+from dfs._rewind.folder import Folder
+from dfs._rewind.nodes import Node, Place, Reason, permissions_differ
+from dfs._rewind.sides import Entry, Sides
+from dfs.client import Client
+from dfs.messages._rewind import Comparison, TraceFiles, Traces
+from dfs.messages.common import Attributes, Credentials
+from dfs.messages.snapshots import Snapshot
+from dfs.namespace._rewinding import can
+from dfs.namespace.flags import JUNCTION
+from dfs.namespace.permissions import READ, WRITE, owns
+from dfs.namespace.snapshot_inodes import present_of
+from dfs.namespace.storage_classes import key_of
+
+
+async def plan(folder: Folder, snapshot: Snapshot, frozen: Attributes, prefix: bytes) -> list[Node]:
+    """`frozen` is the folder in the snapshot, and `prefix` the name of the plan's top."""
+    shard, caller = await folder.shard(), folder.files.caller
+    sides = Sides(folder, shard)
+    if present_of(frozen.inode) == folder.inode:
+        await sides.narrow(snapshot.number)
+    old, new = await sides.read(frozen), await sides.read(await shard.attributes(folder.inode))
+    old[0].name = new[0].name = prefix
+    pairing = _Pairing(shard, caller, old, new)
+    await pairing.run(snapshot.number)
+    nodes = pairing.nodes()
+    paired = [nodes[entry] for entry in old]
+    inodes = [(entry.attributes.inode, _inode_of(nodes[entry])) for entry in old]
+    for node, comparison in zip(paired, await compare(shard, inodes), strict=True):
+        note_differences(node, comparison, folder)
+    _note_hard_links(paired, Counter(entry.inode for entry in new))
+    private = set(pairing.traces.private)
+    for entry in old:
+        node = nodes[entry]
+        if entry.inode in private and (node.contents or node.present is None):
+            node.leave(Reason.FORBIDDEN)
+    _leave_unread(sides, old, new, nodes)
+    return list(dict.fromkeys(nodes.values()))
+
+
+class _Pairing:
+    """The steps are those of `docs/internals/rewind.md`."""
+
+    def __init__(
+        self, shard: Client, caller: Credentials, old: list[Entry], new: list[Entry]
+    ) -> None:
+        self._shard, self._caller, self._old, self._new = shard, caller, old, new
+        self._partners = {old[0]: new[0]}  # by the old entry
+        self._by_place = {(entry.parent, entry.name): entry for entry in new}
+        self._free = defaultdict[int, dict[Entry, None]](dict)  # present names, by their inode
+        for entry in new[1:]:
+            self._free[entry.inode][entry] = None
+        self.traces = Traces({}, {}, [])
+
+    async def run(self, snapshot: int) -> None:
+        for entry in self._unpaired():  # of several hard links, those first that have stayed
+            there = self._at_place_of(entry)
+            if entry.is_folder or (there is not None and there.inode == entry.inode):
+                self._pair_with_inode(entry, entry.inode)
+        for entry in self._unpaired():
+            self._pair_with_inode(entry, entry.inode)
+        await self._trace(snapshot)
+        for entry in self._unpaired():
+            self._pair_with_inode(entry, self.traces.successors.get(entry.inode, 0))
+        rest = [entry for entry in self._unpaired() if entry.inode not in self.traces.trashed]
+        for _, level in groupby(sorted(rest, key=_depth), key=_depth):
+            await self._pair_by_name(list(level))
+
+    def _unpaired(self) -> list[Entry]:
+        return [entry for entry in self._old if entry not in self._partners]
+
+    def _at_place_of(self, entry: Entry) -> Entry | None:
+        parent = entry.parent and self._partners.get(entry.parent)
+        there = parent and self._by_place.get((parent, entry.name))
+        return there if there is not None and there in self._free[there.inode] else None
+
+    def _pair_with_inode(self, entry: Entry, inode: int) -> None:
+        names, there = self._free.get(inode, {}), self._at_place_of(entry)
+        found = there if there in names else next(iter(names), None)
+        if found is not None and self._fits(entry, found):
+            self._pair(entry, found)
+
+    def _pair(self, entry: Entry, partner: Entry) -> None:
+        self._partners[entry] = partner
+        del self._free[partner.inode][partner]
+
+    def _fits(self, entry: Entry, partner: Entry) -> bool:
+        old, new = entry.attributes, partner.attributes
+        if entry.inode == partner.inode:
+            return True
+        if stat.S_IFMT(old.mode) != stat.S_IFMT(new.mode) or (old.flags | new.flags) & JUNCTION:
+            return False
+        if old.uid != new.uid and not can(new, self._caller, READ | WRITE):
+            return False  # somebody has put a file of their own in its place
+        home = entry.parent and self._partners.get(entry.parent)
+        if home is None or partner.parent is None:
+            return entry.inode not in self.traces.trashed
+        return _border(home.attributes) == _border(partner.parent.attributes)
+
+    async def _trace(self, snapshot: int) -> None:
+        for some in batches([entry.inode for entry in self._unpaired()]):
+            asked = TraceFiles(self._old[0].inode, self._caller, snapshot, some)
+            found = await self._shard.cluster_call(asked, Traces)
+            self.traces.successors.update(found.successors)
+            self.traces.trashed.update(found.trashed)
+            self.traces.private.extend(found.private)
+
+    async def _pair_by_name(self, entries: list[Entry]) -> None:
+        candidates = ((entry, self._at_place_of(entry)) for entry in entries)
+        pairs = [(old, new) for old, new in candidates if new and self._fits(old, new)]
+        inodes = [(old.attributes.inode, new.inode) for old, new in pairs]
+        for (old, new), comparison in zip(pairs, await compare(self._shard, inodes), strict=True):
+            is_equal = comparison.same_contents and not old.is_folder
+            if is_equal or not comparison.is_other_file:  # R5
+                self._pair(old, new)
+
+    def nodes(self) -> dict[Entry, Node]:
+        """Return the node of each entry of both sides."""
+        nodes = dict[Entry, Node]()
+
+        def place_of(entry: Entry) -> Place:
+            return Place(nodes[entry.parent] if entry.parent else None, entry.name)
+
+        for entry in self._new:
+            nodes[entry] = Node(place_of(entry), target=None, present=entry.attributes)
+        for entry in self._old:
+            if entry in self._partners:
+                node = nodes[self._partners[entry]]
+            elif trashed := self.traces.trashed.get(entry.inode):
+                node = Node(None, None, present=trashed.attributes, trashed=trashed)
+            else:
+                node = Node(None, None)
+            node.target, node.frozen = place_of(entry), entry.attributes
+            nodes[entry] = node
+        return nodes
+
+
+def _depth(entry: Entry) -> int:
+    depth = 0
+    while entry.parent is not None:
+        depth, entry = depth + 1, entry.parent
+    return depth
+
+
+def _border(directory: Attributes) -> tuple[int, int]:
+    """A file that was moved by a copy could not be renamed back."""
+    return directory.quota, key_of(directory.storage_class)
+
+
+def _inode_of(node: Node) -> int:
+    return 0 if node.present is None else node.present.inode
+
+
+def note_differences(node: Node, comparison: Comparison, folder: Folder) -> None:
+    """Note in which respects a node differs from its `frozen` state."""
+    frozen, present, caller = node.frozen, node.present, folder.files.caller
+    node.has_identity = comparison.has_identity
+    if comparison.is_erased:  # R6
+        node.leave()
+    elif frozen is not None and present is not None:
+        node.contents = not comparison.same_contents
+        is_regrouped = frozen.gid != present.gid and frozen.uid == present.uid
+        differ = permissions_differ(frozen, present, with_owner=caller.uid == 0)
+        node.permissions = differ or is_regrouped or not comparison.same_default_acl
+        node.attributes = not comparison.same_xattrs
+        if stat.S_ISREG(frozen.mode) and (folder.has_root or owns(present, caller)):
+            node.attributes |= frozen.mtime_ns != present.mtime_ns
+        if folder.files.client.rights is None:  # a credential must not decide what a share shows
+            node.attributes |= comparison.lacks_identity
+
+
+def _note_hard_links(nodes: list[Node], links_inside: Counter[int]) -> None:
+    """Of a file's old names, one is restored, and the others become links of that one."""
+    by_original = defaultdict[int, list[Node]](list)
+    for node in nodes:
+        if node.frozen is not None and node.target is not None and not node.is_folder:
+            by_original[present_of(node.frozen.inode)].append(node)
+    for original, names in by_original.items():
+        first = min(names, key=lambda one: (_inode_of(one) != original, one.place is None))
+        inode, links = _inode_of(first), first.known.nlink
+        if inode == original:
+            first.in_place = len(names) > 1 and links == links_inside[inode]
+        elif inode and (inode in by_original or links > len(names)):
+            first.contents = True  # it has become a link of another file
+        keeps_inode = first.in_place or not first.contents
+        for node in names:
+            if node is not first:
+                node.link_of, node.trashed = first, None
+                node.contents = not (keeps_inode and _inode_of(node) == inode)
+                node.permissions = node.attributes = False
+
+
+def _leave_unread(
+    sides: Sides, old: list[Entry], new: list[Entry], nodes: dict[Entry, Node]
+) -> None:
+    """A directory that is closed on one side is not empty there, so its names have to stay."""
+    unread = set[Node]()
+    both = {entry.inode for entry in old} & {entry.inode for entry in new}
+    for entry in (one for one in (*old, *new) if one.is_folder):
+        node = nodes[entry]
+        is_partial = entry.inode in sides.common and entry.inode not in both  # it has just moved
+        if is_partial or not sides.is_entered(entry) or not sides.can_list(node.known):
+            unread.add(node)
+            if node.moves and None in (node.place, node.target):
+                node.leave(Reason.VOLUME if node.known.flags & JUNCTION else Reason.FORBIDDEN)
+    for entry in (*old, *(one for one in new if nodes[one].frozen is None)):
+        if entry.parent is not None and nodes[entry.parent] in unread:
+            unread.add(nodes[entry])
+            nodes[entry].leave()

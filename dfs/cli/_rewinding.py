@@ -1,0 +1,219 @@
+"""The options and the dialogue of `dfs rewind` and `dfs drive rewind`, and their way to a gateway.
+
+Summaries are the JSON of `dfs._rewind.summary`, which the small installation lacks.
+"""
+
+from __future__ import annotations
+
+import errno
+import re
+import shlex
+import sys
+import uuid
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any, Protocol, TypeVar
+
+import click
+import trio
+
+from dfs.cli import output
+from dfs.cli._times import time_ns
+from dfs.cli.exits import Exit
+from dfs.errors import Code, Failure, printable
+from dfs.rest import RestClient
+
+F = TypeVar("F", bound=Callable[..., Any])
+Summary = dict[str, Any]
+
+LISTED, LISTED_BY_GATEWAY = 20, 1000
+PROGRESS_S = 0.25
+STOP_S = 5.0
+_SCHEDULED = re.compile(r"\d{4}-\d\d-\d\dT\d\d\.\d\dZ(-\d+)?")  # would also pass for a time
+_WORDS = {
+    "restore": "brought back",
+    "rename": "renamed",
+    "contents": "with earlier contents",
+    "permissions": "with earlier permissions",
+    "attributes": "with earlier attributes",
+    "remove": "moved to the trash",
+}
+_ERRNOS = {"no_history": errno.ENOENT, "quota": errno.EDQUOT, "forbidden": errno.EACCES}
+
+
+@dataclass(frozen=True)
+class Options:
+    """`to` is a snapshot's name, or a time in nanoseconds."""
+
+    to: str | int
+    by: str | None
+    yes: bool
+    dry_run: bool
+    as_json: bool
+
+    @property
+    def limit(self) -> int:
+        return sys.maxsize if self.dry_run or self.as_json else LISTED
+
+
+def _moment(context: click.Context, parameter: click.Parameter, value: str) -> str | int:
+    if value.startswith("@") or _SCHEDULED.fullmatch(value):
+        return value.removeprefix("@")
+    try:
+        return time_ns(context, parameter, value) or 0
+    except click.BadParameter as error:
+        if "not come yet" in error.message or not value:
+            raise
+    return value
+
+
+def with_options(command: F) -> F:
+    """Decorator: adds the fields of `Options`."""
+    options = (
+        click.option(
+            "--to",
+            required=True,
+            metavar="TIME|SNAPSHOT",
+            callback=_moment,
+            help="2h (ago), 14:30, '2026-03-01 14:30', or a snapshot's name, also as @NAME.",
+        ),
+        click.option(
+            "--by",
+            metavar="WHO",
+            help="Undo only the changes of PERSON, DEVICE or PERSON/DEVICE. Needs the audit trail.",
+        ),
+        click.option("--yes", "-y", is_flag=True, help="Do not ask."),
+        click.option("--dry-run", "-n", is_flag=True, help="Only list what would change."),
+        click.option("--json", "as_json", is_flag=True, help="As JSON."),
+    )
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+class Rewinder(Protocol):
+    async def preview(self) -> Summary: ...
+
+    async def run(self, on_snapshot: Callable[[str], None]) -> Summary: ...
+
+
+async def converse(
+    rewinder: Rewinder, options: Options, again: list[str], decrypt: Callable[[str], str] = str
+) -> int:
+    """Show, ask and rewind. `again` is the command without options. Returns the exit code."""
+    summary = _decrypted(await rewinder.preview(), decrypt)
+    is_last = options.dry_run or not summary["changed"]
+    if is_last:
+        output.result(summary, _preview(summary, options), options.as_json)
+        return Exit.PARTIAL if summary["skipped"] else Exit.OK
+    for line in _preview(summary, options, LISTED):
+        output.remark(line)
+    if not options.yes:
+        question = "Rewind the folder?", "Add --yes to rewind without a question."
+        await trio.to_thread.run_sync(output.confirm, *question, abandon_on_cancel=True)
+
+    def tell_undo(name: str) -> None:
+        output.remark(printable(f"To undo this: {shlex.join([*again, '--to', name])}"))
+
+    try:
+        summary = _decrypted(await rewinder.run(tell_undo), decrypt)
+    finally:
+        show_progress(0, 0)
+    output.result(
+        summary, [*_skips(summary, LISTED), f"Rewound: {_counts(summary)}"], options.as_json
+    )
+    return Exit.PARTIAL if summary["skipped"] else Exit.OK
+
+
+def show_progress(done: int, of: int) -> None:
+    if sys.stderr.isatty():
+        sys.stderr.write("\r\x1b[K" + (f"{done:,} of {of:,} names" if done else ""))
+        sys.stderr.flush()
+
+
+def _decrypted(summary: Summary, decrypt: Callable[[str], str]) -> Summary:
+    for one in (*summary["changes"], *summary["skips"]):
+        one.update({field: decrypt(one[field]) for field in ("path", "to") if one.get(field)})
+    return summary
+
+
+def _preview(summary: Summary, options: Options, most: int = sys.maxsize) -> list[str]:
+    when = output.timestamp(int(datetime.fromisoformat(summary["time"]).timestamp() * 1e9))
+    head = f"Back to {when} (snapshot {summary['snapshot']})"
+    if options.by is not None:
+        head = f"Undoing the changes of {options.by} since {when}"
+    lines = [
+        f"  {'+'.join(one['actions']):16} {one['path']}{'/' * one['is_folder']}"
+        + (f" -> {one['to']}" if one["to"] else "")
+        for one in summary["changes"][:most]
+    ]
+    if more := summary["changed"] - len(lines):
+        lines.append(f"  and {more:,} more")
+    return [*map(printable, (f"{head}: {_counts(summary)}", *lines)), *_skips(summary, most)]
+
+
+def _skips(summary: Summary, most: int) -> list[str]:
+    lines = [f"Skipped {one['path']}: {one['reason']}" for one in summary["skips"][:most]]
+    if more := summary["skipped"] - len(lines):
+        lines.append(f"Skipped {more:,} more")
+    return list(map(printable, lines))
+
+
+def _counts(summary: Summary) -> str:
+    counts = summary["counts"]
+    parts = (f"{counts[action]:,} {words}" for action, words in _WORDS.items() if action in counts)
+    return ", ".join(parts) or "nothing to change"
+
+
+class AtGateway:
+    """A `Rewinder` that runs jobs of the REST interface."""
+
+    def __init__(self, rest: RestClient, folder_id: int | str, options: Options) -> None:
+        self._rest, self._folder_id = rest, str(folder_id)
+        self._order: dict[str, object] = {
+            "by": options.by,
+            "limit": min(options.limit, LISTED_BY_GATEWAY),
+        }
+        if isinstance(options.to, str):
+            self._order["snapshot"] = options.to
+        else:
+            self._order["time"] = datetime.fromtimestamp(options.to / 1e9, UTC).isoformat()
+
+    async def preview(self) -> Summary:
+        summary = await self._job(lambda _: None, dry_run=True)
+        self._order.setdefault("snapshot", summary["snapshot"])
+        return summary
+
+    async def run(self, on_snapshot: Callable[[str], None]) -> Summary:
+        return await self._job(on_snapshot, dry_run=False)
+
+    async def _job(self, on_snapshot: Callable[[str], None], *, dry_run: bool) -> Summary:
+        route, details = f"/jobs/{uuid.uuid4()}", self._order | {"dry_run": dry_run}
+        order = {"do": "rewind", "files": [self._folder_id], "rewind": details}
+        try:
+            job = await self._finished(route, order, on_snapshot)
+        except (trio.Cancelled, KeyboardInterrupt):
+            with trio.move_on_after(STOP_S, shield=True), suppress(Failure):
+                await self._rest.call("DELETE", route)
+            raise
+        for failed in job["failed"]:
+            number = _ERRNOS.get(failed["code"], errno.EIO)
+            raise Failure(Code.ERRNO, printable(failed["message"]), errno=number)
+        if not job["results"]:
+            raise Failure(Code.UNAVAILABLE, "the rewind has stopped early: repeat the command")
+        return dict(job["results"][0]["rewind"])
+
+    async def _finished(
+        self, route: str, order: Summary, on_snapshot: Callable[[str], None]
+    ) -> Any:
+        job, is_told = await self._rest.call("PUT", route, body=order), False
+        while True:
+            if not is_told and (is_told := "undo_snapshot" in job):
+                on_snapshot(job["undo_snapshot"])
+            if job["state"] != "running":
+                return job
+            show_progress(job["done"], job["of"])
+            await trio.sleep(PROGRESS_S)
+            job = await self._rest.call("GET", route)

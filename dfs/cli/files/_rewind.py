@@ -1,0 +1,67 @@
+"""`dfs rewind`: puts a folder back as it was, in the cluster or through a gateway."""
+
+from __future__ import annotations
+
+import errno
+from functools import partial
+from typing import Any
+
+import click
+
+from dfs.cli._rewinding import AtGateway, Options, Rewinder, converse, with_options
+from dfs.cli.files import synced_paths
+from dfs.cli.paths import in_cluster
+from dfs.cli.target import (
+    EncryptedSession,
+    FileSession,
+    PlainSession,
+    Target,
+    WebSession,
+    cluster_options,
+)
+from dfs.errors import Failure, text_of
+
+
+@click.command("rewind")
+@cluster_options
+@click.argument("path")
+@with_options
+def command(target: Target, /, path: str, **given: Any) -> int:
+    """Put a folder back as it was: undo overwriting, renames, removals, new files and chmod.
+
+    A time reaches the newest snapshot before it. The command shows that moment and what will
+    change, and asks. It takes a snapshot first, to which you can rewind in turn. After an
+    interruption, repeat it with the same moment.
+
+    What you may not change, and locked files, are skipped and named. The exit code is then 4.
+    """
+    if synced_paths.are_meant(target, path):
+        return synced_paths.run("rewind", path=path, **given)
+    options, again = Options(**given), ["dfs", "rewind", path]
+
+    async def work(session: FileSession) -> int:
+        place = await in_cluster(session, path, "setting")
+        if not isinstance(session, EncryptedSession):
+            return await converse(await _rewinder(session, place, options), options, again)
+        paths = session.fs.paths
+        with paths.naming():
+            rewinder = await _rewinder(session.plain, paths.stored(place), options)
+            decrypt = partial(paths.key.names.decrypt_within, shown=text_of)
+            return await converse(rewinder, options, again, decrypt)
+
+    return target.run_on_files(work, path)
+
+
+async def _rewinder(session: PlainSession, path: bytes, options: Options) -> Rewinder:
+    try:
+        inode = (await session.fs.stat(path)).inode
+    except Failure as failure:
+        if failure.errno != errno.ENOENT:
+            raise
+        text = f"{failure.message}; if it was removed or renamed, rewind the folder above it"
+        raise Failure(failure.code, text, errno=failure.errno) from None
+    if isinstance(session, WebSession):
+        return AtGateway(session.fs.rest, inode, options)
+    from dfs.cli.files._rewind_in_cluster import InCluster
+
+    return await InCluster.of(session, inode, path, options)

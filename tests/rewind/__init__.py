@@ -1,0 +1,1 @@
+"""Rewinding folders."""

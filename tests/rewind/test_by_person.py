@@ -1,0 +1,82 @@
+"""Undoing one person's changes keeps those of the colleagues."""
+
+from __future__ import annotations
+
+from dfs._rewind.nodes import Reason
+from dfs._rewind.stories import path_bytes
+from dfs.audit.records import path_text
+from tests.rewind.desk import ANN, BOB, Desk, changes, skips
+from tests.shards.rig import refusal
+from tests.support.audit_trail import turn_on
+from tests.support.sim_snapshots import take
+from tests.volumes.rig import Rig, case
+
+
+async def pause(rig):
+    await rig.client.commit()
+    await rig.clock.sleep(3)
+
+
+@case()
+async def test_work_before_and_after_the_damage_is_kept(rig: Rig):
+    ann, bob = Desk(rig.client, ANN), Desk(rig.client, BOB)
+    await turn_on(rig.client)
+    await bob.mkdir("d")
+    for path in ("d/plain", "edited before", "edited after", "emptied", "only his"):
+        await bob.write(path, b"old")
+    await take(rig.client, b"good")
+    for path in ("edited before", "made before", "made and removed", "emptied"):
+        await bob.save(path, b"bob")
+    await pause(rig)
+
+    await ann.write("d/plain", b"bad")
+    await ann.move("d/plain", "d/plain.locked")
+    for path in ("edited before", "made before", "edited after"):
+        await ann.save(path, b"bad")
+        await ann.move(path, f"{path}.locked")
+    await ann.change("emptied", size_bytes=0)
+    await ann.remove("made and removed")
+    await ann.mkdir("hers", "used")
+    await ann.write("hers/note", b"pay")
+    await pause(rig)
+
+    await bob.move("d", "e")
+    for path in ("edited after.locked", "only his", "used/his"):
+        await bob.save(path, b"bob")
+    assert skips(await bob.rewind("good", by=ANN)) == {}
+    his = "edited before", "edited after", "made before", "made and removed", "only his", "emptied"
+    expected = {"e": None, "e/plain": b"old", "used": None, "used/his": b"bob"}
+    assert await bob.contents() == expected | dict.fromkeys(his, b"bob")
+    assert changes(await bob.preview("good", by=ANN)) == {}
+
+
+@case()
+async def test_it_needs_no_snapshot_and_names_what_it_cannot_undo(rig: Rig):
+    ann, bob = Desk(rig.client, ANN, "/ours/top"), Desk(rig.client, BOB, "/ours/top")
+    await turn_on(rig.client)
+    await ann.mkdir("/ours/top")
+    await ann.mkdir("private", mode=0o700)
+    for path in ("saved", "in place", "moved out", "taken", "private/secret"):
+        await ann.write(path, b"old")
+    await pause(rig)
+    since_ns = rig.client.now_ns()
+    await pause(rig)
+    await ann.save("saved", b"bad")
+    await ann.write("in place", b"bad")
+    await ann.move("moved out", "/ours/elsewhere")
+    await ann.remove("taken", "private/secret")
+    await bob.write("taken", b"bob")
+    done = await bob.rewind(since_ns, by=ANN)
+    assert (changes(done), (await bob.contents())["saved"]) == ({"saved": "contents"}, b"old")
+    assert skips(done) == {
+        "in place": Reason.NOT_KEPT,
+        "moved out": Reason.MOVED_OUT,
+        "taken": Reason.NAME_TAKEN,
+    }
+    await ann.move("/ours/top", "/ours/other")
+    assert "folder above" in await refusal(bob.preview(since_ns, "/ours/other", by=ANN))
+
+
+def test_paths_of_the_trail_are_decoded_exactly():
+    path = "/ä\\x41\n€".encode() + b"\xff\\"
+    assert path_bytes(path_text(path)) == path

@@ -1,0 +1,198 @@
+"""Rewinds and activity through the REST interface, where they meet shares, locks and erasures."""
+
+from __future__ import annotations
+
+import pytest
+import trio
+from msgspec import msgpack
+
+from dfs.client import snapshots
+from dfs.client.shards.erasures import Erasing
+from dfs.messages.common import ROOT
+from dfs.messages.erasure import PlanErasure
+from dfs.messages.trash import EmptyTrash
+from dfs.sync import messages
+from master.erasure.service import ErasureService
+from tests.gateway.web.site import ANN, BOB, EVE, GUEST, on_site
+from tests.rewind.desk import Desk
+from tests.support.audit_trail import records, turn_on
+from tests.support.web_jobs import Jobs
+from tests.support.web_reading import read
+from tests.support.web_shares import share, status
+
+LOCK = (
+    b'<lockinfo xmlns="DAV:"><lockscope><exclusive/></lockscope>'
+    b"<locktype><write/></locktype></lockinfo>"
+)
+GOOD = {"snapshot": "good"}
+
+
+async def rewound(jobs, user, folder, **order):
+    job = await jobs.do(user, "rewind", folder, rewind=GOOD | order)
+    assert job["failed"] == []
+    return job["results"][0]["rewind"]
+
+
+@pytest.mark.parametrize("has_trash", [True, False])
+def test_shares_stay_with_their_files_and_ended_ones_stay_ended(tmp_path, has_trash):
+    async def work(site):
+        ann, guest, jobs = await site.user(ANN), await site.user(GUEST), Jobs(site)
+        desk, top = (
+            Desk(site.mount, ANN.credentials, "/ann/top"),
+            await site.folder(ANN, "/ann/top"),
+        )
+        folder, shares = await site.folder(ANN, "/ann/top/d"), {}
+        for name in ("locked", "removed", "ended", "d/inner", "displaced"):
+            await desk.write(name, name.encode())
+        for name in ("locked", "removed", "ended"):
+            shares[name] = await share(ann, await desk.inode(name), users=[GUEST.name])
+        await share(ann, folder, users=[GUEST.name])
+        await ann.good("POST", f"files/{await desk.inode('locked')}/comments", {"text": "nice"})
+        await snapshots.create(site.mount, b"good")
+
+        await ann.good("DELETE", f"shares/{shares['ended']['share_id']}")
+        await desk.save("locked", b"noise")
+        await desk.move("locked", "locked.locked")
+        await desk.remove("removed", "ended", "d/inner", "d")
+        await desk.move("displaced", "/ann/displaced")
+        await desk.write("displaced", b"another file")
+        await share(ann, await desk.inode("displaced"), users=[GUEST.name])
+        if not has_trash:
+            await site.mount.cluster_call(EmptyTrash(0, ROOT), may_last=True)
+            await site.scene.clock.sleep(10)
+        assert (await rewound(jobs, ann, top))["skips"] == []
+        for name in ("locked", "removed", "d/inner"):
+            assert await read(guest, f"files/{await desk.inode(name)}/download") == name.encode()
+        for name in ("ended", "displaced"):
+            assert await status(guest, f"files/{await desk.inode(name)}") == 404
+        comments = await ann.good("GET", f"files/{await desk.inode('locked')}/comments")
+        assert [one["text"] for one in comments["comments"]] == ["nice"]
+        assert (await rewound(jobs, ann, top))["changed"] == 0
+
+    on_site(tmp_path, work)
+
+
+def test_a_share_reaches_only_its_own_time_and_place(tmp_path):
+    async def work(site):
+        ann, bob, eve = [await site.user(one) for one in (ANN, BOB, EVE)]
+        desk, jobs = Desk(site.mount, ANN.credentials, "/ann/top"), Jobs(site)
+        top, inner = await site.folder(ANN, "/ann/top"), await site.folder(ANN, "/ann/inner")
+        await desk.write("a", b"1")
+        await desk.write("/ann/inner/secret", b"1")
+        await snapshots.create(site.mount, b"early")
+        await share(ann, top, users=[BOB.name], permission="edit")
+        await share(ann, top, users=[EVE.name])
+        await snapshots.create(site.mount, b"good")
+        await desk.remove("/ann/inner/secret")
+        await desk.move("/ann/inner", "inner")
+        await desk.write("a", b"2")
+        await desk.change("a", mode=0o600)
+        await site.mount.commit()
+
+        assert await jobs.codes(bob, "rewind", top, rewind={"snapshot": "early"}) == ["no_history"]
+        assert await jobs.codes(bob, "rewind", inner, rewind=GOOD) == ["no_history"]
+        assert await jobs.codes(eve, "rewind", top, rewind=GOOD) == ["forbidden"]
+        assert await status(eve, f"files/{top}/activity") == 403
+        for folder in (top, inner):
+            assert "secret" not in str(await bob.good("GET", f"files/{folder}/activity"))
+        reader, order = await site.user(ANN, scope="read"), {"do": "rewind", "files": [top]}
+        assert await status(reader, jobs.new(), "PUT", order | {"rewind": GOOD}) == 403
+        assert await status(ann, jobs.new(), "PUT", order) == 400
+        assert (await rewound(jobs, reader, top, dry_run=True))["changed"] == 2
+
+        lock = (await ann.ask("LOCK", "/dav/top/a", LOCK)).headers["Lock-Token"]
+        assert await jobs.codes(bob, "rewind", top, rewind=GOOD) == ["in_use"]
+        await ann.good("UNLOCK", "/dav/top/a", lock_token=lock)
+        await rewound(jobs, bob, top)
+        assert (await desk.contents(), (await desk.find("a")).mode & 0o777) == ({"a": b"1"}, 0o600)
+
+    on_site(tmp_path, work)
+
+
+def test_activity_names_the_device_whose_changes_can_be_undone(tmp_path):
+    async def work(site):
+        await turn_on(site.mount)
+        jobs = Jobs(site)
+        laptop = await site.user(ANN, name="old laptop", is_device=True)
+        phone, bob = await site.user(ANN, name="phone"), await site.user(BOB)
+        top, desk = await site.folder(ANN, "/top", 0o777), Desk(site.mount, ANN.credentials, "/top")
+        await desk.mkdir("private", mode=0o700)
+        for name in "ab":
+            await desk.write(name, b"old", 0o666)
+        await snapshots.create(site.mount, b"quiet")
+        await phone.good("PUT", "content/top/c", b"new")
+        await snapshots.create(site.mount, b"good")
+        await laptop.good("PUT", "content/top/a", b"bad")
+        await laptop.good("DELETE", "content/top/b")
+        await phone.good("PUT", "content/top/private/secret", b"new")
+
+        bad, quiet = (await bob.good("GET", f"files/{top}/activity"))["periods"]
+        assert (quiet["snapshot"], quiet["counts"]) == ("quiet", {"added": 1})
+        assert (bad["snapshot"], bad["counts"]) == ("good", {"changed": 1, "removed": 1})
+        (actor,) = bad["actors"]
+        assert (actor["person"], actor["device"]) == ("ann", "old laptop")
+        for by in ("old laptop", "ann/old laptop"):
+            order = {"snapshot": "quiet", "by": by, "dry_run": True}
+            assert (await rewound(jobs, bob, top, **order))["changed"] == 2
+        await rewound(jobs, bob, top, snapshot="quiet", by=actor["by"])
+        found = await desk.contents()
+        assert [found[name] for name in "abc"] == [b"old", b"old", b"new"]
+        steps = [one for one in await records(site.mount) if one.is_rewind]
+        assert {(one.uid, one.address) for one in steps} == {(BOB.uid, "127.0.0.1")}
+
+    on_site(tmp_path, work)
+
+
+def test_laptops_may_remove_what_a_rewind_has_removed_until_it_is_back(tmp_path):
+    async def work(site):
+        ann, bob, jobs = await site.user(ANN), await site.user(BOB), Jobs(site)
+        top = await site.folder(ANN, "/top")
+        await snapshots.create(site.mount, b"good")
+        ids = [int(await site.put(ANN, f"/top/{name}")) for name in "abc"]
+        await Desk(site.mount).move("/top/b", "/b")
+        await snapshots.create(site.mount, b"two")
+        await Desk(site.mount).move("/b", "/top/b")
+        for snapshot, expected in (("good", ids), ("two", ids[1:2])):
+            await rewound(jobs, ann, top, snapshot=snapshot)
+            answer = await bob.ask("POST", "sync/confirmed", msgpack.encode(messages.Removals(ids)))
+            assert msgpack.decode(answer.data) == expected
+
+    on_site(tmp_path, work)
+
+
+def test_an_erased_file_does_not_return_at_any_stage_of_its_erasure(tmp_path, monkeypatch):
+    reached, goes_on = trio.Event(), trio.Event()
+    erase_history = ErasureService._erase_history
+
+    async def late(*arguments):
+        reached.set()
+        await goes_on.wait()
+        return await erase_history(*arguments)
+
+    monkeypatch.setattr(ErasureService, "_erase_history", late)
+
+    async def work(site):
+        ann, jobs = await site.user(ANN), Jobs(site)
+        desk, top = (
+            Desk(site.mount, ANN.credentials, "/ann/top"),
+            await site.folder(ANN, "/ann/top"),
+        )
+        await desk.write("diagnosis", b"1")
+        await snapshots.create(site.mount, b"good")
+        await desk.remove("diagnosis")
+        await site.mount.commit()
+        assert "diagnosis" in str(await rewound(jobs, ann, top, dry_run=True))
+        preview = jobs.last
+        erasing = Erasing(site.mount, PlanErasure((b"/ann/top/diagnosis",), "case"))
+        await erasing.plan()
+        await erasing.begin(is_urgent=True, uid=0, via="a test")
+        await reached.wait()
+        assert await desk.find("/.snapshots/good/ann/top/diagnosis")
+        assert await status(ann, preview) == 404
+        for _ in range(2):
+            assert "diagnosis" not in str(await rewound(jobs, ann, top))
+            assert await desk.contents() == {}
+            goes_on.set()
+            await site.scene.clock.sleep(5)
+
+    on_site(tmp_path, work)

@@ -1,0 +1,303 @@
+"""The rules of docs/internals/rewind.md, and the refusals. Each edit must make its case fail."""
+
+from __future__ import annotations
+
+from dfs._rewind import checks, folder, rewind, sides, to_snapshot
+from dfs._rewind.applying import Applying
+from dfs._rewind.nodes import Reason
+from dfs.client import snapshots
+from dfs.client.trash import TrashCan
+from dfs.crypt import marks
+from dfs.files.trees import Progress
+from dfs.messages._rewind import ListDifferences
+from dfs.messages.common import ROOT
+from dfs.messages.operations import QuotaState, SetQuota
+from dfs.namespace.flags import IMMUTABLE
+from master.history.snapshots import diff
+from tests.rewind.desk import ANN, BOB, Desk, changes, skips
+from tests.shards import rig as of_shards
+from tests.shards.rig import refusal
+from tests.support import sim_shards
+from tests.support.scenarios import content
+from tests.support.sim_snapshots import take
+from tests.volumes.rig import LARGE, Rig, case, outcome
+
+NOISE = content(2, len(LARGE))
+
+
+def desks(rig):
+    return [Desk(rig.client, caller) for caller in (ANN, BOB, ROOT)]
+
+
+async def handles(desk, path):
+    return [
+        one.handle for one in (await desk.client.chunk_map(await desk.inode(path), 0, 9)).chunks
+    ]
+
+
+@case(constants=((diff, "PAGE", 3),))
+async def test_a_colleague_undoes_the_bad_day_without_copying_chunks(rig: Rig):
+    ann, bob, _ = desks(rig)
+    await ann.mkdir("d", "d/e")
+    for path in ("d/e/in place", "saved", "removed", "untouched"):
+        await ann.write(path, LARGE)
+    snapshot, good = await take(rig.client, b"good"), await ann.state()
+    chunks, mtime_ns = await handles(ann, "d/e/in place"), (await ann.find("d/e/in place")).mtime_ns
+    await ann.write("d/e/in place", NOISE)
+    await ann.change("d/e/in place", mtime_ns=mtime_ns)
+    await ann.save("saved", NOISE)
+    await ann.move("saved", "saved.locked")
+    await ann.remove("removed")
+    await ann.write("README", b"pay")
+    bad = await ann.state()
+
+    preview = await bob.preview(rig.client.now_ns())
+    assert (preview.snapshot, await ann.state()) == ("good", bad)
+    assert abs(preview.time.timestamp() - snapshot.taken_ns / 1e9) < 1e-3
+    assert changes(preview) == {
+        "README": "remove",
+        "d/e/in place": "contents",
+        "removed": "restore",
+        "saved.locked": "rename+contents",
+    }
+    done = await bob.rewind("good")
+    assert (await ann.state(), await handles(ann, "d/e/in place")) == (good, chunks)
+    for path in (b"/ours/README", b"/ours/d/e/in place"):
+        (kept,) = await TrashCan(rig.client, ROOT).versions(path)
+        assert kept.lost.ends_ns - kept.lost.lost_ns > 29 * 86_400 * 10**9
+    await bob.rewind(done.undo_snapshot)
+    assert await ann.state() == bad
+
+
+@case((Applying._remove, "stamp_of(node.known)", "None"))
+async def test_what_is_written_during_a_rewind_stays(rig: Rig):
+    ann, bob, _ = desks(rig)
+    await ann.write("old", b"1")
+    await take(rig.client, b"good")
+    for path in ("old", "new"):
+        await ann.write(path, b"2")
+    pending = ["old", "new"]
+
+    class Meanwhile(Progress):
+        async def check(self):
+            while pending:
+                await ann.write(pending.pop(), b"3")
+
+    done = await bob.rewind("good", progress=Meanwhile())
+    assert await ann.contents() == {"old": b"3", "new": b"3"}
+    assert (done.changed, done.skipped) == (0, 2)
+
+
+@case(
+    (to_snapshot.plan, "entry.inode in private and", "False and"),
+    (to_snapshot.plan, "_leave_unread(sides, old, new, nodes)", "pass"),
+    (checks._may_restore, "can(node.frozen, caller, READ)", "True"),
+)
+async def test_private_files_are_neither_shown_nor_changed(rig: Rig):
+    ann, bob, _ = desks(rig)
+    await ann.mkdir("closed", "opened later", mode=0o700)
+    await ann.mkdir("closed later")
+    for name in ("closed", "opened later", "closed later"):
+        await ann.write(f"{name}/secret", b"1")
+    for name, mode in (("misplaced", 0o664), ("draft", 0o600), ("hers", 0o644)):
+        await ann.write(name, b"1", mode)
+    await take(rig.client, b"good")
+    for name in ("closed", "opened later", "closed later"):
+        await ann.move(f"{name}/secret", f"{name}/another secret")
+    await ann.change("opened later", mode=0o775)
+    await ann.change("closed later", mode=0o700)
+    await ann.change("misplaced", mode=0o600)
+    await ann.move("misplaced", "closed/misplaced")
+    await ann.change("draft", mode=0o664)
+    for name in ("draft", "hers"):
+        await ann.write(name, b"2")
+    before = await ann.state()
+    done = await bob.rewind("good")
+    assert (changes(done), await ann.state()) == ({}, before)
+    assert skips(done) == {
+        **dict.fromkeys(("closed later", "opened later"), Reason.NOT_OWNER),
+        **dict.fromkeys(("draft", "hers", "misplaced"), Reason.FORBIDDEN),
+    }
+
+
+@case((folder.Folder.in_snapshot, "await self._was_reached(found, snapshot)", "True"))
+async def test_a_folder_from_a_closed_place_has_no_history_for_others(rig: Rig):
+    ann, bob, _ = desks(rig)
+    await ann.mkdir("closed", mode=0o700)
+    await ann.mkdir("closed/d")
+    await take(rig.client, b"good")
+    await ann.move("closed/d", "d")
+    assert "closed to you then" in await refusal(bob.preview("good", "d"))
+    assert changes(await ann.preview("good", "d")) == {}
+    await snapshots.set_access(rig.client, root_only=True)
+    assert "no snapshot" in await refusal(ann.preview("good", "d"))
+
+
+@case()
+async def test_a_writer_gets_back_neither_ownership_nor_set_id_bits(rig: Rig):
+    ann, bob, root = desks(rig)
+    await bob.write("given away", b"1", 0o666)
+    await root.write("program", b"1", 0o4755)
+    await take(rig.client, b"good")
+    await root.change("given away", uid=ANN.uid, mode=0o660)
+    await bob.write("given away", b"2")
+    await root.write("program", b"2")
+    await bob.rewind("good")
+    found = await ann.find("given away")
+    assert (found.uid, found.mode & 0o777, (await ann.contents())["given away"]) == (
+        ANN.uid,
+        0o660,
+        b"1",
+    )
+    await root.rewind("good")
+    assert (await root.find("program")).mode & 0o7777 == 0o755
+
+
+@case((checks.restrict, "_leave_databases(nodes)", "pass"))
+async def test_locked_files_stay_with_their_folders_and_databases(rig: Rig):
+    root = Desk(rig.client)
+    for path in ("db", "other"):
+        await root.write(path, b"1")
+    await take(rig.client, b"good")
+    await root.mkdir("new")
+    for path in ("db", "other", "db-wal", "new/locked", "new/free"):
+        await root.write(path, b"2")
+    for path in ("db-wal", "new/locked"):
+        await root.change(path, flags=IMMUTABLE)
+    expected = {"db": Reason.DATABASE, "db-wal": Reason.LOCKED, "new/locked": Reason.LOCKED}
+    assert skips(await root.preview("good")) == expected == skips(await root.rewind("good"))
+    assert await root.contents() == dict.fromkeys(expected, b"2") | {"new": None, "other": b"1"}
+
+
+@case((rewind.Rewind._checked_plan, "await self._must_have_no_writers(plan.nodes)", "pass"))
+async def test_a_writer_refuses_the_rewind_and_a_reader_does_not(rig: Rig):
+    root = Desk(rig.client)
+    for path in ("db", "idle"):
+        await root.write(path, b"1")
+    await take(rig.client, b"good")
+    async with rig.cluster.client("server") as other:
+        await Desk(other).write("db", b"2")
+        writer, _idle = await Desk(other).open("db"), await Desk(other).open("idle")
+        await other.open_file(writer.inode, ROOT, write=False)
+        await other.commit()
+        assert "db is open for writing (server)" in await refusal(root.rewind("good"))
+        await writer.close()
+        assert changes(await root.rewind("good")) == {"db": "contents"}
+
+
+@case()
+async def test_a_full_quota_refuses_and_a_tight_one_suffices(rig: Rig):
+    root = Desk(rig.client)
+    for path in ("image", "removed"):
+        await root.write(path, LARGE)
+    await take(rig.client, b"good")
+    good, each = await root.state(), (await root.find("image")).allocated_bytes
+    await root.write("image", NOISE)
+    await root.remove("removed")
+    bad = await root.state()
+    await rig.client.perform(SetQuota(rig.ours, 0, 2 * each - 1, QuotaState.IN_FORCE, ROOT))
+    assert "exceed a quota by 1 bytes" in await refusal(root.rewind("good"))
+    assert await root.state() == bad
+    await rig.client.perform(SetQuota(rig.ours, 0, 2 * each, QuotaState.IN_FORCE, ROOT))
+    assert skips(await root.rewind("good")) == {}
+    assert await root.state() == good
+
+
+@case(constants=((rewind, "NAMES_MAX", 2),))
+async def test_impossible_rewinds_get_one_line(rig: Rig):
+    root, early_ns = Desk(rig.client), rig.client.now_ns()
+    assert "restore files from the trash" in await refusal(root.preview(early_ns))
+    await take(rig.client, b"good")
+    await root.mkdir("a", "b")
+    await root.write("file", b"")
+    assert "give a time after" in await refusal(root.preview(early_ns))
+    assert "no snapshot typo" in await refusal(root.preview("typo"))
+    assert "lacks this folder" in await refusal(root.preview("good", "a"))
+    assert "only a folder" in await refusal(root.preview("good", "file"))
+    assert "dfs audit on" in await refusal(root.preview("good", by=ANN))
+    assert "more than 2 names" in await refusal(root.preview("good"))
+    assert await outcome(root.preview("good", "/.snapshots/good/ours")) == "EROFS"
+    assert len((await snapshots.listed(rig.client)).snapshots) == 1
+
+
+@case()
+async def test_a_folder_that_was_made_anew_gets_what_its_path_had(rig: Rig):
+    root = Desk(rig.client)
+    await root.mkdir("out")
+    await root.write("out/a", b"1")
+    await take(rig.client, b"good")
+    await root.remove("out/a", "out")
+    await root.mkdir("out")
+    await root.rewind("good", "out")
+    assert await root.contents() == {"out": None, "out/a": b"1"}
+
+
+@case()
+async def test_a_hard_link_outside_of_the_folder_is_not_changed(rig: Rig):
+    root = Desk(rig.client)
+    await root.mkdir("d")
+    await root.write("d/a", b"1")
+    await root.link("d/a", "d/b")
+    await take(rig.client, b"good")
+    await root.write("d/a", b"2")
+    await root.link("d/a", "backup")
+    await root.rewind("good", "d")
+    assert await root.contents() == {"backup": b"2", "d": None, "d/a": b"1", "d/b": b"1"}
+    assert await root.inode("d/a") == await root.inode("d/b")
+
+
+@case()
+async def test_a_changed_passphrase_stays_and_a_destroyed_key_file_returns(rig: Rig):
+    root, name = Desk(rig.client), marks.CONFIG_NAME.decode()
+    await root.set_xattr("", marks.MARK, marks.MARK_VALUE)
+    await root.write(name, b'{"key": 1}')
+    await take(rig.client, b"good")
+    await root.save(name, b'{"key": 2}')
+    assert skips(await root.rewind("good")) == {name: Reason.KEY_FILE}
+    await root.save(name, NOISE[:100])
+    await root.rewind("good")
+    assert await root.contents() == {name: b'{"key": 1}'}
+
+
+@case(constants=((diff, "PAGE", 2),))
+async def test_a_credential_rewinds_its_volume_and_learns_of_no_other(rig: Rig):
+    ann, _, root = desks(rig)
+    for path in ("changed", "removed"):
+        await ann.write(path, LARGE)
+    snapshot, good = await take(rig.client, b"good"), await root.contents()
+    await ann.write("changed", NOISE)
+    await ann.remove("removed")
+    for number in range(5):
+        await root.write(f"/theirs/secret-{number}", b"")
+    await rig.client.commit()
+    client = await rig.honest(root_squash=True)
+    bob = Desk(client, client.act_for(BOB), top="")
+    pages = sides.differences(client, ListDifferences(rig.ours, BOB, snapshot.number))
+    assert "secret" not in repr([page async for page in pages])
+    foreign = ListDifferences(rig.theirs, BOB, snapshot.number)
+    assert await outcome(client.cluster_call(foreign)) == "ENOENT"
+    reader = Desk(await rig.honest(read_only=True), top="")
+    assert await outcome(reader.rewind("good")) == "EROFS"
+    assert skips(await bob.rewind("good")) == {}
+    assert await root.contents() == good
+    assert (await root.find("changed")).uid == ANN.uid
+    assert changes(await bob.preview("good")) == {}
+
+
+@of_shards.case(logs=of_shards.AWAY)
+async def test_a_volume_is_rewound_while_another_shard_is_away(rig):
+    root = Desk(rig.client, top="/v/1")
+    await root.write("a", b"1")
+    await take(rig.client, b"good")
+    await root.write("a", b"2")
+    await root.move("/v/1", "/v/renamed")
+    assert changes(await root.preview("good", "/v")) == {
+        "renamed": "rename",
+        "renamed/a": "contents",
+    }
+    await root.move("/v/renamed", "/v/1")
+    await rig.client.commit()
+    sim_shards.stop(rig.shards[2])
+    await root.rewind("good")
+    assert await root.contents() == {"a": b"1"}
+    await sim_shards.start_again(rig.shards[2])
