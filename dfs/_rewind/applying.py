@@ -43,6 +43,7 @@ class Applying:
         self._occupants: dict[Place, Node] = {}
         self._inodes: dict[Node, int] = {}
         self._opened: dict[Node, int] = {}  # the modes that they had before
+        self._swept = set[Node]()
         self._too_large: list[Node] = []  # for a second file within the quota
         self.failed: dict[Node, None] = {}
 
@@ -120,6 +121,9 @@ class Applying:
         if place is None or place.parent is None or place.parent not in self._places:
             raise os_failure(errno.ENOENT)
         await self._open(place.parent)
+        if place.parent not in self._swept:  # a killed rewind may have left temporary files
+            self._swept.add(place.parent)
+            await self._leftovers.sweep(self._inodes[place.parent])
         return self._inodes[place.parent], place.name
 
     async def _open(self, node: Node) -> None:

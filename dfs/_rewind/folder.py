@@ -7,6 +7,8 @@ import stat
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
+from typing import ParamSpec, TypeVar
 
 from dfs.client import Client, versions
 from dfs.errors import Code, Failure, ignoring, os_failure
@@ -19,6 +21,9 @@ from dfs.namespace.flags import JUNCTION
 from dfs.namespace.permissions import EXECUTE
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import present_of
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
 class RefusedError(Failure):
@@ -54,6 +59,10 @@ class Folder:
         """Whether the client can take steps as root on its user's behalf."""
         rights = self.files.client.rights
         return rights is None or not rights.limits_users
+
+    async def compute(self, work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Run a pure pass over a plan in a thread. It may take longer than a lease lasts."""
+        return await self.files.env.run_blocking(partial(work, *args, **kwargs), "rewind")
 
     async def shard(self) -> Client:
         """Return the client of its shard, which takes junctions for empty directories."""

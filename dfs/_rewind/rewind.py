@@ -86,8 +86,7 @@ class Rewind:
 
     async def preview(self) -> RewindSummary:
         """Return what `run` would do. Later calls keep to the snapshot that this one has chosen."""
-        plan = await self._checked_plan()
-        return summarize(plan.nodes, plan.time_ns, plan.snapshot, limit=self._limit)
+        return await self._summary(await self._checked_plan())
 
     async def run(self, progress: Progress, on_snapshot: Callable[[str], None]) -> RewindSummary:
         """Call `preview` first. `on_snapshot` gets the name of the one that undoes the rewind."""
@@ -107,11 +106,13 @@ class Rewind:
         applying = Applying(self._files, restorer, leftovers, progress)
         with origin.working_for(self._origin()):
             await applying.run(plan.nodes)
-        summary = summarize(
-            plan.nodes, plan.time_ns, plan.snapshot, limit=self._limit, failed=applying.failed
-        )
+        summary = await self._summary(plan, applying.failed)
         summary.undo_snapshot = text_of(undo)
         return summary
+
+    async def _summary(self, plan: _Plan, failed: Container[Node] = ()) -> RewindSummary:
+        about = plan.nodes, plan.time_ns, plan.snapshot
+        return await self._folder.compute(summarize, *about, limit=self._limit, failed=failed)
 
     def _origin(self) -> origin.Origin | None:
         """The steps of a rewind by person are marked in the audit trail."""
@@ -132,7 +133,8 @@ class Rewind:
         else:
             plan = await self._plan_by_person(folder, self._target.suspect)
         await self._leave_key_files(plan.nodes)
-        checks.restrict(plan.nodes, self._files.caller, await self._gateways.managed_folders())
+        managed = await self._gateways.managed_folders()
+        await folder.compute(checks.restrict, plan.nodes, self._files.caller, managed)
         await self._must_fit(plan)
         await self._must_have_no_writers(plan.nodes)
         self._shards = plan.targets
@@ -220,7 +222,7 @@ class Rewind:
         return False
 
     async def _must_fit(self, plan: _Plan) -> None:
-        growth = checks.growth(plan.nodes)
+        growth = await self._folder.compute(checks.growth, plan.nodes)
         for shard in plan.targets:
             own = [
                 (at, more[0], more[1]) for at, more in growth.items() if shard_of(at) == shard.shard

@@ -36,16 +36,15 @@ async def plan(folder: Folder, snapshot: Snapshot, frozen: Attributes, prefix: b
     old[0].name = new[0].name = prefix
     pairing = _Pairing(shard, caller, old, new)
     await pairing.run(snapshot.number)
-    nodes = pairing.nodes()
+    nodes = await folder.compute(pairing.nodes)
     paired = [nodes[entry] for entry in old]
     inodes = [(entry.attributes.inode, _inode_of(nodes[entry])) for entry in old]
     for node, comparison in zip(paired, await compare(shard, inodes), strict=True):
         note_differences(node, comparison, folder)
-    _note_hard_links(paired, Counter(entry.inode for entry in new))
-    private = set(pairing.traces.private)
+    await folder.compute(_note_hard_links, paired, Counter(entry.inode for entry in new))
     for entry in old:
         node = nodes[entry]
-        if entry.inode in private and (node.contents or node.present is None):
+        if entry.inode in pairing.private and (node.contents or node.present is None):
             node.leave(Reason.FORBIDDEN)
     _leave_unread(sides, old, new, nodes)
     return list(dict.fromkeys(nodes.values()))
@@ -63,7 +62,8 @@ class _Pairing:
         self._free = defaultdict[int, dict[Entry, None]](dict)  # present names, by their inode
         for entry in new[1:]:
             self._free[entry.inode][entry] = None
-        self.traces = Traces({}, {}, [])
+        self.traces = Traces({}, {})
+        self.private = set[int]()
 
     async def run(self, snapshot: int) -> None:
         for entry in self._unpaired():  # of several hard links, those first that have stayed
@@ -116,7 +116,7 @@ class _Pairing:
             found = await self._shard.cluster_call(asked, Traces)
             self.traces.successors.update(found.successors)
             self.traces.trashed.update(found.trashed)
-            self.traces.private.extend(found.private)
+            self.private.update(found.private)
 
     async def _pair_by_name(self, entries: list[Entry]) -> None:
         candidates = ((entry, self._at_place_of(entry)) for entry in entries)

@@ -87,7 +87,7 @@ class Traces(Message, tag=1765):
 
     successors: dict[int, int]
     trashed: dict[int, TrashedFile]
-    private: list[int]
+    private: tuple[int, ...] = ()
 
 
 class CompareFiles(Message, tag=1766):

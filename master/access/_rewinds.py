@@ -43,7 +43,7 @@ def trace_files(scope: Scope, handler: Handler, request: Request) -> Traces:
     return Traces(
         successors={old: new for old, new in found.successors.items() if scope.reaches(new)},
         trashed={inode: one for inode, one in found.trashed.items() if scope.reaches(inode)},
-        private=list(filter(scope.contains, found.private)),
+        private=tuple(filter(scope.contains, found.private)),
     )
 
 

@@ -27,7 +27,7 @@ from master.tables import Tables
 def trace(tables: Tables, asked: TraceFiles) -> Traces:
     """See `TraceFiles`."""
     trees = [OpenTree(tables, number, asked.top, asked.caller) for number in (asked.snapshot, 0)]
-    found = Traces({}, {}, [])
+    found, private = Traces({}, {}), list[int]()
     for number in asked.inodes:
         if successor := _successor(tables, number):
             found.successors[number] = successor
@@ -36,14 +36,14 @@ def trace(tables: Tables, asked: TraceFiles) -> Traces:
         if then is None or latest is None or latest.uid != then.uid:  # not its owner's save
             latest = inode
         if latest is not None and not can(latest, asked.caller, READ):
-            found.private.append(number)
+            private.append(number)
         if inode is None or inode.nlink:
             continue
         for directory, name, (id, lost), _ in _records(tables, number):
             if any(tree.has(directory) for tree in trees):
                 trashed = TrashedFile(directory, name, id, lost.lost_ns, inode.attributes())
                 found.trashed[number] = trashed
-    return found
+    return Traces(found.successors, found.trashed, tuple(private))
 
 
 def _records(

@@ -43,7 +43,7 @@ def listed(tables: Readable) -> list[Alert]:
     return found
 
 
-def has_room(tables: Readable, volume: int) -> bool:
+def may_add(tables: Readable, volume: int) -> bool:
     """Whether there can be another alert about a client of that volume."""
     alike = [one.volume for one in listed(tables) if bool(one.volume) == bool(volume)]
     return len(alike) < ALERTS_MAX and not (volume and alike.count(volume) >= OF_VOLUME_MAX)
@@ -57,7 +57,7 @@ def put_alert(transaction: Transaction, command: Alert) -> Done:
         grown = replace(old, folder=command.folder, files=command.files, last_ns=command.last_ns)
         _put(tables, grown)
     elif not command.number:
-        if not has_room(tables, command.volume):
+        if not may_add(tables, command.volume):
             raise refusal(errno.ENOSPC, "there are too many alerts")
         last = int.from_bytes((tables.get(SETTINGS, LAST) or b"")[1:]) % 2**62
         number = max((last, *known)) + 1

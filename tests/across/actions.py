@@ -6,6 +6,7 @@ to `deck`, a new way in adds a class to `ways`, and a new promise adds a check t
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 from functools import partial
@@ -481,7 +482,11 @@ class Actions:
         office, bob = self._office, self._office.bob
         steps = self._chance.randrange(25)
         words = steps, bob.uid, office.team_gid, "rewind", TEAM, "--to", snapshot, "--yes"
-        office.dfs(*words, module="tests.across.killed_command", or_code=-signal.SIGKILL)
+        printed = office.dfs(*words, module="tests.across.killed_command", or_code=-signal.SIGKILL)
+        # Its temporary files are removed only once its session has ended.
+        for session in json.loads(office.dfs("session", "list", "--json", "--shard", 0)):
+            if session["client"].endswith(f"pid {printed.split()[0]}"):
+                office.dfs("session", "drop", session["session"], "--yes")
 
     # -- privacy
 

@@ -23,6 +23,7 @@ def run():
 
     Files.perform = counted
     target.acting_user = lambda: Credentials(uid, uid, (gid,))
+    print(os.getpid(), flush=True)
     main.main()
 
 

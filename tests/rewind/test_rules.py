@@ -89,7 +89,7 @@ async def test_what_is_written_during_a_rewind_stays(rig: Rig):
 
 
 @case(
-    (to_snapshot.plan, "entry.inode in private and", "False and"),
+    (to_snapshot.plan, "entry.inode in pairing.private and", "False and"),
     (to_snapshot.plan, "_leave_unread(sides, old, new, nodes)", "pass"),
     (checks._may_restore, "can(node.frozen, caller, READ)", "True"),
 )

@@ -157,11 +157,11 @@ class AlertService:
             self._counted.put(inode, alert.began_ns)
         if not alert.number:
             text = "%s: mass change of %d files below inode %d by user %d of session %#x: %s"
-            has_room = _alerts.has_room(self._tables, actor.volume)
-            then = "see `dfs status`" if has_room else "there are too many alerts for another"
+            may_add = _alerts.may_add(self._tables, actor.volume)
+            then = "see `dfs status`" if may_add else "there are too many alerts for another"
             about = alert.files, alert.folder, alert.uid, alert.session
             log.warning(text, self._shared.env.name, *about, then)
-            if not has_room:
+            if not may_add:
                 return
         await commit(self._leases, alert)
         if not alert.number:

@@ -89,7 +89,10 @@ function plot(rows, unusual, now) {
 /** @param {Entry} folder @param {Period} period @param {boolean} isUnusual @param {HTMLDialogElement} box */
 function row(folder, period, isUnusual, box) {
   const counts = Object.entries(period.counts).map(([change, count]) => `${count.toLocaleString()} ${change}`);
-  const actors = period.actors.map(({ person, device, by }) => ({ by, name: device ? `${person} (${device})` : person }));
+  const actors = period.actors.map(({ person, device, by }) => ({
+    by,
+    name: device ? `${person} (${device})` : person,
+  }));
   const paths = period.examples.map(({ path }) => path).join(", ");
   const rewind = () => {
     box.close();

@@ -101,5 +101,9 @@ async function rewind(folder, target) {
     note.close();
     return offerRewind(folder, { snapshot: summary.undo_snapshot });
   };
-  note.keep(h("span", {}, `Rewound: ${countsText(summary)}`), summary.undo_snapshot && button("Undo", undo), skips(summary));
+  note.keep(
+    h("span", {}, `Rewound: ${countsText(summary)}`),
+    summary.undo_snapshot && button("Undo", undo),
+    skips(summary),
+  );
 }
