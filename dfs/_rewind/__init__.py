@@ -5,7 +5,7 @@ folder        which snapshots a user may use for a folder
 nodes         the plan: where each file is, and where it shall be
 to_snapshot   makes the plan for a snapshot; `sides` reads the two trees
 by_person     makes it for one person's changes; `stories` replays the audit trail
-checks        takes out of the plan what cannot be done
+checks        takes out of the plan what cannot be done; `inquiry` asks the cluster for that
 applying      changes the names; `contents` restores single files
 summary       what people are told about a plan
 activity      counts a folder's changes by the hour

@@ -25,7 +25,7 @@ from dfs.audit import reading
 from dfs.audit.records import path_text
 from dfs.daemon import memory_budget
 from dfs.messages._rewind import Change, Difference, ListDifferences
-from dfs.messages.snapshots import ON_ALERT, Snapshot
+from dfs.messages.snapshots import BEFORE_REWIND, ON_ALERT, Snapshot
 from dfs.namespace.snapshot_inodes import present_of
 
 HOUR_NS = 3600 * 10**9
@@ -61,6 +61,7 @@ class Period(Struct):
     examples: list[ChangedPath] = field(default_factory=list)
     actors: list[Actor] = field(default_factory=list)
     has_alert: bool = False
+    undoes_rewind: bool = False  # `snapshot` has the state from before an earlier rewind
 
 
 class Activity(Struct):
@@ -148,7 +149,8 @@ class Counting:
             return
         if start_ns not in self._periods:
             name, taken = text_of(before.name), time_of(before.taken_ns)
-            self._periods[start_ns] = Period(time_of(start_ns), name, taken)
+            undoes = before.occasion == BEFORE_REWIND
+            self._periods[start_ns] = Period(time_of(start_ns), name, taken, undoes_rewind=undoes)
         period = self._periods[start_ns]
         period.counts[one.change] = period.counts.get(one.change, 0) + 1
         self._directories.add(directory)

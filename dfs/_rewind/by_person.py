@@ -65,6 +65,11 @@ async def plan(folder: Folder, suspect: Suspect, since_ns: int) -> list[Node]:
     snapshots = await folder.snapshots()
     # A file's path in the snapshot before is known only from the records since that one.
     first_ns = next((one.taken_ns for one in snapshots if one.taken_ns <= since_ns), since_ns)
+    moved_ns = await _last_volume_move_ns(folder, first_ns)
+    if moved_ns > since_ns:  # the trail has its copying as the creation of all files
+        text = f"a volume here has moved to another shard at {time_text(moved_ns)}"
+        raise RefusedError("moved", errno.EINVAL, f"{text}: give a later time")
+    first_ns = max(first_ns, moved_ns)
     stories = Stories(
         folder.path, lambda one: one.time_ns > since_ns and suspect.has_made(one), folder.admit
     )
@@ -77,8 +82,24 @@ async def plan(folder: Folder, suspect: Suspect, since_ns: int) -> list[Node]:
                     text = f"the folder has its path only since {time_text(record.time_ns)}"
                     raise RefusedError("moved", errno.EINVAL, f"{text}: rewind a folder above it")
                 stories.add(record)
+    if not stories.has_met_suspect:
+        text = "the audit trail has no change of theirs in this folder since then"
+        raise RefusedError("no_changes", errno.ENOENT, f"{text}: check the name and the time")
     usable = [one for one in snapshots if one.taken_ns >= first_ns]
     return await _Planning(folder, stories, usable, first_ns).run()
+
+
+async def _last_volume_move_ns(folder: Folder, since_ns: int) -> int:
+    """Return when a volume in or around the folder has last changed its shard, or 0."""
+    client, top = folder.files.client, path_text(folder.path).rstrip("/") + "/"
+    question, last_ns = reading.Question(actions=("volume-move",), since_ns=since_ns), 0
+    if len(client.shards) > 1:
+        async with aclosing(reading.oldest_first(client, question)) as pages:
+            async for page in pages:
+                for record in page:
+                    if top.startswith(f"{record.path}/") or record.path.startswith(top):
+                        last_ns = record.time_ns
+    return last_ns
 
 
 class _Planning:

@@ -74,18 +74,19 @@ def _may_restore_permissions(node: Node, caller: Credentials) -> bool:
 
 def _leave_databases(nodes: Sequence[Node]) -> None:
     """A database must not meet a log or journal of another time."""
-    staying = (node for node in nodes if node.problem and not node.changes)
-    left = {one for node in staying if node.problem != Reason.NOT_OWNER for one in _databases(node)}
+    staying = (node for node in nodes if node.problem not in ("", Reason.NOT_OWNER))
+    related = {one for node in staying for one in _related_places(node)}
     for node in nodes:
-        if node.changes and not left.isdisjoint(_databases(node)):
+        if node.changes and (node.place in related or node.target in related):
             node.leave(Reason.DATABASE)
 
 
-def _databases(node: Node) -> Iterator[Place]:
-    """Yield the places of the node's database, if it is a log; else those that its logs yield."""
-    for parent, name in filter(None, (node.place, node.target or node.missed)):
-        endings = [ending for ending in COMPANIONS if name.endswith(ending)]
-        yield Place(parent, name.removesuffix(endings[0]) if endings else name)
+def _related_places(node: Node) -> Iterator[Place]:
+    """Yield the places of the other files, if the node is a database or one of its logs."""
+    for parent, name in filter(None, (node.place, node.missed)):
+        stem = next((name.removesuffix(one) for one in COMPANIONS if name.endswith(one)), name)
+        names = (stem + ending for ending in (b"", *COMPANIONS))
+        yield from (Place(parent, other) for other in names if other != name)
 
 
 def _leave_dependants(nodes: Sequence[Node]) -> None:

@@ -65,6 +65,9 @@ class Restorer:
         return new.inode
 
     async def link(self, inode: int, directory: int, name: bytes, old: Attributes | None) -> None:
+        if old is None:
+            await self._files.link(inode, directory, name)
+            return
         async with self._leftovers.tree(directory) as temporary:
             await self._files.link(inode, directory, temporary)
             await self._publish(directory, temporary, name, old)

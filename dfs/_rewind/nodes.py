@@ -22,7 +22,7 @@ class Reason(enum.StrEnum):
     NOT_OWNER = "only its owner or root can restore its permissions"
     MANAGED = "a team's or bucket's settings decide its permissions"
     LOCKED = "it is locked or immutable"
-    VOLUME = "only an operator creates and removes volumes"
+    VOLUME = "a rewind does not create, remove or move the volumes of shards"
     NO_SNAPSHOT = "this volume is not in that snapshot; rewind it by itself"
     NOT_KEPT = "its earlier state is not kept"
     MOVED_OUT = "it was moved across the folder's border; rewind a folder above"
@@ -77,6 +77,11 @@ class Node:
     def changes(self) -> bool:
         is_restored = self.contents or self.permissions or self.attributes
         return self.moves or is_restored or self.trashed is not None
+
+    @property
+    def loses_contents(self) -> bool:
+        """Whether the file at its place is removed, or gets other contents."""
+        return self.contents or self.trashed is not None or (self.moves and self.target is None)
 
     def leave(self, problem: str = "") -> None:
         """Take it out of the plan. Without a `problem` nobody is told."""

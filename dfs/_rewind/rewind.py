@@ -3,42 +3,34 @@
 from __future__ import annotations
 
 import errno
-import json
 import stat
-from collections import defaultdict
-from collections.abc import Callable, Container, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import count
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
-from dfs._rewind import by_person, checks, to_snapshot
+from dfs._rewind import by_person, to_snapshot
 from dfs._rewind.applying import Applying
-from dfs._rewind.batches import batches
 from dfs._rewind.by_person import Suspect
 from dfs._rewind.contents import Restorer
 from dfs._rewind.folder import Folder, RefusedError, time_text
+from dfs._rewind.gateways import Gateways, turnover_of
+from dfs._rewind.inquiry import Inquiry
 from dfs._rewind.nodes import Node, Reason
-from dfs._rewind.summary import RewindSummary, shown_path, summarize, text_of
+from dfs._rewind.summary import RewindSummary, summarize, text_of
 from dfs.client import Client, origin, snapshots
-from dfs.crypt import marks
-from dfs.errors import Failure, ignoring, os_failure, printable, quoted
-from dfs.files.leftovers import Leftovers
+from dfs.errors import os_failure, quoted
 from dfs.files.trees import Progress
-from dfs.files.user_files import attribute_of, is_errno
-from dfs.messages._rewind import TOO_EARLY, CheckGrowth, FindWriters, Writers
+from dfs.messages._rewind import TOO_EARLY
 from dfs.messages.audit import _DEVICE_MARK, _REWIND_MARK
-from dfs.messages.common import ROOT, Attributes
 from dfs.messages.snapshots import BEFORE_REWIND, CreateSnapshot, Creating, Snapshot
-from dfs.namespace import read_only
 from dfs.namespace._rewinding import can_list
 from dfs.namespace.flags import JUNCTION
 from dfs.namespace.paths import join
-from dfs.namespace.shard_inodes import shard_of
+from dfs.namespace.snapshot_inodes import is_history
 from dfs.upgrade.levels import REWIND
 
 NAMES_MAX = 500_000  # that differ; each takes about 2 KB of memory
-KEY_FILE_BYTES_MAX = 1 << 16
 
 
 class Target(NamedTuple):
@@ -47,24 +39,6 @@ class Target(NamedTuple):
     snapshot: bytes | None = None
     time_ns: int | None = None
     suspect: Suspect | None = None
-
-
-class Gateways(Protocol):
-    """What a rewind needs of the gateways' records."""
-
-    leftovers: Leftovers
-
-    def record(self, own: bytes, then: Attributes, present: bytes, file: Attributes) -> bytes:
-        """See `dfs.files.from_snapshot.Records`."""
-
-    async def managed_folders(self) -> Container[int]:
-        """Return the directories of teams and buckets."""
-
-    async def locked_names(self) -> Container[tuple[int, bytes]]:
-        """Return the directories and names that clients of WebDAV have locked."""
-
-    async def prepare(self, going: Mapping[bytes, int], returning: Sequence[int]) -> None:
-        """Files are about to be removed or replaced, by path, or to come back from the trash."""
 
 
 @dataclass
@@ -96,11 +70,8 @@ class Rewind:
             undo = undo or taken.name
         on_snapshot(text_of(undo))
         plan = await self._checked_plan()
-        going = (node for node in plan.nodes if node.place and _loses_inode(node))
-        await self._gateways.prepare(
-            {join(self._folder.path, node.path(target=False)): node.known.inode for node in going},
-            returning=[node.trashed.attributes.inode for node in plan.nodes if node.trashed],
-        )
+        turnover = await self._folder.compute(turnover_of, plan.nodes, self._folder.path)
+        await self._gateways.prepare(turnover)
         leftovers = self._gateways.leftovers
         restorer = Restorer(self._folder, leftovers, self._gateways.record)
         applying = Applying(self._files, restorer, leftovers, progress)
@@ -132,11 +103,7 @@ class Rewind:
             plan = await self._plan_to_snapshot(folder)
         else:
             plan = await self._plan_by_person(folder, self._target.suspect)
-        await self._leave_key_files(plan.nodes)
-        managed = await self._gateways.managed_folders()
-        await folder.compute(checks.restrict, plan.nodes, self._files.caller, managed)
-        await self._must_fit(plan)
-        await self._must_have_no_writers(plan.nodes)
+        await Inquiry(folder, self._gateways).check(plan.nodes, list(plan.targets))
         self._shards = plan.targets
         return plan
 
@@ -160,6 +127,8 @@ class Rewind:
         if frozen is None:
             text = f"the snapshot of {time_text(snapshot.taken_ns)} lacks this folder"
             remedy = "or it was closed to you then: choose a later time, or a folder above it"
+            if len(self._client.shards) > 1:
+                remedy += "; if its volume has moved to another shard since, copy from /.snapshots"
             raise RefusedError("no_history", errno.ENOENT, f"{text}, {remedy}")
         self._target = self._target._replace(snapshot=snapshot.name)
         nodes = await to_snapshot.plan(folder, snapshot, frozen, b"")
@@ -191,6 +160,9 @@ class Rewind:
 
     async def _plan_by_person(self, folder: Folder, suspect: Suspect) -> _Plan:
         began_ns, found = await by_person.audited_since_ns(folder), await folder.snapshots()
+        if self._client.rights is not None:
+            text = "a credential cannot read the audit trail: leave out --by, or use a web gateway"
+            raise RefusedError("no_audit", errno.EACCES, text)
         if began_ns is None:
             text = "undoing one person's changes needs the audit trail of this folder"
             remedy = "rewind all changes instead, and ask the operator for `dfs audit on`"
@@ -204,62 +176,15 @@ class Rewind:
             plan.targets.setdefault(await self._client.client_of(node.known.inode), 0)
         return plan
 
-    # -- checks that have to ask
-
-    async def _leave_key_files(self, nodes: Sequence[Node]) -> None:
-        """An earlier passphrase may have been changed because somebody has learnt it."""
-        for node in nodes:
-            parent, name = node.place or (None, b"")
-            if name == marks.CONFIG_NAME and parent and parent.target and _loses_inode(node):
-                is_marked = await attribute_of(self._client, parent.known.inode, marks.MARK, ROOT)
-                if is_marked is not None and await self._is_json(node.known):
-                    node.leave(Reason.KEY_FILE)
-
-    async def _is_json(self, file: Attributes) -> bool:
-        if stat.S_ISREG(file.mode) and file.size_bytes <= KEY_FILE_BYTES_MAX:
-            with suppress(ValueError, RecursionError), ignoring(errno.EACCES):
-                return isinstance(json.loads(await self._files.read_all(file.inode)), dict)
-        return False
-
-    async def _must_fit(self, plan: _Plan) -> None:
-        growth = await self._folder.compute(checks.growth, plan.nodes)
-        for shard in plan.targets:
-            own = [
-                (at, more[0], more[1]) for at, more in growth.items() if shard_of(at) == shard.shard
-            ]
-            try:
-                await shard.cluster_call(CheckGrowth(tuple(own)))
-            except Failure as failure:
-                if not is_errno(failure, errno.EDQUOT):
-                    raise
-                raise RefusedError("quota", errno.EDQUOT, failure.message) from None
-
-    async def _must_have_no_writers(self, nodes: Sequence[Node]) -> None:
-        """R7."""
-        locked, by_shard = (
-            await self._gateways.locked_names(),
-            defaultdict[int, dict[int, Node]](dict),
-        )
-        for node in (one for one in nodes if _loses_inode(one) or one.moves):
-            parent, name = node.place or (None, b"")
-            if parent is not None and (parent.known.inode, name) in locked:
-                raise _in_use(node, "locked", "WebDAV")
-            if parent is not None and not node.is_folder:
-                by_shard[shard_of(node.known.inode)][node.known.inode] = node
-        for number, files in by_shard.items():
-            shard = await self._client.client_in(number)
-            for some in batches(list(files)):
-                found = await shard.cluster_call(FindWriters(some), Writers)
-                for inode, client in found.files.items():
-                    raise _in_use(files[inode], "open for writing", client)
-
 
 async def must_be_possible(folder: Folder) -> None:
     found = await folder.files.attributes(folder.inode)
     if not stat.S_ISDIR(found.mode):
         text = "only a folder can be rewound: restore one of this file's versions instead"
         raise RefusedError("not_folder", errno.ENOTDIR, text)
-    read_only.check_inode(folder.inode)
+    if is_history(folder.inode):
+        text = "a snapshot cannot be changed: name the folder by its present path"
+        raise RefusedError("invalid", errno.EROFS, text)
     if not can_list(found, folder.files.caller):
         raise os_failure(errno.EACCES, quoted(folder.path))
     if not await snapshots.has_level(await folder.shard(), REWIND):
@@ -274,22 +199,16 @@ async def _take_snapshot(shard: Client, rewinds_to: int, name: bytes) -> Snapsho
     return taken
 
 
-def _loses_inode(node: Node) -> bool:
-    """Whether a file is removed, or gets other contents."""
-    return node.contents or node.trashed is not None or (node.moves and node.target is None)
-
-
-def _in_use(node: Node, how: str, client: str) -> RefusedError:
-    text = f"the file {shown_path(node)} is {how} ({client}): close it, and try again"
-    return RefusedError("in_use", errno.ETXTBSY, printable(text), printable(client))
-
-
 def _named(found: Sequence[Snapshot], name: bytes | None) -> Snapshot | None:
     return next((one for one in found if one.name == name), None)
 
 
 def _newest(found: Sequence[Snapshot], time_ns: int) -> Snapshot | None:
-    return next((one for one in found if one.taken_ns <= time_ns), None)
+    """Snapshots of rewinds and alerts have the damage, so they are the last choice."""
+    if time_ns % 10**9 == 0:  # listings show a snapshot's time in whole seconds
+        time_ns += 10**9 - 1
+    earlier = (one for one in found if one.taken_ns <= time_ns)
+    return min(earlier, key=lambda one: bool(one.occasion), default=None)
 
 
 def _chosen(found: Sequence[Snapshot], target: Target) -> Snapshot:

@@ -79,11 +79,13 @@ class Stories:
     ) -> None:
         self._prefix, self._is_suspect, self._admit = path.rstrip(b"/") + b"/", is_suspect, admit
         self.top = Story([(0, None)])
+        self.has_met_suspect = False
         self.all: list[Story] = []
         self._at: dict[Spot, Story | None] = {}  # None: the name is known to be free
         self._removed: dict[Spot | None, Story] = {}  # by the suspect, under their homes
 
     def add(self, record: Record) -> None:
+        self.has_met_suspect |= self._is_suspect(record)
         spot, to = self._spot_of(record.path), self._spot_of(record.to)
         if record.action == "rename":
             self._rename(record, spot, to)
@@ -93,7 +95,7 @@ class Stories:
             self._move(record, other, spot)
         elif record.action == "link" and to is not None:
             self._create(record, to)
-        elif spot is None:
+        elif spot is None or (record.action == "hide" and record.detail):  # the name stays
             return
         elif record.action in _REMOVING:
             self._move(record, self._story_at(spot), None)

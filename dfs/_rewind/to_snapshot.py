@@ -188,11 +188,13 @@ def _note_hard_links(nodes: list[Node], links_inside: Counter[int]) -> None:
     for node in nodes:
         if node.frozen is not None and node.target is not None and not node.is_folder:
             by_original[present_of(node.frozen.inode)].append(node)
+    paired = Counter(map(_inode_of, nodes))
     for original, names in by_original.items():
         first = min(names, key=lambda one: (_inode_of(one) != original, one.place is None))
         inode, links = _inode_of(first), first.known.nlink
         if inode == original:
-            first.in_place = len(names) > 1 and links == links_inside[inode]
+            is_ours = paired[inode] == sum(_inode_of(one) == inode for one in names)
+            first.in_place = len(names) > 1 and links == links_inside[inode] and is_ours
         elif inode and (inode in by_original or links > len(names)):
             first.contents = True  # it has become a link of another file
         keeps_inode = first.in_place or not first.contents

@@ -6,6 +6,7 @@ Summaries are the JSON of `dfs._rewind.summary`, which the small installation la
 from __future__ import annotations
 
 import errno
+import os
 import re
 import shlex
 import sys
@@ -111,8 +112,8 @@ async def converse(
     for line in _preview(summary, options, LISTED):
         output.remark(line)
     if not options.yes:
-        question = "Rewind the folder?", "Add --yes to rewind without a question."
-        await trio.to_thread.run_sync(output.confirm, *question, abandon_on_cancel=True)
+        await _confirm()
+    told = _skips(summary, LISTED)
 
     def tell_undo(name: str) -> None:
         output.remark(printable(f"To undo this: {shlex.join([*again, '--to', name])}"))
@@ -121,10 +122,21 @@ async def converse(
         summary = _decrypted(await rewinder.run(tell_undo), decrypt)
     finally:
         show_progress(0, 0)
-    output.result(
-        summary, [*_skips(summary, LISTED), f"Rewound: {_counts(summary)}"], options.as_json
-    )
+    skips = [line for line in _skips(summary, LISTED) if line not in told]
+    output.result(summary, [*skips, f"Rewound: {_counts(summary)}"], options.as_json)
     return Exit.PARTIAL if summary["skipped"] else Exit.OK
+
+
+async def _confirm() -> None:
+    """The session lives on meanwhile. A thread that waits in `sys.stdin` would abort the exit."""
+    if not sys.stdin.isatty():
+        raise click.UsageError("Add --yes to rewind without a question.")
+    click.echo("Rewind the folder? [y/N]: ", nl=False, err=True)
+    answer = await trio.to_thread.run_sync(
+        os.read, sys.stdin.fileno(), 1024, abandon_on_cancel=True
+    )
+    if answer.strip().lower() not in (b"y", b"yes"):
+        raise click.Abort
 
 
 def show_progress(done: int, of: int) -> None:

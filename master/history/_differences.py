@@ -16,7 +16,7 @@ from dfs.messages.common import Credentials
 from dfs.namespace._rewinding import can_list
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import NUMBER_END, Inode, decode_entry, key, key_number
-from dfs.namespace.tables import DENTRIES, INODES, Readable
+from dfs.namespace.tables import DENTRIES, EXTENTS, INODES, Readable
 from master.history.snapshots import diff
 from master.state import name_index, past, trash
 
@@ -79,8 +79,10 @@ class Page:
         for table, row_key, _ in records:
             if table == DENTRIES:
                 self._add_entry(key_number(row_key), row_key[8:])
-            elif table == INODES:
-                self._add_inode(key_number(row_key))
+        # A writer that has died may have changed only an extent.
+        of_files = (key_number(old.row_key) for old in records if old.table in (INODES, EXTENTS))
+        for number in dict.fromkeys(of_files):
+            self._add_inode(number)
         after = self._cursor(records[-1]) if len(records) == diff.PAGE else b""
         if not after:
             holder = diff.holder_below(tables, holder)
@@ -102,7 +104,7 @@ class Page:
 
     def _cursor(self, last: past.Old) -> bytes:
         """Pass over the rest of a table or a directory that does not count."""
-        if last.table not in (INODES, DENTRIES):
+        if last.table not in (INODES, DENTRIES, EXTENTS):
             last = last._replace(row_key=_LAST_NAME)
         elif last.table == DENTRIES and not self._shows(key_number(last.row_key)):
             last = last._replace(row_key=last.row_key[:8] + _LAST_NAME)
@@ -131,8 +133,6 @@ class Page:
         if stat.S_ISDIR(after.mode):
             self._newer.has(number)  # a renamed directory is common, and need not be listed
         is_changed = diff._state(before) != diff._state(after)
-        if not is_changed and before.ctime_ns == after.ctime_ns:
-            return
         names = name_index.names_of(self._tables, number, LINKS_MAX)
         for directory, name in names or trash.lost_names(self._tables, number, 1):
             if self._shows(directory):

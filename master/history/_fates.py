@@ -111,6 +111,7 @@ class Comparing:
 
 
 def _have_same_contents(view: Readable, old: Inode, new: Inode) -> bool:
+    """Versions and times do not tell: a writer may have died before it committed them."""
     if stat.S_IFMT(old.mode) != stat.S_IFMT(new.mode):
         return False
     if stat.S_ISDIR(old.mode):
@@ -120,8 +121,7 @@ def _have_same_contents(view: Readable, old: Inode, new: Inode) -> bool:
         return old.rdev == new.rdev and targets[0] == targets[1]
     if old.size_bytes != new.size_bytes:
         return False
-    is_untouched = (present_of(old.number), old.data_version) == (new.number, new.data_version)
-    if is_untouched or not old.size_bytes:
+    if not old.size_bytes:
         return True
     if old.contents or new.contents:
         return view.get(CONTENTS, key(old.number)) == view.get(CONTENTS, key(new.number))

@@ -250,7 +250,10 @@ class Recorder:
         self._known = {}
         if old is None:
             return new and ("save", new, None, detail)
-        return (action, old, new, detail) if new else ("hide", old, None, "")
+        if new is not None:
+            return action, old, new, detail
+        is_link = action == "link" and self._transaction.level >= REWIND
+        return "hide", old, None, "as a further link" if is_link else ""
 
     def _has(self, parent: int, name: bytes) -> bool:
         is_possible = 0 < parent < NUMBER_END and 0 < len(name) < 256

@@ -1,3 +1,4 @@
+#!/usr/bin/env python3
 """Whether the time and memory of a rewind follow its changes, and not the size of its folder.
 
     python scripts/bench/rewind.py

@@ -4,8 +4,12 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import sqlite3
+import subprocess
+import sys
 from contextlib import closing
+from functools import partial
 from random import Random
 
 import pytest
@@ -16,6 +20,7 @@ from tests.across.ways import S3, Dav, Device, Mount
 from tests.drive.laptops import files_below
 from tests.gateway.web import browser
 from tests.local.driver import Local
+from tests.waiting import until
 
 FILES = 60  # enough for an alert, and for laptops to hold the changes
 
@@ -74,6 +79,10 @@ def test_a_member_gets_everything_back_and_laptops_follow(office, kind):
     assert files_below(hers.folder / "letters") == letters(office)
     assert not letters(office).keys() & good.keys()
 
+    (alert,) = until(lambda: json.loads(office.dfs("snapshot", "alerts", "--json")))
+    named = alert["path"], alert["uid"], alert["snapshot"]
+    assert named == (f"{TEAM}/letters", office.ann.uid, kind.__name__)
+
     if kind is Device:
         his.ok("rewind", his.folder, "--to", kind.__name__, "--yes")
     else:
@@ -81,6 +90,7 @@ def test_a_member_gets_everything_back_and_laptops_follow(office, kind):
     for laptop in (hers, his):
         laptop.synced()
         assert files_below(laptop.folder / "letters") == good == letters(office)
+    office.dfs("snapshot", "dismiss", alert["id"])
 
 
 @browser.WITH_AXE
@@ -146,12 +156,32 @@ def test_an_object_returns_with_its_metadata_and_versions_keep_their_bytes(offic
     good = s3.put_object(**at, Body=b"good" * 9000, **how)
     office.dfs("snapshot", "create", "objects")
     bad = s3.put_object(**at, Body=b"bad")
+    s3.put_object(Bucket="versioned", Key="new", Body=b"new")
     office.dfs("rewind", "/s3/versioned", "--to", "objects", "--yes")
     found = s3.get_object(**at)
     assert (found["ETag"], found["Metadata"]) == (good["ETag"], how["Metadata"])
     assert found["Body"].read() == b"good" * 9000
     assert s3.get_object(**at, VersionId=good["VersionId"])["Body"].read() == b"good" * 9000
     assert s3.get_object(**at, VersionId=bad["VersionId"])["Body"].read() == b"bad"
+    (marker,) = s3.list_object_versions(Bucket="versioned")["DeleteMarkers"]
+    assert (marker["Key"], marker["IsLatest"]) == ("new", True)
+
+
+def test_the_question_takes_no_and_ctrl_c_and_yes(office):
+    office.on_mount("asked").mkdir()
+    office.dfs("snapshot", "create", "asked")
+    office.dfs("mkdir", "/asked/new")
+    command = [sys.executable, "-m", "dfs.cli.main", "rewind", "/asked", "--to", "asked"]
+    command += ["--config", f"{office.root}/client.toml"]
+    for answer, code in ((b"n\n", 130), (b"", 130), (b"y\n", 0)):
+        keyboard, terminal = os.openpty()
+        with subprocess.Popen(command, stdin=terminal, stderr=subprocess.PIPE) as process:
+            assert b"]" in iter(partial(process.stderr.read, 1), b"")
+            os.write(keyboard, answer) if answer else process.send_signal(signal.SIGINT)
+            said = process.stderr.read().decode()
+        os.close(keyboard), os.close(terminal)
+        assert (process.returncode, office.on_mount("asked/new").exists()) == (code, code > 0), said
+    assert f"dfs rewind /asked --config {office.root}/client.toml --to rewind-" in said
 
 
 def test_an_encrypted_folder_is_rewound_under_its_plain_names(office, tmp_path):

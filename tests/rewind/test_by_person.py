@@ -4,8 +4,13 @@ from __future__ import annotations
 
 from dfs._rewind.nodes import Reason
 from dfs._rewind.stories import path_bytes
+from dfs.admin import audit_settings
 from dfs.audit.records import path_text
+from dfs.messages.audit import AuditSettings
+from dfs.messages.common import ROOT
+from dfs.moves import steps
 from tests.rewind.desk import ANN, BOB, Desk, changes, skips
+from tests.shards import rig as of_shards
 from tests.shards.rig import refusal
 from tests.support.audit_trail import turn_on
 from tests.support.sim_snapshots import take
@@ -77,6 +82,34 @@ async def test_it_needs_no_snapshot_and_names_what_it_cannot_undo(rig: Rig):
     assert "folder above" in await refusal(bob.preview(since_ns, "/ours/other", by=ANN))
 
 
+@case()
+async def test_a_hidden_link_is_no_removal_and_a_stranger_is_refused(rig: Rig):
+    """A versioned bucket links each object before it is replaced."""
+    ann = Desk(rig.client, ANN)
+    await turn_on(rig.client)
+    await ann.write("a", b"old")
+    await take(rig.client, b"good")
+    await ann.link("a", ".dfs-s3-version")
+    await ann.save("a", b"bad")
+    assert "check the name" in await refusal(ann.preview("good", by=BOB))
+    done = await ann.rewind("good", by=ANN)
+    assert (changes(done), skips(done)) == ({"a": "contents"}, {})
+
+
 def test_paths_of_the_trail_are_decoded_exactly():
     path = "/ä\\x41\n€".encode() + b"\xff\\"
     assert path_bytes(path_text(path)) == path
+
+
+@of_shards.case()
+async def test_the_move_of_a_volume_is_not_undone(rig):
+    root = Desk(rig.client, top="/v")
+    await audit_settings.change(rig.client, AuditSettings(True))
+    await root.write("0/a", b"1")
+    await take(rig.client, b"good")
+    await steps.move(rig, b"/v/0", 1)
+    for path in ("", "0"):
+        assert "moved to another shard" in await refusal(root.preview(1, path, by=ROOT))
+    assert "moved to another shard" in await refusal(root.preview("good", "0"))
+    assert changes(await root.rewind("good")) == {}
+    assert (await root.contents())["0/a"] == b"1"

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 from msgspec import msgpack
+from msgspec.structs import replace
 
 from dfs.client import snapshots
 from dfs.client.shards.erasures import Erasing
@@ -156,6 +157,23 @@ def test_laptops_may_remove_what_a_rewind_has_removed_until_it_is_back(tmp_path)
             await rewound(jobs, ann, top, snapshot=snapshot)
             answer = await bob.ask("POST", "sync/confirmed", msgpack.encode(messages.Removals(ids)))
             assert msgpack.decode(answer.data) == expected
+
+    on_site(tmp_path, work)
+
+
+def test_files_that_were_handed_over_do_not_return_to_the_leaver(tmp_path):
+    async def work(site):
+        root = Desk(site.mount, top="/eve")
+        for name in ("kept", "moved out"):
+            await site.put(EVE, f"/eve/{name}")
+        await snapshots.create(site.mount, b"good")
+        accounts = site.gateways[0].parts.accounts.documents
+        await accounts.change(str(EVE.uid), lambda old: replace(old, enabled=False))
+        for path in ("", "kept", "moved out"):
+            await root.change(path, uid=BOB.uid, gid=BOB.gid)
+        await root.move("moved out", "/bob/a")
+        await root.rewind("good")
+        assert [(await root.find(one)).uid for one in ("", "kept", "moved out")] == [BOB.uid] * 3
 
     on_site(tmp_path, work)
 

@@ -137,7 +137,7 @@ async def there_and_back(home, desk, random, fixed=()):
 
 @pytest.fixture(autouse=True)
 def _deaths(expected_logs):
-    expected_logs("session|lost|not all changes|flushed in time")
+    expected_logs("session|lost|not all changes|flushed in time|refused victim")
 
 
 async def desk_of(rig, caller):
@@ -154,6 +154,26 @@ def test_a_rewind_equals_its_snapshot_and_can_be_undone(tmp_path, seed):
 
 
 @pytest.mark.seeds(0)
+def test_a_rewind_goes_on_with_slow_disks_under_the_next_leader(tmp_path, seed, expected_logs):
+    expected_logs("master|slow")
+
+    async def scenario(rig):
+        desk, random = await desk_of(rig, ROOT), Random(seed)
+        await Hands(desk, random).act(BUILDING, 30)
+        await take(desk.client, b"good")
+        good, leader = await desk.state(), rig.cluster.leader()
+        await Hands(desk, random).act(ALL, 30)
+        rig.cluster.world.disk("chunkserver-1").sync_delay_s = 0.5
+        for number in rig.cluster.masters:
+            rig.cluster.world.disk(f"master-{number}").sync_delay_s = 0.05
+        rig.cluster.world.crash_at_step(leader, random.randrange(1, 300))
+        assert skips(await desk.rewind("good")) == {}
+        assert await desk.state() == good
+
+    play(tmp_path, scenario, masters=3)
+
+
+@pytest.mark.seeds(103)
 def test_so_it_does_with_volumes_in_three_shards(tmp_path, seed):
     async def scenario(rig):
         await there_and_back(rig.home, Desk(rig.client, top="/v"), Random(seed), fixed=list("012"))

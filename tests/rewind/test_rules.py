@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dfs._rewind import checks, folder, rewind, sides, to_snapshot
 from dfs._rewind.applying import Applying
+from dfs._rewind.inquiry import Inquiry
 from dfs._rewind.nodes import Reason
 from dfs.client import snapshots
 from dfs.client.trash import TrashCan
@@ -65,6 +66,8 @@ async def test_a_colleague_undoes_the_bad_day_without_copying_chunks(rig: Rig):
     for path in (b"/ours/README", b"/ours/d/e/in place"):
         (kept,) = await TrashCan(rig.client, ROOT).versions(path)
         assert kept.lost.ends_ns - kept.lost.lost_ns > 29 * 86_400 * 10**9
+    for time_ns in (rig.client.now_ns(), snapshot.taken_ns // 10**9 * 10**9):
+        assert (await bob.preview(time_ns)).snapshot == "good"
     await bob.rewind(done.undo_snapshot)
     assert await ann.state() == bad
 
@@ -169,7 +172,7 @@ async def test_locked_files_stay_with_their_folders_and_databases(rig: Rig):
     assert await root.contents() == dict.fromkeys(expected, b"2") | {"new": None, "other": b"1"}
 
 
-@case((rewind.Rewind._checked_plan, "await self._must_have_no_writers(plan.nodes)", "pass"))
+@case((Inquiry.check, "await self._must_have_no_writers(nodes)", "pass"))
 async def test_a_writer_refuses_the_rewind_and_a_reader_does_not(rig: Rig):
     root = Desk(rig.client)
     for path in ("db", "idle"):

@@ -9,8 +9,10 @@ from typing import Any
 import click
 import trio
 
+from dfs.cli import output
 from dfs.cli._rewinding import AtGateway, Options, converse, with_options
 from dfs.cli.drive import counterparts, folders
+from dfs.drive.nodes import REMOTE
 from dfs.drive.real import encrypted
 from dfs.drive.real.machine import logged_in
 from dfs.errors import Failure, text_of
@@ -29,6 +31,8 @@ def rewind(path: str, **given: Any) -> int:
     """
     options = Options(**given)
     own, inner = folders.containing(path)
+    if (report := own.last_report()) and any(report.status.held_changes[REMOTE:]):
+        output.remark("this device holds changes that the cluster lacks: see `dfs drive undo`")
     key = encrypted.key_of(own.read())
     decrypt: Callable[[str], str] = str
     if key is not None:

@@ -55,6 +55,8 @@ def lines(own: Own, status: Status, inner: bytes = b"", path: str | None = None)
             files_there = f"{output.counted(count, 'file')} {where}"
             found.append(f"  A program may have encrypted or wiped {files_there}.")
             found.append(f"  `dfs drive undo {top}` copies the good ones back; `confirm` syncs it.")
+            if where != "here":
+                found.append(f"  `dfs drive rewind {top} --to TIME` also keeps links and comments.")
     for count, where in zip(status.held, ("here", "at the cluster"), strict=False):
         if count:
             found.append(f"  {output.counted(count, 'file')} would be removed {where}.")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 from functools import partial
 from typing import Any
 
@@ -19,6 +20,7 @@ from dfs.cli.target import (
     WebSession,
     cluster_options,
 )
+from dfs.config import ENVIRONMENT_VARIABLE
 from dfs.errors import Failure, text_of
 
 
@@ -38,6 +40,8 @@ def command(target: Target, /, path: str, **given: Any) -> int:
     if synced_paths.are_meant(target, path):
         return synced_paths.run("rewind", path=path, **given)
     options, again = Options(**given), ["dfs", "rewind", path]
+    if target.config_path not in (None, os.environ.get(ENVIRONMENT_VARIABLE)):
+        again += ("--config", str(target.config_path))
 
     async def work(session: FileSession) -> int:
         place = await in_cluster(session, path, "setting")

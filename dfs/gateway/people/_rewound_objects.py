@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from functools import partial
 
 from dfs._rewind.batches import in_parallel
@@ -35,19 +35,24 @@ class RewoundObjects:
     async def bucket_directories(self) -> list[int]:
         return [bucket.directory async for _, bucket in self._buckets.documents.each()]
 
-    async def keep_versions(self, paths: Sequence[bytes]) -> None:
-        """Have versioned buckets keep the objects that are at these paths of the cluster."""
+    async def keep_versions(self, paths: Sequence[bytes], vacated: Container[bytes]) -> None:
+        """Have versioned buckets keep the objects at these paths, and mark the vacated keys."""
         async for _, bucket in self._buckets.documents.each():
             if not bucket.keeps_versions:
                 continue
             finding = partial(AncestryFinder(self._client).path_of, bucket.directory)
             if path := await unless_away(self._client, bucket.directory, finding, instead=b""):
                 top = path.rstrip(b"/") + b"/"
-                keys = [one.removeprefix(top) for one in paths if one.startswith(top)]
+                keys = [
+                    (one.removeprefix(top), one in vacated) for one in paths if one.startswith(top)
+                ]
                 await in_parallel(keys, partial(self._keep, bucket))
 
-    async def _keep(self, bucket: Bucket, key: bytes) -> None:
+    async def _keep(self, bucket: Bucket, change: tuple[bytes, bool]) -> None:
+        key, is_vacated = change
         root = self._objects.files(Identity(ROOT))
         found = await self._objects.find(root, bucket, key.decode(errors="surrogateescape"))
         if found is not None and found.record.id:
             await self._versions.keep(bucket, found)
+            if is_vacated:
+                await self._versions.mark_deleted(bucket, found.key)

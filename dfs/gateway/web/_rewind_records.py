@@ -6,10 +6,11 @@ A client with a credential cannot read any of them, and goes without.
 from __future__ import annotations
 
 import errno
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container
 
 from dfs._rewind.by_person import Suspect
 from dfs._rewind.folder import RefusedError
+from dfs._rewind.gateways import Turnover
 from dfs.client import Client
 from dfs.files.documents import Documents
 from dfs.files.leftovers import Leftovers
@@ -23,9 +24,12 @@ from dfs.messages.common import Attributes
 
 
 class GatewayRecords:
-    """A `dfs._rewind.rewind.Gateways`."""
+    """A `dfs._rewind.gateways.Gateways`."""
 
-    def __init__(self, client: Client, leftovers: Leftovers, locks: NameLocks) -> None:
+    def __init__(
+        self, client: Client, accounts: Accounts, leftovers: Leftovers, locks: NameLocks
+    ) -> None:
+        self._accounts = accounts
         self._client, self._env, self._locks = client, client.env, locks
         self._is_readable = client.rights is None
         self._objects = RewoundObjects(client)
@@ -34,7 +38,7 @@ class GatewayRecords:
     @classmethod
     def of_command(cls, client: Client, accounts: Accounts) -> GatewayRecords:
         locks = NameLocks(client.env, client, accounts, AncestryFinder(client))
-        return cls(client, Leftovers(client.env, client, is_gateway=False), locks)
+        return cls(client, accounts, Leftovers(client.env, client, is_gateway=False), locks)
 
     def record(self, own: bytes, then: Attributes, present: bytes, file: Attributes) -> bytes:
         return self._objects.record(own, then, present, file)
@@ -49,14 +53,21 @@ class GatewayRecords:
         found = await self._locks._living() if self._is_readable else []
         return {(one.folder, one.name) for one in found if await self._locks.is_in_force(one)}
 
-    async def prepare(self, going: Mapping[bytes, int], returning: Sequence[int]) -> None:
+    async def has_left(self, uid: int) -> bool:
+        if not self._is_readable:
+            return False
+        account = await self._accounts.find(uid)
+        return not account.enabled if account else bool(await self._accounts.former_names(uid))
+
+    async def prepare(self, turnover: Turnover) -> None:
         """Sync clients shall follow without asking, and buckets keep their versions."""
+        going, vacated, returning = turnover
         if not self._is_readable or not (going or returning):
             return
         documents, inodes = _confirmed_ids.of_rewinds(self._client), list(going.values())
         await _confirmed_ids.add(documents, _confirmed_ids.ALL, inodes, self._client.now_ns())
         await _confirmed_ids.withdraw(documents, _confirmed_ids.ALL, returning)
-        await self._objects.keep_versions(list(going))
+        await self._objects.keep_versions(list(going), vacated)
 
 
 async def suspect_named(accounts: Accounts, text: str) -> Suspect:

@@ -28,6 +28,7 @@ from master.history._mass_changes.suspects import (
     Actor,
     Suspect,
     Suspects,
+    inode_at,
     small_head,
 )
 from master.history._places import common_folder, path_of
@@ -121,6 +122,10 @@ class AlertService:
                 actor.add(inode, suspect)
 
     async def _by_rows(self, actor: Actor, found: dict[int, Suspect]) -> dict[int, Suspect]:
+        for inode, one in list(found.items()):
+            if one.original and one.name is not None:  # it may have been replaced after its rename
+                found.pop(inode, None)
+                found[inode_at(self._tables, *one.name)] = one
         unnamed = [inode for inode, one in found.items() if one.name is None]
         near = self._leases.table.held_by(actor.session)
         names = await evidence.find_names(self._shared, unnamed, near)
@@ -168,7 +173,12 @@ class AlertService:
             self._on_change()
 
     def _new_alert(self, actor: Actor, began_ns: int) -> Alert:
-        shown = (one for one in snapshots.up_to(self._tables) if one.shown)
+        """A snapshot with an occasion has earlier damage, so it is not the one to go back to."""
+        tables = self._tables
+        ordinary = (
+            one for one in snapshots.up_to(tables) if not _occasions.find(tables, one.number)
+        )
+        shown = (one for one in ordinary if one.shown)
         return Alert(
             number=0,
             session=actor.session,

@@ -4,7 +4,7 @@ It changes no state, and most operations cost it no read. All its memory is boun
 the leadership. A *suspect* is one of these:
 
 - a file that was renamed to a name with an added ending;
-- a file with such a name, whose original was then removed;
+- a file with such a name, whose original was removed before or afterwards;
 - a file that has replaced a document, at once or after that was removed;
 - a file that was written in place, unless the same client has just created it.
 """
@@ -184,6 +184,8 @@ class Suspects:
             self._add(transaction, caller, name, vacated_ns)
         elif original := original_of(name[1]):
             self._beside.put((name[0], original), (name[1], transaction.now_ns))
+            if vacated_ns := self._vacated.get((name[0], original)):
+                self._add(transaction, caller, name, vacated_ns, original)
 
     def _unlinked(self, transaction: Transaction, gone: ops.Unlink | ops.Rename) -> None:
         if is_document(gone.name):

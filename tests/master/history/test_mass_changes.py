@@ -74,6 +74,16 @@ async def remove_first(client, folder, name, size):
     await overwrite(client, folder, name, size)
 
 
+async def rename_and_save(client, folder, name, size):
+    await rename(client, folder, name, size)
+    await save_over(client, folder, name + b".locked", size)
+
+
+async def remove_and_write_beside(client, folder, name, size):
+    await client.perform(Unlink(folder, name, ANN))
+    await overwrite(client, folder, name + b".locked", size)
+
+
 async def examined(rig, client, cluster=None) -> list[Alert]:
     """Wait until the leader has judged all changes, and taken the snapshots for them."""
     cluster = cluster or rig.cluster
@@ -87,7 +97,18 @@ async def examined(rig, client, cluster=None) -> list[Alert]:
     return _alerts.listed(tables)
 
 
-@pytest.mark.parametrize("damage", [rename, overwrite, write_beside, save_over, remove_first])
+@pytest.mark.parametrize(
+    "damage",
+    [
+        rename,
+        overwrite,
+        write_beside,
+        save_over,
+        remove_first,
+        rename_and_save,
+        remove_and_write_beside,
+    ],
+)
 def test_an_alert_names_client_user_folder_and_the_snapshot_before(tmp_path, expected_logs, damage):
     expected_logs(RAISED, required=True)
 

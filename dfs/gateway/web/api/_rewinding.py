@@ -61,7 +61,7 @@ async def rewind(
 ) -> RewindSummary:
     parts = call.parts
     folder = replace(await _folder_of(call, node), admit=lambda: memory_budget.take(NAME_BYTES))
-    records = GatewayRecords(parts.client, parts.uploads.leftovers, parts.locks)
+    records = GatewayRecords(parts.client, parts.accounts, parts.uploads.leftovers, parts.locks)
     with _explaining():
         target = Target(
             snapshot=None if order.snapshot is None else bytes_of(order.snapshot),

@@ -5,7 +5,7 @@ import { button, closer, counted, dialog, fill, footer, h, timeText } from "./do
 import { offerRewind } from "./rewind.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
-/** @typedef {{start: string, snapshot: string, snapshot_time: string, counts: Record<string, number>, has_alert: boolean,
+/** @typedef {{start: string, snapshot: string, snapshot_time: string, counts: Record<string, number>, has_alert: boolean, undoes_rewind: boolean,
  *   examples: {path: string, change: string}[], actors: {person: string, device: string, by: string, operations: number}[]}} Period */
 
 const HOUR_MS = 3600_000;
@@ -105,6 +105,7 @@ function row(folder, period, isUnusual, box) {
       "span",
       {},
       h("strong", {}, timeText(period.start)),
+      period.undoes_rewind && " · since a rewind began",
       isUnusual && h("strong", { class: "error" }, period.has_alert ? " · Mass change" : " · Many changes"),
       h("small", {}, counts.join(", "), actors.length > 0 && ` · by ${actors.map(({ name }) => name).join(", ")}`),
       h("small", { class: "quiet" }, paths, total(period) > period.examples.length && ", …"),
