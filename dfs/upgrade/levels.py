@@ -91,6 +91,7 @@ MIRRORED_VOLUMES = 13  # the level from which a mirror gets volumes without cred
 FRAMES = 14  # the level from which new segments are stored as frames
 FIRST_WRITES = 14  # the level from which `ReplaceChunk` may commit a write
 REWIND = 15  # the level of rewinds, hourly snapshots, and alerts about mass changes
+FLAT_MAPS = 15  # the level from which an overlay's location lacks the maps of its bases
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -18,8 +18,10 @@ from dfs.namespace.records import NUMBER_END, Extent, Inode, key, key_number
 from dfs.namespace.refusals import refusal
 from dfs.namespace.storage_classes import key_of
 from dfs.namespace.tables import Readable
+from dfs.upgrade.levels import FLAT_MAPS
 from master import tables as names
 from master.state import founding, packs, records, snapshots
+from master.state.level import level_at_least
 from master.state.records import Chunk
 
 READERS_MAX = 8  # for a pack in a bucket, which any server can read
@@ -101,6 +103,10 @@ def _bases(tables: Readable, index: int, overlay: Chunk, common: _Common) -> tup
         if not base.reaches(blocks.bit_length() * BLOCK_BYTES):
             raise refusal(errno.EIO, f"{base.about} {ERASED_TAIL}")
         base.shared = True
+        # Nobody reads through a base's map, and with it an answer grows exponentially with the
+        # snapshots. Answers are stored, so masters of all releases have to agree on them (C7).
+        if base.bases and level_at_least(tables, FLAT_MAPS):
+            base.bases = ()
         location = _location(tables, index, extent, base, common)
         found.append(Borrowed(bitmaps.encode(blocks), location))
     return tuple(found)

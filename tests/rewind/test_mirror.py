@@ -8,7 +8,7 @@ from tests.volumes.rig import LARGE, outcome
 
 
 def test_both_sites_get_the_good_files_back(tmp_path, expected_logs):
-    expected_logs("promoted|demoted|mirror")
+    expected_logs("promoted|demoted|mirror|session")
 
     async def spoil(sites, desk):
         await desk.write("a", b"noise")

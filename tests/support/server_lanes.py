@@ -1,7 +1,6 @@
 """One chunkserver, real or simulated, with packs that a test makes, and a client on a lane."""
 
 import errno
-import os
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import cache
@@ -25,6 +24,7 @@ from dfs.messages.chunks import ReadChunk
 from dfs.messages.metadata import Replica
 from dfs.messages.packs import Body, LocatePacks, Place, Places, Trailer, WriteBody
 from dfs.rpc import Endpoint, Identity, connect
+from dfs.runtime import linux
 from tests.chunkserver import cluster
 from tests.chunkserver.cluster import PATIENCE_S
 
@@ -45,7 +45,7 @@ def skip_without_cached_reads(directory):
     (directory / "probe").write_bytes(b"x")
     with (directory / "probe").open("rb") as file:
         try:
-            os.preadv(file.fileno(), [bytearray(1)], 0, os.RWF_NOWAIT)
+            linux.pread_nowait(file.fileno(), memoryview(bytearray(1)), 0)
         except OSError as error:
             if error.errno == errno.EOPNOTSUPP:
                 pytest.skip("not on ext4, or another file system with RWF_NOWAIT")
