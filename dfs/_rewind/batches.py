@@ -17,8 +17,8 @@ T = TypeVar("T")
 AT_ONCE = 16
 
 
-def batches(items: Sequence[T]) -> Iterator[tuple[T, ...]]:
-    return (tuple(items[at : at + FILES_MAX]) for at in range(0, len(items), FILES_MAX))
+def batches(items: Sequence[T], size: int = FILES_MAX) -> Iterator[tuple[T, ...]]:
+    return (tuple(items[at : at + size]) for at in range(0, len(items), size))
 
 
 async def in_parallel(items: Sequence[T], work: Callable[[T], Awaitable[None]]) -> None:

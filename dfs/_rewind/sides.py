@@ -9,14 +9,15 @@ from __future__ import annotations
 import errno
 import stat
 from collections import defaultdict
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import zip_longest
 
 from msgspec.structs import replace
 
 from dfs._depth_first import DepthFirst
-from dfs._rewind.batches import in_parallel
+from dfs._rewind.batches import batches
 from dfs._rewind.folder import Folder
 from dfs.client import Client
 from dfs.client.paging import Pages
@@ -25,10 +26,15 @@ from dfs.errors import ignoring
 from dfs.files.user_files import listed
 from dfs.messages._rewind import Differences, ListDifferences
 from dfs.messages.common import Attributes
+from dfs.messages.rows import Wanted
+from dfs.namespace import queries
 from dfs.namespace._rewinding import can_list
 from dfs.namespace.flags import JUNCTION
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.snapshot_inodes import present_of
+from dfs.namespace.tables import Readable
+
+LOOKED_UP_AT_ONCE = 64
 
 
 @dataclass(eq=False, slots=True)
@@ -121,12 +127,17 @@ class Sides:
                     yield Entry(folder, one.name, one.attributes)
 
     async def _looked_up(self, folder: Entry) -> list[Entry]:
+        """An ordinary lookup would fetch the names' neighbours, too."""
         found = list[Entry]()
+        for names in batches(sorted(self._names[folder.inode]), LOOKED_UP_AT_ONCE):
+            wanted = Wanted(folder.attributes.inode, names)
+            found += await self._shard.shared.rows.ask(partial(_entries_at, folder, names), wanted)
+        return found
 
-        async def look_up(name: bytes) -> None:
-            with ignoring(errno.ENOENT):
-                attributes = await self._shard.lookup(folder.attributes.inode, name)
-                found.append(Entry(folder, name, attributes))
 
-        await in_parallel(list(self._names[folder.inode]), look_up)
-        return sorted(found, key=lambda entry: entry.name)
+def _entries_at(folder: Entry, names: Sequence[bytes], rows: Readable) -> list[Entry]:
+    found = list[Entry]()
+    for name in names:
+        with ignoring(errno.ENOENT):
+            found.append(Entry(folder, name, queries.lookup(rows, folder.attributes.inode, name)))
+    return found
