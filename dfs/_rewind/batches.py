@@ -44,7 +44,7 @@ async def in_parallel(items: Sequence[T], work: Callable[[T], Awaitable[None]]) 
 async def compare(client: Client, pairs: Sequence[tuple[int, int]]) -> list[Comparison]:
     """See `CompareFiles`. All inodes are of one shard."""
     found = list[Comparison]()
-    for some in batches(pairs):
+    while some := tuple(pairs[len(found) : len(found) + FILES_MAX]):
         leader = (await client.client_of(some[0][0])).shared.leader
         found += (await leader.call(CompareFiles(some), Comparisons)).comparisons
     return found

@@ -109,6 +109,7 @@ class _Planning:
         self._folder, self._client, self._caller = folder, folder.files.client, folder.files.caller
         self._stories, self._snapshots, self._first_ns = stories, snapshots, first_ns
         self._nodes = {story: Node(None, None) for story in (stories.top, *stories.all)}
+        self._hidden = set[Story]()  # those below a closed folder
         self._seen = {stories.top}
         self._tops: dict[int, Attributes | None] = {}  # the folder in each snapshot
 
@@ -144,7 +145,10 @@ class _Planning:
             above.append(story)
             story = story.last_spot.parent if story.last_spot else story
         for one in reversed(above):
-            await self._look_up(one)
+            if one.last_spot is not None and self._is_closed(one.last_spot.parent):
+                self._hidden.add(one)
+            else:
+                await self._look_up(one)
 
     async def _look_up(self, story: Story) -> None:
         node, spot = self._nodes[story], story.spot
@@ -170,6 +174,11 @@ class _Planning:
             node.trashed = None if story.target is None else trashed
         else:
             node.frozen = frozen
+
+    def _is_closed(self, story: Story) -> bool:
+        """A removed folder of which nothing is kept is neither closed nor open."""
+        is_known = self._nodes[story].present or self._nodes[story].frozen
+        return story in self._hidden or (is_known is not None and not self._is_open(story))
 
     def _is_open(self, story: Story) -> bool:
         known = self._nodes[story].present or self._nodes[story].frozen
@@ -206,7 +215,8 @@ class _Planning:
         node.contents &= Aspect.CONTENTS in since
         node.attributes &= Aspect.CONTENTS in since
         node.permissions &= Aspect.PERMISSIONS in since
-        node.in_place = node.known.nlink > 1 and node.known.inode == present_of(frozen.inode)
+        if node.contents and node.known.nlink > 1 and node.known.inode == present_of(frozen.inode):
+            node.leave(Reason.HARD_LINKS)
 
     async def _plan_version(self, story: Story, node: Node, changed_ns: int) -> bool:
         """Take what the suspect's first change has replaced or emptied, if no snapshot has that."""

@@ -10,7 +10,7 @@ import stat
 from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
 
-from dfs._rewind.nodes import Node, Place, Reason
+from dfs._rewind.nodes import Node, Place, Reason, would_expose
 from dfs.messages.common import Credentials
 from dfs.namespace._program_names import COMPANIONS
 from dfs.namespace._rewinding import can, may_chmod
@@ -58,6 +58,8 @@ def _may_restore(node: Node, caller: Credentials) -> bool:
     if node.frozen is None or not is_copied:
         return True
     if node.present is not None and not can(node.present, caller, READ | WRITE):
+        return False
+    if node.contents and would_expose(node.frozen, node.known):
         return False
     if node.contents and not _may_change_name(node.target, node, caller):
         is_plain = stat.S_ISREG(node.known.mode) and node.link_of is None

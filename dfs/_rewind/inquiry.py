@@ -23,7 +23,10 @@ from dfs.errors import Failure, ignoring, printable
 from dfs.files.user_files import attribute_of, is_errno
 from dfs.messages._rewind import CheckGrowth, FindWriters, Writers
 from dfs.messages.common import ROOT, Attributes
+from dfs.namespace._rewinding import can
+from dfs.namespace.permissions import READ
 from dfs.namespace.shard_inodes import shard_of
+from dfs.namespace.snapshot_inodes import present_of
 
 KEY_FILE_BYTES_MAX = 1 << 16
 
@@ -54,12 +57,13 @@ class Inquiry:
     async def _keep_hand_overs(self, nodes: Sequence[Node]) -> None:
         """Files do not go back to a person who has left. Copies go to who has got the others."""
         pairs = ((node.frozen, node.present) for node in nodes if node.frozen and node.present)
-        heirs = {old.uid: new for old, new in pairs if old.uid != new.uid}
+        same = ((old, new) for old, new in pairs if present_of(old.inode) == new.inode)
+        heirs = {old.uid: new for old, new in same if old.uid != new.uid}
         heirs = {uid: new for uid, new in heirs.items() if await self._gateways.has_left(uid)}
         for node in nodes:
             if node.frozen is not None and (heir := heirs.get(node.frozen.uid)):
                 node.permissions &= node.known.uid == node.frozen.uid
-                if node.present is None:
+                if node.present is None and can(node.frozen, self._files.caller, READ):
                     node.frozen = structs.replace(node.frozen, uid=heir.uid, gid=heir.gid)
 
     async def _is_json(self, file: Attributes) -> bool:

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from dfs.messages._rewind import TrashedFile
 from dfs.messages.common import Attributes
+from dfs.namespace.snapshot_inodes import present_of
 
 
 class Reason(enum.StrEnum):
@@ -26,6 +27,8 @@ class Reason(enum.StrEnum):
     NO_SNAPSHOT = "this volume is not in that snapshot; rewind it by itself"
     NOT_KEPT = "its earlier state is not kept"
     MOVED_OUT = "it was moved across the folder's border; rewind a folder above"
+    FROM_CLOSED = "it may have come from a folder that is closed to you"
+    HARD_LINKS = "others may have written it through a hard link; rewind all changes instead"
     NAME_TAKEN = "a file that stays has its earlier name"
     NO_FOLDER = "its earlier folder does not come back"
     DATABASE = "another file of this database stays"
@@ -114,6 +117,14 @@ def permissions_differ(frozen: Attributes, present: Attributes, *, with_owner: b
     if with_owner and (frozen.uid, frozen.gid) != (present.uid, present.gid):
         return True
     return (restored_mode(frozen, present), frozen.acl) != (present.mode, present.acl)
+
+
+def would_expose(frozen: Attributes, present: Attributes) -> bool:
+    """Whether another user has put a file in its place that must not get its contents (R5)."""
+    if frozen.uid == present.uid or present_of(frozen.inode) == present.inode:
+        return False
+    is_alike = (frozen.mode, frozen.gid, frozen.acl) == (present.mode, present.gid, present.acl)
+    return not (frozen.mode & stat.S_IROTH or (is_alike and frozen.mode & stat.S_IRGRP))
 
 
 def restored_mode(frozen: Attributes, present: Attributes) -> int:

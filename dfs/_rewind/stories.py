@@ -153,7 +153,8 @@ class Stories:
         self._move(record, story, to)
         if spot is None:
             story.written_ns = record.time_ns
-        story.has_crossed = None in (spot, to) and self._is_suspect(record)
+        has_crossed = story.has_crossed or None in (spot, to)
+        story.has_crossed = has_crossed and Aspect.PLACE in story.suspect_since
 
     def _move(self, record: Record, story: Story, to: Spot | None) -> None:
         if not record.is_rewind:

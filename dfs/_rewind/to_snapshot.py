@@ -13,7 +13,7 @@ from itertools import groupby
 
 from dfs._rewind.batches import batches, compare
 from dfs._rewind.folder import Folder
-from dfs._rewind.nodes import Node, Place, Reason, permissions_differ
+from dfs._rewind.nodes import Node, Place, Reason, permissions_differ, would_expose
 from dfs._rewind.sides import Entry, Sides
 from dfs.client import Client
 from dfs.messages._rewind import Comparison, TraceFiles, Traces
@@ -47,6 +47,11 @@ async def plan(folder: Folder, snapshot: Snapshot, frozen: Attributes, prefix: b
         if entry.inode in pairing.private and (node.contents or node.present is None):
             node.leave(Reason.FORBIDDEN)
     _leave_unread(sides, old, new, nodes)
+    folders = (one.attributes for one in old if one.is_folder)
+    if not all(sides.can_list(one) or one.flags & JUNCTION for one in folders):
+        for node in (one for one in nodes.values() if one.moves and one.target is None):
+            if node.known.btime_ns <= snapshot.taken_ns:
+                node.leave(Reason.FROM_CLOSED)
     return list(dict.fromkeys(nodes.values()))
 
 
@@ -103,7 +108,8 @@ class _Pairing:
             return True
         if stat.S_IFMT(old.mode) != stat.S_IFMT(new.mode) or (old.flags | new.flags) & JUNCTION:
             return False
-        if old.uid != new.uid and not can(new, self._caller, READ | WRITE):
+        is_closed = old.uid != new.uid and not can(new, self._caller, READ | WRITE)
+        if is_closed or would_expose(old, new):
             return False  # somebody has put a file of their own in its place
         home = entry.parent and self._partners.get(entry.parent)
         if home is None or partner.parent is None:

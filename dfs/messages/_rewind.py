@@ -112,7 +112,7 @@ class Comparison(Message, tag=1767):
 
 
 class Comparisons(Message, tag=1768):
-    """One for each pair."""
+    """One for each pair, or only for the first ones if their files are very large."""
 
     comparisons: tuple[Comparison, ...]
 

@@ -58,7 +58,7 @@ def compare_files(scope: Scope, handler: Handler, request: Request) -> Compariso
         for inode in filter(None, pair):
             scope.require(inode)
     answers = []
-    for (old, new), found in zip(asked.pairs, handler(request).comparisons, strict=True):
+    for (old, new), found in zip(asked.pairs, handler(request).comparisons, strict=False):
         is_open = new in (0, present_of(old)) or (_reads(scope, old) and _reads(scope, new))
         answers.append(found if is_open else Comparison(is_erased=found.is_erased))
     return Comparisons(tuple(answers))

@@ -7,6 +7,7 @@ the caller, not even in its cursor.
 
 from __future__ import annotations
 
+import errno
 import stat
 from itertools import islice
 
@@ -16,11 +17,13 @@ from dfs.messages.common import Credentials
 from dfs.namespace._rewinding import can_list
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import NUMBER_END, Inode, decode_entry, key, key_number
-from dfs.namespace.tables import DENTRIES, EXTENTS, INODES, Readable
+from dfs.namespace.refusals import refusal
+from dfs.namespace.tables import DENTRIES, EXTENTS, INODES, ROW_TABLES, Readable
 from master.history.snapshots import diff
 from master.state import name_index, past, trash
 
 LINKS_MAX = 1024  # names of one changed file
+_CURSOR_BYTES_MIN = len(past.Old(INODES, key(0), 0).encode())
 _LAST_NAME = b"\xff" * (NAME_MAX_BYTES + 1)
 
 
@@ -75,7 +78,7 @@ class Page:
     def answer(self) -> Differences:
         tables, asked = self._tables, self._asked
         holder = asked.holder or diff.holder_below(tables, asked.newer or NUMBER_END)
-        records = list(islice(past.held_by(tables, holder, asked.after), diff.PAGE))
+        records = list(islice(past.held_by(tables, holder, self._start()), diff.PAGE))
         for table, row_key, _ in records:
             if table == DENTRIES:
                 self._add_entry(key_number(row_key), row_key[8:])
@@ -101,6 +104,13 @@ class Page:
             self._present.has(directory)
         below = (one for one in self._present.directories() if one != self._asked.top)
         return {one: at for one in below for at in name_index.names_of(self._tables, one, 1)}
+
+    def _start(self) -> bytes:
+        """A cursor with a guessed name must not show where that stands among closed ones."""
+        after = self._asked.after
+        if after and (len(after) < _CURSOR_BYTES_MIN or after[0] >= len(ROW_TABLES)):
+            raise refusal(errno.EINVAL, "a cursor")
+        return after and self._cursor(past.Old.decode(after))
 
     def _cursor(self, last: past.Old) -> bytes:
         """Pass over the rest of a table or a directory that does not count."""

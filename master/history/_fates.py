@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import zip_longest
 
 from dfs.messages._rewind import Comparison, TraceFiles, Traces, TrashedFile
@@ -22,6 +22,8 @@ from master.state.erasure import records as erasures
 from master.state.identities import records as identities
 from master.state.past import is_named
 from master.tables import Tables
+
+CHUNKS_MAX = 4096  # that one request compares; a larger file is judged by its version
 
 
 def trace(tables: Tables, asked: TraceFiles) -> Traces:
@@ -71,9 +73,16 @@ class Comparing:
 
     def __init__(self, tables: Tables) -> None:
         self._tables, self._view = tables, View(tables)
+        self._chunks = 0  # that have been compared
         self._erasures = [one.number for one in erasures.listed(tables)]
 
-    def pair(self, frozen: int, present: int) -> Comparison:
+    def pairs(self, pairs: Iterable[tuple[int, int]]) -> Iterator[Comparison]:
+        for pair in pairs:
+            yield self._pair(*pair)
+            if self._chunks >= CHUNKS_MAX:
+                return
+
+    def _pair(self, frozen: int, present: int) -> Comparison:
         tables, view, original = self._tables, self._view, present_of(frozen)
         old, new = find_inode(view, frozen), find_inode(tables, present)
         if old is None or any(erasures.is_taken(tables, one, original) for one in self._erasures):
@@ -81,6 +90,7 @@ class Comparing:
         version = identities.version_of(tables, original) or identities.version_of(view, frozen)
         if new is None:
             return Comparison(has_identity=version is not None)
+        self._chunks += old.extents
         holder = None if version is None else identities.holder_of(tables, version.identity)
         is_holder = identities.held_by(tables, present) is not None
         if holder is None:
@@ -123,6 +133,8 @@ def _have_same_contents(view: Readable, old: Inode, new: Inode) -> bool:
         return False
     if not old.size_bytes:
         return True
+    if old.extents > CHUNKS_MAX:
+        return (present_of(old.number), old.data_version) == (new.number, new.data_version)
     if old.contents or new.contents:
         return view.get(CONTENTS, key(old.number)) == view.get(CONTENTS, key(new.number))
     return all(one == other for one, other in zip_longest(_chunks(view, old), _chunks(view, new)))

@@ -60,8 +60,7 @@ class RewindService:
         return Page(self._tables, request.message).answer()
 
     def _compare(self, request: Request) -> Comparisons:
-        comparing = _fates.Comparing(self._tables)
-        return Comparisons(tuple(comparing.pair(*pair) for pair in request.message.pairs))
+        return Comparisons(tuple(_fates.Comparing(self._tables).pairs(request.message.pairs)))
 
     def _check_growth(self, request: Request) -> Done:
         mirror.must_be_writable(self._tables)

@@ -96,6 +96,28 @@ async def test_a_hidden_link_is_no_removal_and_a_stranger_is_refused(rig: Rig):
     assert (changes(done), skips(done)) == ({"a": "contents"}, {})
 
 
+@case()
+async def test_closed_folders_hard_links_and_what_came_from_outside_are_left(rig: Rig):
+    ann, bob = Desk(rig.client, ANN, "/ours/top"), Desk(rig.client, BOB, "/ours/top")
+    await turn_on(rig.client)
+    await ann.mkdir("/ours/top", "hr", "hr/sub")
+    for path in ("/ours/outside", "linked"):
+        await ann.write(path, b"old")
+    await ann.link("linked", "/ours/link")
+    await take(rig.client, b"good")
+    await Desk(rig.client).change("top/hr", mode=0o700)
+    await Desk(rig.client).write("top/hr/sub/secret", b"1")
+    await ann.remove("hr/sub/secret", "hr/sub")
+    await ann.move("/ours/outside", "x")
+    await ann.move("x", "y")
+    await ann.write("linked", b"bad")
+    done = await bob.preview("good", by=ANN)
+    assert (changes(done), skips(done)) == (
+        {},
+        {"linked": Reason.HARD_LINKS, "y": Reason.MOVED_OUT},
+    )
+
+
 def test_paths_of_the_trail_are_decoded_exactly():
     path = "/ä\\x41\n€".encode() + b"\xff\\"
     assert path_bytes(path_text(path)) == path

@@ -166,6 +166,10 @@ def test_files_that_were_handed_over_do_not_return_to_the_leaver(tmp_path):
         root = Desk(site.mount, top="/eve")
         for name in ("kept", "moved out"):
             await site.put(EVE, f"/eve/{name}")
+        bob = Desk(site.mount, BOB.credentials, "/open")
+        await site.folder(ANN, "/open", 0o777)
+        await site.put(EVE, "/open/public")
+        await site.put(EVE, "/open/secret", b"secret", 0o600)
         await snapshots.create(site.mount, b"good")
         accounts = site.gateways[0].parts.accounts.documents
         await accounts.change(str(EVE.uid), lambda old: replace(old, enabled=False))
@@ -174,6 +178,13 @@ def test_files_that_were_handed_over_do_not_return_to_the_leaver(tmp_path):
         await root.move("moved out", "/bob/a")
         await root.rewind("good")
         assert [(await root.find(one)).uid for one in ("", "kept", "moved out")] == [BOB.uid] * 3
+
+        await bob.save("public", b"makes him no heir")
+        await bob.remove("secret")
+        await site.mount.cluster_call(EmptyTrash(0, ROOT), may_last=True)
+        await site.scene.clock.sleep(10)
+        await bob.rewind("good")
+        assert "secret" not in await bob.contents()
 
     on_site(tmp_path, work)
 

@@ -14,7 +14,11 @@ from dfs.messages._rewind import ListDifferences
 from dfs.messages.common import ROOT
 from dfs.messages.operations import QuotaState, SetQuota
 from dfs.namespace.flags import IMMUTABLE
+from dfs.namespace.records import key
+from dfs.namespace.tables import DENTRIES
+from master.history import _fates
 from master.history.snapshots import diff
+from master.state import past
 from tests.rewind.desk import ANN, BOB, Desk, changes, skips
 from tests.shards import rig as of_shards
 from tests.shards.rig import refusal
@@ -36,7 +40,7 @@ async def handles(desk, path):
     ]
 
 
-@case(constants=((diff, "PAGE", 3),))
+@case(constants=((diff, "PAGE", 3), (_fates, "CHUNKS_MAX", 1)))
 async def test_a_colleague_undoes_the_bad_day_without_copying_chunks(rig: Rig):
     ann, bob, _ = desks(rig)
     await ann.mkdir("d", "d/e")
@@ -121,6 +125,28 @@ async def test_private_files_are_neither_shown_nor_changed(rig: Rig):
         **dict.fromkeys(("closed later", "opened later"), Reason.NOT_OWNER),
         **dict.fromkeys(("draft", "hers", "misplaced"), Reason.FORBIDDEN),
     }
+
+
+@case()
+async def test_a_planted_file_does_not_get_private_contents(rig: Rig):
+    ann, bob, _ = desks(rig)
+    await ann.write("diary", b"secret", 0o600)
+    await take(rig.client, b"good")
+    good = await ann.state()
+    await bob.save("diary", b"planted")
+    await ann.rewind("good")
+    assert await ann.state() == good
+
+
+@case()
+async def test_a_file_from_a_closed_folder_is_not_taken_for_a_new_one(rig: Rig):
+    ann, bob, _ = desks(rig)
+    await ann.mkdir("drafts", mode=0o700)
+    await ann.write("drafts/report", b"1")
+    await take(rig.client, b"good")
+    await ann.move("drafts/report", "report")
+    done = await bob.rewind("good")
+    assert (changes(done), skips(done)) == ({}, {"report": Reason.FROM_CLOSED})
 
 
 @case((folder.Folder.in_snapshot, "await self._was_reached(found, snapshot)", "True"))
@@ -277,6 +303,12 @@ async def test_a_credential_rewinds_its_volume_and_learns_of_no_other(rig: Rig):
     bob = Desk(client, client.act_for(BOB), top="")
     pages = sides.differences(client, ListDifferences(rig.ours, BOB, snapshot.number))
     assert "secret" not in repr([page async for page in pages])
+    pages = []
+    for guess in (b"a", b"secret-3", b"z"):
+        after = past.Old(DENTRIES, key(rig.theirs) + guess, 0).encode()
+        asked = ListDifferences(rig.ours, BOB, snapshot.number, after=after)
+        pages.append(await client.cluster_call(asked))
+    assert pages == pages[:1] * 3
     foreign = ListDifferences(rig.theirs, BOB, snapshot.number)
     assert await outcome(client.cluster_call(foreign)) == "ENOENT"
     reader = Desk(await rig.honest(read_only=True), top="")
