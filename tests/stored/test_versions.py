@@ -175,7 +175,8 @@ def test_snapshots_feed_and_token_of_the_release_before_sync_clients_go_on(
     local.until(lambda: told(local, "status", "--json")["leader"]["level"] >= SYNC)
 
     old = told(local, "snapshot", "list", "--json")
-    assert old == [one | {"cursor": None, "erased_ns": None} for one in then["snapshots"]]
+    added = {"cursor": None, "erased_ns": None, "occasion": None}
+    assert old == [one | added for one in then["snapshots"]]
     assert told(local, "snapshot", "diff", *SNAPSHOTS, "--json") == then["diff"]
     for _ in range(2):  # the first one has the index of names made
         changes = told(local, "changes", "/", "--since", then["cursor"])
