@@ -17,9 +17,9 @@ from dfs._rewind.contents import Restorer
 from dfs._rewind.nodes import Node, Place
 from dfs.errors import Code, Failure, os_failure
 from dfs.files.identities import IdentityFinder
-from dfs.files.leftovers import Leftovers
+from dfs.files.leftovers import PAGE, Leftovers, session_of
 from dfs.files.trees import Progress
-from dfs.files.user_files import Files, is_errno, stamp_of
+from dfs.files.user_files import HIDDEN, Files, is_errno, stamp_of
 from dfs.messages.common import Attributes
 from dfs.messages.operations import Keep, RemoveDirectory, SetAttributes, Unlink
 from dfs.messages.trash import BringBack
@@ -155,7 +155,7 @@ class Applying:
         parent = self._places[node].parent
         keep = int(Keep.ALONE if parent and parent.target else Keep.WITH_DIRECTORY)
         if node.is_folder:
-            await self._leftovers.sweep(found.inode)
+            await self._remove_temporary_names(node)
             await self._close(node)
             await self._files.perform(RemoveDirectory(directory, name, self._caller, keep=keep))
         else:
@@ -163,6 +163,22 @@ class Applying:
             await self._files.perform(Unlink(directory, name, self._caller, expects, keep=keep))
         self._note(node, None)
         self._progress.done += 1
+
+    async def _remove_temporary_names(self, folder: Node) -> None:
+        """A killed rewind's session outlives it, so a sweep alone may leave its temporary names.
+
+        Nothing under such a name was acknowledged. A tree that is being filled stays whole.
+        """
+        inode = self._inodes[folder]
+        await self._leftovers.sweep(inode)
+        async for entry in self._files.listed(inode, HIDDEN, PAGE):
+            if session_of(entry.name) is None:
+                continue
+            await self._open(folder)
+            if stat.S_ISDIR(entry.attributes.mode):
+                await self._files.remove_directory(inode, entry.name)
+            else:
+                await self._files.unlink(inode, entry.name)
 
     async def _arrive(self, node: Node) -> None:
         assert node.target is not None
