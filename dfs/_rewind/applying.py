@@ -151,7 +151,7 @@ class Applying:
         return directory, name, found
 
     async def _remove(self, node: Node) -> None:
-        directory, name, found = await self._source(node)
+        directory, name, _ = await self._source(node)
         parent = self._places[node].parent
         keep = int(Keep.ALONE if parent and parent.target else Keep.WITH_DIRECTORY)
         if node.is_folder:

@@ -34,7 +34,13 @@ def test_a_credential_from_its_creation_to_its_revocation(dfs: Dfs, tmp_path: Pa
     assert dfs.ok("cat", "/data", *tenant) == dfs.ok("cat", ":/acme/data") == ["x" * 100_000]
     for words in ("status", "top", "credential list", "quota list", "fsck"):
         refused(dfs, "'build' only opens a volume", *words.split(), *tenant)
-    for words in ("s3 key create --uid 5", "user list", "info /data", "key list", "snapshot create"):
+    for words in (
+        "s3 key create --uid 5",
+        "user list",
+        "info /data",
+        "key list",
+        "snapshot create",
+    ):
         refused(dfs, "needs the cluster key", *words.split(), *tenant)
 
     dfs.ok("credential", "limit", "build", "--requests-per-s", 200)
