@@ -336,3 +336,16 @@ async def test_a_volume_is_rewound_while_another_shard_is_away(rig):
     await root.rewind("good")
     assert await root.contents() == {"a": b"1"}
     await sim_shards.start_again(rig.shards[2])
+
+
+@of_shards.case()
+async def test_undoing_a_rewind_ignores_a_volumes_own_rewind_of_the_same_minute(rig):
+    volume, above = Desk(rig.client, top="/v/1"), Desk(rig.client, top="/v")
+    await volume.write("a", b"good")
+    await take(rig.client, b"good")
+    await volume.write("a", b"first")
+    await volume.rewind("good")
+    await volume.write("a", b"second")
+    summary = await above.rewind("good")
+    await above.rewind(summary.undo_snapshot)
+    assert await volume.contents() == {"a": b"second"}

@@ -290,7 +290,10 @@ class SnapshotService:
     def _name_for(self, command: TakeSnapshot) -> bytes:
         if not command.occasion:
             return command.name or self._unused(self.name_for_now())
-        return self._unused(command.name or command.occasion.encode() + b"-" + self.name_for_now())
+        name = command.occasion.encode() + b"-" + self.name_for_now()
+        if shard := shards.own(self._tables):  # equal names in two shards mean one snapshot (S9)
+            name += b"-shard%d" % shard
+        return self._unused(command.name or name)
 
     def _check_name(self, name: bytes) -> None:
         if snapshots.by_name(self._tables, name) is not None:
