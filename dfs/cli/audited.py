@@ -24,6 +24,7 @@ ASK_S = 1.0
 _CHANGING = re.compile(
     r"(s3 \w+|web share|user( provider)?|node|disk|clock|session|quota|snapshot|mirror|class|scrub"
     r"|master|meta|audit|search|web mail) (?!list|status|run|diff|export|show|find|check|dumps)\w+"
+    r"|s3 key self-service"
     r"|kms (?!status)\w+"
     r"|(volume|shard) (?!list)\w+|web links|trash (empty|keep)"
     r"|credential (?!list)\w+"

@@ -12,6 +12,7 @@ from dfs.gateway.accounts.outbox import Letter
 from dfs.gateway.accounts.shares import Share
 from dfs.gateway.accounts.tokens import Token
 from dfs.gateway.people.providers import Identity
+from dfs.gateway.s3.auth._key_ring import Limits
 from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.web.editing.log import Head
 from dfs.gateway.web.name_locks import Lock
@@ -33,6 +34,7 @@ TYPES = {
     "anchors": Share,
     "edits": Head,
     "identities": Identity,
+    "key-limits": Limits,
     "keys": Key,
     "locks": Lock,
     "notices": Notice,

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import stat
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import PurePosixPath
 
 import click
@@ -16,9 +19,12 @@ from dfs.cli.operators.accounts import registry_of
 from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.config import text_file, units
 from dfs.errors import Code, Failure
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.registry import refusal
+from dfs.gateway.people._own_keys import OwnKeys
+from dfs.gateway.s3.auth._key_ring import KeyRing, Limits, StoredKey, expiry_ns
 from dfs.gateway.s3.auth.accounts import follow
 from dfs.gateway.s3.auth.keys import Identity, Key, Keys, User, is_key_name
 from dfs.gateway.s3.errors import S3Error
@@ -31,6 +37,7 @@ LISTEN = "127.0.0.1:9000"
 
 def preload() -> None:
     """Import the modules that `run` needs."""
+    from dfs.gateway.people import _web_identities  # noqa: F401
     from dfs.gateway.s3 import process  # noqa: F401
     from dfs.runtime import real  # noqa: F401
 
@@ -74,6 +81,7 @@ def run_command(
 
     SIGHUP has it read its configuration and its certificate again.
     """
+    from dfs.gateway.people._web_identities import WebIdentities
     from dfs.gateway.s3 import process
 
     if proxy_protocol and not trusted_proxies:
@@ -88,7 +96,8 @@ def run_command(
         day_s,
         Proxies(trusted_proxies, speaks_first=proxy_protocol),
     )
-    run_gateway(target, "s3", process.run, wanted, verbose=verbose)
+    run = partial(process.run, web_identities=WebIdentities)
+    run_gateway(target, "s3", run, wanted, verbose=verbose)
 
 
 # -- keys
@@ -107,6 +116,11 @@ def key_group() -> None:
 @click.option("--email", default="", help="The user's address in access control lists.")
 @click.option("--access-key", default="", help="Instead of a random one.")
 @click.option("--secret-key", default="", help="Instead of a random one.")
+@click.option("--expires", metavar="WHEN", help="After a time such as 30d, or at a date.")
+@click.option("--bucket", "buckets", multiple=True, help="Only its objects; may be repeated.")
+@click.option("--read-only", is_flag=True, help="It changes nothing.")
+@click.option("--policy", metavar="FILE", help="Only what this policy allows: a file, or JSON.")
+@click.option("--label", default="", help="What the key is for.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON: one object.")
 async def create_command(
     session: CommandSession,
@@ -117,11 +131,16 @@ async def create_command(
     access_key: str,
     secret_key: str,
     as_json: bool,
+    expires: str | None = None,
+    buckets: tuple[str, ...] = (),
+    read_only: bool = False,
+    policy: str | None = None,
+    label: str = "",
 ) -> None:
     """Make a key and print it. The secret is not shown again.
 
-    A key of root's may do everything: no access control list and no policy holds for it, not even
-    a Deny.
+    A key has its user's rights, within all limits that are given here. Only these bind a key of
+    root's: no access control list and no bucket policy does, not even a Deny.
     """
     _must_be_root(session)
     if access_key and not is_key_name(access_key):
@@ -129,17 +148,63 @@ async def create_command(
     owner = session.caller.uid if uid is None else uid
     group = gid if gid is not None else session.caller.gid if uid is None else owner
     key = Key(secret_key, owner, group, created_ns=session.env.clock.wall_ns())
+    limits = Limits(
+        label=label,
+        expires_ns=0 if expires is None else _expiry_ns(expires, key.created_ns),
+        buckets=buckets,
+        read_only=read_only,
+        policy="" if policy is None else _policy_text(policy),
+    )
+    user = None
     if account := await _enabled_account(session, owner):
         key.gid = account.gid if gid is None else gid
-        made = await _create_for(session, account, key, access_key, name, email)
-    else:
+    elif name or email:
         await _must_be_no_accounts(session, name)
-        user = User(name or f"uid-{owner}", email) if name or email else None
-        made = await Keys(session.env, session.client).create(key, user, access_key)
+        user = User(name or f"uid-{owner}", email)
+    with _reporting_refusals():
+        made = await _ring_of(session).create(key, limits, user=user, access_key=access_key)
     if made is None:
         raise click.ClickException(f"there is a key {access_key} already")
+    if account:
+        await _follow_account(session, account, name, email)
     secrets = {"access_key": made, "secret_key": key.secret, "uid": owner}
-    output.result(secrets, [f"access key  {made}", f"secret key  {key.secret}"], as_json)
+    lines = [f"access key  {made}", f"secret key  {key.secret}"]
+    if limits.expires_ns:
+        secrets["expires"] = output.timestamp(limits.expires_ns)
+        lines.append(f"expires     {secrets['expires']}")
+    output.result(secrets, lines, as_json)
+
+
+def _ring_of(session: CommandSession) -> KeyRing:
+    return KeyRing(session.env, session.client)
+
+
+@contextmanager
+def _reporting_refusals() -> Iterator[None]:
+    try:
+        yield
+    except S3Error as error:
+        raise refusal(error.message) from None
+
+
+def _expiry_ns(text: str, now_ns: int) -> int:
+    with suppress(ValueError, OverflowError):
+        return expiry_ns(units.moment(text).timestamp())
+    with suppress(ValueError):
+        return expiry_ns(now_ns / 1e9 + units.seconds(text))
+    raise click.UsageError("--expires takes a time such as 12h or 30d, or a date as 2030-12-31.")
+
+
+def _policy_text(given: str) -> str:
+    if given.lstrip().startswith("{"):
+        return given
+    try:
+        text = text_file.decode(text_file.read(given, "the policy"))
+    except ValueError as error:
+        raise refusal(f"the policy {given}: {error}") from None
+    if not text:
+        raise refusal(f"the policy {given} is empty: give a JSON object with a Statement")
+    return text
 
 
 async def _enabled_account(session: CommandSession, uid: int) -> Account | None:
@@ -156,23 +221,16 @@ async def _must_be_no_accounts(session: CommandSession, name: str | None) -> Non
         raise refusal(f"{name} is the account of uid {account.uid}: choose another --name")
 
 
-async def _create_for(
-    session: CommandSession,
-    account: Account,
-    key: Key,
-    access_key: str,
-    name: str | None,
-    email: str,
-) -> str | None:
-    """Like `Keys.create`. The name stays the account's, and an address goes to the account."""
+async def _follow_account(
+    session: CommandSession, account: Account, name: str | None, email: str
+) -> None:
+    """The name stays the account's, and an address goes to the account."""
     keys, accounts = Keys(session.env, session.client), registry_of(session).accounts
-    made = await keys.create(key, None, access_key)
-    if made and email:
+    if email:
         await accounts.set(account.uid, email=email)
-    if made and name not in (None, account.name):
+    if name not in (None, account.name):
         output.remark(f"the name stays {account.name}, as in the account: see `dfs user set`")
     await follow(keys, accounts, account.uid)
-    return made
 
 
 @key_group.command("list")
@@ -181,21 +239,45 @@ async def _create_for(
 async def list_command(session: CommandSession, as_json: bool) -> None:
     """Show all keys, without their secrets."""
     _must_be_root(session)
-    keys = Keys(session.env, session.client)
-    found = [(name, await keys.documents.read(name)) for name in await keys.documents.names()]
-    listed = [
-        {
-            "access_key": name,
-            "user": await keys.name_of(key.uid),
-            "uid": key.uid,
-            "gid": key.gid,
-            "enabled": key.enabled,
-            "created": output.timestamp(key.created_ns),
-        }
-        for name, key in found
-        if key is not None
-    ]
-    _show(listed, ["access key", "user", "uid", "gid", "enabled", "created"], as_json)
+    ring, now_ns = _ring_of(session), session.env.clock.wall_ns()
+    columns = ["access key", "user", "uid", "gid", "enabled", "created"]
+    listed, rows = [], [[*columns, "limits", "label"]]
+    async for stored in ring.each():
+        fields = _key_fields(stored, await ring.keys.name_of(stored.key.uid), now_ns)
+        listed.append(fields)
+        cells = [str(fields[column.replace(" ", "_")]) for column in columns]
+        rows.append([*cells, _limits_text(stored.limits, now_ns), stored.limits.label])
+    output.result(listed, output.table(rows), as_json)
+
+
+def _key_fields(stored: StoredKey, user: str, now_ns: int) -> dict[str, object]:
+    key, limits = stored.key, stored.limits
+    return {
+        "access_key": stored.access_key,
+        "user": user,
+        "uid": key.uid,
+        "gid": key.gid,
+        "enabled": key.enabled,
+        "created": output.timestamp(key.created_ns),
+        "label": limits.label,
+        "expires": output.timestamp(limits.expires_ns) if limits.expires_ns else None,
+        "expired": limits.has_expired(now_ns),
+        "buckets": limits.buckets,
+        "read_only": limits.read_only,
+        "policy": json.loads(limits.policy) if limits.policy else None,
+    }
+
+
+def _limits_text(limits: Limits, now_ns: int) -> str:
+    texts = [f"bucket {name}" for name in limits.buckets]
+    if limits.read_only:
+        texts.append("read-only")
+    if limits.policy:
+        texts.append("policy")
+    if limits.expires_ns:
+        word = "expired" if limits.has_expired(now_ns) else "until"
+        texts.append(f"{word} {output.timestamp(limits.expires_ns)}")
+    return ", ".join(texts)
 
 
 def _switch(name: str, text: str, *, enabled: bool) -> None:
@@ -204,16 +286,18 @@ def _switch(name: str, text: str, *, enabled: bool) -> None:
     @click.argument("access_key")
     async def switch(session: CommandSession, access_key: str) -> None:
         _must_be_root(session)
-        keys = Keys(session.env, session.client)
-        key = await keys.documents.read(access_key)
-        account = await _enabled_account(session, key.uid) if key and enabled else None
-        changed = await keys.documents.change(
-            access_key, lambda old: replace(old, enabled=enabled, suspended=False)
+        ring = _ring_of(session)
+        stored = await ring.read(access_key)
+        if stored is None:
+            raise click.ClickException(f"there is no key {access_key}")
+        account = await _enabled_account(session, stored.key.uid) if enabled else None
+        await ring.keys.documents.change(
+            stored.document, lambda old: replace(old, enabled=enabled, suspended=False)
         )
         if account is not None:
-            await follow(keys, registry_of(session).accounts, account.uid)
-        if changed is None:
-            raise click.ClickException(f"there is no key {access_key}")
+            await follow(ring.keys, registry_of(session).accounts, account.uid)
+        if enabled and not await ring.working(access_key):
+            raise refusal(f"{access_key} has expired, or ended with its maker: create a new key")
 
 
 _switch("disable", "Disable a key until it is enabled again.", enabled=False)
@@ -224,10 +308,26 @@ _switch("enable", "Enable a disabled key.", enabled=True)
 @in_session
 @click.argument("access_key")
 async def delete_command(session: CommandSession, access_key: str) -> None:
-    """Delete a key. Its user's buckets and files stay."""
+    """Delete a key, and end its temporary keys. Its user's buckets and files stay."""
     _must_be_root(session)
-    if not await Keys(session.env, session.client).documents.remove(access_key):
+    if not await _ring_of(session).remove(access_key):
         raise click.ClickException(f"there is no key {access_key}")
+
+
+@key_group.command("self-service")
+@in_session
+@click.argument("state", type=click.Choice(["on", "off"]), required=False)
+async def self_service_command(session: CommandSession, state: str | None) -> None:
+    """Show or set whether people get keys by themselves: in the browser, or for an ID token.
+
+    Keys that exist stay.
+    """
+    _must_be_root(session)
+    own_keys = OwnKeys(session.env, session.client, registry_of(session).accounts)
+    if state is not None:
+        with _reporting_refusals():
+            await own_keys.turn(on=state == "on")
+    output.line("on" if await own_keys.is_on() else "off")
 
 
 def _show(listed: Sequence[Mapping[str, object]], head: list[str], as_json: bool) -> None:

@@ -91,6 +91,7 @@ KINDS = (
         ends_with_account=True,
     ),
     Kind("keys", uid_fields=("uid",)),
+    Kind("key-limits", uid_fields=("uid",)),
     Kind("identities", uid_fields=("uid",)),
     Kind("outbox", uid_fields=("uid",)),
     Kind("confirmed-removals", is_named_by_uid=True, ends_with_account=True),

@@ -21,6 +21,7 @@ from dfs.client import Client, origin
 from dfs.errors import Code, Failure, ignoring
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.common.election import Turn
+from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.people.claims import (
     PROFILE,
     Claims,
@@ -31,7 +32,7 @@ from dfs.gateway.people.claims import (
 )
 from dfs.gateway.people.claims import groups_in as groups_in
 from dfs.gateway.people.management import ENABLED, People
-from dfs.gateway.people.open_id import OpenId, RefusedError, UnconfirmedError, Vouched
+from dfs.gateway.people.open_id import SKEW_S, OpenId, RefusedError, UnconfirmedError, Vouched
 from dfs.gateway.people.providers import Identity, Provider, name_of
 from dfs.gateway.s3.auth.accounts import follow
 from dfs.periodic import Periodic
@@ -44,6 +45,7 @@ UNCHECKED_NS = 14 * DAY_NS
 CHECKED_FOR_NS = 2400 * 10**9  # Authelia's refresh tokens end after 90 minutes without use
 LOOK_S, NAMES_TRIED = 900.0, 100
 FAILURES_MAX = 10  # in a row, without a sign of life; then a provider is left alone for this round
+_NOT_IN_GROUPS = "you are in none of the groups that may log in here"
 
 
 class _GoneError(RefusedError):
@@ -56,6 +58,7 @@ class Identities:
     def __init__(self, env: Env, client: Client, people: People) -> None:
         self._env, self._people, self._accounts = env, people, people.accounts
         self.providers, self.open_id = people.providers, OpenId(env)
+        self._client = client
         self._documents = people.providers.identities
         self._events = EventSender(client, "the check of accounts")
         self._turn = Turn.of(env, client, "identities", 2 * LOOK_S)
@@ -89,7 +92,7 @@ class Identities:
         if not _is_admitted(provider, groups):
             if identity is not None:
                 await self._suspend(name, identity)
-            raise RefusedError("you are in none of the groups that may log in here")
+            raise RefusedError(_NOT_IN_GROUPS)
         if identity is None:
             await self.link(provider, claims["sub"], (await self._create(provider, claims)).uid)
 
@@ -111,6 +114,33 @@ class Identities:
             with ignoring(Code.CONFIG):  # another account has that address
                 return await self._people.change(account, await self._people.checked(email=email))
         return account
+
+    async def uid_for_token(self, provider: Provider, claims: Claims) -> int:
+        """Like `log_in`, for a verified ID token that a program presents.
+
+        Such a token can be replayed, and lacks the claims of userinfo. So it changes an account
+        only if it is newer than all that is known, and if no hourly check does that.
+        """
+        name = name_of(provider, claims["sub"])
+        identity = await self._documents.read(name)
+        if identity is None:
+            return (await self.log_in(provider, Vouched(claims, ""))).uid
+        groups = _groups_in_token(provider, identity, claims)
+        if not _is_admitted(provider, groups):
+            raise RefusedError(_NOT_IN_GROUPS)
+        if not _working_token(identity):
+            if groups is None and provider.required:
+                raise RefusedError("the token does not name your groups: log in with a browser")
+            if groups is not None and await self._is_news(name, claims):
+                return (await self.log_in(provider, Vouched(claims, "", identity.user_info))).uid
+        return identity.uid
+
+    async def _is_news(self, name: str, claims: Claims) -> bool:
+        """Whether a token was issued after the last change of its identity, and can be stored."""
+        issued_s = claims.get("iat")
+        if is_mirror(self._client) or not isinstance(issued_s, int | float):
+            return False
+        return issued_s > await self._documents.written_ns(name) / 1e9 + SKEW_S
 
     async def _create(self, provider: Provider, claims: Claims) -> Account:
         people = self._people
@@ -295,6 +325,16 @@ def _groups_after(
     if has_id_token or any(name in claims for name in names):
         return groups_in(claims, provider)
     return None
+
+
+def _groups_in_token(provider: Provider, identity: Identity, claims: Claims) -> set[str] | None:
+    """Return the groups in an ID token alone; None if the provider names them elsewhere."""
+    names = group_claim_names(provider)
+    is_in_token = any(name in claims for name in names)
+    is_in_user_info = any(name in identity.user_info for name in names)
+    if has_too_many_groups(claims, provider) or (is_in_user_info and not is_in_token):
+        return None
+    return groups_in(claims, provider)
 
 
 def _with_groups(account: Account, provider: Provider, theirs: set[str]) -> Account:

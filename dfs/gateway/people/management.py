@@ -10,6 +10,7 @@ from dfs.client import Client
 from dfs.gateway.accounts.accounts import Account, Role
 from dfs.gateway.accounts.registry import Registry, home_names, refusal
 from dfs.gateway.accounts.system_users import Machine
+from dfs.gateway.people._own_keys import OwnKeys
 from dfs.gateway.people.providers import Providers
 from dfs.gateway.s3.auth.accounts import follow, release, withdraw
 from dfs.gateway.s3.auth.keys import Keys
@@ -29,6 +30,7 @@ class People:
     def __init__(self, env: Env, client: Client, machine: Machine) -> None:
         self.registry, self.machine = Registry(env, client, machine), machine
         self.accounts, self.keys = self.registry.accounts, Keys(env, client)
+        self.own_keys = OwnKeys(env, client, self.accounts)
         self.providers = Providers(env, client)
 
     async def checked(self, groups: str | None = None, **given: Any) -> dict[str, Any]:

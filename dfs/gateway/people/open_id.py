@@ -257,10 +257,15 @@ class OpenId:
             raise _away(f"the provider answers {status} {str(answer.get('error', ''))[:100]}")
         return answer
 
-    async def _verified(self, provider: Provider, tokens: Claims, nonce: str | None) -> Claims:
+    async def public_keys(self, provider: Provider) -> Claims:
+        """Fetch the key set that verifies the provider's tokens."""
         status, keys = await self._ask((await self.discover(provider)).jwks_uri)
         if status != 200:
             raise _away(f"the provider answers {status} for its keys")
+        return keys
+
+    async def _verified(self, provider: Provider, tokens: Claims, nonce: str | None) -> Claims:
+        keys = await self.public_keys(provider)
         now_s = self._env.clock.wall_ns() / 1e9
         return verified(str(tokens.get("id_token", "")), keys, provider, nonce, now_s)
 

@@ -20,6 +20,7 @@ _STATUS = {
     "ConditionalRequestConflict": 409,
     "EntityTooLarge": 400,
     "EntityTooSmall": 400,
+    "ExpiredToken": 400,
     "IncompleteBody": 400,
     "InsufficientStorage": 507,
     "InternalError": 500,
@@ -39,6 +40,7 @@ _STATUS = {
     "InvalidRequest": 400,
     "InvalidRetentionPeriod": 400,
     "InvalidTag": 400,
+    "InvalidToken": 400,
     "KeyTooLongError": 400,
     "KMS.NotFoundException": 400,
     "MalformedACLError": 400,
@@ -78,6 +80,14 @@ _STATUS = {
     "TooManyBuckets": 400,
     "UnresolvableGrantByEmailAddress": 400,
     "XAmzContentSHA256Mismatch": 400,
+    # Only STS has these.
+    "ExpiredTokenException": 400,
+    "IDPCommunicationError": 400,
+    "InvalidAction": 400,
+    "InvalidIdentityToken": 400,
+    "MissingAuthenticationToken": 403,
+    "MissingParameter": 400,
+    "ValidationError": 400,
 }
 
 # Errors of the file system -> S3's code and sentence.

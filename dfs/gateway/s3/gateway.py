@@ -16,11 +16,11 @@ from dfs.errors import Failure
 from dfs.gateway.common.mirror import must_be_current, unless_behind
 from dfs.gateway.common.revocation import TransferGuard
 from dfs.gateway.s3 import xml
-from dfs.gateway.s3.api import cors, routing
+from dfs.gateway.s3.api import _sts, cors, routing
 from dfs.gateway.s3.api.call import Call, Parts
 from dfs.gateway.s3.api.payload import Payload
-from dfs.gateway.s3.auth import sigv2, sigv4
-from dfs.gateway.s3.auth.keys import ANYBODY, Identity, Key, Keys
+from dfs.gateway.s3.auth import _session_tokens, sigv2, sigv4
+from dfs.gateway.s3.auth.keys import ANYBODY, Identity, Keys
 from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
 from dfs.gateway.s3.auth.sigv4 import ChunkSigner
 from dfs.gateway.s3.errors import S3Error, of_failure
@@ -41,6 +41,8 @@ log = logging.getLogger(__name__)
 
 ID_BYTES = 8
 _OF_SETTINGS = ("CreateBucket", "DeleteBucket", "PutBucket", "PutPublic", "DeletePublic")
+# Refusals for the audit trail, although their status is 400.
+_OF_TOKENS = ("ExpiredToken", "ExpiredTokenException", "InvalidIdentityToken", "InvalidToken")
 _IN_URLS = (
     "x-amz-meta-",
     "x-amz-acl",
@@ -57,7 +59,13 @@ _OF_WHAT_IS_THERE = ("GetObject", "HeadObject", "DeleteObject", "PutObject")
 class Gateway:
     """One gateway with an open client. A host below one of the `domains` names a bucket."""
 
-    def __init__(self, env: Env, client: Client, domains: tuple[str, ...] = ()) -> None:
+    def __init__(
+        self,
+        env: Env,
+        client: Client,
+        domains: tuple[str, ...] = (),
+        verify_token: _sts.VerifyToken | None = None,
+    ) -> None:
         self._env, self._client, self._domains = env, client, domains
         buckets, objects = Buckets(env, client), Objects(env, client)
         uploads = Uploads(env, client, buckets, objects)
@@ -69,6 +77,7 @@ class Gateway:
         self.parts = Parts(
             env, keys, buckets, objects, uploads, versions, secrets, notices, warnings
         )
+        self._sts = _sts.TokenService(env, self.parts.key_ring, verify_token)
         self.meter = GatewayMeter()
         self._no_payload = Payload.none(env)
 
@@ -96,12 +105,15 @@ class Gateway:
         return operation, response
 
     async def _respond(self, request: Request) -> tuple[str, Response]:
-        operation = "?"
+        operation, refusal = "?", _refusal
         try:
             must_be_current(self._client)
             bucket, key = routing.place_of(request, self._domains)
             if request.method == "OPTIONS":
                 response = await self._preflight(request, bucket)
+            elif not bucket and _sts.is_meant(request):
+                operation, refusal = "STS", _sts.refusal
+                response = await self._sts.answer(request)
             else:
                 if "origin" in request.headers:
                     request.for_pages = await self._for_pages(request, bucket)
@@ -111,24 +123,24 @@ class Gateway:
                 call: Call = await self._call(request, operation, bucket, key)
                 response = guard.guard_response(await unless_behind(self._client, handler(call)))
         except S3Error as error:
-            response = _refusal(request, error)
+            response = refusal(request, error)
+            if response.status == 400 and error.code in _OF_TOKENS:
+                origin.note("refused", detail=f"{error.code} {operation} {request.raw_path}")
         except Failure as failure:
             level = logging.WARNING if isinstance(failure, OverloadedError) else logging.INFO
             log.log(level, "%s: %s %s: %s", self._env.name, request.method, request.path, failure)
-            response = _refusal(request, of_failure(failure))
+            response = refusal(request, of_failure(failure))
         except OSError:
             raise  # the client has disconnected
         except Exception:  # a bug in one answer must not end the others
-            log.exception("%s: answering %s %s", self._env.name, request.method, request.target)
-            response = _refusal(request, S3Error("InternalError", "this program failed to answer"))
+            log.exception("%s: answering %s %s", self._env.name, request.method, request.raw_path)
+            response = refusal(request, S3Error("InternalError", "this program failed to answer"))
         response.headers = request.for_pages | response.headers
         return operation, response
 
     async def _call(self, request: Request, operation: str, bucket: str, key: str) -> Call:
         identity, signer = await self.identify(request)
         request.who, request.operation = identity.name or "-", operation
-        if not identity.is_anonymous:
-            origin.identify(identity.uid)
         has_body, files = request.method in ("PUT", "POST"), self.parts.objects.files(identity)
         payload = Payload(self._env, request, signer) if has_body else self._no_payload
         call = Call(self.parts, request, identity, operation, bucket, key, payload, files)
@@ -141,17 +153,18 @@ class Gateway:
     async def identify(self, request: Request) -> tuple[Identity, ChunkSigner | None]:
         """The user who has signed the request. Raises S3Error."""
         now_s = self._env.clock.wall_ns() / 1e9
+        ring, token = self.parts.key_ring, _session_tokens.token_of(request)
         older = sigv2.claim_of(request)
         if older is not None:
-            key = await self._key(older.access_key)
+            key = await ring.signer(older.access_key, token)
             bucket, _ = routing.place_of(request, self._domains)
             named_by_host = bucket if routing.is_in_host(request, self._domains) else ""
             sigv2.check(request, older, key.secret, named_by_host, now_s)
-            return await self.parts.keys.identity(older.access_key, key), None
+            return await ring.admit(key), None
         claim = sigv4.claim_of(request)
         if claim is None:
             return ANYBODY, None
-        key = await self._key(claim.access_key)
+        key = await ring.signer(claim.access_key, token)
         sigv4.check(request, claim, key.secret, now_s)
         if claim.expires_s is not None:
             _take_from_url(request)
@@ -160,14 +173,7 @@ class Gateway:
         body = request.headers.get("x-amz-content-sha256")
         is_signed = body in (sigv4.SIGNED_CHUNKS, sigv4.SIGNED_CHUNKS_TRAILER)
         signer = ChunkSigner(claim, key.secret) if is_signed else None
-        return await self.parts.keys.identity(claim.access_key, key), signer
-
-    async def _key(self, access_key: str) -> Key:
-        key = await self.parts.keys.find(access_key)
-        if key is None:
-            text = "The access key Id you provided does not exist in our records"
-            raise S3Error("InvalidAccessKeyId", text)
-        return key
+        return await ring.admit(key), signer
 
     # -- pages from other origins
 

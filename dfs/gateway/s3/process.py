@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 
 import trio
 
 from dfs import config
 from dfs.client import Client
+from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common.election import Holder
 from dfs.gateway.common.process import Listening, Service, serve
+from dfs.gateway.s3.api._sts import VerifyToken
 from dfs.gateway.s3.gateway import Gateway
 from dfs.gateway.s3.server import Server
 from dfs.gateway.s3.store.documents import Documents
@@ -42,11 +45,14 @@ async def run(
     stop: trio.Event,
     *,
     task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED,
+    web_identities: Callable[[Env, Client, Machine], VerifyToken] | None = None,
 ) -> None:
-    """Serve until `stop` is set. Raises Failure."""
+    """Serve until `stop` is set. `web_identities` verifies ID tokens for STS. Raises Failure."""
 
     def make(client: Client, certificate: Certificate | None) -> Service:
-        gateway = Gateway(env, client, wanted.domains)
+        machine = Machine(env, rules=settings.people == "system")
+        verify_token = web_identities(env, client, machine) if web_identities else None
+        gateway = Gateway(env, client, wanted.domains, verify_token)
         parts, holders = gateway.parts, Documents(env, client, Holder, "state")
         expiry = Expiry(parts, holders, wanted.day_s)
         jobs = parts.buckets.job, expiry.job, Delivery(env, parts.notices, holders).job

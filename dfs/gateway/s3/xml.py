@@ -22,9 +22,11 @@ ITEMS_MAX = 200_000  # tags and attributes; 10,000 parts with checksums have 120
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\ufffe\uffff]")
 
 
-def write(root: str, value: Mapping[str, Any], *, namespace: bool = True) -> bytes:
+def write(
+    root: str, value: Mapping[str, Any], *, namespace: bool = True, xmlns: str = NAMESPACE
+) -> bytes:
     """The document with the root element `root`."""
-    attributes = f" xmlns={quoteattr(NAMESPACE)}" if namespace else ""
+    attributes = f" xmlns={quoteattr(xmlns)}" if namespace else ""
     inner = "".join(_children(value))
     raw = f"<{root}{attributes}>{inner}</{root}>".encode("utf-8", "surrogateescape")
     # A name that is not valid text must not make the document invalid.

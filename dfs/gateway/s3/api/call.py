@@ -8,7 +8,8 @@ from dataclasses import dataclass, field, replace
 from urllib.parse import quote
 
 from dfs.gateway.s3.api.payload import Payload
-from dfs.gateway.s3.auth import authorization
+from dfs.gateway.s3.auth import _key_policies, authorization
+from dfs.gateway.s3.auth._key_ring import KeyRing
 from dfs.gateway.s3.auth.keys import Identity, Keys, canonical_id
 from dfs.gateway.s3.auth.policy_context import Asked, Context, object_headers, of_tags
 from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
@@ -50,6 +51,8 @@ _BESIDE = {
     "x-amz-object-lock-retain-until-date": "s3:PutObjectRetention",
     "x-amz-object-lock-legal-hold": "s3:PutObjectLegalHold",
 }
+# Many programs send one of these with every upload. They open the object to no third party.
+_CLOSED_ACLS = ("private", "bucket-owner-read", "bucket-owner-full-control")
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,8 +69,10 @@ class Parts:
     notices: Notices
     warnings: PolicyWarnings
     data_keys: DataKeys = field(init=False)
+    key_ring: KeyRing = field(init=False)
 
-    def __post_init__(self) -> None:  # older programs do not pass it
+    def __post_init__(self) -> None:  # older programs do not pass these
+        object.__setattr__(self, "key_ring", KeyRing(self.env, self.objects.client, self.keys))
         object.__setattr__(self, "data_keys", DataKeys(self.env, self.objects.client))
 
 
@@ -149,9 +154,12 @@ class Call:
     # -- permissions
 
     async def is_still_allowed(self) -> bool:
-        """Whether the key, and the bucket's present policy and grants, would admit it again."""
+        """Whether the key, and the bucket's present policy and grants, would admit it again.
+
+        A request may outlast its temporary key, as at Amazon, but not that key's parent.
+        """
         if not self.identity.is_anonymous:
-            key = await self.parts.keys.find(self.identity.access_key)
+            key = await self.parts.key_ring.working(self.identity.access_key)
             then = self.identity.credentials
             if key is None or not {then.gid, *then.groups} <= {key.gid, *key.groups}:
                 return False
@@ -171,6 +179,7 @@ class Call:
         do this, and users to whom a policy allows it.
         """
         if not self.may(action, permission):
+            self.must_be_within_limits(self._named(action))
             raise S3Error("AccessDenied", f"{action} on {self.bucket_name} is not permitted")
         if self._admission is None:
             self._admission = lambda call: call.must(action, permission)
@@ -184,10 +193,40 @@ class Call:
     def must_be_free_to_say(self) -> None:
         """Raise S3Error AccessDenied if a policy forbids what the headers ask for beside the
         object."""
-        for name in object_headers(self.request.headers):
+        for name, value in object_headers(self.request.headers).items():
             for begin, action in _BESIDE.items():
                 if name.startswith(begin):
                     self.must_not_be_denied(action)
+                    if name != "x-amz-acl" or value not in _CLOSED_ACLS:
+                        self.must_be_within_limits(action)
+
+    def must_be_within_limits(self, action: str, more: Context | None = None) -> None:
+        """Raise S3Error AccessDenied unless the limits of the caller's key allow this.
+
+        `may`, `must` and `must_object` include this check.
+        """
+        if not self._is_within_limits(action, self.key, more):
+            text = f"the limits of this key do not allow {action} on {self._resource(self.key)!r}"
+            raise S3Error("AccessDenied", text)
+
+    def listed_within_limits(self, buckets: list[Bucket]) -> list[Bucket]:
+        """Return those that the caller's key may see. Raises S3Error AccessDenied."""
+        context = self._context()
+        for policy in self.identity.policies:
+            if _key_policies.denies(policy, "s3:ListAllMyBuckets", context):
+                raise S3Error("AccessDenied", "the policy of this key denies s3:ListAllMyBuckets")
+            buckets = [one for one in buckets if _key_policies.shows(policy, one.name, context)]
+        return buckets
+
+    def _is_within_limits(self, action: str, key: str, more: Context | None) -> bool:
+        policies = self.identity.policies
+        if not policies:
+            return True
+        context, resource = {**self._context(), **(more or {})}, self._resource(key)
+        return all(_key_policies.allows(one, action, resource, context) for one in policies)
+
+    def _resource(self, key: str) -> str:
+        return f"{self.bucket_name}/{key}" if key else self.bucket_name
 
     def must_not_be_denied(self, action: str, more: Context | None = None) -> None:
         """Raise S3Error AccessDenied if a policy forbids this for the new object."""
@@ -208,6 +247,7 @@ class Call:
                 code = "NoSuchVersion" if self.version_id else "NoSuchKey"
                 headers = {"x-amz-delete-marker": "false"}
                 raise S3Error(code, f"there is no object {self.key!r}", headers)
+            self.must_be_within_limits(self._named(action), more)
             raise S3Error("AccessDenied", f"{action} on {self.bucket_name} is not permitted")
         if found.record.tags:
             more = {**of_tags(found.record.tags, "existing"), **(more or {})}
@@ -215,6 +255,7 @@ class Call:
         # Access control lists grant no rights for tags.
         acl = () if action.endswith("Tagging") else found.record.acl or ()
         if not self._may(action, permission, acl, owners, found.key, more):
+            self.must_be_within_limits(self._named(action), more)
             raise S3Error("AccessDenied", f"{action} of {found.key!r} is not permitted")
         if self._admission is None:
             self._admission = lambda call: call.must_object(action, permission, found, more)
@@ -244,6 +285,8 @@ class Call:
         identity, bucket = self.identity, self.bucket
         is_somebody = not identity.is_anonymous
         action = self._named(action)
+        if not self._is_within_limits(action, key, more):
+            return False
         if self._is_root(action, key, more):
             return True
         verdict = self._verdict(action, key, more)
@@ -262,13 +305,13 @@ class Call:
     def _is_root(self, action: str, key: str, more: Context | None) -> bool:
         """Whether the caller is root.
 
-        As on a mount, nothing is forbidden to root, not even by a Deny.
+        As on a mount, nothing is forbidden to root, not even by a bucket's Deny.
         """
         if self.identity.credentials.uid != 0 or self.identity.is_anonymous:
             return False
         warnings = self.parts.warnings
         if not warnings.has_met_root and self._verdict(action, key, more) is False:
-            warnings.root_passes(action, f"{self.bucket.name}/{key}" if key else self.bucket.name)
+            warnings.root_passes(action, self._resource(key))
         return True
 
     def _verdict(self, action: str, key: str, more: Context | None) -> bool | None:
@@ -277,7 +320,7 @@ class Call:
         if bucket.policy is None:
             return None
         self.parts.warnings.policy_judges(self.request, bucket.policy, bucket.name)
-        resource = f"{bucket.name}/{key}" if key else bucket.name
+        resource = self._resource(key)
         context = {**self._context(), **(more or {})}
         verdict = authorization.decide(bucket.policy, self.identity, action, resource, context)
         restricted = bucket.settings.get(_BLOCK, {}).get("RestrictPublicBuckets") == "true"

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from urllib.parse import urlencode
 
-from dfs.client import origin
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import forms, headers
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.object_calls import describe, sealed, store, tags_in
+from dfs.gateway.s3.auth import _session_tokens
 from dfs.gateway.s3.auth.keys import ANYBODY
 from dfs.gateway.s3.checksums import HEADER, KINDS, Sums
 from dfs.gateway.s3.errors import S3Error
@@ -32,14 +32,12 @@ async def post_object(call: Call) -> Response:
     allowed = forms.Allowed()
     access_key = forms.access_key_of(form.fields)
     if access_key:
-        key = await call.parts.keys.find(access_key)
-        if key is None:
-            raise S3Error("InvalidAccessKeyId", "there is no such access key")
-        forms.check_signature(form.fields, key.secret)
+        token = form.fields.get(_session_tokens.FIELD, "")
+        signer = await call.parts.key_ring.signer(access_key, token)
+        forms.check_signature(form.fields, signer.secret)
         now_s = call.parts.env.clock.wall_ns() / 1e9
         allowed = forms.check_policy(form.fields, call.bucket.name, now_s)
-        call.identity = await call.parts.keys.identity(access_key, key)
-        origin.identify(call.identity.uid)
+        call.identity = await call.parts.key_ring.admit(signer)
     call.files = call.parts.objects.files(call.identity)
     call.take_bucket(call.bucket)
     call.key = form.fields["key"]

@@ -17,6 +17,7 @@ from dfs.gateway.s3.api import cors
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.object_calls import DOCUMENT_MAX_BYTES, document, tag_set, tags_in
 from dfs.gateway.s3.auth import acls, authorization
+from dfs.gateway.s3.auth._key_policies import json_fault
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Response
 from dfs.gateway.s3.store import encryption, events, lifecycle, locks
@@ -34,6 +35,7 @@ async def create(call: Call) -> Response:
     """CreateBucket."""
     if call.identity.is_anonymous:
         raise S3Error("AccessDenied", "only who has a key can have buckets")
+    call.must_be_within_limits("s3:CreateBucket")
     region = _region_in(await call.payload.whole(DOCUMENT_MAX_BYTES))
     uid = call.identity.uid
     granted = await acls.of_headers(call, uid, uid)
@@ -45,6 +47,12 @@ async def create(call: Call) -> Response:
     if ownership == "BucketOwnerEnforced" and len(acl) > 1:
         text = "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting"
         raise S3Error("InvalidBucketAclWithObjectOwnership", text)
+    if any(grant.who != f"uid:{uid}" for grant in acl):
+        call.must_be_within_limits("s3:PutBucketAcl")
+    if has_locks:
+        call.must_be_within_limits("s3:PutBucketObjectLockConfiguration")
+    if ownership:
+        call.must_be_within_limits("s3:PutBucketOwnershipControls")
     bucket = await call.parts.buckets.create(call.bucket_name, call.identity, acl, locks=has_locks)
     if ownership or region:
 
@@ -153,13 +161,15 @@ async def get_policy(call: Call) -> Response:
 
 async def put_policy(call: Call) -> Response:
     """PutBucketPolicy."""
+    call.must_be_within_limits("s3:PutBucketPolicy")
     if call.identity.uid != call.bucket.owner or call.identity.is_anonymous:
         call.must("s3:PutBucketPolicy")  # the owner can always correct the policy
     body = await call.payload.whole(POLICY_MAX_BYTES)
     try:
         policy = json.loads(body)
     except json.JSONDecodeError as error:
-        raise S3Error("MalformedPolicy", f"Policies must be valid JSON: {_fault(error)}") from None
+        text = f"Policies must be valid JSON: {json_fault(error)}"
+        raise S3Error("MalformedPolicy", text) from None
     except (ValueError, RecursionError):
         raise S3Error("MalformedPolicy", "Policies must be valid JSON") from None
     authorization.check_policy(policy, call.bucket.name)
@@ -170,17 +180,9 @@ async def put_policy(call: Call) -> Response:
     return Response(204)
 
 
-def _fault(error: json.JSONDecodeError) -> str:
-    """Say where the text is wrong. Python before 3.13 points behind a trailing comma."""
-    comma = error.doc.rfind(",", 0, error.pos + 1)
-    after = error.doc[comma + 1 :].lstrip()
-    if comma >= 0 and after.startswith(("]", "}")) and len(error.doc) - len(after) >= error.pos:
-        error = json.JSONDecodeError(f"remove the comma before {after[0]}", error.doc, comma)
-    return f"line {error.lineno}, column {error.colno}: {error.msg}"
-
-
 async def delete_policy(call: Call) -> Response:
     """DeleteBucketPolicy."""
+    call.must_be_within_limits("s3:DeleteBucketPolicy")
     if call.identity.uid != call.bucket.owner or call.identity.is_anonymous:
         call.must("s3:DeleteBucketPolicy")
     await _assign(call, "policy", None)

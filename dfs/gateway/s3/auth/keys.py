@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from functools import lru_cache
+from typing import Any
 
 import msgspec
 
@@ -40,11 +42,15 @@ class User(msgspec.Struct, omit_defaults=True):
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """The user on whose behalf a request is carried out. Without an access key it is anonymous."""
+    """The user on whose behalf a request is carried out. Without an access key it is anonymous.
+
+    For a temporary key, `access_key` is that of its parent. `policies` are the key's limits.
+    """
 
     credentials: Credentials
     access_key: str = ""
     name: str = ""
+    policies: tuple[Mapping[str, Any], ...] = field(default=(), hash=False)
 
     @property
     def is_anonymous(self) -> bool:
@@ -94,11 +100,15 @@ class Keys:
         key.secret = key.secret or self._env.random.token(SECRET_BYTES).hex()
         if not await self.documents.add(access_key, key):
             return None
-        if user is None:
-            await self.users.add(str(key.uid), User(f"uid-{key.uid}"))
-        else:
-            await self.name(key.uid, user)
+        await self.add_user(key.uid, user)
         return access_key
+
+    async def add_user(self, uid: int, user: User | None) -> None:
+        """Make a key's holder known. Without a `user` an existing name stays."""
+        if user is None:
+            await self.users.add(str(uid), User(f"uid-{uid}"))
+        else:
+            await self.name(uid, user)
 
     async def name(self, uid: int, user: User) -> None:
         """Set the name and the address of a user."""
@@ -106,7 +116,7 @@ class Keys:
             await self.users.change(str(uid), lambda _: user)
 
     async def find(self, access_key: str) -> Key | None:
-        """The key, or None. A disabled key counts as missing."""
+        """The key, or None. A disabled or limited key counts as missing."""
         key = await self.documents.read(access_key) if _KEY.fullmatch(access_key) else None
         return key if key is not None and key.enabled else None
 

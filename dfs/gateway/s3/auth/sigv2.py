@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from itertools import product
 from urllib.parse import unquote, unquote_plus
 
+from dfs.gateway.s3.auth._session_tokens import FIELD as _TOKEN
 from dfs.gateway.s3.auth.sigv4 import SKEW_S, Fold, fold_blanks, fold_white_space
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Request
@@ -128,6 +129,8 @@ def _sign(text: str, secret: str) -> bytes:
 
 def _to_sign(request: Request, expires: str, path: str, bare: bool, fold: Fold) -> str:
     headers = request.headers
+    if expires and _TOKEN in request.query:  # a URL has it in the query, but signs it as a header
+        headers = headers | {_TOKEN: request.query[_TOKEN]}
     date = expires or ("" if "x-amz-date" in headers else headers.get("date", ""))
     lines = [request.method, headers.get("content-md5", ""), headers.get("content-type", ""), date]
     own = sorted(name for name in headers if name.startswith("x-amz-"))

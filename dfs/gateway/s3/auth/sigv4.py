@@ -48,6 +48,7 @@ class Claim:
     signature: str
     at: str  # 20130524T000000Z
     expires_s: int | None = None  # for a signed URL
+    body_hash: str = ""  # for STS, whose requests sign their body without naming its hash
 
     @property
     def time_s(self) -> float:
@@ -55,34 +56,34 @@ class Claim:
         return _seconds(self.at)
 
 
-def claim_of(request: Request) -> Claim | None:
+def claim_of(request: Request, service: str = "s3") -> Claim | None:
     """The claim of a request; None if it is not signed. Raises S3Error."""
     authorization = request.headers.get("authorization", "")
     if authorization.startswith(ALGORITHM):
-        return _of_header(request, authorization)
+        return _of_header(request, authorization, service)
     if authorization:
         raise S3Error("InvalidRequest", f"requests are signed with {ALGORITHM} here")
     if "X-Amz-Signature" in request.query or "X-Amz-Algorithm" in request.query:
-        return _of_query(request.query)
+        return _of_query(request.query, service)
     return None
 
 
-def _of_header(request: Request, authorization: str) -> Claim:
+def _of_header(request: Request, authorization: str, service: str) -> Claim:
     fields = dict(_FIELD.findall(authorization.removeprefix(ALGORITHM)))
     if len(fields) != 3:
         text = "the Authorization header needs Credential, SignedHeaders and Signature"
         raise S3Error("AuthorizationHeaderMalformed", text)
     at = request.headers.get("x-amz-date") or _iso(request.headers.get("date", ""))
     headers = tuple(fields["SignedHeaders"].split(";"))
-    return _claim(fields["Credential"], headers, fields["Signature"], at)
+    return _claim(fields["Credential"], headers, fields["Signature"], at, service)
 
 
-def _of_query(query: Mapping[str, str]) -> Claim:
+def _of_query(query: Mapping[str, str], service: str) -> Claim:
     try:
         names = tuple(query["X-Amz-SignedHeaders"].split(";"))
         expires_s = number_in(query["X-Amz-Expires"]) or 0
         signature, at = query["X-Amz-Signature"], query["X-Amz-Date"]
-        made = _claim(query["X-Amz-Credential"], names, signature, at)
+        made = _claim(query["X-Amz-Credential"], names, signature, at, service)
     except (KeyError, ValueError):
         text = "the URL is signed, but not all X-Amz- parameters are there"
         raise S3Error("AuthorizationHeaderMalformed", text) from None
@@ -92,11 +93,13 @@ def _of_query(query: Mapping[str, str]) -> Claim:
     return replace(made, expires_s=expires_s)
 
 
-def _claim(credential: str, headers: tuple[str, ...], signature: str, at: str) -> Claim:
+def _claim(
+    credential: str, headers: tuple[str, ...], signature: str, at: str, service: str
+) -> Claim:
     access_key, _, scope = credential.partition("/")
     parts = scope.split("/")
-    if parts[2:] != ["s3", "aws4_request"]:
-        text = f"the credential {credential!r} is not KEY/DATE/REGION/s3/aws4_request"
+    if parts[2:] != [service, "aws4_request"]:
+        text = f"the credential {credential!r} is not KEY/DATE/REGION/{service}/aws4_request"
         raise S3Error("AuthorizationHeaderMalformed", text)
     if not _is_time(at) or not at.startswith(parts[0]):
         raise S3Error("AccessDenied", "the request lacks a valid date, or that of its credential")
@@ -207,6 +210,7 @@ def canonical(request: Request, claim: Claim, fold: Fold = fold_blanks) -> str:
     path, _, query = request.target.partition("?")
     names, header = claim.signed_headers, request.headers.get
     body = UNSIGNED if claim.expires_s is not None else header("x-amz-content-sha256")
+    body = claim.body_hash or body
     fields = "".join(map("{}:{}\n".format, names, map(fold, map(header, names, repeat("")))))
     target = canonical_path(path), query and _canonical_query(query)
     return "\n".join((request.method, *target, fields, ";".join(names), body or EMPTY_HASH))

@@ -71,10 +71,11 @@ class Sessions(Struct):
     sessions: list[Session]
 
 
-def _owner(call: Call) -> Account:
+def owner_of(call: Call) -> Account:
+    """Return the account whose credentials the caller may manage. Raises 403."""
     principal = call.principal
     if principal.top or principal.ends_ns or principal.is_device or not principal.may_change:
-        text = "A token with limits cannot manage tokens and sessions."
+        text = "A token with limits cannot manage tokens, keys and sessions."
         raise WebError(403, "forbidden", text, "Use the account's page in a browser.")
     return principal.account
 
@@ -89,7 +90,7 @@ def _shown(name: str, token: tokens.Token, secret: str | None = None) -> Token:
 
 
 async def list_tokens(call: Call) -> Tokens:
-    found = await call.parts.tokens.of(_owner(call).uid)
+    found = await call.parts.tokens.of(owner_of(call).uid)
     return Tokens([_shown(name, token) for name, token in found.items()])
 
 
@@ -99,7 +100,7 @@ async def post_token(call: Call) -> Token:
 
 async def make_token(call: Call, wanted: NewToken) -> Token:
     """Make a token for the principal."""
-    uid, now_ns = _owner(call).uid, call.parts.env.clock.wall_ns()
+    uid, now_ns = owner_of(call).uid, call.parts.env.clock.wall_ns()
     folder = None if wanted.folder_id is None else await call.node(wanted.folder_id)
     if folder is not None and not folder.is_folder:
         raise WebError(409, "not_folder", "That is no folder.", "Name a folder.")
@@ -116,7 +117,7 @@ async def make_token(call: Call, wanted: NewToken) -> Token:
 
 async def add_device(call: Call, digest: str, name: str) -> None:
     """Accept the token that a sync client has made for itself."""
-    uid, now_ns = _owner(call).uid, call.parts.env.clock.wall_ns()
+    uid, now_ns = owner_of(call).uid, call.parts.env.clock.wall_ns()
     await _require_space(call, uid)
     token = tokens.Token(uid, name, created_ns=now_ns, is_device=True)
     documents, at = call.parts.tokens.documents, tokens.name_of(digest, token)
@@ -134,7 +135,7 @@ async def _require_space(call: Call, uid: int) -> None:
 
 
 async def end_token(call: Call) -> None:
-    uid, parts, own = _owner(call).uid, call.parts, call.principal.token
+    uid, parts, own = owner_of(call).uid, call.parts, call.principal.token
     name = _among(list(await parts.tokens.of(uid)), call.segments["token_id"], "token")
     if name != own and name in await parts.tokens.line(own):
         text = "That token has made the one that you use, which would end with it."
@@ -148,7 +149,7 @@ async def end_token(call: Call) -> None:
 
 
 async def list_sessions(call: Call) -> Sessions:
-    found, this = await call.parts.sessions.of(_owner(call).uid), call.principal.session
+    found, this = await call.parts.sessions.of(owner_of(call).uid), call.principal.session
     shown = []
     for name, one in found.items():
         times = time_of(one.created_ns), time_of(one.seen_ns)
@@ -159,7 +160,7 @@ async def list_sessions(call: Call) -> Sessions:
 
 async def end_session(call: Call) -> None:
     sessions = call.parts.sessions
-    names = list(await sessions.of(_owner(call).uid))
+    names = list(await sessions.of(owner_of(call).uid))
     await sessions.documents.remove(_among(names, call.segments["session_id"], "session"))
     call.record("logout", None, "of another browser")
 

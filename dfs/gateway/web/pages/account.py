@@ -1,4 +1,4 @@
-"""The page of one's own account: space, password, second factor, devices and tokens.
+"""The page of one's own account: space, password, second factor, devices, tokens and S3 keys.
 
 Only a session opens it, never a token. Changes of the password and of the second factor ask for
 the password again.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from urllib.parse import quote, urlencode
 
@@ -22,7 +22,7 @@ from dfs.gateway.accounts import second_factor
 from dfs.gateway.accounts import tokens as stored_tokens
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.web import authentication, errors
-from dfs.gateway.web.api import credentials, people
+from dfs.gateway.web.api import _s3_keys, credentials, people
 from dfs.gateway.web.api.schemas import text_of, time_of
 from dfs.gateway.web.call import Call, Route, bytes_of
 from dfs.gateway.web.errors import WebError, invalid
@@ -43,6 +43,7 @@ _DONE = {
     "provider": "Your account is linked. You can log in there from now on.",
     "session": "That device is logged out.",
     "token": "The token is removed.",
+    "key": "The S3 key is removed.",
     "device": "The device is logged in. You can go back to its terminal.",
 }
 
@@ -74,6 +75,7 @@ async def _page(
         sessions=(await credentials.list_sessions(call)).sessions,
         devices=[token for token in tokens if token.is_device],
         tokens=[(t, await _folder_shown(call, t.folder_id)) for t in tokens if not t.is_device],
+        s3=await _s3_keys.list_s3_keys(call),
         days=_DAYS,
         form=refused or Form(),
         providers=(await providers.documents.all()).values(),
@@ -173,14 +175,37 @@ async def make_token(call: Call, form: Form) -> Response:
     fields: dict[str, object] = {"name": form["name"], "scope": form["scope"]}
     if form["folder"]:
         fields["folder_id"] = str((await call.finder.by_path(bytes_of(form["folder"]))).inode)
-    if form["days"] != "never":
-        days = int(form["days"] if form["days"] in _DAYS else _DAYS[0])
-        fields["expires_at"] = time_of(call.parts.env.clock.wall_ns()) + timedelta(days)
+    fields["expires_at"] = _expiry(call, form)
     try:
         wanted = msgspec.convert(fields, credentials.NewToken)
     except msgspec.ValidationError:
         raise invalid("The token lacks a name or a scope.", "Fill in the form.") from None
     return await _page(call, made=await credentials.make_token(call, wanted))
+
+
+def _expiry(call: Call, form: Form) -> datetime | None:
+    if form["days"] == "never":
+        return None
+    days = int(form["days"] if form["days"] in _DAYS else _DAYS[0])
+    return time_of(call.parts.env.clock.wall_ns()) + timedelta(days)
+
+
+async def _make_s3_key(call: Call, form: Form) -> Response:
+    wanted = _s3_keys.NewS3Key(
+        label=" ".join(form["label"].split()),
+        buckets=form["buckets"].replace(",", " ").split(),
+        read_only=form["access"] != "write",
+        policy=form["policy"].strip() or None,
+        expires_at=_expiry(call, form),
+    )
+    if not wanted.label:
+        raise invalid("The key lacks a label.", "Fill in the form.")
+    return await _page(call, made_key=await _s3_keys.make_s3_key(call, wanted))
+
+
+async def _end_s3_key(call: Call, _form: Form) -> Response:
+    await _s3_keys.end_s3_key(call)
+    return redirect("/account?done=key")
 
 
 def _device(fields: Mapping[str, str]) -> tuple[str, str]:
@@ -260,8 +285,11 @@ _ACTIONS: dict[str, Action] = {
     "tokens": make_token,
     "devices": add_device,
     "tokens/{token_id}/end": end_token,
+    "s3-keys": _make_s3_key,
+    "s3-keys/{access_key}/end": _end_s3_key,
 }
 ROUTES = (
+    *_s3_keys.ROUTES,
     Route("GET", "/account", show, is_open=True),
     Route("GET", "/account/connect", show_connecting, is_open=True),
     Route("GET", "/account/devices/new", offer_device, is_open=True),

@@ -1,0 +1,154 @@
+"""Verifies the ID tokens of AssumeRoleWithWebIdentity, and finds the parent of the temporary key.
+
+Each identity has one stored key as that parent, whose secret nobody is shown. It follows the
+account like any key. Deleting it ends its temporary keys, and the next token makes a new one.
+
+Anybody can send tokens, so a provider's public keys are cached. A token that they do not verify
+has them fetched again, but at most once in `REFETCH_S`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import math
+from collections import defaultdict
+from contextlib import suppress
+from dataclasses import dataclass, field
+
+import trio
+from joserfc import jws
+from joserfc.errors import JoseError
+
+from dfs.client import Client, origin
+from dfs.errors import Failure
+from dfs.gateway.accounts.system_users import Machine
+from dfs.gateway.people.claims import Claims
+from dfs.gateway.people.identities import Identities
+from dfs.gateway.people.management import People
+from dfs.gateway.people.open_id import RefusedError, verified
+from dfs.gateway.people.providers import Provider, name_of
+from dfs.gateway.s3.api._sts import WebIdentity
+from dfs.gateway.s3.auth._key_ring import NO_LIMITS, Limits, StoredKey, expiry_ns
+from dfs.gateway.s3.errors import S3Error
+from dfs.runtime import Env
+
+TOKEN_MAX_BYTES = 20_000
+CACHED_S = 60.0
+REFETCH_S = 2.0
+
+
+@dataclass
+class _PublicKeys:
+    """The result of the last request for a provider's keys."""
+
+    lock: trio.Lock = field(default_factory=trio.Lock)
+    fetched_s: float = -math.inf
+    keys: Claims = field(default_factory=dict)
+    problem: str = ""
+
+
+class WebIdentities:
+    """The OpenID providers, as one S3 gateway uses them."""
+
+    def __init__(self, env: Env, client: Client, machine: Machine) -> None:
+        people = People(env, client, machine)
+        self._env = env
+        self._identities = Identities(env, client, people)
+        self._own_keys = people.own_keys
+        self._public_keys = defaultdict[str, _PublicKeys](_PublicKeys)  # by configured issuer
+        self._first_login = trio.Lock()
+
+    async def __call__(self, token: str) -> WebIdentity:
+        """Raises S3Error."""
+        await self._own_keys.require_on()
+        unverified = _unverified_claims(token)
+        provider = await self._provider_of(unverified)
+        expires_s = unverified.get("exp")
+        if isinstance(expires_s, int | float) and expires_s <= self._now_s():
+            raise S3Error("ExpiredTokenException", "the ID token has expired: get a new one")
+        claims = await self._verified(token, provider)
+        try:
+            uid = await self._uid_of(provider, claims)
+        except RefusedError as error:
+            raise S3Error("AccessDenied", error.message) from None
+        origin.identify(uid)
+        return WebIdentity(
+            parent=await self._parent(provider, claims["sub"], uid),
+            issuer=provider.issuer,
+            audience=provider.client_id,
+            subject=claims["sub"],
+            expires_ns=expiry_ns(claims["exp"]),
+        )
+
+    def _now_s(self) -> float:
+        return self._env.clock.wall_ns() / 1e9
+
+    async def _provider_of(self, claims: Claims) -> Provider:
+        """Several providers may have one issuer, each with its own client."""
+        providers = (await self._identities.providers.documents.all()).values()
+        of_issuer = [one for one in providers if one.issuer == claims.get("iss")]
+        if not of_issuer:
+            text = "no provider here has the token's issuer: see `dfs user provider list`"
+            raise S3Error("InvalidIdentityToken", text)
+        client = claims.get("azp", claims.get("aud"))
+        of_client = (one for one in of_issuer if client in (one.client_id, [one.client_id]))
+        return next(of_client, of_issuer[0])
+
+    async def _verified(self, token: str, provider: Provider) -> Claims:
+        with suppress(RefusedError):
+            keys = await self._keys_of(provider, max_age_s=CACHED_S)
+            return verified(token, keys, provider, None, self._now_s())
+        try:
+            keys = await self._keys_of(provider, max_age_s=REFETCH_S)
+            return verified(token, keys, provider, None, self._now_s())
+        except RefusedError as error:
+            raise S3Error("InvalidIdentityToken", f"{provider.name}: {error.message}") from None
+
+    async def _keys_of(self, provider: Provider, max_age_s: float) -> Claims:
+        cached, clock = self._public_keys[provider.issuer], self._env.clock
+        async with cached.lock:
+            age_s = clock.monotonic() - cached.fetched_s
+            if age_s >= (REFETCH_S if cached.problem else max_age_s):
+                try:
+                    cached.keys = await self._identities.open_id.public_keys(provider)
+                    cached.problem = ""
+                except Failure as failure:
+                    cached.problem = f"{provider.name} cannot be asked: {failure.message}"
+                cached.fetched_s = clock.monotonic()
+        if cached.problem:
+            raise S3Error("IDPCommunicationError", cached.problem)
+        return cached.keys
+
+    async def _uid_of(self, provider: Provider, claims: Claims) -> int:
+        if await self._identities.providers.identities.read(name_of(provider, claims["sub"])):
+            return await self._identities.uid_for_token(provider, claims)
+        async with self._first_login:  # the workers of a job start together, and need one account
+            return await self._identities.uid_for_token(provider, claims)
+
+    async def _parent(self, provider: Provider, subject: str, uid: int) -> StoredKey:
+        account, ring = await self._own_keys.holder(uid), self._own_keys.ring
+        identity = name_of(provider, subject)
+        digest = hashlib.sha256(f"{identity} {uid}".encode()).hexdigest()
+        access_key = f"OIDC{digest[:24].upper()}"
+        limits = Limits(label=f"Temporary keys through {provider.name}", identity=identity)
+        stored = await ring.read(access_key)
+        if stored is None or {stored.key.gid, *stored.key.groups} != {account.gid, *account.groups}:
+            stored = await self._own_keys.create(uid, limits, access_key)
+        if stored.limits is NO_LIMITS:
+            await ring.complete(stored, limits)
+            stored = await self._own_keys.create(uid, limits, access_key)
+        if not stored.key.enabled or stored.key.uid != uid:
+            remedy = f"root enables them with `dfs s3 key enable {access_key}`"
+            raise S3Error("AccessDenied", f"your temporary keys are disabled: {remedy}")
+        return stored
+
+
+def _unverified_claims(token: str) -> Claims:
+    if len(token) <= TOKEN_MAX_BYTES:
+        with suppress(JoseError, ValueError, TypeError, RecursionError):
+            claims = json.loads(jws.extract_compact(token.encode()).payload)
+            if isinstance(claims, dict):
+                return claims
+    text = f"WebIdentityToken is no JWT of up to {TOKEN_MAX_BYTES} bytes: send an ID token"
+    raise S3Error("InvalidIdentityToken", text)

@@ -1,0 +1,251 @@
+"""Access keys of all kinds: plain, limited and temporary. Finds the one that has signed a request.
+
+From level 16 on, a limited key has two JSON documents:
+
+    keys/limited-KEY    a `Key`, like that of a plain key at `keys/KEY`
+    key-limits/KEY      its `Limits`, which never change
+
+Older gateways accept no access key with a hyphen, so they do not find it. Older commands still make
+it follow its account, and cannot drop its limits by rewriting it. Without its limits a key does not
+work, so it is safe to interrupt its creation or removal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from typing import NamedTuple
+
+import msgspec
+
+from dfs.client import Client, origin
+from dfs.gateway.accounts.tokens import Tokens
+from dfs.gateway.s3.auth import _key_policies, _session_tokens
+from dfs.gateway.s3.auth._session_tokens import Session
+from dfs.gateway.s3.auth.authorization import Policy
+from dfs.gateway.s3.auth.keys import KEY_BYTES, SECRET_BYTES, Identity, Key, Keys, User, is_key_name
+from dfs.gateway.s3.auth.sigv4 import is_same
+from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.store.buckets import check_name
+from dfs.gateway.s3.store.documents import Documents
+from dfs.gateway.s3.times import iso_time
+from dfs.runtime import Env
+from dfs.upgrade.levels import LIMITED_KEYS
+
+LIMITED = "limited-"
+BUCKETS_MAX = 50
+LABEL_MAX = 100
+LAST_EXPIRY_NS = 7_258_118_400 * 10**9  # the start of the year 2200
+
+
+class Limits(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """What binds a key. All of it applies together, and a default means no limit."""
+
+    label: str = ""
+    expires_ns: int = 0
+    buckets: tuple[str, ...] = ()
+    read_only: bool = False
+    policy: str = ""
+    # The key ends with these documents, of `tokens` and `identities`.
+    token: str = ""
+    identity: str = ""
+    # As in the key. An older command may leave limits behind, which must fit no later key.
+    uid: int | None = None
+    created_ns: int = 0
+
+    @property
+    def policies(self) -> tuple[Policy, ...]:
+        found = [_key_policies.parsed(self.policy)] if self.policy else []
+        if self.buckets or self.read_only:
+            found.append(_key_policies.for_buckets(self.buckets, read_only=self.read_only))
+        return tuple(found)
+
+    def has_expired(self, now_ns: int) -> bool:
+        return 0 < self.expires_ns <= now_ns
+
+
+NO_LIMITS = Limits()
+
+
+class StoredKey(NamedTuple):
+    """A plain or limited key. `document` is its name in `keys`."""
+
+    access_key: str
+    document: str
+    key: Key
+    limits: Limits
+
+
+class Signer(NamedTuple):
+    """The key that a request names. If it has a `session`, `stored` is its parent."""
+
+    secret: str
+    stored: StoredKey
+    session: Session | None = None
+
+
+class _LinkedIdentity(msgspec.Struct):
+    """The part of `dfs.gateway.people.providers.Identity` that matters here."""
+
+    uid: int
+
+
+class KeyRing:
+    """All keys of a cluster. Methods raise S3Error and Failure."""
+
+    def __init__(self, env: Env, client: Client, keys: Keys | None = None) -> None:
+        self._env, self._client = env, client
+        self.keys = keys or Keys(env, client)
+        self._limits = Documents(env, client, Limits, "key-limits")
+        self._identities = Documents(env, client, _LinkedIdentity, "identities")
+        self._tokens = Tokens(env, client)
+
+    def require_level(self) -> None:
+        if self._client.level < LIMITED_KEYS:
+            text = "limited and temporary keys need dfs 0.17.0 on all masters and chunkservers"
+            raise S3Error("NotImplemented", f"{text}: see `dfs status`")
+
+    # -- stored keys
+
+    async def create(
+        self, key: Key, limits: Limits, *, user: User | None = None, access_key: str = ""
+    ) -> str | None:
+        """Like `Keys.create`."""
+        if access_key and await self.read(access_key):
+            return None
+        if limits == NO_LIMITS:
+            return await self.keys.create(key, user, access_key)
+        self.require_level()
+        limits = _checked(limits, key)
+        access_key = access_key or self._env.random.token(KEY_BYTES).hex().upper()
+        key.secret = key.secret or self._env.random.token(SECRET_BYTES).hex()
+        if not await self.keys.documents.add(LIMITED + access_key, key):
+            return None
+        await self.keys.add_user(key.uid, user)
+        await self._limits.put(access_key, lambda _: limits)
+        return access_key
+
+    async def complete(self, stored: StoredKey, limits: Limits) -> None:
+        """Finish a creation with these limits, which was interrupted or is still running."""
+        await self.keys.add_user(stored.key.uid, None)
+        await self._limits.put(stored.access_key, lambda _: _checked(limits, stored.key))
+
+    async def remove(self, access_key: str) -> bool:
+        """Remove a key, which ends its temporary keys. Returns whether it existed."""
+        if not is_key_name(access_key):
+            return False
+        await self._limits.remove(access_key)
+        was_limited = await self.keys.documents.remove(LIMITED + access_key)
+        return await self.keys.documents.remove(access_key) or was_limited
+
+    async def read(self, access_key: str) -> StoredKey | None:
+        """Return a stored key, even if it does not work."""
+        if not is_key_name(access_key):
+            return None
+        if self.keys.documents.known(LIMITED + access_key):  # a missing name costs more to find
+            return await self._read(LIMITED + access_key)
+        return await self._read(access_key) or await self._read(LIMITED + access_key)
+
+    async def each(self, uid: int | None = None) -> AsyncIterator[StoredKey]:
+        """Yield all stored keys, or those of one user."""
+        async for document, key in self.keys.documents.each():
+            if uid in (None, key.uid) and (stored := await self._read(document)):
+                yield stored
+
+    async def _read(self, document: str) -> StoredKey | None:
+        """A key whose limits, token or identity are gone is returned as disabled."""
+        key = await self.keys.documents.read(document)
+        if key is None:
+            return None
+        access_key = document.removeprefix(LIMITED)
+        if access_key == document:
+            return StoredKey(access_key, document, key, NO_LIMITS)
+        limits = await self._limits.read(access_key)
+        if limits and (limits.uid, limits.created_ns) != (key.uid, key.created_ns):
+            limits = None
+        if limits is None or not await self._has_maker(limits):
+            key = msgspec.structs.replace(key, enabled=False)
+        return StoredKey(access_key, document, key, limits or NO_LIMITS)
+
+    async def _has_maker(self, limits: Limits) -> bool:
+        if limits.identity:
+            identity = await self._identities.read(limits.identity)
+            return identity is not None and identity.uid == limits.uid
+        return not limits.token or await self._tokens.by_digest(limits.token) is not None
+
+    async def working(self, access_key: str) -> Key | None:
+        """Return a stored key if it is enabled, and has not expired."""
+        stored = await self.read(access_key)
+        if stored is None or stored.limits.has_expired(self._env.clock.wall_ns()):
+            return None
+        return stored.key if stored.key.enabled else None
+
+    # -- requests
+
+    async def signer(self, access_key: str, token: str) -> Signer:
+        """Find the key that a request names. Check the signature, and then call `admit`.
+
+        A stored key ignores the token, which programs may have left in their environment.
+        """
+        looks_temporary = _session_tokens.looks_temporary(access_key)
+        if looks_temporary and (session := _session_tokens.decode(token)):
+            return await self._temporary_signer(access_key, token, session)
+        stored = await self.read(access_key)
+        if stored is None and looks_temporary:
+            problem = "malformed" if token else "missing"
+            raise S3Error("InvalidToken", f"the session token of this temporary key is {problem}")
+        if stored is None or not stored.key.enabled:
+            text = "The access key Id you provided does not exist in our records"
+            raise S3Error("InvalidAccessKeyId", text)
+        return Signer(stored.key.secret, stored)
+
+    async def _temporary_signer(self, access_key: str, token: str, session: Session) -> Signer:
+        parent = await self.read(session.parent)
+        if parent is None or not parent.key.enabled:
+            text = "this temporary key has ended with the key or the account that it was made from"
+            raise S3Error("InvalidAccessKeyId", text)
+        if not is_same(_session_tokens.access_key_of(token, parent.key), access_key):
+            raise S3Error("InvalidToken", "the session token is not that of this access key")
+        self.require_level()
+        return Signer(_session_tokens.secret_of(token, parent.key), parent, session)
+
+    async def admit(self, signer: Signer) -> Identity:
+        """Return the identity behind a correct signature, and name it to the audit trail."""
+        stored, session = signer.stored, signer.session
+        identity = await self.keys.identity(stored.access_key, stored.key)
+        origin.identify(identity.uid)
+        if stored.limits is NO_LIMITS and session is None:
+            return identity
+        origin._identify_device(stored.access_key)
+        now_ns = self._env.clock.wall_ns()
+        if stored.limits.has_expired(now_ns):
+            raise _expired(stored.limits.expires_ns)
+        if session and session.expires_ns <= now_ns:
+            raise _expired(session.expires_ns)
+        policies = stored.limits.policies
+        if session and session.policy:
+            policies += (_key_policies.parsed(session.policy),)
+        return replace(identity, policies=policies)
+
+
+def expiry_ns(time_s: float) -> int:
+    """Return `Limits.expires_ns` for any time. It is never 0, which would mean no expiry."""
+    return int(min(max(time_s, 1), LAST_EXPIRY_NS // 10**9)) * 10**9
+
+
+def _expired(at_ns: int) -> S3Error:
+    return S3Error("ExpiredToken", f"the key expired at {iso_time(at_ns)}: get a new one")
+
+
+def _checked(limits: Limits, key: Key) -> Limits:
+    """Return the limits as they are stored for a new key."""
+    if limits.expires_ns and not key.created_ns < limits.expires_ns < LAST_EXPIRY_NS:
+        raise S3Error("InvalidArgument", "a key has to expire between now and the year 2200")
+    if len(limits.label) > LABEL_MAX or not limits.label.isprintable():
+        raise S3Error("InvalidArgument", f"a label has up to {LABEL_MAX} printable characters")
+    if len(limits.buckets) > BUCKETS_MAX:
+        raise S3Error("InvalidArgument", f"a key names up to {BUCKETS_MAX} buckets: use a policy")
+    for bucket in limits.buckets:
+        check_name(bucket)
+    policy = limits.policy and _key_policies.checked(limits.policy, _key_policies.STORED_MAX_BYTES)
+    return msgspec.structs.replace(limits, policy=policy, uid=key.uid, created_ns=key.created_ns)

@@ -1,0 +1,77 @@
+"""Temporary keys, which are stored nowhere: the session token says all about one. Pure.
+
+From level 16 on, a token is `dfs1.` and a `Session` as JSON in URL-safe base64 without padding.
+The access key and the secret are HMACs of the token under the secret of the *parent*, a stored key.
+So the access key authenticates the token, and neither reveals a secret.
+
+The parent's holder could compute such keys too. That gains nothing, since every request is also
+checked against the parent.
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+import re
+
+import msgspec
+
+from dfs.gateway.s3.auth.keys import SECRET_BYTES, Key
+from dfs.gateway.s3.http import Request
+
+MAGIC = "dfs1."
+FIELD = "x-amz-security-token"  # the name of the header, and of the field in a form
+TOKEN_MAX_BYTES = 8192
+_KEY_PREFIX = "ASIA"  # as Amazon's temporary keys begin
+_KEY_BYTES = 10
+_ACCESS_KEY = re.compile(_KEY_PREFIX + "[A-Z2-7]{16}")
+
+
+class Session(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """A temporary key. `parent` is an access key, and `name` is the caller's RoleSessionName."""
+
+    parent: str
+    expires_ns: int
+    nonce: str
+    name: str
+    policy: str = ""
+
+
+def token_of(request: Request) -> str:
+    """Return the token in a request's headers or signed URL; "" for none."""
+    query = request.query
+    return request.headers.get(FIELD) or query.get("X-Amz-Security-Token") or query.get(FIELD, "")
+
+
+def encode(session: Session) -> str:
+    return MAGIC + base64.urlsafe_b64encode(msgspec.json.encode(session)).decode().rstrip("=")
+
+
+def decode(token: str) -> Session | None:
+    """Return what a token claims; None if it is malformed. Compare `access_key_of` afterwards."""
+    if len(token) > TOKEN_MAX_BYTES or not token.startswith(MAGIC):
+        return None
+    try:
+        data = base64.urlsafe_b64decode(token.removeprefix(MAGIC) + "==")
+        return msgspec.json.decode(data, type=Session)
+    except (ValueError, msgspec.DecodeError):
+        return None
+
+
+def looks_temporary(access_key: str) -> bool:
+    return _ACCESS_KEY.fullmatch(access_key) is not None
+
+
+def access_key_of(token: str, parent: Key) -> str:
+    digest = _derive("access key", token, parent)
+    return _KEY_PREFIX + base64.b32encode(digest[:_KEY_BYTES]).decode()
+
+
+def secret_of(token: str, parent: Key) -> str:
+    return _derive("secret", token, parent)[:SECRET_BYTES].hex()
+
+
+def _derive(purpose: str, token: str, parent: Key) -> bytes:
+    """A parent that is deleted and made again with the same secret gives other results."""
+    message = f"{purpose}\n{parent.uid}\n{parent.created_ns}\n{token}"
+    return hmac.digest(parent.secret.encode(), message.encode(), "sha256")
