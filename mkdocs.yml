@@ -48,6 +48,7 @@ nav:
       - operate/durability.md
       - operate/configuration.md
       - operate/web.md
+      - operate/edge.md
       - operate/accounts.md
       - operate/open-id.md
       - operate/admin.md

@@ -52,6 +52,12 @@ class Throttle:
         self._debt += cost
         return handle()
 
+    def _charge(self, cost: int) -> float:
+        """Add to the debt. Returns the time in which the earlier debt will be paid."""
+        owed_s = self._owed_s()
+        self._debt += cost
+        return owed_s
+
     def _owed_s(self) -> float:
         now = self._clock.monotonic()
         self._debt = max(0.0, self._debt - (now - self._paid_at) * self.rate)

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from dfs.cli import output
 from dfs.cli.numbers import Seconds
+from dfs.cli.operators import _gateway_limits
 from dfs.cli.operators.accounts import registry_of
 from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
 from dfs.cli.paths import in_cluster
@@ -106,6 +107,9 @@ def run_command(
 @command.group("key")
 def key_group() -> None:
     """Access keys, each for a user of the file system."""
+
+
+key_group.add_command(_gateway_limits.limit_key)
 
 
 @key_group.command("create")
@@ -404,6 +408,9 @@ async def remove_webhook_command(session: CommandSession, name: str) -> None:
 @command.group("bucket")
 def bucket_group() -> None:
     """Buckets: directories that S3 knows by a name."""
+
+
+bucket_group.add_command(_gateway_limits.cache_bucket)
 
 
 @bucket_group.command("add")

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import click
 
 from dfs.cli import output
-from dfs.cli.operators import user_providers
+from dfs.cli.operators import _gateway_limits, user_providers
 from dfs.cli.operators.accounts import managing, people_of, run_managed
 from dfs.cli.paths import in_cluster
 from dfs.cli.progress import shown_progress
@@ -43,6 +43,7 @@ def command() -> None:
 
 
 command.add_command(user_providers.command)
+command.add_command(_gateway_limits.limit_account)
 
 
 async def _point_out_new_name(session: CommandSession, uid: int, old: str) -> None:

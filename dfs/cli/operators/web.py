@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from dfs.cli import output
-from dfs.cli.operators import web_mail
+from dfs.cli.operators import _gateway_limits, web_mail
 from dfs.cli.operators.accounts import managing
 from dfs.cli.operators.gateways import (
     certificate_of,
@@ -87,6 +87,9 @@ def share_group() -> None:
     """The shares and public links of all people."""
 
 
+share_group.add_command(_gateway_limits.limit_link)
+
+
 @share_group.command("list")
 @managing
 @_json_option
@@ -111,6 +114,7 @@ async def _as_dict(session: CommandSession, registry: Registry, share: Share) ->
         "permission": share.permission,
         "expires": output.timestamp(share.expires_ns) if share.expires_ns else None,
         "path": os.fsdecode(await finder.path_of(await rights.top_of(share))) or None,
+        **(await registry.shares._terms_of(share)).as_json(),
     }
 
 

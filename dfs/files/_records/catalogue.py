@@ -53,7 +53,7 @@ _SHARED_FILE = FileFields(
 SHARES = Kind(
     "shares",
     index=Index("share-lists", share_keys),
-    dependents=("link-uploads",),
+    dependents=("link-terms", "link-uploads"),
     quotes_files=True,
     file=_SHARED_FILE,
     is_erased_with_file=True,
@@ -98,6 +98,7 @@ KINDS = (
     Kind("drives", is_sharded=True, is_named_by_uid=True),
     Kind("former-names", is_named_by_uid=True),
     Kind("full-names", is_named_by_uid=True),
+    Kind("rate-limits", is_named_by_uid=True, ends_with_account=True),
     Kind("users", is_named_by_uid=True),
     # Before shares and teams, or a gateway would give a moved one a new name.
     Kind("shared-names", quotes_files=True, follow=_follow_reservations, is_named_by_uid=True),
@@ -141,6 +142,7 @@ KINDS = (
     # Indexes and dependents of the above.
     Kind("anchor-lists", quotes_files=True),
     Kind("comments", quotes_files=True),
+    Kind("link-terms"),
     Kind("link-uploads"),
     Kind("share-lists"),
     # These own files, or name them by keys or in stored answers. `master.erasure.documents` has

@@ -8,6 +8,8 @@ A link's token has 128 random bits. Its SHA-256 is stored, and the token itself 
 the cluster's key, which no dump has. The link's id is the start of that digest, so logs may have
 it. The digest of a link that takes uploads begins with `UPLOADS`, so that a gateway before 0.9.0,
 which would show the folder, does not find it. While `settings/links` says `false`, no link counts.
+Likewise, the digest of a link with a download limit ends with `_LIMITED`: a gateway before 0.17.0
+would not keep the limit, and does not find the link.
 
 A share that was made with a token ends with that token.
 """
@@ -24,12 +26,14 @@ from dfs.client import Client, _services
 from dfs.daemon import memory_budget
 from dfs.files._records.catalogue import share_keys
 from dfs.files.documents import Documents
+from dfs.gateway.accounts._link_terms import LinkTerms, Terms
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.tokens import Tokens, digest_of
 from dfs.runtime import Env
 from dfs.upgrade import levels
 
 UPLOADS = "uploads-"
+_LIMITED = "-limited"
 LEVEL = levels.RETENTION  # from which links can be forbidden
 ID_BYTES = 8
 TOKEN_BYTES = 16
@@ -103,6 +107,7 @@ class Shares:
         self._shares = Documents(env, client, Share, f"{kind}s")
         self._lists = Documents(env, client, tuple[str, ...], f"{kind}-lists")
         self.uploaded = Documents(env, client, Uploaded, "link-uploads")
+        self._terms = LinkTerms(env, client, self.find)
         self._settings = Documents(env, client, bool, "settings")
         self.tokens = Tokens(env, client)
 
@@ -132,7 +137,7 @@ class Shares:
     def token_of(self, link: Share) -> str:
         """Return a link's token; "" if it was made before 0.9.0, or with a key that is gone."""
         found = (_masked(link.sealed, key, link.id) for key in _services.cluster_keys(self._client))
-        return next((one for one in found if one and link.digest.endswith(digest_of(one))), "")
+        return next((one for one in found if one and _bare_digest(link) == digest_of(one)), "")
 
     async def add(self, share: Share) -> None:
         await self._list(share)
@@ -142,6 +147,8 @@ class Shares:
         await self._shares.remove(share.id)
         if share.files_max:
             await self.uploaded.remove(share.id)
+        if share.digest:
+            await self._terms.documents.remove(share.id)
         for key in self._lists_of(share):
             await self._unlist(key, share.id)
 
@@ -159,6 +166,19 @@ class Shares:
         """Change fields of a share. Returns None if it has ended."""
         fields["since_ns"] = 0
         return await self._shares.change(id, lambda old: msgspec.structs.replace(old, **fields))
+
+    async def _set_terms(self, link: Share, **fields: int) -> None:
+        """Change a link's terms. Older gateways stop serving it before it has a download limit."""
+        digest = link.digest.removesuffix(_LIMITED)
+        if fields.get("max_downloads") and link.digest == digest:
+            await self.set(link.id, digest=digest + _LIMITED)
+        if fields:
+            await self._terms.set(link.id, **fields)
+        if fields.get("max_downloads") == 0 and link.digest != digest:
+            await self.set(link.id, digest=digest)
+
+    async def _terms_of(self, share: Share) -> Terms:
+        return await self._terms.to_show(share.id) if share.digest else Terms()
 
     async def move(self, id: str, inode: int, folder: int, name: bytes, **more: int) -> None:
         """Note where a shared file is now, and `more` fields that have changed with that."""
@@ -191,7 +211,7 @@ class Shares:
     async def of_link(self, token: str) -> Share | None:
         digest = digest_of(token)
         share = await self.find(digest[: 2 * ID_BYTES])
-        is_right = share is not None and hmac.compare_digest(share.digest[-64:], digest)
+        is_right = share is not None and hmac.compare_digest(_bare_digest(share), digest)
         return share if is_right and await self.allows_links() else None
 
     async def given(self, uid: int) -> list[Share]:
@@ -227,6 +247,10 @@ class Shares:
         if share.token and await self.tokens.by_digest(share.token) is None:
             return True
         return 0 < share.expires_ns <= self._env.clock.wall_ns()
+
+
+def _bare_digest(link: Share) -> str:
+    return link.digest.removeprefix(UPLOADS).removesuffix(_LIMITED)
 
 
 def _masked(token: str, key: bytes, id: str) -> str:

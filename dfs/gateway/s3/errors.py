@@ -6,6 +6,7 @@ import errno
 
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Code, Failure
+from dfs.gateway.common._rates import RateLimitError
 from dfs.gateway.common.mirror import MirrorError
 from dfs.http.connection import Refusal
 
@@ -124,6 +125,8 @@ def of_failure(failure: Failure) -> S3Error:
     """The S3 error for a failure of the cluster."""
     if isinstance(failure, OverloadedError):
         return S3Error("SlowDown", failure.message)
+    if isinstance(failure, RateLimitError):
+        return S3Error("SlowDown", failure.message, failure.headers)
     if isinstance(failure, MirrorError):
         return S3Error("ServiceUnavailable", failure.message)
     if failure.code is Code.ERRNO and failure.errno in _OF_ERRNO:

@@ -13,10 +13,11 @@ from dfs.client import Client, origin
 from dfs.client.shards.isolation import one_request
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Failure
+from dfs.gateway.common._rates import Pace
 from dfs.gateway.common.mirror import must_be_current, unless_behind
 from dfs.gateway.common.revocation import TransferGuard
 from dfs.gateway.s3 import xml
-from dfs.gateway.s3.api import _sts, cors, routing
+from dfs.gateway.s3.api import _caching, _sts, cors, routing
 from dfs.gateway.s3.api.call import Call, Parts
 from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.auth import _session_tokens, sigv2, sigv4
@@ -106,6 +107,7 @@ class Gateway:
 
     async def _respond(self, request: Request) -> tuple[str, Response]:
         operation, refusal = "?", _refusal
+        begun: Call | None = None
         try:
             must_be_current(self._client)
             bucket, key = routing.place_of(request, self._domains)
@@ -121,7 +123,9 @@ class Gateway:
                 guard = TransferGuard(self._env, lambda: call.is_still_allowed())
                 guard.guard_request(request)  # before the call takes the body
                 call: Call = await self._call(request, operation, bucket, key)
-                response = guard.guard_response(await unless_behind(self._client, handler(call)))
+                begun = call
+                response = await unless_behind(self._client, handler(call))
+                response = guard.guard_response(call._pace.apply_to_response(response))
         except S3Error as error:
             response = refusal(request, error)
             if response.status == 400 and error.code in _OF_TOKENS:
@@ -136,14 +140,20 @@ class Gateway:
             log.exception("%s: answering %s %s", self._env.name, request.method, request.raw_path)
             response = refusal(request, S3Error("InternalError", "this program failed to answer"))
         response.headers = request.for_pages | response.headers
+        _caching.mark(request, begun, response)
         return operation, response
 
     async def _call(self, request: Request, operation: str, bucket: str, key: str) -> Call:
         identity, signer = await self.identify(request)
         request.who, request.operation = identity.name or "-", operation
         has_body, files = request.method in ("PUT", "POST"), self.parts.objects.files(identity)
+        pace = Pace()
+        pace.apply_to_request(request)
         payload = Payload(self._env, request, signer) if has_body else self._no_payload
-        call = Call(self.parts, request, identity, operation, bucket, key, payload, files)
+        call = Call(
+            self.parts, request, identity, operation, bucket, key, payload, files, _pace=pace
+        )
+        await call._keep_rates()
         if bucket and operation != "CreateBucket":
             await call.open_bucket()
         if operation.startswith(_OF_WHAT_IS_THERE) and operation != "PutObject":

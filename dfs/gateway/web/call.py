@@ -18,6 +18,7 @@ from dfs.daemon import memory_budget
 from dfs.errors import Failure
 from dfs.files.user_files import Files, is_errno
 from dfs.gateway.accounts.principal import Principal
+from dfs.gateway.common._rates import Pace
 from dfs.gateway.common.encrypted_folders import is_plain_in_encrypted
 from dfs.gateway.common.mirror import promotions_of
 from dfs.gateway.common.rights import Finder, Node, Right
@@ -77,6 +78,7 @@ class Call:
     began_ns: int = field(init=False)  # before anything was read for the answer
     held: list[tuple[int, str]] = field(default_factory=list)  # uid and token of submitted locks
     used_shares: dict[str, Right] = field(default_factory=dict)  # by id
+    _pace: Pace = field(default_factory=Pace)
 
     def __post_init__(self) -> None:
         self.began_ns = self.parts.env.clock.wall_ns()

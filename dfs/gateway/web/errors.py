@@ -8,6 +8,7 @@ import logging
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Code, Failure
 from dfs.files.encrypted import EncryptedError
+from dfs.gateway.common._rates import RateLimitError
 from dfs.gateway.common.mirror import MirrorError
 from dfs.gateway.workers.pool import MissingLibraryError
 from dfs.http.connection import Refusal
@@ -77,6 +78,9 @@ def of_failure(failure: Failure) -> WebError:
     """Return the error for a failure of the cluster. It names no path and no server."""
     if isinstance(failure, OverloadedError):
         return _overloaded()
+    if isinstance(failure, RateLimitError):
+        help = "Try again in a moment, with fewer requests at a time."
+        return WebError(429, "slow_down", f"{failure.message}.", help, headers=failure.headers)
     if isinstance(failure, MirrorError):
         return WebError(
             503, "unavailable", f"{failure.message}.", "Use the other site.", headers=RETRY
@@ -104,7 +108,7 @@ def logged(failure: Failure, during: str) -> WebError:
 
 def is_for_the_log(failure: Failure) -> bool:
     """Whether the operator needs to know more than the error of `of_failure` says."""
-    if isinstance(failure, MirrorError):
+    if isinstance(failure, MirrorError | RateLimitError):
         return False
     return failure.code is not Code.ERRNO or failure.errno not in _OF_ERRNO
 

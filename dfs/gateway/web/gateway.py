@@ -34,6 +34,8 @@ from dfs.upgrade.levels import REWIND
 log = logging.getLogger(__name__)
 
 METRICS = "dfs_web"
+# An account at its rate limit can still load the pages that end its tokens and sessions.
+_RATE_LIMITED = (API, "/dav")
 ALWAYS = {
     "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'; sandbox",
     "X-Content-Type-Options": "nosniff",
@@ -127,10 +129,15 @@ class Gateway:
         elif not route.is_open:
             raise authentication.unknown()
         call = Call(self.parts, request, segments, principal)
+        if principal is not None and route.path.startswith(_RATE_LIMITED):
+            limiter = self.parts._rate_limiter
+            await limiter.admit(await limiter.limits_of(principal.account.uid), call._pace)
+        call._pace.apply_to_request(request)
         guard = TransferGuard(self._env, call.is_still_allowed)
         guard.guard_request(request)
         answer = await unless_behind(self._client, route.handler(call))
         if isinstance(answer, Response):
+            answer = call._pace.apply_to_response(answer)
             return guard.guard_response(answer) if route.is_guarded else answer
         return Response(204) if answer is None else json_response(answer, route.status)
 

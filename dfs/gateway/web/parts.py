@@ -24,6 +24,7 @@ from dfs.gateway.accounts.sessions import Sessions
 from dfs.gateway.accounts.shares import Share, Shares
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.tokens import Tokens
+from dfs.gateway.common._rates import RateLimiter
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
 from dfs.gateway.common.rights import Finder, Node, Right
 from dfs.gateway.people.identities import Identities
@@ -63,6 +64,7 @@ class Parts:
         self.factors = Factors(env, self.accounts)
         self.invitations = Invitations(env, self.accounts)
         self.login_checks = LoginChecks(env, self.accounts, self.passwords, self.factors, client)
+        self._rate_limiter = RateLimiter(env, client)
 
         self.shares = Shares(env, client)
         self.share_rights = ShareRights(env, client, self.ancestries, self.accounts, self.shares)

@@ -41,6 +41,7 @@ def jobs_of(parts: Parts) -> list[Periodic]:
     return [
         parts.uploads.job,
         parts.share_rights.replacements.job,
+        parts.shares._terms.job,
         parts.login_checks.counts.job,
         *parts.comments.jobs,
         parts.locks.job,

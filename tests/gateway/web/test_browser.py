@@ -308,6 +308,12 @@ def test_a_file_is_shared_with_a_person_and_by_link(office: Office, tmp_path: Pa
     assert Path(download.value.path()).read_text() == "the answer"
 
     given = tab.page.get_by_role("listitem").filter(has_text="Anyone with the link")
+    tab.press(given.get_by_role("button", name="Change"))
+    tab.page.get_by_label("KiB per second").fill("512")
+    tab.page.get_by_label("Download limit").fill("1")
+    tab.page.keyboard.press("Enter")
+    expect(given).to_contain_text("1 of 1 download, 512")
+    assert stranger.page.request.get(f"{link}?download").status == 410
     tab.press(given.get_by_role("button", name="Stop sharing"))
     expect(given).to_be_hidden()
     assert stranger.page.request.get(link).status == 404

@@ -7,6 +7,7 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field, replace
 from urllib.parse import quote
 
+from dfs.gateway.common._rates import Pace, RateLimiter
 from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.auth import _key_policies, authorization
 from dfs.gateway.s3.auth._key_ring import KeyRing
@@ -70,10 +71,12 @@ class Parts:
     warnings: PolicyWarnings
     data_keys: DataKeys = field(init=False)
     key_ring: KeyRing = field(init=False)
+    _rate_limiter: RateLimiter = field(init=False)
 
     def __post_init__(self) -> None:  # older programs do not pass these
         object.__setattr__(self, "key_ring", KeyRing(self.env, self.objects.client, self.keys))
         object.__setattr__(self, "data_keys", DataKeys(self.env, self.objects.client))
+        object.__setattr__(self, "_rate_limiter", RateLimiter(self.env, self.objects.client))
 
 
 @dataclass(slots=True)
@@ -94,6 +97,7 @@ class Call:
     found: Found | None = None  # unused; older programs pass it
     # The first check that has passed, which `is_still_allowed` repeats.
     _admission: Callable[[Call], object] | None = field(default=None)
+    _pace: Pace = field(default_factory=Pace)
 
     @property
     def bucket(self) -> Bucket:
@@ -117,6 +121,13 @@ class Call:
         expected = self.header(owner_header)
         if expected and expected != canonical_id(bucket.owner):
             raise S3Error("AccessDenied", "the bucket belongs to somebody else than expected")
+
+    async def _keep_rates(self) -> None:
+        """Hold the request to the rates of its key and account. Raises RateLimitError."""
+        if not self.identity.is_anonymous:
+            limiter = self.parts._rate_limiter
+            limits = await limiter.limits_of(self.identity.uid, self.identity.access_key)
+            await limiter.admit(limits, self._pace)
 
     def notice(self, kind: str, key: str = "") -> AbstractAsyncContextManager[Notice]:
         """A context for a change of an object, which notifies webhooks."""

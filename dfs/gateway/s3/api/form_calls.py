@@ -38,6 +38,7 @@ async def post_object(call: Call) -> Response:
         now_s = call.parts.env.clock.wall_ns() / 1e9
         allowed = forms.check_policy(form.fields, call.bucket.name, now_s)
         call.identity = await call.parts.key_ring.admit(signer)
+    await call._keep_rates()
     call.files = call.parts.objects.files(call.identity)
     call.take_bucket(call.bucket)
     call.key = form.fields["key"]

@@ -166,6 +166,9 @@ def _not_modified(found: Found) -> S3Error:
         "ETag": f'"{found.etag}"',
         "Last-Modified": http_time(found.attributes.mtime_ns),
     }
+    for name in ("cache-control", "expires"):
+        if name in found.record.headers:
+            headers[name.title()] = found.record.headers[name]
     return S3Error("NotModified", "", headers)
 
 

@@ -53,6 +53,8 @@ REPAIR_S = 3600.0
 DAY_NS = 24 * 3600 * 10**9
 TOP = b"s3"
 CLOSED = 0o700
+# In `settings`, from level 16: the seconds for which caches may keep the public objects.
+_CACHE_SETTING = "PublicCacheSeconds"
 _NAME = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _ODD_DOTS = re.compile(r"\.[.-]|-\.")
 _ADDRESS = re.compile(r"\d+\.\d+\.\d+\.\d+")

@@ -23,11 +23,13 @@ from dfs.daemon import memory_budget
 from dfs.errors import ignoring, os_failure
 from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts import shares as stored
+from dfs.gateway.accounts._link_terms import Terms
 from dfs.gateway.accounts.notices import Notice
 from dfs.gateway.accounts.shares import GIVEN_MAX
 from dfs.gateway.common.encrypted_folders import EncryptedFolders
 from dfs.gateway.common.rights import Node
 from dfs.gateway.search.words import folded
+from dfs.gateway.web.api._link_options import LinkOptions, changes_of
 from dfs.gateway.web.api.content import save_options_of
 from dfs.gateway.web.api.files import described
 from dfs.gateway.web.api.schemas import File, Kind, text_of, time_of
@@ -48,16 +50,19 @@ Names = Annotated[list[Annotated[str, Meta(max_length=256)]], Meta(max_length=50
 LATEST_NS = 2**63 - 1
 
 
-class Link(Struct, forbid_unknown_fields=True):
-    """A public link, which may ask for a password. The limits are for the permission `upload`."""
+class Link(LinkOptions, forbid_unknown_fields=True):
+    """A public link. `max_files` and `max_bytes` are for the permission `upload`.
+
+    Shared caches may keep its files for `cache_s` seconds, unless it has a password or a limit.
+    """
 
     password: Annotated[str, Meta(max_length=256)] | None = None
     max_files: Limit = FILES_MAX
     max_bytes: Limit = BYTES_MAX
 
 
-class ShareChange(Struct, forbid_unknown_fields=True):
-    """What is to be different. With null a share has no last day, or no password."""
+class ShareChange(LinkOptions, forbid_unknown_fields=True):
+    """What is to be different. With null a share has no last day, password, limit or caching."""
 
     permission: Permission | None = None
     expires_at: Annotated[datetime, Meta(tz=True)] | UnsetType | None = UNSET
@@ -107,6 +112,11 @@ class Share(Struct, omit_defaults=True):
     maker_full_name: str = ""
     user_full_name: str = ""
     is_suspended: bool = False
+    downloads: int | None = None
+    max_downloads: int | None = None
+    requests_per_s: int | None = None
+    bytes_per_s: int | None = None
+    cache_s: int | None = None
 
 
 class Made(Struct):
@@ -147,11 +157,17 @@ async def give(call: Call) -> Made:
             text = "It is end-to-end encrypted, so nobody could open it through a link."
             raise WebError(409, marks.REFUSAL, text, "Share it with people who have accounts.")
         new.append(await _link(call, model, wanted))
+    terms = {}
+    if isinstance(wanted.link, Link):
+        link, _ = new[-1]
+        terms = changes_of(call, link, Terms(), wanted.link)
     await _require_space(call, len(new))
     identity = await call.parts.share_rights.identify(node)
     new = [(replace(one, identity=identity), token) for one, token in new]
     for one, _ in new:
         await shares.add(one)
+        if one.digest:  # nobody has its token yet
+            await shares._set_terms(one, **terms)
         call.record("share", node, await _in_words(call, one))
     await _notify(call, [one for one, _ in new], node)
     file = await described(call, node)
@@ -168,7 +184,10 @@ async def _in_words(call: Call, share: stored.Share) -> str:
         receiver = await accounts.shown(share.user)
     if share.group is not None:
         receiver = f"group {await accounts.groups.name_of(share.group)}"
-    return f"{share.id}: {share.permission} for {receiver}"
+    terms = await call.parts.shares._terms_of(share)
+    options = {name: getattr(terms, name) for name in LinkOptions.__struct_fields__}
+    details = "".join(f", {name} {value}" for name, value in options.items() if value)
+    return f"{share.id}: {share.permission} for {receiver}{details}"
 
 
 async def _notify(call: Call, shares: list[stored.Share], node: Node) -> None:
@@ -291,9 +310,12 @@ async def change(call: Call) -> Share:
         text = "A token changes only the shares that it has made."
         raise WebError(403, "forbidden", text, "Use a browser.")
     node = await call.node(str(await call.parts.share_rights.top_of(share)))
-    changed = await shares.set(share.id, **await _changes(call, share, wanted))
+    fields = await _changes(call, share, wanted)
+    terms = changes_of(call, replace(share, **fields), await shares._terms_of(share), wanted)
+    changed = await shares.set(share.id, **fields) if fields else share
     if changed is None:
         raise _no_share()
+    await shares._set_terms(changed, **terms)
     call.record("share-change", node, await _in_words(call, changed))
     if share.may_change and not changed.may_change:
         await call.parts.uploads.purge_forbidden()
@@ -515,6 +537,7 @@ async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -
     if share.files_max:
         arrived = await shares.uploaded.read(share.id) or stored.Uploaded()
         uploads = Uploads(arrived.files, arrived.bytes, share.files_max, share.bytes_max)
+    terms = await shares._terms_of(share)
     is_own = share.maker == call.principal.account.uid
     return Share(
         share.id,
@@ -532,6 +555,11 @@ async def _shown(call: Call, share: stored.Share, file: File, token: str = "") -
         maker_full_name=await accounts.full_names.of(share.maker),
         user_full_name="" if share.user is None else await accounts.full_names.of(share.user),
         is_suspended=not (is_own or file.is_unavailable or await _gives_access(call, share)),
+        downloads=terms.downloads if share.digest and not uploads else None,
+        max_downloads=terms.max_downloads or None,
+        requests_per_s=terms.requests_per_s or None,
+        bytes_per_s=terms.bytes_per_s or None,
+        cache_s=terms.cache_s or None,
     )
 
 

@@ -17,16 +17,24 @@ from dfs.client import origin
 from dfs.errors import Failure, os_failure
 from dfs.files.encrypted import EncryptedError
 from dfs.files.user_files import is_errno
+from dfs.gateway.accounts._link_terms import ExhaustedError
 from dfs.gateway.accounts.shares import Share
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import authentication, folders
 from dfs.gateway.web.api import previews
-from dfs.gateway.web.api.content import send
 from dfs.gateway.web.api.schemas import text_of, time_of
 from dfs.gateway.web.call import Call, Route, bytes_of
 from dfs.gateway.web.download import UNPRINTABLE, headers_for
 from dfs.gateway.web.errors import WebError
-from dfs.gateway.web.pages import NEEDS_HTTPS, form_of, link_uploads, page_for, redirect, size_text
+from dfs.gateway.web.pages import (
+    NEEDS_HTTPS,
+    _link_downloads,
+    form_of,
+    link_uploads,
+    page_for,
+    redirect,
+    size_text,
+)
 from dfs.http.connection import Response, number_in
 from dfs.namespace.permissions import READ
 
@@ -55,6 +63,8 @@ async def answer(call: Call) -> Response:
         response = await _answer(call)
     except EncryptedError:
         response = page_for(call, "no_link.html", 409, is_encrypted=True)
+    except ExhaustedError:
+        response = page_for(call, "no_link.html", 410, is_exhausted=True)
     except Failure as failure:
         if not is_errno(failure, errno.ENOENT, errno.EACCES, errno.ENOTDIR):
             raise
@@ -71,6 +81,8 @@ async def _answer(call: Call) -> Response:
     origin.identify_link(share.id)
     finder, top = await call.parts.share_rights.open(share)
     call.rely_on(top)
+    terms = await call.parts.shares._terms.of(share.id)
+    await _link_downloads.admit(call, share, terms)
     if call.request.method == "POST":
         return await _unlock(call, share)
     is_upload = call.request.method == "PUT"
@@ -100,10 +112,17 @@ async def _answer(call: Call) -> Response:
             raise os_failure(errno.ENOENT)
         ancestry.append(node)
     if call.request.query.keys() & {"download", "inline"}:
-        return await send(call, ancestry[-1])
+        response = await _link_downloads.send(call, share, terms, ancestry[-1])
+        return _link_downloads.allow_caching(call, share, terms, response)
+    if terms.is_exhausted:
+        raise ExhaustedError
+    has_previews = not terms.max_downloads  # they would show pictures without counting
     if "size" in call.request.query:
-        return await previews.send_thumbnail(call, ancestry[-1])
-    return await _page(call, share, ancestry)
+        if not has_previews:
+            raise WebError(403, "forbidden", "This link has no previews.", "Download the file.")
+        response = await previews.send_thumbnail(call, ancestry[-1])
+        return _link_downloads.allow_caching(call, share, terms, response)
+    return await _page(call, share, ancestry, has_previews=has_previews)
 
 
 def _is_shown(node: Node) -> bool:
@@ -122,7 +141,7 @@ def _asked_url(call: Call) -> str:
     return _top_url(call) + path + (f"?{kept[0]}" if kept else "")
 
 
-async def _page(call: Call, share: Share, ancestry: list[Node]) -> Response:
+async def _page(call: Call, share: Share, ancestry: list[Node], *, has_previews: bool) -> Response:
     node, steps = ancestry[-1], [_row(call, ancestry[0], _top_url(call))]
     node.caller_for(READ)
     for step in ancestry[1:]:
@@ -131,6 +150,10 @@ async def _page(call: Call, share: Share, ancestry: list[Node]) -> Response:
     found, ends = await folders.page(call, node, after, ROWS) if node.is_folder else ([], True)
     shown = [one for one in found if _is_shown(one) and not _CLUTTER.fullmatch(one.name)]
     rows = [_row_in(call, steps[-1], one) for one in shown]
+    if not has_previews:
+        rows = [row._replace(thumbnail="") for row in rows]
+        steps[-1] = steps[-1]._replace(thumbnail="")
+    opens = headers_for(node.name, inline=True)["Content-Disposition"].startswith("inline")
     neighbours = await _neighbours(call, ancestry) if steps[-1].thumbnail else []
     return page_for(
         call,
@@ -143,7 +166,7 @@ async def _page(call: Call, share: Share, ancestry: list[Node]) -> Response:
         after="" if ends else quote(found[-1].name, safe=""),
         maker=await call.parts.accounts.display_name(share.maker),
         message=share.message,
-        opens=headers_for(node.name, inline=True)["Content-Disposition"].startswith("inline"),
+        opens=opens and has_previews,
     )
 
 

@@ -2,6 +2,7 @@
 
 import { API, call, get, PARTIAL, query, session } from "./api.js";
 import { button, byId, closer, counted, dialog, fill, footer, h, save, showingErrors, sizeText, timeText } from "./dom.js";
+import { linkTerms, optionFields } from "./link-options.js";
 import { list, showCrumbs } from "./list.js";
 import { favouriteAction, marker } from "./marks.js";
 import { upload } from "./upload.js";
@@ -10,7 +11,9 @@ import { saveFile } from "./viewer.js";
 /** @typedef {import("./api.js").Entry} Entry */
 /** @typedef {{share_id: string, file: Entry, maker: string, user: string|null, group: string|null, is_link: boolean,
  *   url: string|null, has_password: boolean, permission: string, expires_at: string|null, message: string,
- *   maker_full_name?: string, user_full_name?: string, is_suspended?: boolean, uploads?: {files: number, bytes: number, max_files: number, max_bytes: number}}} Share */
+ *   maker_full_name?: string, user_full_name?: string, is_suspended?: boolean,
+ *   downloads?: number, max_downloads?: number, requests_per_s?: number, bytes_per_s?: number, cache_s?: number,
+ *   uploads?: {files: number, bytes: number, max_files: number, max_bytes: number}}} Share */
 
 const GROUP = "group:";
 const MARKS_MS = 30000; // for which the marks of shared files are taken to be right
@@ -97,12 +100,14 @@ function change(share, done) {
   const lastDay = h("input", { type: "date", value: share.expires_at && new Date(share.expires_at).toLocaleDateString("sv") });
   const [password, dropping] = [h("input", { type: "password", autocomplete: "new-password" }), h("input", { type: "checkbox" })];
   const [files, size] = [share.uploads?.max_files, +((share.uploads?.max_bytes ?? 0) / GIB).toPrecision(4)].map((value, at) => h("input", { type: "number", value, min: at ? 0 : 1, step: at ? "any" : 1, required: true }));
+  const options = optionFields(share);
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     await call("PATCH", `/shares/${share.share_id}`, {
       permission: share.is_link ? undefined : permission.value,
       expires_at: lastDay.value === lastDay.defaultValue ? undefined : endOfDay(lastDay),
       password: dropping.checked ? null : password.value || undefined,
+      ...options.changed(),
       ...(share.uploads && { max_files: +files.value, max_bytes: size.value === size.defaultValue ? undefined : Math.round(size.value * GIB) }),
     });
     box.close();
@@ -111,6 +116,7 @@ function change(share, done) {
   const box = dialog(receiver(share), h("form", { onsubmit }, !share.is_link && field("Permission", permission), field("Last day (optional)", lastDay),
     share.is_link && field("New password (optional)", password), share.has_password && h("label", {}, dropping, " Remove the password"),
     share.uploads && h("div", { class: "line fields" }, field("Files at most", files), field("GiB at most", size)),
+    share.is_link && options.fields,
     footer(closer(), h("button", { class: "primary" }, "Save"))));
 }
 
@@ -129,7 +135,7 @@ export async function showShare(file) {
   const line = (/** @type {Share} */ share, /** @type {boolean} */ isMine) => {
     const by = isMine ? "" : `, shared by ${maker(share)}${isOwn(share) ? "" : ` with the folder “${share.file.file_name}”`}`;
     return h("li", { "data-id": share.share_id },
-      h("div", { class: "line" }, h("span", {}, receiver(share), h("small", { class: "quiet" }, terms(share), by, share.message && ` · ${share.message}`)),
+      h("div", { class: "line" }, h("span", {}, receiver(share), h("small", { class: "quiet" }, terms(share), linkTerms(share), by, share.message && ` · ${share.message}`)),
         isMine && button("Change", () => change(share, async () => (await refresh(), who.focus()))),
         button("Stop sharing", (/** @type {any} */ event) => stop(share, event.target.closest("li")))),
       share.url && linkField(share.url));

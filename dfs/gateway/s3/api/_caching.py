@@ -1,0 +1,61 @@
+"""Decides which answers a shared cache may keep: only objects that anybody could read.
+
+An uploader can store any `Cache-Control` with an object, also with a private one. So each answer
+is judged by who has asked, and by what has admitted the request.
+"""
+
+from __future__ import annotations
+
+from dfs.gateway.s3.api import cors
+from dfs.gateway.s3.api.call import Call
+from dfs.gateway.s3.auth import authorization
+from dfs.gateway.s3.auth.policy_conditions import items
+from dfs.gateway.s3.http import Request, Response
+from dfs.gateway.s3.store.buckets import _CACHE_SETTING
+from dfs.http._caching import made_private, shared_for
+
+CUSTOMER_KEY = "x-amz-server-side-encryption-customer-key"
+# Conditions that give the same result for everybody who asks for one URL.
+_ALIKE_FOR_ALL = ("aws:securetransport", "s3:existingobjecttag/", "s3:versionid")
+
+
+def mark(request: Request, call: Call | None, response: Response) -> None:
+    """Set the headers for caches. `call` is None if the request was refused before it began."""
+    if request.method not in ("GET", "HEAD"):
+        return
+    headers = response.headers
+    has_own_time = "Cache-Control" in headers or "Expires" in headers
+    if "authorization" in request.headers or _has_chosen_header(request, response):
+        # These programs take `Cache-Control` for the object's metadata, so it must stay as it is.
+        if has_own_time:
+            headers["Vary"] = "*"
+    elif call is None or response.status not in (200, 206, 304) or not _is_public(call):
+        headers["Cache-Control"] = made_private(headers.get("Cache-Control", ""))
+    else:
+        settings = call.bucket.settings
+        if not has_own_time and settings.get(_CACHE_SETTING):
+            headers["Cache-Control"] = shared_for(settings[_CACHE_SETTING])
+        if cors.CONFIGURATION in settings:  # or a page would get an answer without its permission
+            headers.setdefault("Vary", "Origin")
+
+
+def _has_chosen_header(request: Request, response: Response) -> bool:
+    return "response-cache-control" in request.query and response.status < 300
+
+
+def _is_public(call: Call) -> bool:
+    """Whether an admitted request reads an object, and anybody else's would be admitted too."""
+    if not call.identity.is_anonymous or call.operation not in ("GetObject", "HeadObject"):
+        return False
+    if call.header(CUSTOMER_KEY):
+        return False
+    action = "s3:GetObjectVersion" if call.version_id else "s3:GetObject"
+    resource = f"{call.bucket.name}/{call.key}"
+    for statement in items((call.bucket.policy or {}).get("Statement")):
+        tested = (key for keys in statement.get("Condition", {}).values() for key in keys)
+        if all(key.lower().startswith(_ALIKE_FOR_ALL) for key in tested):
+            continue
+        unconditional = {"Statement": statement | {"Condition": {}}}
+        if authorization.decide(unconditional, call.identity, action, resource, {}) is not None:
+            return False
+    return True
