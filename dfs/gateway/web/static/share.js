@@ -94,7 +94,7 @@ function terms({ permission, expires_at, uploads, is_suspended }) {
   return `may ${permission}${expires_at ? ` until ${timeText(expires_at)}` : ""}${arrived}`;
 }
 
-/** Only what the user has touched is sent. @param {Share} share @param {() => Promise<void>} done */
+/** Only what the user has touched is sent. @param {Share} share @param {(changed: Share) => Promise<void>} done */
 function change(share, done) {
   const permission = permissionField(share.file, share.permission);
   const lastDay = h("input", { type: "date", value: share.expires_at && new Date(share.expires_at).toLocaleDateString("sv") });
@@ -103,7 +103,7 @@ function change(share, done) {
   const options = optionFields(share);
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
-    await call("PATCH", `/shares/${share.share_id}`, {
+    const changed = await call("PATCH", `/shares/${share.share_id}`, {
       permission: share.is_link ? undefined : permission.value,
       expires_at: lastDay.value === lastDay.defaultValue ? undefined : endOfDay(lastDay),
       password: dropping.checked ? null : password.value || undefined,
@@ -111,7 +111,7 @@ function change(share, done) {
       ...(share.uploads && { max_files: +files.value, max_bytes: size.value === size.defaultValue ? undefined : Math.round(size.value * GIB) }),
     });
     box.close();
-    await done();
+    await done(changed);
   };
   const box = dialog(receiver(share), h("form", { onsubmit }, !share.is_link && field("Permission", permission), field("Last day (optional)", lastDay),
     share.is_link && field("New password (optional)", password), share.has_password && h("label", {}, dropping, " Remove the password"),
@@ -136,12 +136,13 @@ export async function showShare(file) {
     const by = isMine ? "" : `, shared by ${maker(share)}${isOwn(share) ? "" : ` with the folder “${share.file.file_name}”`}`;
     return h("li", { "data-id": share.share_id },
       h("div", { class: "line" }, h("span", {}, receiver(share), h("small", { class: "quiet" }, terms(share), linkTerms(share), by, share.message && ` · ${share.message}`)),
-        isMine && button("Change", () => change(share, async () => (await refresh(), who.focus()))),
+        isMine && button("Change", () => change(share, async (changed) => (await refresh(changed.file), who.focus()))),
         button("Stop sharing", (/** @type {any} */ event) => stop(share, event.target.closest("li")))),
       share.url && linkField(share.url));
   };
   /** @type {Share[]} */ let mine = [];
-  const refresh = async () => {
+  const refresh = async (latest = file) => {
+    file = latest;
     const shares = await get(`/shares?file_id=${file.file_id}`);
     mine = shares.given;
     fill(given, shares.given.map((/** @type {Share} */ share) => line(share, true)), (shares.by_others ?? []).map((/** @type {Share} */ share) => line(share, false)));
@@ -149,7 +150,7 @@ export async function showShare(file) {
   const give = async (/** @type {object} */ to) => {
     fill(box.children[box.children.length - 1]);
     const { shares } = await call("POST", `/files/${file.file_id}/share`, { permission: permission.value, ...to, expires_at: endOfDay(lastDay), message: message.value });
-    await refresh();
+    await refresh(shares[0].file);
     given.querySelector(`[data-id="${shares[0].share_id}"] input`)?.focus();
   };
   const onsubmit = async (/** @type {Event} */ event) => {
