@@ -21,7 +21,8 @@ OTHERS_S = OVERLOAD_S / 3
 GAUGING_S, GAUGING_PROGRAMS, PROGRAMS = 10, 24, 144
 SMALL, LARGE, RECORD = 100 << 10, 2 << 20, 4 << 10
 OF_A_REPAIR = "SERVER_DEAD chunkserver 1 |LACKS_COPIES|SETTLING"
-OF_A_BROKEN_WRITE = "is yet to be resynced|has no replica of chunk"
+# The kill may cut a chunk's first write. Its resync then raises the version before all have it.
+OF_A_BROKEN_WRITE = "is yet to be resynced|has no replica of chunk|here, the request names"
 
 pytestmark = [
     pytest.mark.long,
