@@ -68,6 +68,11 @@ class Rewind:
         for shard, number in self._shards.items():  # R1
             taken = await _take_snapshot(shard, number, undo)
             undo = undo or taken.name
+            if taken.name != undo:  # undoing would give that shard the state of its older snapshot
+                text = (
+                    f"another shard has a snapshot {quoted(undo)} already, so nothing was rewound"
+                )
+                raise RefusedError("in_use", errno.EEXIST, f"{text}: try again")
         on_snapshot(text_of(undo))
         plan = await self._checked_plan()
         turnover = await self._folder.compute(turnover_of, plan.nodes, self._folder.path)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dfs._rewind import checks, folder, rewind, sides, to_snapshot
 from dfs._rewind.applying import Applying
 from dfs._rewind.inquiry import Inquiry
@@ -348,4 +350,19 @@ async def test_undoing_a_rewind_ignores_a_volumes_own_rewind_of_the_same_minute(
     await volume.write("a", b"second")
     summary = await above.rewind("good")
     await above.rewind(summary.undo_snapshot)
+    assert await volume.contents() == {"a": b"second"}
+
+
+@of_shards.case()
+async def test_a_rewind_is_refused_if_another_shard_has_the_name_of_its_snapshot(rig):
+    volume, above = Desk(rig.client, top="/v/1"), Desk(rig.client, top="/v")
+    await volume.write("a", b"good")
+    await take(rig.client, b"good")
+    await volume.write("a", b"first")
+    earlier = (await above.rewind("good")).undo_snapshot
+    await take(await rig.client.client_of(await volume.inode("a")), f"{earlier}-2".encode())
+    await volume.write("a", b"second")
+    with pytest.raises(folder.RefusedError, match="nothing was rewound: try again"):
+        await above.rewind("good")
+    await above.rewind((await above.rewind("good")).undo_snapshot)
     assert await volume.contents() == {"a": b"second"}
