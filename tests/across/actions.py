@@ -161,7 +161,7 @@ class Actions:
 
     def _attach_all(self, document, person):
         self._share(document, person, users=["cy"])
-        self._share(document, person, link=True)
+        self._share(document, person, link={"max_downloads": 100_000})
         document.comments.append(f"comment {next(self._numbers)}")
         route = f"/files/{self._model.id_of(document)}/comments"
         person.rest("POST", route, text=document.comments[-1])
