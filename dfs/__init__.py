@@ -18,7 +18,8 @@ __version__ = "0.17.0"
 _LAZY = {
     **dict.fromkeys(("connect", "FileSystem"), "dfs.library.blocking"),
     **dict.fromkeys(
-        ("Change", "Changes", "Entry", "Snapshot", "Stat", "Version"), "dfs.library.records"
+        ("Change", "Changes", "Entry", "Matches", "Snapshot", "Stat", "Version"),
+        "dfs.library.records",
     ),
 }
 

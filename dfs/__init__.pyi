@@ -5,6 +5,7 @@ from dfs.library.blocking import connect as connect
 from dfs.library.records import Change as Change
 from dfs.library.records import Changes as Changes
 from dfs.library.records import Entry as Entry
+from dfs.library.records import Matches as Matches
 from dfs.library.records import Snapshot as Snapshot
 from dfs.library.records import Stat as Stat
 from dfs.library.records import Version as Version

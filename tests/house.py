@@ -51,8 +51,11 @@ LAYERS = {
     "rest": (),
     "crypt": ("rest",),
     "drive": ("rest", "crypt"),
-    # The last three for S3's records, a default path, and the sync client's logins.
-    "library": ("client", "files", "rest", "crypt", "gateway.s3", "local", "drive"),
+    "library": (
+        *("client", "files", "rest", "crypt"),
+        *("gateway.s3", "local", "drive"),  # S3's records, a default path, the sync client's logins
+        *("gateway.search", "gateway.common", "gateway.accounts"),  # searches, and owners' names
+    ),
     **dict.fromkeys(("aio", "fsspec"), ("library",)),
     **dict.fromkeys(
         ("cli", "local"),
@@ -142,6 +145,7 @@ _PATH_METHODS = frozenset({"read_text", "write_text", "read_bytes", "write_bytes
 # (path prefix, name) -> why. The name "" stands for all.
 ALLOWED: dict[tuple[str, str], str] = {
     ("dfs/config/text_file.py", "builtins.open"): "reads settings, before any Env exists",
+    ("dfs/gateway/search/embedded.py", "pathlib.Path.unlink"): "the same of an earlier format",
     ("dfs/gateway/search/embedded.py", "pathlib.Path.read_bytes"): "tantivy's list of segments",
     ("dfs/library/connection.py", ""): "the threads and futures of the program that uses it",
     ("dfs/library/aio.py", ""): "waits in the event loop of the program that uses it",

@@ -6,11 +6,13 @@ not use it, as a house rule checks. Each function here says which shard it conce
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 
 from dfs import config as configuration
 from dfs.client.client import Client
+from dfs.errors import Code, ignoring
 from dfs.messages.common import Done
+from dfs.messages.rows import Wanted
 from dfs.rpc.codec import Message
 
 # -- the whole process
@@ -64,6 +66,19 @@ async def call_server(
     """Return the answer of a process of that shard. Raises Failure."""
     pool = (await client.client_in(shard)).shared.pool
     return (await pool.call(address, message, timeout_s=timeout_s)).message
+
+
+async def prefetch_names(client: Client, shard: int, places: Iterable[tuple[int, bytes]]) -> None:
+    """Fetch these names of directories in one request, so that looking them up needs none."""
+    own = await client.client_in(shard)
+    missing = dict[int, list[bytes]]()
+    for directory, name in places:
+        inode = own.known_name(directory, name)
+        if inode is None or (inode and own.known_attributes(inode) is None):
+            missing.setdefault(directory, []).append(name)
+    if missing:
+        with ignoring(Code.TOO_LARGE):
+            await own.shared.rows.fetch(Wanted(at, tuple(names)) for at, names in missing.items())
 
 
 # -- `client.shard`, which for a router is shard 0

@@ -12,20 +12,30 @@ import io
 import os
 import sys
 import weakref
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Generator,
+    Mapping,
+    Sequence,
+)
 from concurrent.futures import Future
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from datetime import datetime
 from typing import Any, Generic, Self, TypeVar
 
 import trio
 
+from dfs._search_query import PAGE_MAX, Condition, SearchQuery, nanoseconds_of
 from dfs.errors import Code, Failure, os_failure
 from dfs.layout import XATTR_VALUE_MAX_BYTES
 from dfs.library import trees
 from dfs.library.backend import PIECE_BYTES, Backend, Feed, Handle, OpenFlags, must_be_regular
 from dfs.library.connection import Connection, Loop, Work, os_error
 from dfs.library.location import locate
-from dfs.library.records import Changes, Entry, Snapshot, Stat, Version
+from dfs.library.records import Changes, Entry, Matches, Snapshot, Stat, Version
 from dfs.namespace.paths import HIDDEN, join, parent_of
 
 T = TypeVar("T")
@@ -116,6 +126,29 @@ def _bytes(path: Path) -> bytes:
         text = 'Not a path: use dfs.connect("crypt://NAME"), and paths from that folder\'s top'
         raise OSError(errno.EINVAL, text, os.fsdecode(path))
     return found
+
+
+def _conditions(pairs: Mapping[str, str | bytes | None] | None) -> tuple[Condition, ...]:
+    if not isinstance(pairs, Mapping | None):
+        raise TypeError("tags and metadata are mappings, such as {'project': 'apollo'}")
+    return tuple(
+        Condition(_utf8(key), None if value is None else _utf8(value))
+        for key, value in (pairs or {}).items()
+    )
+
+
+def _utf8(text: str | bytes) -> bytes:
+    if not isinstance(text, str | bytes):
+        raise TypeError(f"expected str or bytes, not {text!r}")
+    return text if isinstance(text, bytes) else text.encode(errors="surrogateescape")
+
+
+def _time_ns(time: datetime | None) -> int | None:
+    if time is None:
+        return None
+    if not isinstance(time, datetime):
+        raise TypeError(f"since and before are datetime objects, not {time!r}")
+    return nanoseconds_of(time if time.tzinfo else time.astimezone())
 
 
 def flags_of(mode: str) -> OpenFlags:
@@ -569,6 +602,49 @@ class FileSystem:
     async def remove_snapshot(self, name: str) -> None:
         """Remove a snapshot. A gateway raises ENOTSUP."""
         await self._run(lambda backend: backend.remove_snapshot(os.fsencode(name)))
+
+    async def search(
+        self,
+        path: Path = "/",
+        words: str = "",
+        *,
+        tags: Mapping[str, str | bytes | None] | None = None,
+        metadata: Mapping[str, str | bytes | None] | None = None,
+        min_size: int | None = None,
+        max_size: int | None = None,
+        since: datetime | None = None,
+        before: datetime | None = None,
+        owner: str | int | None = None,
+        kind: str | None = None,
+        limit: int = PAGE_MAX,
+        cursor: str | None = None,
+    ) -> Matches:
+        """Return up to 1,000 of the files below a directory that meet all conditions.
+
+        For the next page, repeat the call with this page's cursor. `tags` are those of S3.
+        `metadata` are those of S3, and the attributes `user.KEY`. The value None matches any.
+        Sizes are bytes, and inclusive. Times are those of modification, and local without a zone.
+
+        A bad query or cursor raises EINVAL, and an outdated cursor ESTALE. After EAGAIN, which
+        means that the index or a shard is away, the same cursor can be used again.
+        """
+        at = _bytes(path)
+
+        async def work(backend: Backend) -> Matches:
+            query = SearchQuery(
+                words=_utf8(words).decode(errors="replace"),
+                tags=_conditions(tags),
+                metadata=_conditions(metadata),
+                min_bytes=min_size,
+                max_bytes=max_size,
+                since_ns=_time_ns(since),
+                before_ns=_time_ns(before),
+                owner=None if owner is None else str(owner),
+                kind=kind,
+            )
+            return await backend.search(at, query, limit, cursor)
+
+        return await self._run(work, path)
 
     async def changes(self, path: Path = "/", cursor: str | None = None) -> Changes:
         """Return what has changed below a directory since the cursor; without one, all there is.

@@ -12,8 +12,9 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol
 
+from dfs._search_query import SearchQuery
 from dfs.errors import Code, Failure, os_failure, quoted
-from dfs.library.records import Change, Snapshot, Stat, Version, kind
+from dfs.library.records import Change, Matches, Snapshot, Stat, Version, kind
 
 PIECE_BYTES = 1 << 20
 FileVersion = tuple[int, int]  # `inode` and `data_version`
@@ -143,6 +144,10 @@ class Backend(Protocol):
     async def create_snapshot(self, name: bytes) -> Snapshot: ...
 
     async def remove_snapshot(self, name: bytes) -> None: ...
+
+    async def search(
+        self, path: bytes, query: SearchQuery, limit: int, cursor: str | None
+    ) -> Matches: ...
 
     def feed(self, path: bytes, cursor: str | None) -> Feed: ...
 

@@ -261,6 +261,7 @@ class FileSystem:
     snapshots = _blocking(aio.FileSystem.snapshots)
     create_snapshot = _blocking(aio.FileSystem.create_snapshot)
     remove_snapshot = _blocking(aio.FileSystem.remove_snapshot)
+    search = _blocking(aio.FileSystem.search)
     changes = _blocking(aio.FileSystem.changes)
 
     def close(self) -> None:

@@ -11,8 +11,11 @@ import os
 import stat
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from functools import cached_property
+from typing import TYPE_CHECKING
 
 from dfs import config
+from dfs._search_query import SearchQuery
 from dfs.client import snapshots
 from dfs.client.feed import Follower, positions_in
 from dfs.client.shards.router import open_router
@@ -29,7 +32,7 @@ from dfs.library.access import Access, acting_user, current_umask
 from dfs.library.backend import Feed, FileVersion, Handle, OpenFlags, Replacing, Tally
 from dfs.library.cluster_history import ClusterFeed, snapshot_of, stat_of, version_of
 from dfs.library.cluster_side import ClusterSide, files_of, must_be_replaceable, reading
-from dfs.library.records import Snapshot, Stat, Version
+from dfs.library.records import Entry, Matches, Snapshot, Stat, Version
 from dfs.messages.common import Attributes
 from dfs.messages.operations import (
     Keep,
@@ -43,6 +46,9 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.runtime.real import RealEnv
+
+if TYPE_CHECKING:
+    from dfs.library._cluster_search import ClusterSearch
 
 
 @asynccontextmanager
@@ -235,6 +241,22 @@ class ClusterBackend:
     async def remove_snapshot(self, name: bytes) -> None:
         found = snapshots.named(await snapshots.listed(self._client), name)
         await snapshots.remove(self._client, found)
+
+    @cached_property
+    def _search(self) -> ClusterSearch:
+        from dfs.library._cluster_search import ClusterSearch  # file commands start faster without
+
+        return ClusterSearch(self._access)
+
+    async def search(
+        self, path: bytes, query: SearchQuery, limit: int, cursor: str | None
+    ) -> Matches:
+        page = await self._search.page(path, query, limit, cursor)
+        entries = [
+            Entry(os.fsdecode(node.name), os.fsdecode(node.path), stat_of(node.attributes))
+            for node, _ in page.matches
+        ]
+        return Matches(entries, page.cursor, page.is_complete)
 
     def feed(self, path: bytes, cursor: str | None) -> Feed:
         if self._caller.uid:

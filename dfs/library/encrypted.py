@@ -13,6 +13,7 @@ import warnings
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing, asynccontextmanager
 
+from dfs._search_query import SearchQuery
 from dfs.crypt import contents, keyring
 from dfs.crypt.keyring import Unlocked
 from dfs.crypt.marks import UNDECRYPTABLE
@@ -31,7 +32,7 @@ from dfs.library.backend import (
 from dfs.library.encrypted_handles import DecryptingReader, EncryptingWriter
 from dfs.library.encrypted_paths import EncryptedPaths, decrypting, plain_size
 from dfs.library.location import Location
-from dfs.library.records import Change, Snapshot, Stat, Version
+from dfs.library.records import Change, Matches, Snapshot, Stat, Version
 from dfs.library.trees import find_or_none, walk
 from dfs.namespace.paths import base_name, parent_of
 
@@ -219,6 +220,12 @@ class EncryptedBackend:
 
     async def remove_snapshot(self, name: bytes) -> None:
         raise _of_whole_cluster()
+
+    async def search(
+        self, path: bytes, query: SearchQuery, limit: int, cursor: str | None
+    ) -> Matches:
+        text = "no server can search an encrypted folder: use `walk`"
+        raise Failure(Code.ERRNO, text, errno=errno.ENOTSUP)
 
     def feed(self, path: bytes, cursor: str | None) -> Feed:
         inner = self._inner.feed(self.paths.stored(path).rstrip(b"/"), cursor)

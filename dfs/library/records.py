@@ -107,3 +107,14 @@ class Changes(NamedTuple):
 
     changes: list[Change]
     cursor: str
+
+
+class Matches(NamedTuple):
+    """A page of a search. `cursor` asks for the next page, and is None on the last one.
+
+    Unless it is `complete`, the index was behind for this page or an earlier one.
+    """
+
+    entries: list[Entry]
+    cursor: str | None
+    complete: bool

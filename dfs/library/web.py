@@ -16,10 +16,11 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import quote, unquote_to_bytes
 
+from dfs._search_query import SearchQuery, nanoseconds_of
 from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.layout import NAME_MAX_BYTES
 from dfs.library.backend import Feed, FileVersion, Handle, OpenFlags, Tally, must_be_regular
-from dfs.library.records import Change, Snapshot, Stat, Version
+from dfs.library.records import Change, Entry, Matches, Snapshot, Stat, Version
 from dfs.library.trees import Strict, find_or_none, walk
 from dfs.library.web_handles import RangeReader, Upload, content_route, etag_of
 from dfs.namespace.paths import base_name, join
@@ -233,6 +234,38 @@ class WebBackend:
     async def remove_snapshot(self, name: bytes) -> None:
         raise unsupported("removing a snapshot")
 
+    async def search(
+        self, path: bytes, query: SearchQuery, limit: int, cursor: str | None
+    ) -> Matches:
+        parameters: dict[str, str | bytes | int | list[bytes] | None] = {
+            "path": _normal(path),
+            "q": query.words,
+            "tag": [one.text() for one in query.tags],
+            "meta": [one.text() for one in query.metadata],
+            "min_size": query.min_bytes,
+            "max_size": query.max_bytes,
+            "since": _time_text(query.since_ns),
+            "before": _time_text(query.before_ns),
+            "owner": query.owner,
+            "kind": query.kind,
+            "limit": limit,
+            "cursor": cursor,
+        }
+        given = {name: value for name, value in parameters.items() if value is not None}
+        try:
+            page = await self.rest.call("GET", "/posix/find", given, about=quoted(path))
+        except Failure as failure:
+            if failure.detail != "not_found" or await find_or_none(self, path) is None:
+                raise
+            text = f"{self.rest.url} has no exact search: upgrade it to release 0.17.0 or newer"
+            raise Failure(Code.CONFIG, text, errno=errno.ENOTSUP) from None
+        paths = map(unquote_to_bytes, page["paths"])
+        entries = [
+            Entry(os.fsdecode(base_name(at)), os.fsdecode(at), _stat_of(entry))
+            for at, entry in zip(paths, page["entries"], strict=True)
+        ]
+        return Matches(entries, page["next_cursor"], page["complete"])
+
     def feed(self, path: bytes, cursor: str | None) -> Feed:
         return WebFeed(self, _normal(path), cursor or "")
 
@@ -314,7 +347,13 @@ def _stat_of(entry: Any) -> Stat:
 
 
 def _nanoseconds(text: str) -> int:
-    return (datetime.fromisoformat(text) - EPOCH) // timedelta(microseconds=1) * 1000
+    return nanoseconds_of(datetime.fromisoformat(text))
+
+
+def _time_text(time_ns: int | None) -> str | None:
+    if time_ns is None:
+        return None
+    return (EPOCH + timedelta(microseconds=time_ns // 1000)).isoformat()
 
 
 def version_of(kept: Any) -> Version:

@@ -82,3 +82,29 @@ class Hits(Message, tag=687):
 
     hits: tuple[Hit, ...]
     is_whole: bool = True
+
+
+class SearchExactly(Message, tag=688):
+    """To a search process, from level 16 on. Answers `Candidates` with inodes above `after`.
+
+    Of `search`, the fields `in_text`, `since_ns` and `offset` are not used. `labels` stand for tags
+    and metadata (`dfs.gateway.search._tags`). The ranges include both ends.
+    """
+
+    search: Search
+    after: int = 0
+    labels: tuple[str, ...] = ()
+    sizes: tuple[int, int] | None = None
+    times_ns: tuple[int, int] | None = None
+
+
+class Candidates(Message, tag=689):
+    """All hits up to the inode `scanned_to`, which is None if there are no more.
+
+    `is_current`: the index lacks at most the changes of the last seconds.
+    """
+
+    by_name: tuple[Hit, ...]
+    in_text: tuple[Hit, ...]
+    scanned_to: int | None
+    is_current: bool

@@ -30,7 +30,7 @@ from dfs.rest.connections import BLOCK_BYTES as BLOCK_BYTES
 from dfs.rest.connections import Connector
 
 T = TypeVar("T")
-Query = Mapping[str, str | bytes | int]
+Query = Mapping[str, str | bytes | int | list[bytes]]
 Pace = Callable[[int], None]  # is called with the length of a block, in a worker thread
 
 API = "/api/v1"
@@ -105,7 +105,10 @@ class RestClient:
         headers = dict(headers or {})
         if isinstance(body, Mapping):
             body, headers["Content-Type"] = json.dumps(body).encode(), "application/json"
-        content, target = body, f"{route}?{urlencode(query, quote_via=quote)}" if query else route
+        content, target = (
+            body,
+            f"{route}?{urlencode(query, doseq=True, quote_via=quote)}" if query else route,
+        )
 
         def attempt(connection: HTTPConnection) -> Any:
             data = self._exchange(connection, method, target, content, headers, about).read()

@@ -72,11 +72,11 @@ class Cluster:
 
 
 @contextmanager
-def cluster(within: Path | None) -> Iterator[Cluster]:
+def cluster(within: Path | None, *options: str) -> Iterator[Cluster]:
     with tempfile.TemporaryDirectory(prefix="dfs-office-", dir=within) as name:
         work = Path(name).resolve()
         try:
-            printed = local(work / "root", "up", "--web", "--mount", str(work / "mnt"))
+            printed = local(work / "root", "up", "--web", "--mount", str(work / "mnt"), *options)
             told = dict(re.findall(r"export (\w+)='?([^'\s]+)", printed))
             [home] = (work / "mnt/home").iterdir()
             yield Cluster(work, told["DFS_WEB_URL"], told["DFS_WEB_TOKEN"], home)

@@ -392,8 +392,12 @@ async def test_searches_and_changes_show_a_moved_volume_once(rig: Rig):
         await rig.world.start(f"search-{shard}", main)
     _, cursor = await changes(rig, b"/")
     for shard in (0, 2):
+        await rig.clock.sleep(3)
+        outdated = (await ann.good("GET", "find?limit=1"))["next_cursor"]
         await steps.move(await rig.command(), b"/ann", shard)
         await rig.clock.sleep(10)
+        assert (await ann.ask("GET", f"find?cursor={outdated}")).status == 410
+        assert len((await ann.good("GET", "find"))["files"]) == 2
         hits = (await ann.good("GET", "search?q=heron"))["files"]
         assert [(one["path"], shard_of(int(one["file_id"]))) for one in hits] == [
             ("/ann/d/a.txt", shard)

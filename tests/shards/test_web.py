@@ -37,6 +37,7 @@ from tests.shards.moving import before
 from tests.shards.rig import AWAY, Rig, case, names, refusal
 from tests.support import audit_trail, sim_recovery, sim_shards, web_files, web_reading
 from tests.support.scenarios import content
+from tests.support.searching import all_pages, find
 from tests.support.short_waits import advance_wall_time, short_retries
 from tests.support.sim_snapshots import take
 from tests.support.web_files import id_at
@@ -459,6 +460,9 @@ async def test_each_shard_has_its_own_index(rig: Rig):
         return sorted(paths[:2]) + sorted(paths[2:]), answer["complete"], "in_contents" in answer
 
     assert await found() == (["heron", "two/heron.txt"], True, False)
+    walked = await all_pages(ann, "path", under=above, limit=2)
+    inside = ["a.txt", "closed", "heron", "heron/a.txt", "two", "two/a.txt", "two/heron.txt"]
+    assert walked == [f"/team/{one}" for one in inside]
     for shard in range(3):
         (directory := rig.directory / f"index-{shard}").mkdir()
         wanted = process.Wanted(Embedded(str(directory)), f"search-{shard}:7020", shard=shard)
@@ -471,11 +475,16 @@ async def test_each_shard_has_its_own_index(rig: Rig):
     await rig.clock.sleep(10)
     everything = ["heron", "two/heron.txt", "a.txt", "heron/a.txt", "two/a.txt"]
     assert await found() == (everything, True, True)
+    assert await all_pages(ann, "path", under=above, limit=2) == walked
+    by_word = await all_pages(ann, "path", under=above, q="heron", limit=1)
+    assert by_word == sorted(f"/team/{one}" for one in everything)
     await rename(rig, ignored, b"x", int(above), b"x")
     await rig.clock.sleep(10)
     assert await found() == ([*everything, "x/a.txt"], True, True)
     sim_shards.stop(rig.shards[1])
     await rig.clock.sleep(10)
+    refused = await ann.ask("GET", find(under=above))
+    assert (refused.status, "would be missing" in refused.json["message"]) == (503, True)
     paths, is_complete, _ = await found()
     assert ({*paths}, is_complete) == ({"two/heron.txt", "a.txt", "two/a.txt", "x/a.txt"}, False)
     for shard in range(3):

@@ -1,4 +1,4 @@
-"""`dfs search`: finds files by name and contents, and runs the process that indexes them."""
+"""`dfs search`: finds files by words and filters, and runs the process that indexes them."""
 
 from __future__ import annotations
 
@@ -6,12 +6,16 @@ import errno
 import os
 import stat
 import sys
+from collections.abc import Iterable
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
+import trio
 from msgspec.structs import asdict
 
+from dfs._search_query import PAGE_MAX, Condition, SearchQuery
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.files.restore import time_ns
@@ -25,11 +29,11 @@ from dfs.cli.target import (
     shard_filter,
 )
 from dfs.client.tree import naming
-from dfs.config import text_file
+from dfs.config import text_file, units
 from dfs.errors import Code, Failure, ignoring, os_failure, printable
-from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
-from dfs.gateway.common.rights import Finder, Right
-from dfs.gateway.search.finding import KINDS, Searcher, Wanted
+from dfs.gateway.common.rights import Node
+from dfs.gateway.search.finding import KINDS, Wanted
+from dfs.library._cluster_search import ClusterSearch
 from dfs.messages.operations import RemoveXattr, SetXattr
 from dfs.messages.search import SILENT_S, ExpectSearch, GetSearch, SearchStatus
 from dfs.upgrade.levels import OFFICE
@@ -37,6 +41,7 @@ from dfs.upgrade.levels import OFFICE
 if TYPE_CHECKING:
     from dfs.gateway.search.engine import Engine
 
+BEST_HITS = 200
 NICENESS = 10  # indexing yields the processor to everything else
 PASSWORD_VARIABLE = "DFS_SEARCH_PASSWORD"
 _json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
@@ -52,49 +57,131 @@ class _Group(click.Group):
 
 @click.group("search", cls=_Group)
 def command() -> None:
-    """Find files by their names, contents and tags: dfs search WORDS."""
+    """Find files by their names, contents and tags: dfs search WORDS.
+
+    `dfs search find --help` lists the filters, such as --tag KEY=VALUE.
+    """
+
+
+def _conditions(
+    _: click.Context, __: click.Parameter, texts: tuple[str, ...]
+) -> tuple[Condition, ...]:
+    return tuple(Condition.parse(os.fsencode(text)) for text in texts)
+
+
+_condition_option = partial(
+    click.option, multiple=True, metavar="KEY[=VALUE]", callback=_conditions
+)
+_size_option = partial(click.option, type=units.size, metavar="SIZE")
+_time_option = partial(click.option, callback=time_ns, metavar="TIME")
 
 
 @command.command("find")
 @in_session
-@click.argument("words", nargs=-1, required=True)
+@click.argument("words", nargs=-1)
 @click.option("--in", "folder", default="/", metavar="DIR", help="Only below this directory.")
 @click.option("--kind", type=click.Choice(KINDS), help="Only files of this kind.")
-@click.option("--since", "since_ns", metavar="TIME", callback=time_ns, help="Changed since: 2d.")
-@click.option("--limit", type=click.IntRange(1, 1000), default=200, show_default=True)
+@_condition_option("--tag", "tags", help="Has exactly this S3 tag. Repeatable.")
+@_condition_option("--meta", "metadata", help="The same for S3 metadata or the attribute user.KEY.")
+@_size_option("--min-size", "min_bytes", help="At least this large: 500M.")
+@_size_option("--max-size", "max_bytes", help="At most this large.")
+@_time_option("--since", "since_ns", help="Changed since: 2d.")
+@_time_option("--before", "before_ns", help="Last changed before: 2026-03-01.")
+@click.option("--owner", metavar="NAME", help="Belongs to this account, user or uid.")
+@click.option("--all", "wants_all", is_flag=True, help="Print all hits for WORDS, unsorted.")
+@click.option("--limit", type=click.IntRange(1), help="Print so many hits at most.")
 @_json_option
 async def find_command(
     session: CommandSession,
+    /,
     words: tuple[str, ...],
     folder: str,
-    kind: str | None,
-    since_ns: int | None,
-    limit: int,
+    limit: int | None,
     as_json: bool,
+    wants_all: bool,
+    **filters: Any,
 ) -> int:
-    """Print the files that have all WORDS. One with spaces is a phrase. Exit code 1 for none."""
-    client, path = session.client, await in_cluster(session, folder)
+    """Print the files that have all WORDS and pass all filters. A word with spaces is a phrase.
 
-    async def rights_on(_: Ancestry) -> list[Right]:
-        return [Right(client.root_inode, session.caller, False)]
-
-    finder = Finder(client, ancestries := AncestryFinder(client), rights_on)
-    with naming(path):
-        top = await finder.by_id((await session.tree.find(path)).inode)
+    WORDS, also with --kind and --since, print the first 200 hits: names first, then the newest.
+    Any other search prints all hits, unsorted. Exit code 1 for none, 4 if the index is behind.
+    """
     question = " ".join(f'"{one}"' if " " in one and '"' not in one else one for one in words)
-    wanted = Wanted(os.fsencode(question).decode(errors="replace"), limit, kind or "", since_ns)
-    found = await Searcher(client, ancestries, finder, wanted, [top]).find()
+    question = os.fsencode(question).decode(errors="replace")
+    query = SearchQuery(**filters)
+    if not words and not wants_all and query == SearchQuery():
+        raise click.UsageError("Give words, or a filter such as --tag KEY=VALUE.")
+    search, path = ClusterSearch(session), await in_cluster(session, folder)
+    printer = _Printer(as_json)
+    is_exact = not words or query != SearchQuery(kind=query.kind, since_ns=query.since_ns)
+    if is_exact or wants_all or (limit or 0) > PAGE_MAX:
+        return await _print_pages(search, path, replace(query, words=question), limit, printer)
+    wanted = Wanted(question, limit or BEST_HITS, query.kind or "", query.since_ns)
+    found = await search.best(path, wanted)
     if not found.in_contents:
         output.remark("only names were searched: no search process answers (`dfs search status`)")
     if not found.complete:
-        output.remark("there may be more: use --in, --limit or more words")
-    listed, lines = list[dict[str, Any]](), list[str]()
-    for node, snippet in found.files.values():
-        listed.append({"path": os.fsdecode(node.path), "inode": node.inode, "snippet": snippet})
-        lines.append(output.shown(node.path))
-        lines += [f"    {printable(snippet)}"] * (bool(snippet) and sys.stdout.isatty())
-    output.result(listed, lines, as_json)
-    return Exit.OK if listed else Exit.FAILURE
+        output.remark("there may be more: use --all, --in or more words")
+    printer.add(found.files.values())
+    return printer.finish()
+
+
+class _Printer:
+    """Prints lines as the hits arrive, or one JSON array at the end."""
+
+    def __init__(self, as_json: bool) -> None:
+        self._as_json = as_json
+        self._listed = list[dict[str, Any]]()
+        self.count = 0
+
+    def add(self, hits: Iterable[tuple[Node, str]]) -> None:
+        lines = list[str]()
+        for node, snippet in hits:
+            self.count += 1
+            if self._as_json:
+                self._listed.append(_described(node, snippet))
+                continue
+            lines.append(output.shown(node.path))
+            if snippet and sys.stdout.isatty():
+                lines.append(f"    {printable(snippet)}")
+        output.lines(lines)
+
+    def finish(self) -> Exit:
+        if self._as_json:
+            output.emit_json(self._listed)
+        return Exit.OK if self.count else Exit.FAILURE
+
+
+def _described(node: Node, snippet: str) -> dict[str, Any]:
+    return {
+        "path": os.fsdecode(node.path),
+        "inode": node.inode,
+        "snippet": snippet,
+        "size_bytes": node.attributes.size_bytes,
+        "mtime_ns": node.attributes.mtime_ns,
+        "uid": node.attributes.uid,
+    }
+
+
+async def _print_pages(
+    search: ClusterSearch, path: bytes, query: SearchQuery, limit: int | None, printer: _Printer
+) -> Exit:
+    cursor = None
+    while True:
+        left = PAGE_MAX if limit is None else limit - printer.count
+        page = await search.page(path, query, left, cursor)
+        # A slow reader of the output must not stop the session's heartbeats.
+        await trio.to_thread.run_sync(printer.add, page.matches)
+        cursor = page.cursor
+        if cursor is None or printer.count == limit:
+            break
+    code = printer.finish()
+    if cursor is not None:
+        output.remark("there may be more: raise --limit")
+    if not page.is_complete:
+        output.remark("files may be missing: the index is behind (`dfs search status`)")
+        return Exit.PARTIAL
+    return code
 
 
 def _engine(engine: str, directory: str | None, shard: int) -> Engine:
@@ -108,7 +195,8 @@ def _engine(engine: str, directory: str | None, shard: int) -> Engine:
         if not os.path.exists(directory):
             directory = os.path.expanduser(directory)
         os.makedirs(directory, 0o700, exist_ok=True)
-        if os.listdir(directory) and not os.path.exists(os.path.join(directory, "meta.json")):
+        names = os.listdir(directory)
+        if names and "meta.json" not in names and ".managed.json" not in names:
             raise click.UsageError(f"{directory} has other files: give an empty directory.")
         os.chmod(directory, 0o700)
         return Embedded(directory)

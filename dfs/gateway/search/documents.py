@@ -1,8 +1,8 @@
 """Turns a file into a `Document`: its names, labels, attributes and text.
 
 Labels say in which folders it is (`p`), which inode (`i`) and kind (`k`) it is, who owns it (`o`),
-and who may perhaps read it (`u`, `g`, `a`). Contents that a storage class encrypts are left out,
-since the index is not encrypted.
+and who may perhaps read it (`u`, `g`, `a`). `_tags` adds those of tags and metadata. Contents that
+S3 or a storage class encrypts are left out, since the index is not encrypted.
 """
 
 from __future__ import annotations
@@ -10,18 +10,20 @@ from __future__ import annotations
 import errno
 import stat
 from collections.abc import Sequence
-from contextlib import suppress
+from typing import NamedTuple
 
 import msgspec
 
 from dfs.client import Client
 from dfs.errors import ChangedError, Failure, ignoring
 from dfs.files.content import start_of
-from dfs.files.encrypted import RECORD, record_if_encrypted
+from dfs.files.encrypted import record_if_encrypted
 from dfs.files.user_files import Files, attribute_of, is_errno
 from dfs.gateway.common.media_types import kinds_of, type_of
 from dfs.gateway.search import words
 from dfs.gateway.search._recency import arrived_ns
+from dfs.gateway.search._tags import IGNORE as IGNORE
+from dfs.gateway.search._tags import Tags, read_tags
 from dfs.gateway.search.engine import Document
 from dfs.gateway.search.folders import Folder, inside
 from dfs.gateway.workers import extraction
@@ -32,13 +34,20 @@ from dfs.namespace import acls
 from dfs.namespace.permissions import READ
 from dfs.namespace.storage_classes import key_of
 
-IGNORE = b"user.dfs.search"  # on a folder: nothing in it is indexed
 FOLDER = "kfolder"
 SNIFFED_BYTES, PLAIN_MAX_BYTES, STORED_LETTERS = 16 << 10, 2 << 20, 32 << 10
-_NOT_FOR_PEOPLE = (b"user.dfs.", b"user.dav.")
 _NO_TEXT = ("image/", "audio/", "video/", "application/zip", "application/x-tar")
 
 Name = tuple[int, bytes]  # a folder and a name in it
+
+
+class Permissions(NamedTuple):
+    """Who may read a file. Its labels only say who perhaps may."""
+
+    mode: int
+    uid: int
+    gid: int
+    acl: bytes
 
 
 class Stored(msgspec.Struct, omit_defaults=True):
@@ -49,13 +58,7 @@ class Stored(msgspec.Struct, omit_defaults=True):
     ctime_ns: int
     text: str = ""
     folder: Folder | None = None
-
-
-class _Tagged(msgspec.Struct):
-    """The part of S3's record that people search for."""
-
-    meta: dict[str, str] = {}
-    tags: dict[str, str] = {}
+    permissions: Permissions | None = None
 
 
 def reader_labels(caller: Credentials) -> list[str]:
@@ -70,8 +73,17 @@ def _labels(file: Attributes, names: Sequence[Name]) -> str:
     for entry in acls.parse(file.acl):
         if entry.tag in named and entry.permissions & READ:
             found.append(f"{named[entry.tag]}{entry.id}")
-    found += (f"k{kind}" for kind in kinds_of(file.mode, names[0][1]))
+    found += (f"k{kind}" for _, name in names for kind in kinds_of(file.mode, name))
     return " ".join((*found, f"i{file.inode}", f"o{file.uid}", *(inside(at) for at, _ in names)))
+
+
+def _as_text(tags: Tags) -> str:
+    parts = [
+        b" ".join(pair).decode() for pair in (*tags.s3_metadata.items(), *tags.s3_tags.items())
+    ]
+    for key, value in tags.attributes.items():
+        parts += key.decode(errors="replace"), decoded(value) or ""
+    return "\n".join(parts)
 
 
 class Reader:
@@ -85,30 +97,34 @@ class Reader:
 
     async def document(
         self, file: Attributes, names: Sequence[Name], *, with_text: bool = True
-    ) -> Document | None:
-        """None for what S3 has encrypted. Raises ENOENT, and ChangedError if it is written to."""
+    ) -> Document:
+        """Raises ENOENT, and ChangedError if it is written to."""
         is_regular, text = stat.S_ISREG(file.mode), ""
         if is_regular and await record_if_encrypted(self._files, file, None):
-            return None
+            with_text = False
         if is_regular and with_text and file.size_bytes and not key_of(file.storage_class):
             text = await self._text(file, names[0][1])
             if (await self._client.attributes(file.inode)).data_version != file.data_version:
                 raise ChangedError
         shown = [name.decode(errors="replace") for _, name in names]
         forms = [form for name in shown for form in words.forms(name)]
+        tags = await read_tags(self._client, file.inode)
         # Whoever reads a file with several names may not know all of them.
-        parts = *shown[: int(file.nlink == 1 or not is_regular)], await self._tags(file), text
+        parts = *shown[: int(file.nlink == 1 or not is_regular)], _as_text(tags), text
         stored = Stored(names[0], file.data_version, file.ctime_ns, text[:STORED_LETTERS])
+        stored.permissions = Permissions(file.mode, file.uid, file.gid, file.acl)
         if stat.S_ISDIR(file.mode):
             stored.folder = Folder(names[0][0], file.mode, file.uid, file.gid, file.acl)
         return Document(
             file.inode,
             msgspec.json.encode(stored).decode(),
-            _labels(file, names),
+            " ".join((_labels(file, names), *tags.labels())),
             " ".join(gram for form in forms for gram in words.trigrams(form)),
             await self._tokens("\n".join(parts)),
             arrived_ns(file),
             long_text=text if len(text) > STORED_LETTERS else "",
+            size_bytes=file.size_bytes,
+            modified_ns=file.mtime_ns,
         )
 
     async def _tokens(self, text: str) -> str:
@@ -116,18 +132,6 @@ class Reader:
             return words.indexed(text)
 
         return work() if len(text) < STORED_LETTERS else await self._env.run_blocking(work, "words")
-
-    async def _tags(self, file: Attributes) -> str:
-        found = list[str]()
-        for name in await self._client.list_xattrs(file.inode, ROOT):
-            is_wanted = name.startswith(b"user.") and not name.startswith(_NOT_FOR_PEOPLE)
-            if is_wanted or name == RECORD:
-                value = await attribute_of(self._client, file.inode, name, ROOT) or b""
-                found += (name[5:].decode(errors="replace"), decoded(value) or "") * is_wanted
-                with suppress(msgspec.DecodeError, UnicodeDecodeError):
-                    record = _Tagged() if is_wanted else msgspec.json.decode(value, type=_Tagged)
-                    found += map(" ".join, (*record.meta.items(), *record.tags.items()))
-        return "\n".join(found)
 
     async def _text(self, file: Attributes, name: bytes) -> str:
         try:

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 import tantivy
-from tantivy import Occur
+from tantivy import Occur, Order
 
 from dfs.errors import Code, Failure
 from dfs.gateway.search.engine import PROGRESS, Document, Query
@@ -27,7 +27,9 @@ HEAP_BYTES = 64 << 20
 PURGE_STEP_DOCUMENTS = 5000
 PURGE_STEP_LETTERS = 8 << 20
 _SOURCE = "+"
-_MIDDLE = 2**63  # times are stored without a sign
+_MIDDLE = 2**63  # numbers are stored without a sign
+_NUMBERS = {"inode": "number", "size_bytes": "size", "modified_ns": "modified"}  # and their fields
+_FIRST_FIELDS = ["inode", "stored", "labels"]  # in the schema of every release
 
 
 def _schema() -> tantivy.Schema:
@@ -38,6 +40,8 @@ def _schema() -> tantivy.Schema:
     for field in ("name", "text"):
         builder.add_text_field(field, tokenizer_name="whitespace")
     builder.add_unsigned_field("mtime", fast=True)
+    for field in _NUMBERS.values():
+        builder.add_unsigned_field(field, fast=True)
     return builder.build()
 
 
@@ -65,12 +69,25 @@ class Embedded:
     def open(self) -> str:
         with self._failing():
             self._writer = None  # which frees its lock, and drops what a failure has left
+            self._drop_other_schema()
             self._index = tantivy.Index(self._schema, self._directory)
             self._has_remains = True
             self._index.config_reader("manual")
             self._writer = self._index.writer(HEAP_BYTES, 1)
             found = self._found(self._is("inode", str(PROGRESS)), 1)
         return found[0][1] if found else ""
+
+    def _drop_other_schema(self) -> None:
+        """tantivy cannot add fields. The next commit deletes the files of the dropped index."""
+        if not tantivy.Index.exists(self._directory):
+            return
+        found = tantivy.Index.open(self._directory)
+        meta = Path(self._directory, "meta.json")
+        fields = [one["name"] for one in msgspec.json.decode(meta.read_bytes())["schema"]]
+        if found.schema != self._schema and fields[: len(_FIRST_FIELDS)] == _FIRST_FIELDS:
+            found.config_reader("manual")
+            found.writer(HEAP_BYTES, 1).wait_merging_threads()  # raises if a process still has it
+            meta.unlink()
 
     def clear(self) -> None:
         with self._committing() as writer:
@@ -166,11 +183,16 @@ class Embedded:
         parts += (self._term(query.field, term) for term in query.terms)
         parts += (self._is("labels", label) for label in query.labels)
         if query.since_ns is not None:
-            limits = max(0, min(query.since_ns + _MIDDLE, 2**64 - 1)), 2**64 - 1
-            kind = tantivy.FieldType.Unsigned
-            parts.append(tantivy.Query.range_query(self._schema, "mtime", kind, *limits))
+            parts.append(self._within("mtime", query.since_ns, _MIDDLE - 1))
+        parts += (self._within(_NUMBERS[one.field], one.least, one.most) for one in query.ranges)
         with self._failing():
-            return self._found(_all(parts), query.limit, query.offset)
+            return self._found(_all(parts), query.limit, query.offset, by_inode=query.by_inode)
+
+    def _within(self, field: str, least: int, most: int) -> tantivy.Query:
+        if least > most:
+            return tantivy.Query.empty_query()
+        low, high = (max(0, min(one + _MIDDLE, 2**64 - 1)) for one in (least, most))
+        return tantivy.Query.range_query(self._schema, field, tantivy.FieldType.Unsigned, low, high)
 
     def each(self, label: str) -> Iterator[tuple[int, str]]:
         with self._failing():
@@ -181,9 +203,14 @@ class Embedded:
     def count(self) -> int:
         return self._index.searcher().num_docs // 2
 
-    def _found(self, query: tantivy.Query, limit: int, offset: int = 0) -> list[tuple[int, str]]:
+    def _found(
+        self, query: tantivy.Query, limit: int, offset: int = 0, *, by_inode: bool = False
+    ) -> list[tuple[int, str]]:
         searcher = self._index.searcher()
-        found = searcher.search(query, limit, count=False, order_by_field="mtime", offset=offset)
+        field, order = (_NUMBERS["inode"], Order.Asc) if by_inode else ("mtime", Order.Desc)
+        found = searcher.search(
+            query, limit, count=False, order_by_field=field, offset=offset, order=order
+        )
         return [_read(searcher.doc(at)) for _, at in found.hits]
 
     def _is(self, field: str, token: str) -> tantivy.Query:
@@ -216,6 +243,8 @@ def _replace(writer: tantivy.IndexWriter, document: Document) -> None:
     searched.add_text("inode", str(document.inode))
     searched.add_bytes("stored", document.stored.encode())
     searched.add_unsigned("mtime", document.mtime_ns + _MIDDLE)
+    for number, field in _NUMBERS.items():
+        searched.add_unsigned(field, getattr(document, number) + _MIDDLE)
     for field in ("labels", "name", "text"):
         searched.add_text(field, getattr(document, field))
     writer.add_document(searched)

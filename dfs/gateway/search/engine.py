@@ -11,7 +11,7 @@ from typing import NamedTuple, Protocol
 
 from dfs.gateway.search.words import Term
 
-FORMAT = "dfs-search-2"
+FORMAT = "dfs-search-3"
 PROGRESS = 0
 
 
@@ -19,6 +19,7 @@ class Document(NamedTuple):
     """`labels`, `name` and `text` are tokens with spaces between. `stored` is only kept.
 
     So is `long_text`: all of the contents, if `stored` has only their start. Hits do not carry it.
+    `mtime_ns` orders the hits, and may be the time of arrival. `modified_ns` is the file's own.
     """
 
     inode: int
@@ -28,6 +29,16 @@ class Document(NamedTuple):
     text: str = ""
     mtime_ns: int = 0
     long_text: str = ""
+    size_bytes: int = 0
+    modified_ns: int = 0
+
+
+class Range(NamedTuple):
+    """A document's `inode`, `size_bytes` or `modified_ns` is within these inclusive limits."""
+
+    field: str
+    least: int
+    most: int = 2**63 - 1
 
 
 class Query(NamedTuple):
@@ -43,6 +54,8 @@ class Query(NamedTuple):
     since_ns: int | None
     offset: int
     limit: int
+    ranges: Sequence[Range] = ()
+    by_inode: bool = False
 
 
 class Engine(Protocol):
@@ -65,7 +78,7 @@ class Engine(Protocol):
         ...
 
     def search(self, query: Query) -> list[tuple[int, str]]:
-        """Return inode and `stored` of the hits, the newest first."""
+        """Return inode and `stored` of the hits, the newest first, or else the lowest inode."""
         ...
 
     def each(self, label: str) -> Iterator[tuple[int, str]]:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import errno
 import logging
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -22,6 +22,8 @@ from typing import NamedTuple
 
 import trio
 
+from dfs._search_query import KINDS as KINDS
+from dfs._search_query import QUESTION_MAX as QUESTION_MAX
 from dfs.client import Client, _services
 from dfs.client.shards.isolation import unless_away
 from dfs.client.shards.volume_index import VolumeIndex
@@ -42,8 +44,7 @@ from dfs.upgrade.levels import OFFICE
 
 log = logging.getLogger(__name__)
 
-KINDS = ("file", "folder", "link", "image", "video", "audio", "text", "pdf")
-FOLDERS_MAX, QUESTION_MAX = 50_000, 1000
+FOLDERS_MAX = 50_000
 TIME_S, ANSWER_S = 10.0, 3.0
 AT_ONCE = 32
 _OF_DESKTOPS = b"Thumbs.db", b"desktop.ini"
@@ -67,6 +68,23 @@ class Found:
     files: dict[int, tuple[Node, str]] = field(default_factory=dict)
     complete: bool = False
     in_contents: bool = False
+
+
+def reaches_of(tops: Iterable[Node]) -> tuple[Reach, ...]:
+    """Return where a search process is to look, and for whom."""
+    return tuple(
+        Reach(top.inode, Credentials(one.caller.uid, one.caller.gid, one.caller.groups))
+        for top in tops
+        for one in top.rights
+    )
+
+
+def by_shard(tops: Iterable[Node], after: int = 0) -> dict[int, list[Node]]:
+    """Group tops by shard, in the order of inodes. Shards that end before `after` are left out."""
+    groups = dict[int, list[Node]]()
+    for top in tops:
+        groups.setdefault(shard_of(top.inode), []).append(top)
+    return {shard: groups[shard] for shard in sorted(groups) if shard >= shard_of(after)}
 
 
 class Searcher:
@@ -110,27 +128,23 @@ class Searcher:
         named, tops = Found(in_contents=True), dict(self._tops)
         with self._client.env.clock.move_on_after(time_s):
             named.complete = await self._add_volumes(tops, named)
-        parts: dict[int, Searcher] = {}
-        for inode, top in tops.items():
-            if (shard := shard_of(inode)) not in parts:
-                parts[shard] = self._for_shard(shard)
-            parts[shard]._tops[inode] = top
-            parts[shard]._shared |= {inode: top} if inode in self._shared else {}
+        parts = [self._for_shard(*group) for group in by_shard(tops.values()).items()]
 
         async def search(part: Searcher) -> None:
             await unless_away(self._client, next(iter(part._tops)), part._find_in_shard, None)
 
         try:
             async with trio.open_nursery() as nursery:
-                for part in parts.values():
+                for part in parts:
                     nursery.start_soon(search, part)
         except* Failure as group:
             raise group.exceptions[0] from None
-        return [named, *(part._found for part in parts.values())]
+        return [named, *(part._found for part in parts)]
 
-    def _for_shard(self, shard: int) -> Searcher:
+    def _for_shard(self, shard: int, tops: Sequence[Node]) -> Searcher:
         about = self._client, self._ancestries, self._finder, self._wanted
-        part = type(self)(*about, tops=(), volumes=self._volumes)
+        shared = [top for top in tops if top.inode in self._shared]
+        part = type(self)(*about, tops=tops, shared=shared, volumes=self._volumes)
         part._shard = shard
         return part
 
@@ -205,11 +219,7 @@ class Searcher:
     async def _ask(self, address: str, *, in_text: bool) -> bool:
         """Returns whether all hits are added."""
         wanted, offset, limit = self._wanted, 0, self._page_hits
-        reaches = tuple(
-            Reach(top.inode, Credentials(one.caller.uid, one.caller.gid, one.caller.groups))
-            for top in self._tops.values()
-            for one in top.rights
-        )
+        reaches = reaches_of(self._tops.values())
         while True:
             asked = Search(
                 words=wanted.words,
@@ -272,21 +282,30 @@ class Searcher:
 
     async def _walk(self) -> bool:
         """Returns whether all hits are added."""
-        pending, seen = deque(top for top in self._tops.values() if top.is_folder), {*self._tops}
         if not all(self._add(top) for top in self._shared.values() if self._has_name(top)):
             return False
+        return await self._walk_below(self._tops.values())
+
+    async def _enters(self, folder: Node) -> bool:
+        is_listable = folder.right_to(READ | EXECUTE) is not None
+        return is_listable and not await self._encrypted.cover(folder)
+
+    async def _visit(self, node: Node) -> bool:
+        """Add it if it is a hit. Returns False if the walk is to end."""
+        return not self._has_name(node) or self._add(node)
+
+    async def _walk_below(self, tops: Iterable[Node]) -> bool:
+        pending, seen = deque(top for top in tops if top.is_folder), {*self._tops}
         while pending:
             await trio.lowlevel.checkpoint()
-            if (folder := pending.popleft()).right_to(READ | EXECUTE) is None:
-                continue
-            if await self._encrypted.cover(folder):
+            if not await self._enters(folder := pending.popleft()):
                 continue
             with ignoring(errno.ENOENT, errno.ENOTDIR):
                 async for entry in listed(self._client, folder.inode, stand_ins=True):
                     node = folder.below(entry.name, entry.attributes)
                     if node is None or shard_of(node.inode) != shard_of(folder.inode):
                         continue
-                    if self._has_name(node) and not self._add(node):
+                    if not await self._visit(node):
                         return False
                     if node.is_folder and node.inode not in seen and len(seen) < FOLDERS_MAX:
                         seen.add(node.inode)

@@ -15,6 +15,7 @@ from __future__ import annotations
 import errno
 import heapq
 import logging
+import math
 import stat
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -50,6 +51,7 @@ T = TypeVar("T")
 REST_S, RESTLESS_S = 1.5, 30.0  # after the second, a file that keeps changing is found by name
 ROUND_S, ROUND_LETTERS, AT_ONCE = 1.0, 8 << 20, 8
 PAUSE_S, AGAIN_S = 0.25, 5.0
+BEHIND_S = 10.0  # an index that lacks older changes makes an exact search incomplete
 WAITING_MAX, LISTED_AT_ONCE = 20_000, 1000
 
 
@@ -99,6 +101,8 @@ class Indexer:
         self._progress = Progress(FORMAT, "", 0, 0, 0)
         self._waiting: dict[int, _Waiting] = {}
         self._round = _Round()
+        self._indexed_to_s = -math.inf  # the engine has all changes before this time
+        self._followed_to_s: float | None = None  # the same, once their files are indexed
         self.folders, self.is_open, self.documents, self.indexed = Folders(), False, 0, 0
         self.job = Periodic(self._env, "indexing", self._continue, lambda: 0.0, retry_s=AGAIN_S)
 
@@ -109,6 +113,10 @@ class Indexer:
     @property
     def is_whole(self) -> bool:
         return self.is_open and self._progress.is_whole
+
+    @property
+    def is_current(self) -> bool:
+        return self.is_whole and self._env.clock.monotonic() < self._indexed_to_s + BEHIND_S
 
     @property
     def problem(self) -> str:
@@ -127,6 +135,7 @@ class Indexer:
     async def open(self) -> None:
         """Take up the engine's progress. Raises Failure."""
         self.cleaning.restart()
+        self._followed_to_s = None
         stored, progress = await self._blocking(self._engine.open), None
         with suppress(msgspec.DecodeError):
             progress = msgspec.json.decode(stored, type=Progress)
@@ -148,6 +157,7 @@ class Indexer:
     async def _begin_anew(self, why: str) -> None:
         log.info("%s: the index is built from the start: %s", self._env.name, why)
         self.cleaning.restart()
+        self._indexed_to_s, self._followed_to_s = -math.inf, None
         now = await self._client.cluster_call(GetChanges(), Changed)
         id = self._progress.id or self._env.random.token(8).hex()
         self._progress = Progress(FORMAT, id, now.feed, now.number, now.repairs)
@@ -178,8 +188,16 @@ class Indexer:
         if self._round.changes or self._round.labels:
             await self._commit()
         self.cleaning.committed()
+        self._note_progress()
         if self._waiting and clock.monotonic() < began_s + PAUSE_S:
             await clock.sleep(PAUSE_S)
+
+    def _note_progress(self) -> None:
+        followed_s = self._followed_to_s
+        if followed_s is None or self._progress.unlisted:
+            return
+        if all(one.due_s > followed_s + REST_S for one in self._waiting.values()):
+            self._indexed_to_s, self._followed_to_s = followed_s, None
 
     # -- finding work
 
@@ -208,6 +226,8 @@ class Indexer:
             progress.number, has_more, waits = page.number, page.has_more, False
         if not has_more and not progress.unlisted:
             self.cleaning.caught_up(cleaning, self._waiting)
+            if self._followed_to_s is None:
+                self._followed_to_s = self._env.clock.monotonic()
 
     async def _list(self) -> bool:
         """List a page of a folder. Returns False if none waits."""

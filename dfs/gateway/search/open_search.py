@@ -41,6 +41,8 @@ _DEFINITION = {
             "name": _TOKENS,
             "text": _TOKENS,
             "mtime_ns": {"type": "long"},
+            "size_bytes": {"type": "long"},
+            "modified_ns": {"type": "long"},
         },
     },
 }
@@ -163,10 +165,12 @@ class OpenSearch:
         parts += ({"term": {"labels": label}} for label in query.labels)
         if query.since_ns is not None:
             parts.append({"range": {"mtime_ns": {"gte": query.since_ns}}})
+        for field, least, most in query.ranges:
+            parts.append({"range": {field: {"gte": least, "lte": most}}})
         paging = {
             "from": query.offset,
             "size": query.limit,
-            "sort": [{"mtime_ns": "desc"}, "inode"],
+            "sort": ["inode"] if query.by_inode else [{"mtime_ns": "desc"}, "inode"],
         }
         return self._found(_all(parts), paging)
 

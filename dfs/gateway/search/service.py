@@ -1,4 +1,4 @@
-"""Answers `Search` from the index, and tells the leader and Prometheus how the index is.
+"""Answers searches from the index, and tells the leader and Prometheus how the index is.
 
 The engine looks only where the person can look, as far as the index knows. So somebody with few
 files in a large cluster gets all hits at once. The asker checks them again.
@@ -6,7 +6,8 @@ files in a large cluster gets all hits at once. The asker checks them again.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 
 import msgspec
@@ -16,12 +17,13 @@ from dfs.client import Client, _services
 from dfs.errors import Code, Failure
 from dfs.gateway.search import words
 from dfs.gateway.search.documents import STORED_LETTERS, Stored, reader_labels
-from dfs.gateway.search.engine import Engine, Query
+from dfs.gateway.search.engine import Engine, Query, Range
 from dfs.gateway.search.exclusions import Exclusions
 from dfs.gateway.search.indexer import Indexer
-from dfs.messages.common import Credentials
-from dfs.messages.search import REPORT_S, Hit, Hits, Search, SearchReport
+from dfs.messages.common import ROOT, Credentials
+from dfs.messages.search import REPORT_S, Candidates, Hit, Hits, Search, SearchExactly, SearchReport
 from dfs.metrics.families import counter, gauge
+from dfs.namespace.permissions import READ, may
 from dfs.periodic import Periodic
 from dfs.rpc import Handlers, Request
 
@@ -45,43 +47,116 @@ class Service:
         )
 
     def handlers(self) -> Handlers:
-        return {Search: self._search}
+        return {Search: self._search, SearchExactly: self._search_exactly}
+
+    @contextmanager
+    def _answering(self) -> Iterator[None]:
+        if not self.indexer.is_open:
+            raise Failure(Code.UNAVAILABLE, "the index is not open yet")
+        began_s = self._env.clock.monotonic()
+        yield
+        self._searches += 1
+        self._seconds += self._env.clock.monotonic() - began_s
 
     async def _search(self, request: Request) -> Hits:
         asked: Search = request.message
-        if not self.indexer.is_open:
-            raise Failure(Code.UNAVAILABLE, "the index is not open yet")
-        began_s, query = self._env.clock.monotonic(), self._query(asked)
-        hits: tuple[Hit, ...] = ()
-        if query.limit > 0 and query.choices and (query.terms or not asked.in_text):
-            hits = await self._env.run_blocking(partial(self._hits, query, asked.words), "search")
-        self._searches += 1
-        self._seconds += self._env.clock.monotonic() - began_s
+        with self._answering():
+            query = self._query(asked, in_text=asked.in_text, must_read=asked.in_text)
+            hits = await self._env.run_blocking(
+                lambda: self._hits(self._found(query), asked.words, in_text=asked.in_text), "search"
+            )
         return Hits(hits, self.indexer.is_whole)
 
-    def _query(self, asked: Search) -> Query:
+    async def _search_exactly(self, request: Request) -> Candidates:
+        asked: SearchExactly = request.message
+        with self._answering():
+            by_name = self._exact_query(asked, in_text=False)
+            in_text = self._exact_query(asked, in_text=True)
+            work = partial(self._candidates, asked, by_name, in_text, self.indexer.is_current)
+            found = await self._env.run_blocking(work, "search")
+        # A rebuild may have begun meanwhile.
+        return found if self.indexer.is_whole else msgspec.structs.replace(found, is_current=False)
+
+    def _exact_query(self, asked: SearchExactly, *, in_text: bool) -> Query:
+        query = self._query(asked.search, in_text=in_text, must_read=in_text or bool(asked.labels))
+        labels = [*query.labels, *asked.labels]
+        ranges = [Range("inode", asked.after + 1)]
+        if asked.sizes is not None:
+            labels.append("kfile")
+            ranges.append(Range("size_bytes", *asked.sizes))
+        if asked.times_ns is not None:
+            ranges.append(Range("modified_ns", *asked.times_ns))
+        return query._replace(labels=labels, ranges=ranges, by_inode=True)
+
+    def _candidates(
+        self, asked: SearchExactly, by_name: Query, in_text: Query, is_current: bool
+    ) -> Candidates:
+        callers = list(dict.fromkeys(reach.caller for reach in asked.search.reaches))
+        names, names_to = self._scan(by_name, callers if asked.labels else [ROOT])
+        texts, texts_to = self._scan(in_text, callers)
+        scanned_to = min((one for one in (names_to, texts_to) if one is not None), default=None)
+        if scanned_to is not None:
+            names = [(inode, stored) for inode, stored in names if inode <= scanned_to]
+            texts = [(inode, stored) for inode, stored in texts if inode <= scanned_to]
+        return Candidates(
+            by_name=self._hits(names, "", in_text=False),
+            in_text=self._hits(texts, asked.search.words, in_text=True),
+            scanned_to=scanned_to,
+            is_current=is_current,
+        )
+
+    def _scan(
+        self, query: Query, readers: Sequence[Credentials]
+    ) -> tuple[list[tuple[int, Stored]], int | None]:
+        """Return the first documents that one of them may read, and where to go on, if at all.
+
+        Labels admit too many where an ACL or a group denies. The asker is much slower to skip them.
+        """
+        readable, wanted = list[tuple[int, Stored]](), query.limit
+        for _ in range(WINDOW // LIMIT_MAX):
+            found = self._found(query)
+            for inode, stored in found:
+                permissions = stored.permissions
+                if permissions is None or any(may(permissions, one, READ) for one in readers):
+                    readable.append((inode, stored))
+                    if len(readable) == wanted:
+                        return readable, inode
+            if not found or len(found) < query.limit:
+                return readable, None
+            ranges = [*query.ranges, Range("inode", inode + 1)]
+            query = query._replace(ranges=ranges, limit=LIMIT_MAX)
+        return readable, inode
+
+    def _query(self, asked: Search, *, in_text: bool, must_read: bool) -> Query:
         places = dict[Credentials, list[str]]()
         for reach in asked.reaches:
             labels = places.setdefault(reach.caller, [])
             labels += (f"i{reach.top}", *self.indexer.folders.listable(reach.top, reach.caller))
         choices = [
-            [labels, reader_labels(caller)] if asked.in_text and caller.uid else [labels]
+            [labels, reader_labels(caller)] if must_read and caller.uid else [labels]
             for caller, labels in places.items()
         ]
         labels = [f"k{asked.kind}"] * bool(asked.kind) + [f"o{asked.uid}"] * (asked.uid is not None)
-        field, terms = ("text", words.text_terms) if asked.in_text else ("name", words.name_terms)
+        field, terms = ("text", words.text_terms) if in_text else ("name", words.name_terms)
         offset = max(0, asked.offset)
         limit = min(asked.limit, LIMIT_MAX, WINDOW - offset)
         return Query(field, terms(asked.words), labels, choices, asked.since_ns, offset, limit)
 
-    def _hits(self, query: Query, question: str) -> tuple[Hit, ...]:
+    def _found(self, query: Query) -> list[tuple[int, Stored]]:
+        if query.limit <= 0 or not query.choices or (query.field == "text" and not query.terms):
+            return []
+        found = self._engine.search(query)
+        return [(inode, msgspec.json.decode(text, type=Stored)) for inode, text in found]
+
+    def _hits(
+        self, found: Iterable[tuple[int, Stored]], question: str, *, in_text: bool
+    ) -> tuple[Hit, ...]:
         hits, terms = list[Hit](), words.text_terms(question)
         searched_letters = 0
-        for inode, text in self._engine.search(query):
-            stored = msgspec.json.decode(text, type=Stored)
-            contents = stored.text if query.field == "text" else ""
+        for inode, stored in found:
+            contents = stored.text if in_text else ""
             at = words.position_of(contents, terms)
-            if at is None and searched_letters < LONG_SNIPPETS_LETTERS:
+            if contents and at is None and searched_letters < LONG_SNIPPETS_LETTERS:
                 if len(contents) == STORED_LETTERS:
                     contents = self._engine.long_text(inode) or contents
                 searched_letters += len(contents)

@@ -162,6 +162,11 @@ def name_forms(question: str) -> list[list[str]]:
     return [part for part in map(forms, found) if part[0]][:TERMS_MAX]
 
 
+def has_too_many_terms(question: str) -> bool:
+    """Whether a search would leave out some of them."""
+    return len(_TERM.findall(question)) > TERMS_MAX
+
+
 def name_parts(question: str) -> list[str]:
     """Return the parts of `name_forms` as they were typed, folded."""
     return [part[0] for part in name_forms(question)]

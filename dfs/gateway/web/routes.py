@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from typing import get_origin
 from urllib.parse import unquote, unquote_plus
 
 from dfs.gateway.web import assets
 from dfs.gateway.web.admin import cluster, storage, tenants, trail, usage
 from dfs.gateway.web.admin import people as managing
 from dfs.gateway.web.api import (
+    _exact_search,
     _rewinding,
     comments,
     content,
@@ -64,6 +66,7 @@ ROUTES: tuple[Route, ...] = (
     *batches.ROUTES,
     *confirmations.ROUTES,
     *search.ROUTES,
+    *_exact_search.ROUTES,
     *previews.ROUTES,
     *sizes.ROUTES,
     *comments.ROUTES,
@@ -121,8 +124,8 @@ class Router:
 
 def _refuse_repeated(route: Route, request: Request) -> None:
     names = [unquote_plus(pair.partition("=")[0]) for pair in request.raw_query.split("&")]
-    for name in route.query:
-        if names.count(name) > 1:
+    for name, kind in route.query.items():
+        if names.count(name) > 1 and get_origin(kind) is not list:
             raise invalid(f"The parameter {name} is given more than once.", "Give it once.")
 
 

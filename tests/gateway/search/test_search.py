@@ -179,6 +179,7 @@ def test_the_index_follows_moves_removals_and_what_is_ignored(
         )
         await rest(site)
         assert await found(ann, "walrus") == ["a", "b"]
+        assert await found(ann, "sealed") == ["sealed"]
         await site.folder(BOB, "/bob/new")
         await rename(site, "/ann/tree", "/bob/new/tree")
         await site.mount.perform(Unlink(inner, b"b", ROOT))

@@ -91,7 +91,7 @@ def _path(call: Call, parameter: str = "path") -> bytes:
     return bytes_of(call.request.query[parameter])
 
 
-async def _node(call: Call) -> Node:
+async def node_at_path(call: Call) -> Node:
     return call.noted(await call.finder.by_path(_path(call)))
 
 
@@ -117,7 +117,7 @@ def _exact_errors() -> Iterator[None]:
         raise
 
 
-async def _described(call: Call, nodes: list[Node]) -> list[Inode]:
+async def as_inodes(call: Call, nodes: list[Node]) -> list[Inode]:
     uids = dict.fromkeys(node.attributes.uid for node in nodes)
     owners = {uid: await call.parts.accounts.shown(uid) for uid in uids}
     memory_budget.take(sum(claimed_for(node.name) for node in nodes))
@@ -138,8 +138,8 @@ async def cluster(call: Call) -> Cluster:
 
 
 async def lstat(call: Call) -> Inode:
-    node = await _node(call)
-    (found,) = await _described(call, [node])
+    node = await node_at_path(call)
+    (found,) = await as_inodes(call, [node])
     if stat.S_ISLNK(found.mode):
         found.target = quote(await call.parts.client.read_link(node.inode))
     return found
@@ -147,8 +147,8 @@ async def lstat(call: Call) -> Inode:
 
 async def listing(call: Call) -> Listing:
     after = bytes_of(call.request.query.get("after", ""))
-    found, ends = await folders.page(call, await _node(call), after, folders.PAGE)
-    return Listing(await _described(call, found), not ends)
+    found, ends = await folders.page(call, await node_at_path(call), after, folders.PAGE)
+    return Listing(await as_inodes(call, found), not ends)
 
 
 async def writable(call: Call) -> None:
@@ -169,7 +169,7 @@ async def mkdir(call: Call) -> None:
 
 
 async def rename(call: Call) -> None:
-    node, on_conflict = await _node(call), call.request.query.get("on_conflict", "fail")
+    node, on_conflict = await node_at_path(call), call.request.query.get("on_conflict", "fail")
     files, source = call.files(node.remover()), node.parent
     if on_conflict not in ("fail", "replace"):
         raise invalid("The parameter on_conflict is neither fail nor replace.")
@@ -205,7 +205,7 @@ async def rmdir(call: Call) -> None:
 
 
 async def _remove(call: Call, kind: type[Unlink | RemoveDirectory]) -> None:
-    node = await _node(call)
+    node = await node_at_path(call)
     files, folder = call.files(node.remover()), node.parent
     assert folder is not None
     await call.require_removable(node)
@@ -215,7 +215,7 @@ async def _remove(call: Call, kind: type[Unlink | RemoveDirectory]) -> None:
 
 
 async def copy(call: Call) -> None:
-    node = await _node(call)
+    node = await node_at_path(call)
     folder, name = await _place(call, "to")
     old = await call.finder.alike(folder.inode, name)
     if old is not None and node.is_folder:
@@ -243,14 +243,14 @@ def _xattr_name(call: Call) -> bytes:
 
 
 async def list_xattrs(call: Call) -> XattrNames:
-    node = await _node(call)
+    node = await node_at_path(call)
     memory_budget.take(DECODED * NAMES_MAX_BYTES)
     names = await call.parts.client.list_xattrs(node.inode, node.caller_for(READ))
     return XattrNames([quote(name) for name in names if name.startswith(USER)])
 
 
 async def get_xattr(call: Call) -> XattrValue:
-    node, client = await _node(call), call.parts.client
+    node, client = await node_at_path(call), call.parts.client
     memory_budget.take(DECODED * XATTR_VALUE_MAX_BYTES)
     with _exact_errors():
         value = await client.get_xattr(node.inode, _xattr_name(call), node.caller_for(READ))
@@ -258,7 +258,7 @@ async def get_xattr(call: Call) -> XattrValue:
 
 
 async def change_xattr(call: Call) -> None:
-    node = await _node(call)
+    node = await node_at_path(call)
     files, name = call.files(node.caller_for(WRITE)), _xattr_name(call)
     with _exact_errors():
         if call.request.method == "DELETE":

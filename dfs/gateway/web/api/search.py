@@ -17,6 +17,7 @@ from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.errors import invalid
 
 FOUND, FOUND_MAX = 200, 1000
+_ONLY_EXACT = ("tag", "meta", "min_size", "max_size", "before", "cursor")
 
 
 class Found(Struct, omit_defaults=True):
@@ -57,6 +58,9 @@ async def tops_of(call: Call) -> tuple[list[Node], list[Node]]:
 
 async def _wanted(call: Call) -> Wanted:
     query, uid = call.request.query, None
+    for name in _ONLY_EXACT:
+        if name in query:
+            raise invalid(f"This call does not take `{name}`.", f"Use {API}/find.")
     if query.get("kind", "") not in ("", *KINDS):
         raise invalid("There is no such kind.", f"Use one of {', '.join(KINDS)}.")
     if query.get("owner"):
