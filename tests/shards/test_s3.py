@@ -28,6 +28,7 @@ from tests.shards.gateways import (
 )
 from tests.shards.rig import AWAY, Rig, case, erase, names
 from tests.support import sim_recovery, sim_shards
+from tests.support.s3_keys import DENIED, OK, new_key
 from tests.support.scenarios import content
 from tests.support.short_waits import short_retries
 from tests.support.sim_snapshots import take
@@ -48,6 +49,15 @@ async def three_buckets(rig: Rig, s3: Inside) -> list[str]:
 
 async def records_in(rig: Rig, shard: int) -> list[bytes]:
     return await names(await rig.client.client_in(shard), b"/.dfs-s3/buckets")
+
+
+@case()
+async def test_the_limits_of_a_key_hold_in_all_shards(rig: Rig):
+    s3 = await s3_on(rig)
+    buckets = await three_buckets(rig, s3)
+    parent = await new_key(s3.gateway, USERS["alice"], buckets=(buckets[1][1:],))
+    key = await parent.assume()
+    assert [await key.tries("PUT", f"{one}/k") for one in buckets] == [DENIED, OK, DENIED]
 
 
 @case()

@@ -321,17 +321,29 @@ async def delete_command(session: CommandSession, access_key: str) -> None:
 @key_group.command("self-service")
 @in_session
 @click.argument("state", type=click.Choice(["on", "off"]), required=False)
-async def self_service_command(session: CommandSession, state: str | None) -> None:
+@click.option(
+    "--create-buckets/--no-create-buckets",
+    default=None,
+    help="Whether such keys create buckets, which are outside the quotas of homes.",
+)
+@click.option("--json", "as_json", is_flag=True, help="As JSON: one object.")
+async def self_service_command(
+    session: CommandSession, state: str | None, create_buckets: bool | None, as_json: bool
+) -> None:
     """Show or set whether people get keys by themselves: in the browser, or for an ID token.
 
-    Keys that exist stay.
+    It is on at first, without new buckets. Turning it off leaves the existing keys.
     """
     _must_be_root(session)
     own_keys = OwnKeys(session.env, session.client, registry_of(session).accounts)
-    if state is not None:
-        with _reporting_refusals():
+    with _reporting_refusals():
+        if state is not None:
             await own_keys.turn(on=state == "on")
-    output.line("on" if await own_keys.is_on() else "off")
+        if create_buckets is not None:
+            await own_keys.ring.set_self_made_buckets(allowed=create_buckets)
+    is_on, creates = await own_keys.is_on(), await own_keys.ring.allows_self_made_buckets()
+    text = f"{'on' if is_on else 'off'}; such keys {'can' if creates else 'cannot'} create buckets"
+    output.result({"on": is_on, "create_buckets": creates}, [text], as_json)
 
 
 def _show(listed: Sequence[Mapping[str, object]], head: list[str], as_json: bool) -> None:

@@ -6,6 +6,8 @@ Guests get none, since a key has its uid's own rights. From level 16 on, the doc
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from dfs.client import Client
 from dfs.errors import Code, Failure
 from dfs.files.documents import Documents
@@ -60,7 +62,9 @@ class OwnKeys:
         """Make a key. If there is one of that name, it only follows its account."""
         account = await self.holder(uid)
         key = Key("", uid, account.gid, account.groups, created_ns=self._env.clock.wall_ns())
+        limits = replace(limits, is_self_made=True)
         access_key = await self.ring.create(key, limits, access_key=access_key) or access_key
+        await self.ring.complete(access_key, limits)
         await follow(self.ring.keys, self._accounts, uid)
         try:
             await self.holder(uid)

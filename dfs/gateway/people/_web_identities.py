@@ -22,6 +22,7 @@ from joserfc.errors import JoseError
 
 from dfs.client import Client, origin
 from dfs.errors import Failure
+from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.people.claims import Claims
 from dfs.gateway.people.identities import Identities
@@ -133,15 +134,18 @@ class WebIdentities:
         access_key = f"OIDC{digest[:24].upper()}"
         limits = Limits(label=f"Temporary keys through {provider.name}", identity=identity)
         stored = await ring.read(access_key)
-        if stored is None or {stored.key.gid, *stored.key.groups} != {account.gid, *account.groups}:
-            stored = await self._own_keys.create(uid, limits, access_key)
-        if stored.limits is NO_LIMITS:
-            await ring.complete(stored, limits)
+        if stored is None or not _is_up_to_date(stored, account):
             stored = await self._own_keys.create(uid, limits, access_key)
         if not stored.key.enabled or stored.key.uid != uid:
             remedy = f"root enables them with `dfs s3 key enable {access_key}`"
             raise S3Error("AccessDenied", f"your temporary keys are disabled: {remedy}")
         return stored
+
+
+def _is_up_to_date(stored: StoredKey, account: Account) -> bool:
+    """Its creation may be unfinished, and a machine's groups change without notice."""
+    has_same_groups = {stored.key.gid, *stored.key.groups} == {account.gid, *account.groups}
+    return stored.limits is not NO_LIMITS and has_same_groups
 
 
 def _unverified_claims(token: str) -> Claims:

@@ -22,7 +22,7 @@ from tests.waiting import until
 
 pytestmark = pytest.mark.mount
 ROLE = {"RoleArn": "arn:aws:iam:::role/dfs", "RoleSessionName": "job"}
-PART_BYTES, TOKEN_LIFE_S = 5 << 20, 6
+PART_BYTES, TOKEN_LIFE_S = 5 << 20, 10
 
 
 @pytest.fixture(autouse=True)
@@ -34,8 +34,7 @@ def ready(site: Site, monkeypatch, tmp_path) -> None:
         monkeypatch.setenv(name, str(tmp_path / "no-settings"))
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     monkeypatch.setenv("AWS_ENDPOINT_URL", site.endpoints[0])
-    until(lambda: attempt(site, "self-service", "on").returncode == 0)  # the level has risen
-    until(lambda: all(map(knows_sts, site.endpoints)))
+    until(lambda: all(map(knows_sts, site.endpoints)))  # the level has risen
 
 
 def knows_sts(endpoint: str) -> bool:
@@ -161,6 +160,7 @@ def provider(site, tmp_path, monkeypatch, new_interpreters) -> Iterator[VaultPro
         monkeypatch.setenv("SSL_CERT_FILE", str(vault.ca_file))
         options = "--issuer", made.issuer, "--client-id", made.client_id, "--create-accounts"
         site.dfs("user", "provider", "add", "vault", *options)
+        site.dfs("s3", "key", "self-service", "--create-buckets")
         gateway, endpoint = start_gateway(site.local)
         monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)
         monkeypatch.setenv("AWS_ENDPOINT_URL_STS", endpoint)

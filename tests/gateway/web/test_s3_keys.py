@@ -8,6 +8,7 @@ import trio
 from joserfc import jwt
 from joserfc.jwk import ECKey
 
+from dfs.files._records.upkeep import Records
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.people._web_identities import REFETCH_S, WebIdentities
 from dfs.gateway.s3.gateway import Gateway
@@ -37,7 +38,11 @@ def test_a_person_makes_and_removes_a_key_on_the_page(tmp_path):
         assert b"{&lt;/textarea&gt;" in refused.data
         page = (await bob.post("/account/s3-keys", **form)).data.decode()
         key = Holder(s3_of(site), *re.findall('class="secret">(.*?)<', page))
+        assert await (await key.assume()).tries("PUT", "/two") == DENIED
+        await key.gateway.parts.key_ring.set_self_made_buckets(allowed=True)
         assert [await key.tries("PUT", name) for name in ("/two", "/three")] == [OK, DENIED]
+        await key.gateway.parts.key_ring.set_self_made_buckets(allowed=False)
+        assert [await key.tries("PUT", name) for name in ("/two", "/one")] == [OK, DENIED]
         page = (await bob.ask("GET", "/account")).data.decode()
         assert "&lt;b&gt;backup" in page
         assert key.secret not in page
@@ -140,8 +145,12 @@ def test_keys_for_id_tokens_follow_the_account(tmp_path, idp, monkeypatch):
                 nursery.start_soon(program.key, program.token(preferred_username="zoe"))
         (zoe,) = [one for one in await people.accounts.all() if one.name.startswith("zoe")]
         (parent,) = await people.own_keys.of(zoe.uid)
+        limits = Records(site.mount).documents("key-limits")
+        assert await limits.remove(parent.access_key)  # as if its creation had been interrupted
         short = await program.key(Policy=policy_of(statement("s3:*", "one")))
         key = await program.key(DurationSeconds=3600)
+        assert await key.tries("PUT", "/one") == DENIED
+        await people.own_keys.ring.set_self_made_buckets(allowed=True)
         assert [await short.tries("PUT", name) for name in ("/one", "/two")] == [OK, DENIED]
         set_clock_ahead(monkeypatch, key.gateway, 601)
         assert (await short.tries("GET", "/"), await key.buckets()) == ("ExpiredToken", ["one"])

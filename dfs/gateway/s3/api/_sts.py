@@ -134,7 +134,7 @@ class TokenService:
             raise S3Error("AccessDenied", "the policy of this key denies sts:AssumeRole")
         terms = _terms_in(parameters)
         expires_ns = now_ns + (terms.duration_s or DURATION_DEFAULT_S) * 10**9
-        return self._issue(signer.stored, identity, terms, expires_ns)
+        return await self._issue(signer.stored, identity, terms, expires_ns)
 
     async def _assume_web_identity(
         self, request: Request, _body: bytes, parameters: Parameters
@@ -152,13 +152,13 @@ class TokenService:
         now_ns = self._env.clock.wall_ns()
         wanted_ns = now_ns + terms.duration_s * 10**9 if terms.duration_s else person.expires_ns
         expires_ns = min(wanted_ns, now_ns + WEB_DURATION_MAX_S * 10**9)
-        return self._issue(person.parent, identity, terms, expires_ns) | {
+        return await self._issue(person.parent, identity, terms, expires_ns) | {
             "SubjectFromWebIdentityToken": person.subject,
             "Provider": person.issuer,
             "Audience": person.audience,
         }
 
-    def _issue(
+    async def _issue(
         self, parent: StoredKey, identity: Identity, terms: _Terms, expires_ns: int
     ) -> dict[str, Any]:
         session = Session(
@@ -168,17 +168,16 @@ class TokenService:
             name=terms.name,
             policy=terms.policy,
         )
-        token = _session_tokens.encode(session)
-        access_key = _session_tokens.access_key_of(token, parent.key)
+        key = await self._ring.issue(session, parent.key)
         expiration = iso_time(session.expires_ns)
-        made = f"made: temporary S3 key {access_key} ({terms.name})"
+        made = f"made: temporary S3 key {key.access_key} ({terms.name})"
         origin.note("token", detail=f"{made} of {parent.access_key}, until {expiration}")
         arn, user_id = _names_of(identity, session)
         return {
             "Credentials": {
-                "AccessKeyId": access_key,
-                "SecretAccessKey": _session_tokens.secret_of(token, parent.key),
-                "SessionToken": token,
+                "AccessKeyId": key.access_key,
+                "SecretAccessKey": key.secret,
+                "SessionToken": key.token,
                 "Expiration": expiration,
             },
             "AssumedRoleUser": {"Arn": arn, "AssumedRoleId": user_id},

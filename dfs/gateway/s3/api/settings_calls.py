@@ -53,6 +53,8 @@ async def create(call: Call) -> Response:
         call.must_be_within_limits("s3:PutBucketObjectLockConfiguration")
     if ownership:
         call.must_be_within_limits("s3:PutBucketOwnershipControls")
+    if call.identity.has_self_made_key and not await call.parts.key_ring.allows_self_made_buckets():
+        await _must_exist(call)
     bucket = await call.parts.buckets.create(call.bucket_name, call.identity, acl, locks=has_locks)
     if ownership or region:
 
@@ -63,6 +65,16 @@ async def create(call: Call) -> Response:
 
         await call.parts.buckets.change(bucket.name, change)
     return Response(200, {"Location": f"/{bucket.name}"})
+
+
+async def _must_exist(call: Call) -> None:
+    """Programs create their bucket before each upload, so that is answered as usual."""
+    try:
+        await call.parts.buckets.find(call.bucket_name)
+    except S3Error:
+        remedy = "ask for a bucket, or for `dfs s3 key self-service --create-buckets`"
+        text = f"only keys from the operator create buckets here: {remedy}"
+        raise S3Error("AccessDenied", text) from None
 
 
 def _region_in(body: bytes) -> str:

@@ -8,6 +8,11 @@ From level 16 on, a limited key has two JSON documents:
 Older gateways accept no access key with a hyphen, so they do not find it. Older commands still make
 it follow its account, and cannot drop its limits by rewriting it. Without its limits a key does not
 work, so it is safe to interrupt its creation or removal.
+
+Two more documents begin at that level:
+
+    state/session-secret            signs temporary keys; random bytes, made with the first of them
+    settings/s3-self-made-buckets   `true` if keys that people have made themselves create buckets
 """
 
 from __future__ import annotations
@@ -20,8 +25,9 @@ import msgspec
 
 from dfs.client import Client, origin
 from dfs.gateway.accounts.tokens import Tokens
+from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.s3.auth import _key_policies, _session_tokens
-from dfs.gateway.s3.auth._session_tokens import Session
+from dfs.gateway.s3.auth._session_tokens import Session, TemporaryKey
 from dfs.gateway.s3.auth.authorization import Policy
 from dfs.gateway.s3.auth.keys import KEY_BYTES, SECRET_BYTES, Identity, Key, Keys, User, is_key_name
 from dfs.gateway.s3.auth.sigv4 import is_same
@@ -36,6 +42,8 @@ LIMITED = "limited-"
 BUCKETS_MAX = 50
 LABEL_MAX = 100
 LAST_EXPIRY_NS = 7_258_118_400 * 10**9  # the start of the year 2200
+_SIGNING_SECRET = "session-secret"
+_SELF_MADE_BUCKETS = "s3-self-made-buckets"
 
 
 class Limits(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -46,6 +54,7 @@ class Limits(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     buckets: tuple[str, ...] = ()
     read_only: bool = False
     policy: str = ""
+    is_self_made: bool = False  # by its user, and not by root
     # The key ends with these documents, of `tokens` and `identities`.
     token: str = ""
     identity: str = ""
@@ -98,6 +107,8 @@ class KeyRing:
         self.keys = keys or Keys(env, client)
         self._limits = Documents(env, client, Limits, "key-limits")
         self._identities = Documents(env, client, _LinkedIdentity, "identities")
+        self._secrets = Documents(env, client, bytes, "state")
+        self._settings = Documents(env, client, bool, "settings")
         self._tokens = Tokens(env, client)
 
     def require_level(self) -> None:
@@ -125,10 +136,12 @@ class KeyRing:
         await self._limits.put(access_key, lambda _: limits)
         return access_key
 
-    async def complete(self, stored: StoredKey, limits: Limits) -> None:
-        """Finish a creation with these limits, which was interrupted or is still running."""
-        await self.keys.add_user(stored.key.uid, None)
-        await self._limits.put(stored.access_key, lambda _: _checked(limits, stored.key))
+    async def complete(self, access_key: str, limits: Limits) -> None:
+        """Finish a creation with these limits, if it was interrupted or is still running."""
+        stored = await self._read(LIMITED + access_key)
+        if stored is not None and stored.limits is NO_LIMITS:
+            await self.keys.add_user(stored.key.uid, None)
+            await self._limits.put(access_key, lambda _: _checked(limits, stored.key))
 
     async def remove(self, access_key: str) -> bool:
         """Remove a key, which ends its temporary keys. Returns whether it existed."""
@@ -180,7 +193,27 @@ class KeyRing:
             return None
         return stored.key if stored.key.enabled else None
 
+    # -- new buckets, which lie outside the quota of a person's home
+
+    async def allows_self_made_buckets(self) -> bool:
+        return bool(await self._settings.read(_SELF_MADE_BUCKETS))
+
+    async def set_self_made_buckets(self, *, allowed: bool) -> None:
+        self.require_level()
+        await self._settings.put(_SELF_MADE_BUCKETS, lambda _: allowed)
+
     # -- requests
+
+    async def issue(self, session: Session, parent: Key) -> TemporaryKey:
+        """Make a temporary key."""
+        signing_secret = await self._secrets.read(_SIGNING_SECRET)
+        if signing_secret is None:
+            if is_mirror(self._client):
+                text = "this mirror issues temporary keys once its source has issued one"
+                raise S3Error("AccessDenied", text)
+            new = self._env.random.token(SECRET_BYTES)
+            signing_secret = await self._secrets.put(_SIGNING_SECRET, lambda old: old or new)
+        return _session_tokens.key_of(_session_tokens.encode(session), parent, signing_secret)
 
     async def signer(self, access_key: str, token: str) -> Signer:
         """Find the key that a request names. Check the signature, and then call `admit`.
@@ -204,10 +237,11 @@ class KeyRing:
         if parent is None or not parent.key.enabled:
             text = "this temporary key has ended with the key or the account that it was made from"
             raise S3Error("InvalidAccessKeyId", text)
-        if not is_same(_session_tokens.access_key_of(token, parent.key), access_key):
-            raise S3Error("InvalidToken", "the session token is not that of this access key")
-        self.require_level()
-        return Signer(_session_tokens.secret_of(token, parent.key), parent, session)
+        if signing_secret := await self._secrets.read(_SIGNING_SECRET):
+            expected = _session_tokens.key_of(token, parent.key, signing_secret)
+            if is_same(expected.access_key, access_key):
+                return Signer(expected.secret, parent, session)
+        raise S3Error("InvalidToken", "the session token is not that of this access key")
 
     async def admit(self, signer: Signer) -> Identity:
         """Return the identity behind a correct signature, and name it to the audit trail."""
@@ -225,7 +259,7 @@ class KeyRing:
         policies = stored.limits.policies
         if session and session.policy:
             policies += (_key_policies.parsed(session.policy),)
-        return replace(identity, policies=policies)
+        return replace(identity, policies=policies, has_self_made_key=stored.limits.is_self_made)
 
 
 def expiry_ns(time_s: float) -> int:

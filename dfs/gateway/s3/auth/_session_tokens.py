@@ -1,11 +1,9 @@
 """Temporary keys, which are stored nowhere: the session token says all about one. Pure.
 
 From level 16 on, a token is `dfs1.` and a `Session` as JSON in URL-safe base64 without padding.
-The access key and the secret are HMACs of the token under the secret of the *parent*, a stored key.
-So the access key authenticates the token, and neither reveals a secret.
-
-The parent's holder could compute such keys too. That gains nothing, since every request is also
-checked against the parent.
+The access key and the secret are HMACs of the token and of its *parent*, a stored key, under a
+secret that only gateways know. So the access key authenticates the token, neither reveals a secret,
+and not even the parent's holder can make a temporary key without the audit trail's knowledge.
 """
 
 from __future__ import annotations
@@ -13,6 +11,7 @@ from __future__ import annotations
 import base64
 import hmac
 import re
+from typing import NamedTuple
 
 import msgspec
 
@@ -48,7 +47,7 @@ def encode(session: Session) -> str:
 
 
 def decode(token: str) -> Session | None:
-    """Return what a token claims; None if it is malformed. Compare `access_key_of` afterwards."""
+    """Return what a token claims; None if it is malformed. Compare its `key_of` afterwards."""
     if len(token) > TOKEN_MAX_BYTES or not token.startswith(MAGIC):
         return None
     try:
@@ -62,16 +61,23 @@ def looks_temporary(access_key: str) -> bool:
     return _ACCESS_KEY.fullmatch(access_key) is not None
 
 
-def access_key_of(token: str, parent: Key) -> str:
-    digest = _derive("access key", token, parent)
-    return _KEY_PREFIX + base64.b32encode(digest[:_KEY_BYTES]).decode()
+class TemporaryKey(NamedTuple):
+    access_key: str
+    secret: str
+    token: str
 
 
-def secret_of(token: str, parent: Key) -> str:
-    return _derive("secret", token, parent)[:SECRET_BYTES].hex()
+def key_of(token: str, parent: Key, signing_secret: bytes) -> TemporaryKey:
+    """A parent that is deleted and made again with the same secret gives another result."""
 
+    def derive(purpose: str) -> bytes:
+        message = msgspec.json.encode(
+            (purpose, parent.secret, parent.uid, parent.created_ns, token)
+        )
+        return hmac.digest(signing_secret, message, "sha256")
 
-def _derive(purpose: str, token: str, parent: Key) -> bytes:
-    """A parent that is deleted and made again with the same secret gives other results."""
-    message = f"{purpose}\n{parent.uid}\n{parent.created_ns}\n{token}"
-    return hmac.digest(parent.secret.encode(), message.encode(), "sha256")
+    return TemporaryKey(
+        access_key=_KEY_PREFIX + base64.b32encode(derive("access key")[:_KEY_BYTES]).decode(),
+        secret=derive("secret")[:SECRET_BYTES].hex(),
+        token=token,
+    )

@@ -51,6 +51,7 @@ class Identity:
     access_key: str = ""
     name: str = ""
     policies: tuple[Mapping[str, Any], ...] = field(default=(), hash=False)
+    has_self_made_key: bool = False
 
     @property
     def is_anonymous(self) -> bool:
