@@ -38,6 +38,7 @@ nav:
       - use/changes.md
       - use/python.md
       - use/s3.md
+      - use/s3-keys.md
       - use/sftp-smb-nfs.md
       - use/migrating.md
   - Operate:
