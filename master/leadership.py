@@ -209,6 +209,7 @@ class Leadership:
             self.audit.job,
             self.erasure.job,
             self.idleness.walks,
+            self.idleness.returns,
             self.trash.limits.job,
             *self.packs.walks,
             *self.packs.polls,
@@ -346,6 +347,7 @@ class Leadership:
                 nursery.start_soon(self.deletions.run)
                 nursery.start_soon(self.packs.run)
                 nursery.start_soon(self.idleness.walks.run)
+                nursery.start_soon(self.idleness.returns.run)
                 nursery.start_soon(self._names.run)
                 nursery.start_soon(self.trash.run)
                 nursery.start_soon(self.feed.job.run)

@@ -21,4 +21,5 @@ async def open_own_client(shared: Shared, purpose: str, patience_s: float) -> As
     )
     async with open_client(shared.env, settings, f"{purpose}, {shared.env.name}") as client:
         client.loss_level = logging.DEBUG
+        client.use.counts = False
         yield client

@@ -16,6 +16,7 @@ from dfs._rewind.batches import compare
 from dfs._rewind.folder import Folder
 from dfs._rewind.nodes import restored_mode
 from dfs.client import OpenFile
+from dfs.client.classes import keep_home
 from dfs.errors import os_failure
 from dfs.files._metadata import apply_metadata, read_metadata
 from dfs.files.content import transfer
@@ -91,6 +92,7 @@ class Restorer:
             # Chunks are shared only under the same key.
             own = when_restored(frozen.storage_class, new.attributes.storage_class)
             await new.take_class(own if old is None else old.storage_class)
+            await keep_home(self._client, old or frozen, new.attributes)
             await self._fill(frozen, new.file)
             inode = (await new.finish()).inode
             if old is None or not stat.S_ISREG(old.mode):

@@ -45,7 +45,8 @@ async def _copy_classes(source: Client, target: Client, *, only_missing: bool = 
     own = {one.name.lower(): one for one in (await classes.listed(target)).classes}
     missing = [one for one in theirs if one.name.lower() not in own]
     for one in missing:  # without `then`, which may be missing, too
-        own[one.name.lower()] = await _create(target, replace(one, then=NEVER, idle_s=0))
+        alone = replace(one, then=NEVER, idle_s=0, returns=None)
+        own[one.name.lower()] = await _create(target, alone)
     for one in missing if only_missing else theirs:
         old = own[one.name.lower()]
         if class_terms(one, theirs) != class_terms(old, tuple(own.values())):

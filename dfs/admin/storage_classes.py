@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from dfs.admin.formatting import duration, human_bytes, table
 from dfs.errors import Code, Failure
-from dfs.messages.classes import NEVER, Classes, ClassUse, StorageClass
+from dfs.messages.classes import NEVER, UNLIMITED, Classes, ClassUse, Returns, StorageClass
 
 
 def named(known: Sequence[StorageClass], name: str) -> StorageClass:
@@ -32,9 +32,26 @@ def _settings(one: StorageClass, known: Sequence[StorageClass]) -> list[str]:
     found = [f"{what} {name}" for what, name in names if name]
     if one.erase_within_s:
         found.append(f"erases within {duration(one.erase_within_s)}")
-    if one.then != NEVER:
+    if one.hot_bytes:
+        found.append(f"then {name_of(known, one.then)} above {human_bytes(one.hot_bytes)}")
+    elif one.then != NEVER:
         found.append(f"then {name_of(known, one.then)} if idle for {duration(one.idle_s)}")
+    if one.returns is not None:
+        found.append(_returns_in_words(one.returns))
     return found
+
+
+def _returns_in_words(returns: Returns) -> str:
+    words = ["used files return"]
+    if returns.may_decrypt:
+        words.append("unencrypted")
+    if not returns.has_guard:
+        words.append("at their first use")
+    if returns.budget_bytes == UNLIMITED:
+        words.append("without a budget")
+    elif returns.budget_bytes:
+        words.append(f"within {human_bytes(returns.budget_bytes)} a day")
+    return " ".join(words)
 
 
 def class_table(known: Classes) -> list[str]:

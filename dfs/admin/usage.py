@@ -6,16 +6,18 @@ import statistics
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from dfs.admin.formatting import counted, human_bytes
 from dfs.admin.volumes import must_have_level
 from dfs.client.shards.places import Places
 from dfs.errors import quoted
+from dfs.messages.classes import UNLIMITED
 from dfs.messages.usage import (
     AGES_DAYS,
     GetUsage,
     SpaceSample,
+    TierUse,
     UsageCount,
     UsageGroup,
     UsageProgress,
@@ -73,7 +75,18 @@ async def summed(client: Client, counts: Mapping[Client, UsageCount]) -> UsageCo
         ages=tuple(
             sorted(_added(one for count in each for one in count.ages), key=lambda g: g.key)
         ),
+        tiers=_added_tiers(one for count in each for one in count.tiers),
     )
+
+
+def _added_tiers(tiers: Iterable[TierUse]) -> tuple[TierUse, ...]:
+    found: dict[str, TierUse] = {}
+    for one in tiers:
+        if (so_far := found.get(one.name.lower())) is not None:
+            pairs = zip(astuple(so_far)[1:], astuple(one)[1:], strict=True)
+            one = TierUse(so_far.name, *(min(UNLIMITED, sum(pair)) for pair in pairs))
+        found[one.name.lower()] = one
+    return tuple(found.values())
 
 
 def _added(groups: Iterable[UsageGroup], *, by_name: bool = False) -> tuple[UsageGroup, ...]:

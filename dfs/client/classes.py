@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import errno
 import re
+import stat
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, Protocol
 
 from msgspec.structs import replace
@@ -17,6 +19,7 @@ from dfs.client import snapshots
 from dfs.client.client import Client
 from dfs.errors import Code, Failure, ignoring
 from dfs.messages.classes import (
+    RETURNS_TOO_EARLY,
     TOO_EARLY,
     ApplyClasses,
     ClassDefined,
@@ -28,13 +31,15 @@ from dfs.messages.classes import (
     StorageClass,
     Unapplied,
 )
-from dfs.messages.common import Attributes, Credentials
+from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.metadata import Answer, ClassSet
 from dfs.messages.operations import Operation, SetClass
+from dfs.messages.rows import Wanted
+from dfs.namespace import queries
 from dfs.namespace.shard_inodes import shard_of
-from dfs.namespace.storage_classes import key_of
+from dfs.namespace.storage_classes import key_of, takes_back, when_restored
 from dfs.rpc.codec import Message
-from dfs.upgrade.levels import AT_REST
+from dfs.upgrade.levels import AT_REST, TWO_WAY_TIERS
 
 AGAIN_S = 0.25
 STUCK_S = 60.0  # without progress, while jobs fail
@@ -96,6 +101,43 @@ async def protection_in(client: Client, like: Attributes, shard: int) -> int:
     return await number_in(client, like, shard) if key_of(like.storage_class) else 0
 
 
+async def home_of(client: Client, file: Attributes) -> int | None:
+    """Return the class out of which idleness has moved a file, if any."""
+    if not stat.S_ISREG(file.mode):
+        return None
+    shard = await client.client_of(file.inode)
+    with ignoring(errno.ENOENT):
+        question = partial(queries.inode_record, number=file.inode)
+        return (await shard.shared.rows.ask(question, Wanted(file.inode))).home_class
+    return None
+
+
+async def for_replacement(client: Client, old: Attributes) -> int:
+    """Return the class of a file that replaces this one. A save is a return, if allowed."""
+    number = None if client.rights is not None else await home_of(client, old)
+    if number is not None:
+        for home in (await listed(await client.client_of(old.inode))).classes:
+            if home.number == number and takes_back(home, old.storage_class):
+                return number
+    return old.storage_class
+
+
+async def keep_home(client: Client, like: Attributes, made: Attributes) -> None:
+    """Let a copy that has got the class of `like` return as that would.
+
+    `made` is the copy as it was created, with its directory's class.
+    """
+    home = None if client.rights is not None else await home_of(client, like)
+    if home is None:
+        return
+    shard = shard_of(made.inode)
+    home = await translated(client, home, shard_of(like.inode), shard)
+    own = (await client.attributes(made.inode)).storage_class
+    keeps_key = when_restored(home, made.storage_class) == home
+    if keeps_key and own == await number_in(client, like, shard):
+        await set_class(client, made.inode, own, ROOT, home)
+
+
 async def number_of(client: Client, name: str) -> int:
     """Return the number of a class in the client's shard. Raises Failure(CONFIG)."""
     for number, known in (await names(client)).items():
@@ -121,7 +163,10 @@ async def summed(client: Client) -> Classes:
 async def define(
     client: Client, one: StorageClass, caller: Credentials, *, creates: bool, force: bool = False
 ) -> ClassDefined:
-    defined: ClassDefined = await _call(client, DefineClass(one, creates, caller, force))
+    if one.returns is not None and not await snapshots.has_level(client, TWO_WAY_TIERS):
+        raise Failure(Code.ERRNO, RETURNS_TOO_EARLY, errno=errno.EBUSY)  # or they would be ignored
+    request = DefineClass(one, creates, caller, force, knows_returns=True)
+    defined: ClassDefined = await _call(client, request)
     return defined
 
 
@@ -131,11 +176,13 @@ class Performer(Protocol):
     async def perform(self, operation: Operation) -> Answer: ...
 
 
-async def set_class(client: Performer, inode: int, number: int, caller: Credentials) -> None:
+async def set_class(
+    client: Performer, inode: int, number: int, caller: Credentials, home_class: int | None = None
+) -> None:
     """Give an inode and its chunks a class. If this ends early, repeating it finishes the work."""
     first_index = 0
     while True:
-        answer = await client.perform(SetClass(inode, number, caller, first_index))
+        answer = await client.perform(SetClass(inode, number, caller, first_index, home_class))
         assert isinstance(answer, ClassSet), answer
         if not (first_index := answer.next_index):
             return

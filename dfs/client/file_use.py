@@ -8,7 +8,9 @@ idle files on (`master.packs.idleness`).
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from itertools import islice
 
 from dfs.client.shared import Shared
@@ -21,6 +23,18 @@ log = logging.getLogger(__name__)
 
 AT_END_S = 2.0  # for so long the last report may delay a client's end
 
+_is_counted = ContextVar("use_is_counted", default=True)
+
+
+@contextmanager
+def uncounted() -> Iterator[None]:
+    """What this task and its new children open meanwhile is no sign that a file is in use."""
+    token = _is_counted.set(False)
+    try:
+        yield
+    finally:
+        _is_counted.reset(token)
+
 
 class FileUse:
     """The files that one client has used since its last report. `now_open` is a live view."""
@@ -28,9 +42,25 @@ class FileUse:
     def __init__(self, shared: Shared, now_open: Iterable[int]) -> None:
         self._shared, self._sessions, self._now_open = shared, shared.sessions, now_open
         self._used: dict[int, None] = {}
+        self._open_uncounted: dict[int, None] = {}  # open, but only within `uncounted`
         self.counts = True  # False for a client whose reads are no sign that a file is in use
 
+    def opened(self, inode: int, *, is_first: bool) -> None:
+        """An existing file has got a handle."""
+        if _is_counted.get():
+            self._open_uncounted.pop(inode, None)
+            self.note(inode)
+        elif is_first:
+            self._open_uncounted[inode] = None
+
+    def closed(self, inode: int) -> None:
+        self._open_uncounted.pop(inode, None)
+
     def note(self, inode: int) -> None:
+        if _is_counted.get():
+            self._add(inode)
+
+    def _add(self, inode: int) -> None:
         is_wanted = self._sessions.use_report_s and self.counts
         if is_wanted and len(self._used) < USED_MAX and not is_history(inode):
             self._used[inode] = None
@@ -52,7 +82,8 @@ class FileUse:
     async def _report(self) -> None:
         """What cannot be reported is kept for the next time."""
         for inode in self._now_open if self._sessions.use_report_s else ():
-            self.note(inode)
+            if inode not in self._open_uncounted:
+                self._add(inode)
         inodes, self._used = tuple(self._used), {}
         try:
             if inodes:

@@ -111,7 +111,7 @@ class Files:
         unchanged = file.learn(row)
         file.handles += 1
         if not created:
-            self.use.note(row.inode)
+            self.use.opened(row.inode, is_first=file.handles == 1)
         shown = row if created else self._shown(row)  # a new file has nothing beside its row
         kind = SnapshotFile if is_history(row.inode) else OpenFile
         return kind(file, shown, caller, unchanged=unchanged, write=write)
@@ -121,6 +121,7 @@ class Files:
         if self._files.get(file.inode) is not file:
             return
         del self._files[file.inode]
+        self.use.closed(file.inode)
         if not self.shared.leases.knows(file.inode):  # changes will go unreported
             file.history.version = None
         self._remembered[file.inode] = file.history
@@ -168,6 +169,7 @@ class Files:
         self._files.clear()  # others have a live view of it
         for inode, file in lost.items():
             file.lose()
+            self.use.closed(inode)
             self._remembered[inode] = file.history
         for inode in changed:
             text = f"inode {inode}: the session has expired, what was changed last is lost"

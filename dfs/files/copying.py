@@ -11,7 +11,7 @@ import stat
 from collections.abc import AsyncIterator, Sequence
 
 from dfs.client import OpenFile
-from dfs.client.classes import number_in, set_class
+from dfs.client.classes import keep_home, number_in, set_class
 from dfs.errors import os_failure
 from dfs.files._metadata import apply_metadata, mode_of_duplicate, read_metadata
 from dfs.files._tree_copy import TreeCopy
@@ -96,6 +96,8 @@ class Copier(TreeCopy):
             new = await NewFile.begin(files, directory, mode, replaces=bool(replaces), namer=namer)
             async with new:
                 await new.take_class(await self._class_of(new.attributes, like))
+                if self._exact:
+                    await keep_home(self._client, like, new.attributes)
                 await version.copy_to(new.file)
                 await new.finish()
                 await self.make_like(new.attributes.inode, like)

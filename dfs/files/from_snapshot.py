@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
-from dfs.client.classes import number_in
+from dfs.client.classes import keep_home, number_in
 from dfs.client.tree import require
 from dfs.errors import os_failure
 from dfs.files.content import Version
@@ -60,6 +60,7 @@ async def restore(
             await _take_attributes(files, frozen, old.inode, old, records)
         else:
             async with await NewFile.begin(files, directory, 0o600, replaces=True) as new:
+                made = new.attributes
                 await version.copy_to(new.file)
                 inode = (await new.finish()).inode
 
@@ -69,6 +70,7 @@ async def restore(
                         inherited = new.attributes.storage_class
                         own = await number_in(files.client, frozen, shard_of(directory))
                         await new.take_class(when_restored(own, inherited))
+                        await keep_home(files.client, frozen, made)
                     await _take_attributes(files, frozen, inode, place.old, records)
 
                 await new.publish(choose, adjust)

@@ -20,7 +20,7 @@ from typing import NamedTuple, Self
 from msgspec.structs import replace
 
 from dfs.client import OpenFile
-from dfs.client.classes import set_class
+from dfs.client.classes import for_replacement, set_class
 from dfs.errors import ignoring, os_failure
 from dfs.files.inheritance import take_after
 from dfs.files.user_files import CHANGE, Files, attribute_of, stamp_of
@@ -151,7 +151,7 @@ class NewFile:
             before = old
         raise os_failure(errno.EBUSY)
 
-    async def inherit(self, place: FinalName) -> bool:
+    async def inherit(self, place: FinalName, *, with_class: bool = True) -> bool:
         """Take over the old file's attributes, or get those of a new file. False: it is gone."""
         is_private = self.attributes.mode & 0o777 == PRIVATE
         if self._inherited is not None or (place.old is None and is_private):
@@ -161,7 +161,8 @@ class NewFile:
         self._inherited = []
         with ignoring(errno.ENOENT):
             await take_after(self._acting(place), self.attributes, place.old, taken=self._inherited)
-            await self.take_class(place.old.storage_class)
+            if with_class:
+                await self.take_class(await for_replacement(self.files.client, place.old))
             return True
         await self.must_go_on(place.name)
         return False

@@ -10,7 +10,7 @@ import stat
 from collections.abc import AsyncIterator
 
 from dfs.client import OpenFile
-from dfs.client.classes import number_in, set_class
+from dfs.client.classes import keep_home, number_in, set_class
 from dfs.files._metadata import apply_metadata, read_metadata
 from dfs.files._tree_copy import TreeCopy
 from dfs.files._tree_copy import link as link
@@ -103,6 +103,7 @@ class TreeCopier(TreeCopy):
         own = await number_in(client, like, shard_of(made.inode))
         if own != made.storage_class:
             await set_class(client, made.inode, when_restored(own, made.storage_class), ROOT)
+            await keep_home(client, like, made)
 
     async def make_like(self, inode: int, like: Attributes) -> None:
         """Give an inode the metadata of another, with the set-id bits that a snapshot hides."""

@@ -16,6 +16,24 @@ SECONDS_MAX = 100 * 366 * 86_400
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")  # of classes, tiers, keys and buckets
 NAME_RULE = "use up to 63 letters, digits, '.', '_' and '-'"
 TOO_EARLY = "storage classes begin when all nodes and clients run dfs 0.5.0: see `dfs status`"
+RETURNS_TOO_EARLY = "--return and --idle auto begin when all nodes run dfs 0.17.0: see `dfs status`"
+UNLIMITED = 2**63 - 1  # as `budget_bytes`
+AUTO_IDLE_S = 16 * 86_400  # the `idle_s` of `--idle auto`, with which use is recorded by the day
+
+
+class Returns(Message, tag=525):
+    """How the files that idleness has moved come back to their class. From level 16 on.
+
+    `budget_bytes` may return in a day; 0 lets the leader choose. `has_guard` keeps backups from
+    bringing files back. Only with `may_decrypt` does a file return from a class with a key to one
+    without. With `hot_bytes`, files leave when the class holds more than that, and `idle_s` only
+    sets how finely use is recorded.
+    """
+
+    budget_bytes: int = 0
+    has_guard: bool = True
+    may_decrypt: bool = False
+    hot_bytes: int = 0
 
 
 class StorageClass(Message, tag=510):
@@ -41,6 +59,12 @@ class StorageClass(Message, tag=510):
     key: str = ""
     key_digest: bytes = b""
     then_since_s: int = 0  # since when it has a `then`, and use is recorded; since 1970
+    returns: Returns | None = None
+
+    @property
+    def hot_bytes(self) -> int:
+        """The size of a class with `--idle auto`; otherwise 0."""
+        return 0 if self.returns is None else self.returns.hot_bytes
 
 
 class DefineClass(Message, tag=511):
@@ -54,6 +78,7 @@ class DefineClass(Message, tag=511):
     creates: bool
     caller: Credentials
     force: bool = False
+    knows_returns: bool = False  # an older release does not, and then the class keeps them
 
 
 class ClassDefined(Message, tag=512):

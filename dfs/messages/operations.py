@@ -445,12 +445,15 @@ class SetClass(Message, tag=40):
     EPERM unless the caller is the owner or root; CONFIG for an unknown class. One operation looks
     at a bounded number of chunks, from `first_index` on. Answers `metadata.ClassSet`, which says
     where the next operation has to go on.
+
+    The file loses its home class, so it stays. From level 16 on, root may name a `home_class`.
     """
 
     inode: int
     storage_class: int
     caller: Credentials
     first_index: int = 0
+    home_class: int | None = None
 
 
 class MakeJunction(Message, tag=1510):

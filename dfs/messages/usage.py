@@ -8,6 +8,7 @@ from __future__ import annotations
 from dfs.rpc.codec import Message
 
 AGES_DAYS = (1, 7, 30, 90, 365)  # the upper ends of the age groups; the last group has none
+TIER_DAYS = 30  # for which the reads of a `TierUse` are counted
 
 
 class GetUsage(Message, tag=1270):
@@ -31,6 +32,22 @@ class UsageGroup(Message, tag=1271):
     snapshot_bytes: int = 0
 
 
+class TierUse(Message, tag=1275):
+    """A class with `then`: the files that it has, and those that idleness has moved out of it.
+
+    `reads`, `cold_reads` and `returned_bytes` are of the last `TIER_DAYS`. A file counts once for
+    each day on which it is used. `budget_bytes` may return in a day.
+    """
+
+    name: str
+    hot_bytes: int
+    cold_bytes: int
+    reads: int
+    cold_reads: int
+    returned_bytes: int
+    budget_bytes: int
+
+
 class UsageCount(Message, tag=1272):
     """The result of a walk through all inodes, which began at `began_ns`."""
 
@@ -40,6 +57,7 @@ class UsageCount(Message, tag=1272):
     classes: tuple[UsageGroup, ...]
     ages: tuple[UsageGroup, ...]
     groups: tuple[UsageGroup, ...] = ()  # by gid, like `owners`; from 0.14.0 on
+    tiers: tuple[TierUse, ...] = ()  # from 0.17.0 on
 
 
 class SpaceSample(Message, tag=1273):

@@ -22,11 +22,13 @@ ENCRYPTED = "-encrypted"  # ends the name of a match, if a class without a key h
 
 
 def renumbered(at: bytes, value: bytes, numbers: Mapping[int, int]) -> bytes:
-    """Return a row of the source with the mirror's number for its class."""
+    """Return a row of the source with the mirror's numbers for its classes."""
     if site_rows.table_of(at) != INODES:
         return value
     inode = Inode.decode(0, value)
     inode.storage_class = numbers.get(inode.storage_class, UNMATCHED)
+    if inode.home_class is not None:
+        inode.home_class = numbers.get(inode.home_class)
     return inode.encode()
 
 

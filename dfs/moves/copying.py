@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from dfs.client import OpenFile
-from dfs.client.classes import set_class
+from dfs.client.classes import home_of, set_class
 from dfs.errors import Code, Failure, first_failure, ignoring
 from dfs.files.encrypted import RECORD
 from dfs.files.leftovers import session_of
@@ -120,8 +120,10 @@ class ShardCopier(TreeCopier):
 
     async def keep_class(self, item: Item, made: Attributes) -> None:
         own = self._class_for(item.attributes)
-        if own != made.storage_class:
-            await set_class(self.files.client, made.inode, own, ROOT)
+        home = await home_of(self.files.client, item.attributes)
+        home = None if home is None else self._numbers.get(home)
+        if own != made.storage_class or home is not None:
+            await set_class(self.files.client, made.inode, own, ROOT, home)
         if item.is_folder:
             days = await days_of(self.files, item.attributes.inode)
             if days != await days_of(self.files, item.directory):

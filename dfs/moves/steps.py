@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from dfs.admin import quota_trees, shards, volumes
 from dfs.admin.operator import Operator
-from dfs.client import Client
+from dfs.client import Client, file_use
 from dfs.client.shards import crossings, moves
 from dfs.client.shards.moves import Move, Stage
 from dfs.client.tree import Tree
@@ -86,7 +86,8 @@ async def move(
     await mover.check_space()
     await mover.begin(before)
     try:
-        await mover.copy()
+        with file_use.uncounted():
+            await mover.copy()
     except Failure as failure:
         text = f"{failure.message}; {await _abort(router, mover.record)}"
         raise Failure(failure.code, text, errno=failure.errno) from None

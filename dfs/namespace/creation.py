@@ -104,6 +104,7 @@ def make_link(rows: Rows, operation: MakeLink) -> Attributes:
     quotas.check_link(inode, parent)
     storage_classes.check_link(inode, parent)
     add_entry(rows, parent, operation.name, inode)
+    storage_classes.keep_key_of(parent, inode)
     inode.nlink += 1
     inode.ctime_ns = rows.now_ns
     rows.changed(inode)

@@ -6,7 +6,8 @@ bits.
 
     table         key                  value after the format byte
     inodes        # inode              the fields of `Inode`, fixed layout, then its two ACLs,
-                                       then its storage class in 32 bits, unless that is 0
+                                       then its storage class in 32 bits, unless that is 0; from
+                                       level 16 on, a file with a home class has both classes
     dentries      # directory, name    # inode, # cookie
     dirindex      # directory, # cookie   # inode, name     (the same entries in readdir order)
     xattrs        # inode, name        the value
@@ -132,6 +133,7 @@ class Inode(msgspec.Struct, gc=False):
     acl: bytes = b""  # permissions that the mode cannot express: `dfs.namespace.acls`
     default_acl: bytes = b""  # only for a directory: the ACL that new inodes in it inherit
     storage_class: int = 0  # `dfs.namespace.storage_classes`
+    home_class: int | None = None  # the one out of which idleness has moved it
 
     def encode(self) -> bytes:
         fixed = _INODE.pack(
@@ -161,6 +163,9 @@ class Inode(msgspec.Struct, gc=False):
             len(self.acl),
             len(self.default_acl),
         )
+        if self.home_class is not None:
+            classes = _U32.pack(self.storage_class) + _U32.pack(self.home_class)
+            return fixed + self.acl + self.default_acl + classes
         if self.storage_class:
             return fixed + self.acl + self.default_acl + _U32.pack(self.storage_class)
         return fixed + self.acl + self.default_acl if self.acl or self.default_acl else fixed
@@ -176,6 +181,8 @@ class Inode(msgspec.Struct, gc=False):
             inode.acl, inode.default_acl = value[_INODE.size : own_end], value[own_end:end]
             if len(value) > end:
                 (inode.storage_class,) = _U32.unpack_from(value, end)
+            if len(value) > end + _U32.size:
+                (inode.home_class,) = _U32.unpack_from(value, end + _U32.size)
         return inode
 
     @staticmethod

@@ -207,3 +207,4 @@ def _arrive(rows: Rows, inode: Inode, origin: Inode, new_parent: Inode) -> None:
         new_parent.nlink += 1
     elif origin is not new_parent:
         inode.quota = new_parent.quota
+        storage_classes.keep_key_of(new_parent, inode)

@@ -17,7 +17,8 @@ from dfs.messages.snapshots import Schedule
 def class_terms(one: StorageClass, known: Sequence[StorageClass]) -> tuple[object, ...]:
     """Each shard numbers its classes itself, and has the code and tier that its servers allow."""
     then = next((other.name.lower() for other in known if other.number == one.then), "")
-    return one.name.lower(), one.after_s, then, one.idle_s, one.erase_within_s, one.key, one.bucket
+    terms = one.name.lower(), one.after_s, then, one.idle_s, one.erase_within_s, one.key, one.bucket
+    return (*terms, one.returns) if one.returns else terms  # as older releases compute it
 
 
 def schedule_terms(one: Schedule) -> tuple[int, ...]:

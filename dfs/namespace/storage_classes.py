@@ -6,12 +6,17 @@ packs, 0 for none, so the rules here need no table of classes.
 A new inode inherits the class of its directory, and keeps it when it is renamed. So a file that was
 moved into an encrypted directory would stay unencrypted. Such renames and links are refused with
 EXDEV, and mv(1) copies. `master.state.inode_classes` passes a class on to chunks.
+
+From level 16 on, a file that idleness has moved has a *home class*, to which it may return. It
+loses that when somebody gives it a class, or a name in a directory with a key that the home lacks.
 """
 
 from __future__ import annotations
 
 import errno
+import stat
 
+from dfs.messages.classes import StorageClass
 from dfs.messages.common import Done
 from dfs.messages.operations import SetClass
 from dfs.namespace import flags
@@ -51,6 +56,20 @@ def when_restored(own: int, directory: int) -> int:
     return own if key_of(directory) in (0, key_of(own)) else directory
 
 
+def takes_back(home: StorageClass, storage_class: int) -> bool:
+    """Whether files return from that class to their home class."""
+    if home.returns is None:
+        return False
+    return bool(home.key) or not key_of(storage_class) or home.returns.may_decrypt
+
+
+def keep_key_of(directory: Inode, inode: Inode) -> None:
+    """The inode gets a name there, so it must not return to a class without that key."""
+    home = inode.home_class
+    if home is not None and when_restored(home, directory.storage_class) != home:
+        inode.home_class = None
+
+
 def set_class(rows: Rows, operation: SetClass) -> Done:
     """Change the inode's row. Only the masters know whether the class exists."""
     inode = rows.inode(operation.inode)
@@ -58,15 +77,23 @@ def set_class(rows: Rows, operation: SetClass) -> Done:
     if not owns(inode, operation.caller):
         raise refusal(errno.EPERM, about)
     if operation.caller.uid:
+        if operation.home_class is not None:
+            raise refusal(errno.EPERM, about)
         flags.check(inode, flags.FIXED, about)
     if not 0 <= operation.storage_class < NUMBER_END or operation.first_index < 0:
         raise refusal(errno.EINVAL, about)
-    assign(rows, inode, operation.storage_class)
+    home = operation.home_class
+    if home is not None and not (0 <= home < NUMBER_END and stat.S_ISREG(inode.mode)):
+        raise refusal(errno.EINVAL, about)
+    assign(rows, inode, operation.storage_class, home)
     return Done()
 
 
-def assign(rows: Rows, inode: Inode, storage_class: int) -> None:
+def assign(rows: Rows, inode: Inode, storage_class: int, home_class: int | None = None) -> None:
     """No time changes, so that backup programs and git do not read the file again."""
-    if inode.storage_class != storage_class:
+    if home_class == storage_class:
+        home_class = None
+    if (inode.storage_class, inode.home_class) != (storage_class, home_class):
         inode.storage_class = storage_class
+        inode.home_class = home_class
         rows.changed(inode)

@@ -29,7 +29,7 @@ from dfs.rpc.codec import encode
 from master.check import findings
 from master.check.findings import Event, Found, Kind, Unreadable, decoded
 from master.check.overlays import all_extents
-from master.state import leftovers, packs, records, snapshots
+from master.state import _tiering_records, leftovers, packs, records, snapshots
 from master.state.chunkmap import find_chunk
 from master.state.commands import MendRecords, RecordChange
 from master.state.leftovers import Search
@@ -143,7 +143,20 @@ class PackRows:
         yield from self._rows(OBJECTS, records.decode_deletion, self._note_object)
         for prefix, row in ((leftovers.SEARCH, Search), (leftovers.FOUND, FoundBody)):
             yield from self._rows(prefix, partial(decode_row, row), lambda *_: iter(()))
+        yield from self._check_statistics()
         yield from files_of(self.tables, self._lost, self._lost_chunks)
+
+    def _check_statistics(self) -> Iterator[Event]:
+        """A damaged record of two-way tiers is dropped: it is counted anew."""
+        for prefix, row in _tiering_records.KINDS:
+            for at, value in self.tables.scan(SETTINGS, prefix, prefix + b"\xff" * 32):
+                yield 1
+                try:
+                    decoded(partial(key_number, at=len(prefix)), at)
+                    decoded(partial(decode_row, row), value)
+                except Unreadable as why:
+                    removal = findings.drop(SETTINGS, at, value)
+                    yield findings.unreadable(SETTINGS, at, why, change=removal)
 
     def _rows(
         self,

@@ -72,7 +72,8 @@ class ClassCopies:
             if own is not None and records.class_digest(wanted) == old_digest:
                 return own
             try:
-                defined = await self._packs.define(DefineClass(wanted, own is None, ROOT, True))
+                request = DefineClass(wanted, own is None, ROOT, force=True, knows_returns=True)
+                defined = await self._packs.define(request)
             except Failure as failure:
                 if failure.code is not Code.CONFIG:
                     raise
@@ -91,7 +92,7 @@ def _choices(theirs: StorageClass, following: StorageClass | None) -> Iterator[S
     least = StorageClass(0, theirs.name, theirs.after_s, erase_within_s=theirs.erase_within_s)
     timed = least
     if following is not None and theirs.then != NEVER:
-        timed = replace(least, then=following.number, idle_s=theirs.idle_s)
+        timed = replace(least, then=following.number, idle_s=theirs.idle_s, returns=theirs.returns)
     yield replace(timed, k=theirs.k, m=theirs.m, tier=theirs.tier)
     yield replace(timed, k=theirs.k, m=theirs.m)
     yield timed

@@ -8,6 +8,7 @@ whether a file may move (`dfs.namespace.storage_classes`).
 from __future__ import annotations
 
 import errno
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
@@ -17,20 +18,26 @@ from dfs.messages.classes import (
     NAME,
     NAME_RULE,
     NEVER,
+    RETURNS_TOO_EARLY,
     SECONDS_MAX,
+    UNLIMITED,
     ClassDefined,
     DefineClass,
+    Returns,
     Storage,
     StorageClass,
 )
 from dfs.messages.cluster import ServerMode
 from dfs.messages.packs import InspectStorage
+from dfs.namespace.storage_classes import takes_back
 from dfs.runtime.lock import Lock
+from dfs.upgrade.levels import TWO_WAY_TIERS
 from master.chunks.servers import Chunkservers
 from master.packs import layouts
 from master.packs.jobs import Jobs
 from master.shared import Shared
 from master.state import queries, storage_classes
+from master.state.level import level_at_least
 from master.state.mirror.records import is_copied_class
 from master.state.pack_commands import PutClass
 
@@ -60,6 +67,10 @@ class ClassDefinitions:
             old = next((c for c in known.values() if c.name.lower() == one.name.lower()), None)
             if old is not None:
                 one = replace(one, number=old.number, key_digest=old.key_digest)
+            if old is not None and not message.knows_returns:
+                one = replace(one, returns=_kept_returns(one, old))
+            if one.returns is not None and not level_at_least(self._tables, TWO_WAY_TIERS):
+                raise Failure(Code.ERRNO, RETURNS_TOO_EARLY, errno=errno.EBUSY)
             one = replace(one, then_since_s=self._then_since_s(one, old))
             is_copy = old is not None and is_copied_class(self._tables, old)  # `create` replaces it
             _check_name(one, old, known, creates=message.creates and not is_copy)
@@ -67,6 +78,8 @@ class ClassDefinitions:
             warnings = _check_code(one, force=message.force) if _differs(one, old, "k", "m") else ()
             if _differs(one, old, "then") and not message.force:
                 _check_key_stays(one, known)
+            if _differs(one, old, "then", "returns"):
+                warnings += _check_returns(one, known, force=message.force)
             digest = await self._check_servers(one, old)
             _check_same_key(one, digest, known)
             if old is None:
@@ -200,6 +213,36 @@ def _check_key_stays(one: StorageClass, known: Known) -> None:
     if one.key and one.then != NEVER and not known[one.then].key:
         text = f"class {known[one.then].name} has no key, so idle files would be stored unencrypted"
         raise refused(f"{text}: choose a class with a key, or add --force")
+
+
+def _kept_returns(one: StorageClass, old: StorageClass) -> Returns | None:
+    """Return the options that an older command cannot send. A new time ends `--idle auto`."""
+    if old.returns is None or one.then == NEVER:
+        return None
+    return old.returns if one.idle_s == old.idle_s else replace(old.returns, hot_bytes=0)
+
+
+def _check_returns(one: StorageClass, known: Known, *, force: bool) -> tuple[str, ...]:
+    """Return the warnings."""
+    if one.returns is None:
+        return ()
+    if one.then == NEVER:
+        raise refused("only files that idleness has moved return: add --then and --idle")
+    if not all(0 <= size <= UNLIMITED for size in (one.returns.budget_bytes, one.hot_bytes)):
+        raise refused("the sizes of a class are between 0 and 8 EiB")
+    keeping = next((c for c in _chain(one, known) if not takes_back(one, c.number)), None)
+    if keeping is None:
+        return ()
+    if force:
+        return (f"files do not return from class {keeping.name}, since they would lose its key",)
+    text = f"files that return from class {keeping.name} would lose its key"
+    raise refused(f"{text}: add --return-unencrypted, or --force to leave them there")
+
+
+def _chain(one: StorageClass, known: Known) -> Iterator[StorageClass]:
+    """Yield the classes that its idle files pass through. `_check_fields` has found an end."""
+    while one.then != NEVER:
+        yield (one := known[one.then])
 
 
 def _check_same_key(one: StorageClass, digest: bytes, known: Known) -> None:

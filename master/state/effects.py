@@ -4,6 +4,7 @@ The rules of the namespace (`dfs.namespace`) change only rows. The consequences 
 same step, so they are the same on every master:
 
     an inode was created or removed          the count of inodes; the next inode number
+    an inode was removed                     the records of its use go (`_tiering_records`)
     an inode has lost its last link          it becomes an orphan, freed once nobody has it open
     an orphan got a link                     it is no orphan any more
     an extent refers to another chunk        the chunk's references (`references`)
@@ -30,7 +31,16 @@ from dfs.namespace.records import Extent, Inode, key_number
 from dfs.namespace.rows import Changes, Rows, write
 from dfs.namespace.tables import CONTENTS, EXTENTS, INODES
 from master import tables as names
-from master.state import feed, name_index, quota_use, shards, snapshots, trash, volumes
+from master.state import (
+    _tiering_records,
+    feed,
+    name_index,
+    quota_use,
+    shards,
+    snapshots,
+    trash,
+    volumes,
+)
 from master.state.commands import SweepPast
 from master.state.identities import records as identities
 from master.state.identities import succession
@@ -118,6 +128,8 @@ def _follow_inodes(transaction: Transaction, changed: Mapping[bytes, bytes | Non
             counters.inodes -= has is None
             transaction.tables.delete(names.ORPHANS, inode_key)
             volumes.forget(transaction.tables, inode_key, is_gone=has is None)
+            if has is None:
+                _tiering_records.forget(transaction.tables, inode_key)
 
 
 def _follow_extents(

@@ -7,6 +7,8 @@ From level 9 on it also follows several files that agree (`master.packs.followin
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from dfs.messages.classes import NEVER
 from dfs.messages.common import Done
 from dfs.messages.metadata import ClassSet
@@ -16,6 +18,7 @@ from dfs.namespace import storage_classes as rules
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import key
 from dfs.namespace.rows import Rows
+from dfs.upgrade.levels import TWO_WAY_TIERS
 from master.state import effects, storage_classes
 from master.state.chunkmap import find_chunk
 from master.state.pack_commands import FollowClasses, SetChunkClasses
@@ -29,6 +32,10 @@ CHUNKS_AT_ONCE = 1024
 def set_class(transaction: Transaction, rows: Rows, operation: SetClass) -> ClassSet:
     """See `SetClass`."""
     storage_classes.must_exist(transaction.tables, operation.storage_class)
+    if transaction.level < TWO_WAY_TIERS:  # older masters do not see the field
+        operation = replace(operation, home_class=None)
+    if operation.home_class is not None:
+        storage_classes.must_exist(transaction.tables, operation.home_class)
     rules.set_class(rows, operation)
     about = operation.inode, operation.storage_class, operation.first_index
     return ClassSet(change(transaction, rows, *about))
@@ -57,7 +64,8 @@ def change_inode(transaction: Transaction, rows: Rows, number: int, storage_clas
     stored = find_inode(transaction.tables, number)  # `rows` may have the new class already
     if one and one.then != NEVER and stored and stored.storage_class != storage_class:
         inode.atime_ns = max(inode.atime_ns, transaction.now_ns)
-    rules.assign(rows, inode, storage_class)
+    if inode.storage_class != storage_class:
+        rules.assign(rows, inode, storage_class)
     effects.carry_out(transaction, rows)
 
 

@@ -87,6 +87,7 @@ from master.state import (
     volume_borders,
     volume_holds,
 )
+from master.state._tiering_records import PutUses, ReturnFile
 from master.state.commands import (
     AdjustCounts,
     AdjustInode,
@@ -340,6 +341,8 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     pack_commands.NoteBusy: packing.note_busy,
     pack_commands.ForgetObjects: packing.forget_objects,
     pack_commands.PassOnIdle: idleness.pass_on,
+    PutUses: idleness.put_uses,
+    ReturnFile: idleness.return_file,
     mirror_commands.PutSite: staging.put_site,
     mirror_commands.PutMark: staging.put_mark,
     mirror_commands.PutReceived: staging.put_received,
@@ -374,7 +377,7 @@ _GUARDS: dict[type, Callable[[Tables], None]] = {
     **dict.fromkeys((MendRecords, AdjustInode), mirror.before_repair),
     **dict.fromkeys((ProtectSnapshot, SkipSnapshot), _occasions.must_have_level),
     **dict.fromkeys((Alert, DismissAlert), _occasions.must_have_level),
-    erasing.RemoveNames: mirror.must_be_writable,
+    **dict.fromkeys((erasing.RemoveNames, ReturnFile), mirror.must_be_writable),
     **dict.fromkeys((erasing.EraseOldNames, erasing.EraseOldRows), mirror.must_be_whole),
 }
 

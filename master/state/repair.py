@@ -30,6 +30,7 @@ from dfs.upgrade import levels
 from dfs.upgrade.levels import AT_REST
 from master import tables as names
 from master.state import (
+    _tiering_records,
     credentials,
     effects,
     evictions,
@@ -92,6 +93,7 @@ _OF_TENANTS = (
     volumes.VOLUMES,
     volumes.KEPT,
 )
+_OF_TIERS = tuple(prefix for prefix, _ in _tiering_records.KINDS)
 _OF_FILES = (names.DENTRIES, names.EXTENTS, names.CONTENTS)
 _KEY_MAX_BYTES = 511  # LMDB's own limit
 _COUNTS = (
@@ -171,6 +173,8 @@ def _check_change(transaction: Transaction, change: RecordChange) -> None:
     prefixes += _OF_PACKS * level_at_least(transaction.tables, AT_REST)
     if not change.after and level_at_least(transaction.tables, levels.EVERY_DAY):
         prefixes += _OF_TENANTS
+    if not change.after and level_at_least(transaction.tables, levels.TWO_WAY_TIERS):
+        prefixes += _OF_TIERS
     is_derived = change.table == names.SETTINGS and change.key.startswith(prefixes)
     if not (change.table in _TABLES or is_derived) or not 0 < len(change.key) <= _KEY_MAX_BYTES:
         raise Failure(Code.BAD_MESSAGE, f"records of table {change.table!r} cannot be repaired")

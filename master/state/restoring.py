@@ -80,6 +80,7 @@ def restore_name(transaction: Transaction, command: RestoreName) -> Attributes:
         directory.mtime_ns = command.directory_ns
     if has_trees and stat.S_ISDIR(inode.mode):
         _revive_directory(transaction, command, lost, inode)
+    storage_classes.keep_key_of(directory, inode)
     _carry_out(transaction, rows, command)
     fitting = storage_classes.when_restored(inode.storage_class, directory.storage_class)
     if fitting != inode.storage_class and (inode.nlink == 1 or stat.S_ISDIR(inode.mode)):

@@ -4,14 +4,15 @@ Class 0 is that of every inode that nobody has given another. In a new cluster i
 which packs. In an upgraded one it is `hot`, which never does. So no row changes in an upgrade.
 
 Records are in `settings`: the key is "pack c" and the number (#), the value the byte of the format,
-1, then a `StorageClass`, encoded as a message.
+1, then a `StorageClass`, encoded as a message. Its last field, `returns`, is left out if None.
 """
 
 from __future__ import annotations
 
 from typing import TypeVar
 
-from msgspec.structs import replace
+import msgspec
+from msgspec.structs import astuple, replace
 
 from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, STANDARD_AFTER_S, TOO_EARLY, StorageClass
@@ -88,10 +89,14 @@ def adopt(tables: Tables, one: StorageClass) -> int:
         one = replace(one, name=f"{one.name[:50]}-{one.key_digest.hex()[:8] or 'plain'}")
     if one.name.lower() in by_name:
         return by_name[one.name.lower()].number
-    one = replace(one, number=next_number(known, one.key_digest), then=NEVER, idle_s=0)
+    number = next_number(known, one.key_digest)
+    one = replace(one, number=number, then=NEVER, idle_s=0, returns=None)
     _put(tables, one)
     return one.number
 
 
 def _put(tables: Tables, one: StorageClass) -> None:
-    tables.put(SETTINGS, CLASSES + key(one.number), encode_blob(encode(one)))
+    encoded = encode(one)
+    if one.returns is None:  # masters of an older release must store the same bytes (C7)
+        encoded = msgspec.msgpack.encode((one.__struct_config__.tag, *astuple(one)[:-1]))
+    tables.put(SETTINGS, CLASSES + key(one.number), encode_blob(encoded))

@@ -27,6 +27,7 @@ from dfs.upgrade.levels import TENANTS
 from master.chunks.servers import Chunkservers
 from master.leases.leases import Leases
 from master.leases.overview import paths_found_soon
+from master.packs._tiering.census import Census
 from master.periodic import LeaderJob
 from master.shared import Shared
 from master.state import queries, space_samples, storage_classes, volumes
@@ -111,6 +112,8 @@ class UsageService:
         by_volume, by_owner, by_class, by_age = _Tally(), _Tally(), _Tally(), _Tally()
         by_group = _Tally()
         volume_of = cache(partial(volumes.nearest, self._tables))
+        known = storage_classes.by_number(self._tables)
+        tiers = Census(self._tables, known, self._shared.retention_ns())
 
         def visit(at: bytes, value: bytes) -> None:
             self._counted += 1
@@ -122,6 +125,7 @@ class UsageService:
                 by_group.add(inode.gid, size_bytes)
                 by_class.add(inode.storage_class, size_bytes)
                 by_age.add(bisect_left(AGES_DAYS, (began_ns - inode.mtime_ns) / DAY_NS), size_bytes)
+                tiers.add(inode)
 
         self._counted = 0
         await walk(self._shared, INODES, visit)
@@ -134,6 +138,7 @@ class UsageService:
             groups=_largest(by_group.groups({})),
             classes=by_class.groups({key: one.name.encode() for key, one in classes.items()}),
             ages=tuple(sorted(by_age.groups({}), key=lambda group: group.key)),
+            tiers=tiers.report(),
         )
 
     def _volumes(self, tally: _Tally, retained: dict[int, Retained]) -> tuple[UsageGroup, ...]:

@@ -72,6 +72,7 @@ def _common(table: str, number: int, value: bytes) -> object:
     if table == INODES:
         inode = Inode.decode(number, value)
         inode.atime_ns = inode.clones = inode.storage_class = 0
+        inode.home_class = None if inode.home_class is None else 0  # each site has its numbers
         inode.btime_ns *= number != ROOT_INODE
         return inode
     return value

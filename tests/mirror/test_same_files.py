@@ -16,7 +16,7 @@ from dfs.gateway.s3.store.classes import Classes
 from dfs.gateway.s3.store.record import Record
 from dfs.messages import operations as ops
 from dfs.messages.audit import AuditSettings, GetAudit
-from dfs.messages.classes import NEVER, StorageClass
+from dfs.messages.classes import NEVER, Returns, StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import Demote, Depth, PauseMirror, Promote, Verify
 from dfs.messages.trash import SetKeep
@@ -178,6 +178,22 @@ async def test_idle_time_begins_anew_with_a_promotion(sites: Sites) -> None:
     await sites.clock.sleep(10)
     assert class_of(sites.b, file).name == "active"
     await sites.until(lambda: class_of(sites.b, file).name == "cold", 30)
+
+
+@on_two_sites
+async def test_a_cold_file_returns_after_a_promotion(sites: Sites) -> None:
+    await define(sites.b, "shifts-the-numbers")
+    cold, returns = await define(sites.a, "cold"), Returns(has_guard=False)
+    active = await define(sites.a, "active", then=cold, idle_s=8, returns=returns)
+    file = await file_of_class(sites.a, b"used", active)
+    await sites.until(lambda: class_of(sites.a, file).name == "cold", 30)
+    await mirrored(sites)
+    await sites.clock.sleep(7)
+    assert class_of(sites.a, file).name == "cold"  # mirroring is no use
+    await switch_over(sites, sites.a, sites.b)
+    async with sites.b.client() as client:
+        assert await read(client, b"used") == SMALL
+    await sites.until(lambda: class_of(sites.b, file).name == "active", 10)
 
 
 @on_two_sites

@@ -6,9 +6,10 @@ from dfs.client.restore import Restore
 from dfs.client.shards import crossings
 from dfs.client.trash import TrashCan
 from dfs.client.tree import Tree
-from dfs.messages.classes import StorageClass
+from dfs.messages.classes import Returns, StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, Unlink
+from dfs.moves import steps
 from tests.shards.rig import AWAY, Rig, case, names, refusal
 from tests.support import sim_shards
 from tests.support.short_waits import advance_wall_time, short_retries
@@ -116,3 +117,28 @@ async def test_classes_go_by_their_names(rig: Rig):
     count = await usage.summed(rig.client, counts)
     assert count.volumes[0].name == b"/v/new"
     assert sorted(one.name for one in count.classes) == [b"archive", b"standard"]
+
+
+@case()
+async def test_a_cold_file_returns_in_the_shard_to_which_its_volume_has_moved(rig: Rig):
+    async def class_name() -> str:
+        return await classes.Names(rig.client).of(await rig.tree.find(b"/v/0/file"))
+
+    home, *others = await rig.client.clients()
+    await classes.define(others[0], StorageClass(0, "shifts-the-numbers"), ROOT, creates=True)
+    smart = StorageClass(0, "smart", then=0, idle_s=20, returns=Returns(has_guard=False))
+    smart = (await classes.define(home, smart, ROOT, creates=True)).storage_class
+    for shard in others:
+        await shard_settings.copy(home, shard)
+    assert await rig.problems() == []
+    file = await put(rig.client, rig.roots[0], b"file")
+    await classes.set_class(home, file, 0, ROOT, home_class=smart.number)
+    await steps.move(await rig.command(), b"/v/0", 1)
+    await rig.clock.sleep(8)
+    assert await class_name() == "standard"  # the move is no use
+    await get(rig.client, b"/v/0/file")
+    await rig.clock.sleep(8)
+    assert await class_name() == "smart"
+    counts = {one: (await usage.fresh(one, lambda _: None)).count for one in (home, *others)}
+    [use] = (await usage.summed(rig.client, counts)).tiers
+    assert (use.name, use.reads, use.cold_reads) == ("smart", 1, 1)

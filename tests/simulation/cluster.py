@@ -74,6 +74,7 @@ class Knobs:
     index_after_replicas: int = ChunkserverLimits().index_after_replicas
     report_page: int = ChunkserverLimits().report_page
     report_pages_per_s: float = MasterLimits().report_pages_per_s
+    clock_doubt_s: float = MasterLimits().clock_doubt_s
 
     def machine_of(self, server: int) -> str:
         return f"machine-{server % self.machines}" if self.machines else ""
@@ -283,6 +284,7 @@ class SimCluster:
                 pack_interval_s=self.knobs.pack_interval_s,
                 pack_search_s=self.knobs.pack_search_s,
                 quiet_s=self.knobs.quiet_s,
+                clock_doubt_s=self.knobs.clock_doubt_s,
                 mark_gap_s=self.knobs.mark_gap_s,
                 report_pages_per_s=self.knobs.report_pages_per_s,
             ),

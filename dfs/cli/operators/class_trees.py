@@ -87,9 +87,18 @@ async def _old_versions(
 
 
 async def set_class(
-    session: CommandSession, path: bytes, number: int, outcome: Outcome, *, recursive: bool
+    session: CommandSession,
+    path: bytes,
+    number: int,
+    outcome: Outcome,
+    *,
+    recursive: bool,
+    home: int | None = None,
 ) -> None:
-    """Give one path the class that has this number in shard 0. Failures go to `outcome`."""
+    """Give one path the class that has this number in shard 0. Failures go to `outcome`.
+
+    With a `home`, only regular files change, as if idleness had moved them out of that class.
+    """
     client, encrypted = session.client, 0
     try:
         top = await session.tree.find(path)
@@ -97,12 +106,13 @@ async def set_class(
         if recursive:
             parts = await _parts(session, (path, top), outcome)
         numbers = {shard: await _number_in(client, number, shard) for shard in parts}
+        homes = {s: await _number_in(client, home, s) for s in parts if home is not None}
     except Failure as failure:
         outcome.fail(failure)
         return
     for shard, tops in parts.items():
         set_some = _set_trees if recursive else _set_all
-        encrypted += await set_some(session, tops, numbers[shard], outcome)
+        encrypted += await set_some(session, tops, numbers[shard], outcome, homes.get(shard))
     if recursive or stat.S_ISREG(top.mode):
         async for found in _old_versions(session, path, outcome):
             if key_of(found[1].storage_class) != key_of(number):  # else S3's own choice stays
@@ -120,7 +130,7 @@ async def _number_in(client: Client, number: int, shard: int) -> int:
 
 
 async def _set_trees(
-    session: CommandSession, tops: list[Found], number: int, outcome: Outcome
+    session: CommandSession, tops: list[Found], number: int, outcome: Outcome, home: int | None
 ) -> int:
     """Like `_set_all`, with all that is below them."""
     batch, encrypted = [], 0
@@ -128,13 +138,17 @@ async def _set_trees(
         async for found in _walk(session.tree, top, outcome):
             batch.append(found)
             if len(batch) == SET_AT_ONCE or stat.S_ISDIR(found[1].mode):
-                encrypted += await _set_all(session, batch, number, outcome)
+                encrypted += await _set_all(session, batch, number, outcome, home)
                 batch = []
-    return encrypted + await _set_all(session, batch, number, outcome)
+    return encrypted + await _set_all(session, batch, number, outcome, home)
 
 
 async def _set_all(
-    session: CommandSession, batch: list[Found], number: int, outcome: Outcome
+    session: CommandSession,
+    batch: list[Found],
+    number: int,
+    outcome: Outcome,
+    home: int | None = None,
 ) -> int:
     """Returns how many of them had a class with a key."""
     failures, had_key = list[Failure](), list[bool]()
@@ -142,7 +156,7 @@ async def _set_all(
     async def set_one(path: bytes, found: Attributes) -> None:
         try:
             with ignoring(errno.ENOENT), naming(path):
-                await classes.set_class(session.client, found.inode, number, session.caller)
+                await classes.set_class(session.client, found.inode, number, session.caller, home)
                 had_key.append(bool(key_of(found.storage_class)))
                 outcome.succeed()
         except Failure as failure:
@@ -150,7 +164,8 @@ async def _set_all(
 
     async with trio.open_nursery() as nursery:
         for found in batch:
-            nursery.start_soon(set_one, *found)
+            if home is None or stat.S_ISREG(found[1].mode):
+                nursery.start_soon(set_one, *found)
     for failure in failures:
         outcome.fail(failure)
     return sum(had_key)

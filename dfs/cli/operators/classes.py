@@ -20,7 +20,7 @@ from dfs.admin import storage_classes
 from dfs.admin.storage_classes import named
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.operators import class_keys, class_trees
+from dfs.cli.operators import _class_returns, class_keys, class_trees
 from dfs.cli.operators.kms_options import ServiceChoice, service_options
 from dfs.cli.outcome import Outcome
 from dfs.cli.paths import all_in_cluster, in_cluster
@@ -30,6 +30,7 @@ from dfs.client.shards.clients import naming_shard
 from dfs.config import units
 from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, SECONDS_MAX, STANDARD_AFTER_S, Classes, StorageClass
+from dfs.messages.common import Attributes
 from dfs.runtime.real import RealEnv
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -78,6 +79,13 @@ def _period(context: click.Context, parameter: click.Parameter, value: str | Non
     return 0 if seconds == NEVER else seconds
 
 
+def _idle(
+    context: click.Context, parameter: click.Parameter, value: str | None
+) -> int | str | None:
+    is_auto = value is not None and value.lower() == _class_returns.AUTO
+    return _class_returns.AUTO if is_auto else _period(context, parameter, value)
+
+
 def _code(
     _context: click.Context, _parameter: click.Parameter, value: str | None
 ) -> tuple[int, int] | None:
@@ -101,13 +109,14 @@ def _definition(function: F) -> F:
         ("--code", "code", "K+M", _code, "K pieces of data and M of parity; at first `auto`."),
         ("--tier", "tier", "LABEL", _text, "Put packs on the chunkservers with this `tier`."),
         ("--then", "then", "CLASS", _text, "The next class of files that nobody uses for --idle."),
-        ("--idle", "idle_s", "TIME", _period, "Such as 90d; `never` ends --then."),
+        ("--idle", "idle_s", "TIME", _idle, "Such as 90d, or `auto`; `never` ends --then."),
         ("--erase-within", "erase_within_s", "TIME", _period, "Erase dead data by then."),
         ("--bucket", "bucket", "NAME", _text, "Put packs into this outside bucket; needs --key."),
         ("--key", "key", "NAME", _text, "Encrypt packs with this key, which can never change."),
     )
     allows = "Allow a code with M = 1, and --then from a class with a key to one without."
     function = click.option("--force", is_flag=True, help=allows)(function)
+    function = _class_returns.options(function)
     for flag, field, metavar, parse, about in reversed(options):
         function = click.option(flag, field, metavar=metavar, callback=parse, help=about)(function)
     return click.argument("name", callback=_text)(function)
@@ -147,7 +156,7 @@ def _with(one: StorageClass, given: dict[str, Any], known: Classes) -> StorageCl
         fields["then"] = named(known.classes, fields["then"]).number
     elif fields.get("idle_s") == 0:
         fields["then"] = NEVER
-    return replace(one, **fields)
+    return replace(one, **_class_returns.resolved(one, fields))
 
 
 async def _define(
@@ -257,16 +266,27 @@ async def list_command(session: CommandSession, paths: tuple[str, ...], as_json:
 
 async def _list_paths(session: CommandSession, paths: tuple[str, ...], as_json: bool) -> int:
     known = await classes.available(session.client)
-    outcome, found = Outcome(), list[tuple[bytes, str]]()
+    outcome, found = Outcome(), list[tuple[bytes, str, str | None]]()
     for path in await all_in_cluster(session, paths):
         with outcome.attempt():
             inode = await session.tree.find(path)
             number = await classes.number_in(session.client, inode, session.client.shards[0])
-            found.append((path, storage_classes.name_of(known.classes, number)))
-    rows = [[name, output.shown(path)] for path, name in found]
-    dicts = [{"path": os.fsdecode(path), "class": name} for path, name in found]
+            name = storage_classes.name_of(known.classes, number)
+            found.append((path, name, await _home_name(session.client, inode)))
+    rows = [[name, output.shown(path)] for path, name, _ in found]
+    dicts = [
+        {"path": os.fsdecode(path), "class": name} | ({"moved_from": home} if home else {})
+        for path, name, home in found
+    ]
     output.result(dicts, output.table(rows), as_json)
     return outcome.exit_code()
+
+
+async def _home_name(client: Client, file: Attributes) -> str | None:
+    home = await classes.home_of(client, file)
+    if home is None:
+        return None
+    return (await classes.names(await client.client_of(file.inode))).get(home)
 
 
 def _as_dicts(known: Classes) -> list[dict[str, Any]]:
@@ -277,7 +297,8 @@ def _as_dicts(known: Classes) -> list[dict[str, Any]]:
             "chosen_code": f"{one.k}+{one.m}" if one.k else "auto",
             "tier": one.tier or None,
             "then": None if one.then == NEVER else storage_classes.name_of(known.classes, one.then),
-            "idle_s": one.idle_s or None,
+            "idle_s": None if one.hot_bytes else one.idle_s or None,
+            **_class_returns.as_dict(one),
             "erase_within_s": one.erase_within_s or None,
             "bucket": one.bucket or None,
             "key": one.key or None,
@@ -295,20 +316,31 @@ def _as_dicts(known: Classes) -> list[dict[str, Any]]:
 @click.argument("name", metavar="CLASS")
 @click.argument("paths", metavar="PATH...", nargs=-1, required=True)
 @click.option("-r", "--recursive", is_flag=True, help="Also all that is below a directory.")
+@click.option(
+    "--return-to", metavar="CLASS", help="Only for files: they return there when used. Needs root."
+)
 async def set_command(
-    session: CommandSession, name: str, paths: tuple[str, ...], recursive: bool
+    session: CommandSession,
+    name: str,
+    paths: tuple[str, ...],
+    recursive: bool,
+    return_to: str | None = None,
 ) -> int:
     """Give files or directories a class. Their owner and root may.
 
     New files get the class of their directory. Data follows in the background, or with `apply`.
     Removed files in snapshots or the trash keep their old class, and so does a copy's data while a
-    file of another class shares it. Old S3 versions follow if the key changes.
+    file of another class shares it. Old S3 versions follow if the key changes. A file that idleness
+    has moved no longer returns, even if it has that class already.
     """
     known = await classes.available(session.client)
     one, outcome = named(known.classes, name), Outcome()
+    home = None if return_to is None else _class_returns.home_for(one, return_to, known.classes)
     _warn_of_obstacles(known, one)
     for path in await all_in_cluster(session, paths, "setting"):
-        await class_trees.set_class(session, path, one.number, outcome, recursive=recursive)
+        await class_trees.set_class(
+            session, path, one.number, outcome, recursive=recursive, home=home
+        )
     return outcome.exit_code()
 
 

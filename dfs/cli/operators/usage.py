@@ -8,12 +8,22 @@ from functools import partial
 from typing import Any
 
 import click
+from msgspec.structs import asdict
 
 from dfs.admin import usage
 from dfs.cli import output
 from dfs.cli.operators.accounts import registry_of
 from dfs.cli.target import CommandSession, SilentShards, in_session, shard_filter
-from dfs.messages.usage import AGES_DAYS, SpaceSample, UsageCount, UsageGroup, UsageProgress
+from dfs.messages.classes import UNLIMITED
+from dfs.messages.usage import (
+    AGES_DAYS,
+    TIER_DAYS,
+    SpaceSample,
+    TierUse,
+    UsageCount,
+    UsageGroup,
+    UsageProgress,
+)
 
 OWNERS_SHOWN = 20
 REPORT_S = 5.0
@@ -28,6 +38,9 @@ async def command(session: CommandSession, as_json: bool) -> int:
 
     Sizes are those that `du` shows, before replication and compression. The columns for the trash
     and snapshots leave out what present files share. The leader reads all inodes for this.
+
+    A class with --then also shows how many of its reads in the last 30 days were cold: they found a
+    file that idleness had moved. A file counts once for each day on which it is used.
     """
     clock = session.env.clock
     reported_at = clock.monotonic()
@@ -68,6 +81,7 @@ def _tables(count: UsageCount, names: dict[int, str]) -> list[str]:
     if len(count.owners) > OWNERS_SHOWN:
         lines.append("--json has more owners")
     lines += _table("class", count.classes, usage.class_label)
+    lines += _tier_table(count.tiers) if count.tiers else []
     return lines + _table("since last change", count.ages, usage.age_label)
 
 
@@ -76,6 +90,26 @@ def _table(
 ) -> list[str]:
     rows = [[label(one), str(one.files), output.human_bytes(one.size_bytes)] for one in groups]
     return ["", *output.table([[title, "files", "size"], *rows], right=frozenset((1, 2)))]
+
+
+def _tier_table(tiers: Sequence[TierUse]) -> list[str]:
+    reads = f"reads in {TIER_DAYS} days"
+    rows = [["tiers of", "hot", "cold", reads, "cold reads", "returned", "budget a day"]]
+    for one in tiers:
+        sizes = map(output.human_bytes, (one.hot_bytes, one.cold_bytes))
+        share = f"{100 * one.cold_reads / one.reads:.1f} %" if one.reads else "-"
+        returned = output.human_bytes(one.returned_bytes)
+        words = {0: "-", UNLIMITED: "unlimited"}
+        budget = words.get(one.budget_bytes) or output.human_bytes(one.budget_bytes)
+        rows.append([one.name, *sizes, str(one.reads), share, returned, budget])
+    return ["", *output.table(rows, right=frozenset(range(1, 7)))]
+
+
+def _tier_dict(one: TierUse) -> dict[str, Any]:
+    return asdict(one) | {
+        "budget_bytes": None if one.budget_bytes == UNLIMITED else one.budget_bytes,
+        "cold_share": one.cold_reads / one.reads if one.reads else None,
+    }
 
 
 def _space(samples: Sequence[SpaceSample]) -> dict[str, Any]:
@@ -122,4 +156,5 @@ def _as_dict(count: UsageCount) -> dict[str, Any]:
         "owners": [amounts(one, uid=one.key if one.key >= 0 else None) for one in count.owners],
         "classes": [amounts(one, name=usage.class_label(one)) for one in count.classes],
         "ages": [amounts(one, up_to_days=(*AGES_DAYS, None)[one.key]) for one in count.ages],
+        "tiers": [_tier_dict(one) for one in count.tiers],
     }

@@ -10,6 +10,7 @@ import stat
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
+from dfs.client.classes import for_replacement
 from dfs.errors import os_failure
 from dfs.files.leftovers import Leftovers
 from dfs.files.replacing import FinalName, Namer, NewFile
@@ -85,7 +86,7 @@ class Destination:
         new = await NewFile.begin(*about, replaces=old is not None, is_long=is_long, namer=namer)
         if old is not None:
             async with new:
-                await new.take_class(old.storage_class)
+                await new.take_class(await for_replacement(self.files.client, old))
         return new
 
     async def place(self) -> FinalName:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dfs.client import origin
+from dfs.client import file_use, origin
 from dfs.files.content import start_of
 from dfs.files.user_files import Files, Stamp
 from dfs.gateway.common.mirror import promotions_of, version_of
@@ -38,7 +38,8 @@ class Thumbnails:
             raise errors.WebError(503, "busy", text, "Try again in a moment.", headers=errors.RETRY)
         async with self._workers.turns:
             if (thumbnail := self._kept.get(key)) is None:
-                data = await start_of(files, picture.inode, PICTURE_MAX_BYTES)
+                with file_use.uncounted():
+                    data = await start_of(files, picture.inode, PICTURE_MAX_BYTES)
                 thumbnail = await self._workers.output(data, THUMBNAIL_MAX_BYTES, size)
                 self._kept.put(key, thumbnail, len(thumbnail) + ENTRY_BYTES)
             return thumbnail

@@ -109,7 +109,8 @@ def before_repair(tables: Tables) -> None:
 def class_digest(one: StorageClass) -> int:
     """Return a checksum of the settings that an operator can give a class without a key."""
     times = one.after_s, one.idle_s, one.erase_within_s
-    return checksum(msgspec.msgpack.encode((one.name, one.k, one.m, one.tier, one.then, times)))
+    terms = one.name, one.k, one.m, one.tier, one.then, times
+    return checksum(msgspec.msgpack.encode((*terms, one.returns) if one.returns else terms))
 
 
 def is_copied_class(tables: Readable, one: StorageClass) -> bool:

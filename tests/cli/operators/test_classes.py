@@ -113,7 +113,45 @@ def test_a_change_keeps_the_other_settings(dfs: Dfs) -> None:
     assert re.search(rb"^warm +2 h +2\+1 ", dfs.out, re.MULTILINE)
 
 
+def test_the_options_of_two_way_tiers(dfs: Dfs) -> None:
+    def changed(options: str) -> tuple:
+        assert dfs("class", "change", "smart", *options.split()) == Exit.OK
+        found = listed(dfs)["smart"]
+        return found["idle_s"], found["hot_size_bytes"], found["returns"]
+
+    created = "create smart --then standard --idle auto --hot-size 2T"
+    assert dfs("class", *created.split()) == Exit.OK
+    assert b"then standard above 2.0T, used files return" in dfs.out
+    returns = {"budget": "auto", "guard": True, "unencrypted": False}
+    assert changed("--hot-size 1T") == (None, 1 << 40, returns)
+    returns |= {"budget": 5 << 30, "guard": False}
+    assert changed("--return-budget 5G --no-guard") == (None, 1 << 40, returns)
+    assert changed("--idle 1d") == (86_400, None, returns)
+
+    dfs.ok("mkdir", ":/old")
+    dfs.write(":/old/f", DATA)
+    dfs.ok("class", "set", "-r", "standard", "--return-to", "smart", ":/old")
+    found = dfs.json("class", "list", ":/old", ":/old/f")
+    assert [one.get("moved_from") for one in found] == [None, "smart"]
+    dfs.ok("cat", ":/old/f")
+    [use] = [one for one in dfs.json("usage")["tiers"] if one["name"] == "smart"]
+    assert (use["reads"], use["cold_share"]) == (1, 1.0)
+    assert [line for line in dfs.ok("usage") if re.match(r"smart .* 100\.0 % .* 5\.0G", line)]
+
+    assert changed("--no-return") == (86_400, None, None)
+    assert changed("--return --return-budget unlimited")[2]["budget"] == "unlimited"
+    assert changed("--idle never") == (None, None, None)
+
+
 MISTAKES = (
+    ("create x --return", "add --then and --idle"),
+    ("create x --then hot --idle auto", "--hot-size belong together"),
+    ("create x --then hot --idle 1d --hot-size 1T", "--hot-size belong together"),
+    ("create x --then hot --idle auto --hot-size 1T --no-return", "always return"),
+    ("create x --then hot --idle 1d --no-guard", "need --return"),
+    ("create x --return-budget 0", "above 0"),
+    ("create x --hot-size much", "no size"),
+    ("set hot --return-to standard :", "change standard --return"),
     ("create x --after soon", "such as 90s"),
     ("create x --after 99999999999999999999999d", "100 years"),
     ("create x --code 4x2", "such as 4+2"),

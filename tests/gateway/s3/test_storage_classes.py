@@ -12,6 +12,7 @@ from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth.keys import Key, User
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store import lifecycle
+from dfs.messages.classes import Returns
 from dfs.messages.common import ROOT
 from dfs.namespace import extents
 from dfs.upgrade.levels import AT_REST
@@ -185,6 +186,26 @@ def test_objects_that_are_read_are_not_idle(tmp_path) -> None:
             await head(s3, "/idle")
             assert [await s3.good("GET", key) for key in ("/large", "/small")] == [DATA, b"data"]
         assert await listed(s3) == ["COLD", "STANDARD", "STANDARD"]
+
+    run(tmp_path, scenario)
+
+
+def test_intelligent_tiering_returns_objects_unless_a_rule_has_moved_them(tmp_path) -> None:
+    async def scenario(p: Packs, s3: Program) -> None:
+        cold, name = (await p.create("cold")).number, "INTELLIGENT_TIERING"
+        smart = await p.create(name.lower(), then=cold, idle_s=12, returns=Returns(has_guard=False))
+        keys = "free", "ruled"
+        for key in keys:
+            await s3.good("PUT", f"/{key}", DATA, x_amz_storage_class=name)
+        await p.world.clock.sleep(20)
+        assert [await stored(p, s3, key) for key in keys] == [{cold}] * 2
+        assert await listed(s3) == [name] * 2
+        await s3.good("PUT", "?lifecycle", rules(Prefix="ruled", Transition=to("COLD", Days=1)))
+        await s3.expire(3)
+        assert [await s3.good("GET", f"/{key}") for key in keys] == [DATA] * 2
+        await p.world.clock.sleep(8)
+        assert [await stored(p, s3, key) for key in keys] == [{smart.number}, {cold}]
+        assert await listed(s3) == [name, "COLD"]
 
     run(tmp_path, scenario)
 

@@ -24,6 +24,7 @@ from dfs.upgrade.levels import AT_REST
 
 HEADER = "x-amz-storage-class"
 STANDARD = "STANDARD"
+INTELLIGENT_TIERING = "INTELLIGENT_TIERING"  # its objects keep that name while they are cold
 ARCHIVES = ("GLACIER", "DEEP_ARCHIVE")  # programs expect that these have to be restored
 OF_AMAZON = (
     *ARCHIVES,
@@ -31,7 +32,7 @@ OF_AMAZON = (
     "FSX_ONTAP",
     "FSX_OPENZFS",
     "GLACIER_IR",
-    "INTELLIGENT_TIERING",
+    INTELLIGENT_TIERING,
     "ONEZONE_IA",
     "OUTPOSTS",
     "REDUCED_REDUNDANCY",
@@ -117,6 +118,10 @@ class Classes:
     async def shown(self, bucket: Bucket, found: Found) -> str:
         """Return an object's class. The class that all files had at first is STANDARD, too."""
         number, asked = found.attributes.storage_class, await self.recorded(found.record)
+        if number or asked is not None:
+            home = await classes.home_of(self._client, found.attributes)
+            if home is not None and await self.name(home) == INTELLIGENT_TIERING:
+                number = home
         if found.record.is_object or number == asked:  # a directory keeps the class that it has
             return await self.name(asked)
         if not number or number == await self.given(bucket, found.key):
@@ -126,12 +131,19 @@ class Classes:
     # -- transitions
 
     async def move(self, bucket: Bucket, found: Found, name: str) -> None:
-        """Give an object that class, unless idleness has taken it further. Raises S3Error."""
+        """Give an object that class, unless idleness has taken it further. Raises S3Error.
+
+        In either case it no longer returns to a class before that one.
+        """
         number, file = await self.named(name, bucket, found.key), found.attributes
         number = await self.given(bucket, found.key) if number is None else number
-        if found.record.is_object or file.storage_class in self._following(number):
+        if found.record.is_object:
             return
-        if file.storage_class != number or file.size_bytes > LARGE_BYTES:
+        home, following = await classes.home_of(self._client, file), self._following(number)
+        if file.storage_class in following:
+            if home not in (None, number, *following):
+                await classes.set_class(self._client, file.inode, file.storage_class, ROOT, number)
+        elif file.storage_class != number or home is not None or file.size_bytes > LARGE_BYTES:
             await classes.set_class(self._client, file.inode, number, ROOT)
 
     def _following(self, number: int) -> list[int]:

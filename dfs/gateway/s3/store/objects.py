@@ -387,9 +387,7 @@ class Objects:
                 may_write = place.old is not None and may(place.old, files.caller, WRITE)
                 files.replaces_in = new.directory if may_write else 0
                 # An object does not take over the class of the one that it replaces.
-                own = new.attributes.storage_class
-                old = place.old and msgspec.structs.replace(place.old, storage_class=own)
-                if not await file.inherit(FinalName(name, old)):
+                if not await file.inherit(place, with_class=False):
                     continue
             locked = None if current is None or current.record.lock == Lock() else current
             try:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from dfs.client.classes import set_class
+from dfs.client.classes import for_replacement, set_class
 from dfs.errors import Code, ignoring
 from dfs.files.inheritance import take_after
 from dfs.files.user_files import CHANGE, attribute_of
@@ -242,8 +242,9 @@ async def pass_identity(
 async def take_over(call: Call, new: Node, folder: Node, old: Attributes) -> None:
     """Give a file what `old` has beside its bytes. Only if it `may_take_over`."""
     await take_after(call.files(folder.replacer(old) or ROOT), new.attributes, old)
-    if old.storage_class != new.attributes.storage_class:
-        await set_class(call.parts.client, new.inode, old.storage_class, ROOT)
+    storage_class = await for_replacement(call.parts.client, old)
+    if storage_class != new.attributes.storage_class:
+        await set_class(call.parts.client, new.inode, storage_class, ROOT)
 
 
 async def drop_placeholder(call: Call, old: Node) -> None:
