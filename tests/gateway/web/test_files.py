@@ -10,6 +10,7 @@ from urllib.parse import quote
 import trio
 from openapi_spec_validator import validate
 
+from dfs.gateway.web.api import openapi
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink, SetAttributes, SetQuota, SetXattr
 from dfs.namespace import acls
@@ -62,6 +63,8 @@ def test_folders_are_made_listed_in_pages_and_changed(tmp_path: Path) -> None:
         document = await site.stranger().good("GET", "openapi.json")
         validate(document)
         assert "put" in document["paths"]["/api/v1/content/{path}"]
+        ids = {one["operationId"] for path in document["paths"].values() for one in path.values()}
+        assert ids >= {*openapi.HEADERS}
         restore = document["paths"]["/api/v1/kept/{kept_id}/restore"]["post"]
         assert not restore["requestBody"]["required"]
         assert (await limited.ask("OPTIONS", "files/upload/initiate")).headers["Allow"] == "POST"

@@ -21,6 +21,27 @@ _SCHEMES = {
     "token": {"type": "http", "scheme": "bearer"},
     "basic": {"type": "http", "scheme": "basic", "description": "A token as the password."},
 }
+_BYTES = {"type": "string", "format": "binary"}
+_FORM = {"type": "object", "properties": {"file": _BYTES}, "required": ["file"]}
+_CONDITIONS = ("If-Match", "If-None-Match", "If-Unmodified-Since")
+_OF_DOWNLOADS = (*_CONDITIONS, "Range", "If-Range")
+_OF_POSIX = ("path", "to", "name")  # the parameters that the calls by path require
+# The request headers of operations, by their ids. A typed client can send only those that it knows.
+HEADERS = {
+    "get_files_file_id_download": _OF_DOWNLOADS,
+    "get_content_path": _OF_DOWNLOADS,
+    "get_download": _OF_DOWNLOADS,
+    "get_kept_kept_id_download": _OF_DOWNLOADS,
+    "put_content_path": _CONDITIONS,
+    "put_files_file_id_children_file_name": _CONDITIONS,
+    "put_files_file_id_content": _CONDITIONS,
+    "post_upload": _CONDITIONS,
+    "patch_files_file_id": _CONDITIONS,
+    "delete_files_file_id": _CONDITIONS,
+    "delete_content_path": _CONDITIONS,
+    "post_files_upload_initiate": _CONDITIONS,
+    "post_files_upload_upload_id_complete": _CONDITIONS,
+}
 
 
 def route_for(table: Callable[[], Iterable[Route]]) -> Route:
@@ -51,10 +72,13 @@ def document(table: Iterable[Route]) -> Json:
     }
 
 
+def _id_of(route: Route) -> str:
+    return "_".join([route.method.lower(), *re.findall(r"[a-z_]+", route.path.removeprefix(API))])
+
+
 def _operation(route: Route, schemas: dict[Any, Json]) -> Json:
-    words = re.findall(r"[a-z_]+", route.path.removeprefix(API))
     found: Json = {
-        "operationId": "_".join([route.method.lower(), *words]),
+        "operationId": _id_of(route),
         "summary": route.summary,
         "parameters": _parameters(route, schemas),
         "responses": _responses(route, schemas),
@@ -63,27 +87,37 @@ def _operation(route: Route, schemas: dict[Any, Json]) -> Json:
     if route.body is not None:
         required = route.needs_body and route.body is not bytes
         found["requestBody"] = {"required": required, "content": _content(route.body, schemas)}
+    if route.path == "/upload":
+        found["requestBody"]["content"]["multipart/form-data"] = {"schema": _FORM}
     return found
 
 
 def _parameters(route: Route, schemas: dict[Any, Json]) -> list[Json]:
     segment = {"in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}
-    return [
-        *({"name": name, **segment} for name in _SEGMENT.findall(route.path)),
-        *({"name": name, "in": "query", "schema": schemas[of]} for name, of in route.query.items()),
-    ]
+    required = _OF_POSIX if route.path.startswith(f"{API}/posix/") else ()
+    found: list[Json] = [{"name": name, **segment} for name in _SEGMENT.findall(route.path)]
+    for name, kind in route.query.items():
+        found.append(
+            {"name": name, "in": "query", "required": name in required, "schema": schemas[kind]}
+        )
+    for name in HEADERS.get(_id_of(route), ()):
+        found.append({"name": name, "in": "header", "schema": {"type": "string"}})
+    return found
 
 
 def _responses(route: Route, schemas: dict[Any, Json]) -> Json:
     found: Json = {"default": {"description": "Refused", "content": _content(Error, schemas)}}
     if route.answer is None:
         return {"204": {"description": "Done"}} | found
-    content = {"*/*": {}} if route.answer is bytes else _content(route.answer, schemas)
+    if HEADERS.get(_id_of(route)) == _OF_DOWNLOADS:
+        found["304"] = {"description": "Not modified"}
+    is_raw = route.answer is bytes
+    content = {"*/*": {"schema": _BYTES}} if is_raw else _content(route.answer, schemas)
     done = {"description": "Done", "content": content}
     return {str(route.status): done, "2XX": done} | found
 
 
 def _content(kind: Any, schemas: dict[Any, Json]) -> Json:
     if kind is bytes:
-        return {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
+        return {"application/octet-stream": {"schema": _BYTES}}
     return {"application/json": {"schema": schemas[kind]}}
