@@ -6,7 +6,7 @@ import errno
 import posixpath
 import stat
 
-from dfs._search_query import SearchQuery
+from dfs._search_query import QueryError, SearchQuery
 from dfs.client.shards.volume_index import VolumeIndex
 from dfs.client.tree import naming
 from dfs.errors import ignoring, os_failure
@@ -18,6 +18,7 @@ from dfs.gateway.common.rights import Node, Right
 from dfs.gateway.search._exact import ExactSearcher, Page, finder_with
 from dfs.gateway.search.finding import Found, Searcher, Wanted
 from dfs.library.access import Access
+from dfs.namespace import snapshot_inodes
 from dfs.namespace.permissions import EXECUTE
 
 
@@ -62,6 +63,8 @@ class ClusterSearch:
         """The path comes first, since a volume's credential may not ask for an inode's names."""
         with naming(path):
             inode = (await self._tree.find(path)).inode
+            if snapshot_inodes.is_history(inode):
+                raise QueryError("snapshots cannot be searched", "name a folder outside of them")
             with ignoring(errno.ENOENT):
                 if (top := await self._finder.by_path(posixpath.normpath(path))).inode == inode:
                     return top

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import io
+import operator
 import os
 import sys
 import weakref
@@ -642,7 +643,7 @@ class FileSystem:
                 owner=None if owner is None else str(owner),
                 kind=kind,
             )
-            return await backend.search(at, query, limit, cursor)
+            return await backend.search(at, query, operator.index(limit), cursor)
 
         return await self._run(work, path)
 

@@ -98,9 +98,14 @@ def test_errors_are_the_same_for_both_backends(fs):
     ):
         with pytest.raises(OSError, match=rf"Errno {number}\b"):
             fs.search(**arguments)
-    for arguments in ({"tags": ["a=b"]}, {"tags": {"year": 2026}}, {"since": 1.5}):
+    for arguments in ({"tags": ["a=b"]}, {"tags": {"year": 2026}}, {"since": 1.5}, {"limit": 2.5}):
         with pytest.raises(TypeError):
             fs.search(**arguments)
+
+
+def test_snapshots_are_refused(cluster_fs):
+    with pytest.raises(OSError, match="snapshots cannot be searched"):
+        cluster_fs.search("/.snapshots")
 
 
 def test_the_command_prints_all_hits(site, capfd):

@@ -37,7 +37,6 @@ from dfs.gateway.search._tags import IGNORE, labels_of, read_tags
 from dfs.gateway.search.finding import ANSWER_S, AT_ONCE, Found, Searcher, Wanted
 from dfs.messages.common import ROOT
 from dfs.messages.search import REPORT_S, Candidates, Hit, Search, SearchExactly
-from dfs.namespace import snapshot_inodes
 from dfs.namespace.permissions import EXECUTE, READ
 from dfs.upgrade.levels import EXACT_SEARCH
 
@@ -97,8 +96,6 @@ class ExactSearcher(Searcher):
             raise QueryError("the limit is below 1", f"ask for 1 to {PAGE_MAX} hits")
         if words.has_too_many_terms(query.words):
             raise QueryError("there are too many words", f"give {words.TERMS_MAX} at most")
-        if any(snapshot_inodes.is_history(top.inode) for top in tops):
-            raise QueryError("snapshots cannot be searched", "name a folder outside of them")
         wanted = Wanted(query.words, min(limit, PAGE_MAX), query.kind or "", query.since_ns, uid)
         super().__init__(client, ancestries, finder, wanted, tops, shared, volumes)
         self._query = query

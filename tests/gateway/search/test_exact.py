@@ -16,10 +16,12 @@ from dfs._search_query import Condition
 from dfs.crypt.marks import MARK
 from dfs.errors import Failure
 from dfs.gateway.s3.store.cipher import CUSTOMER, OURS
-from dfs.gateway.search import finding, service
+from dfs.gateway.search import _exact, finding, service
 from dfs.gateway.search._tags import IGNORE, labels_of
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Document, Engine, Query, Range
+from dfs.gateway.search.open_search import OpenSearch
+from dfs.http import json_client
 from dfs.messages.common import ROOT
 from dfs.messages.operations import (
     MakeLink,
@@ -30,6 +32,8 @@ from dfs.messages.operations import (
     Unlink,
 )
 from dfs.messages.search import Search
+from dfs.upgrade.levels import HIGHEST
+from tests.gateway.search.conftest import ONE_SERVER
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, on_site
 from tests.support.documents import words_on_disk
 from tests.support.searching import all_pages, find, rest, searching, start_process
@@ -177,11 +181,11 @@ def test_unreadable_hits_change_no_page(tmp_path: Path, engine: Engine, monkeypa
     async def work(site: Site) -> None:
         eve, top = await site.user(EVE), await site.folder(ANN, "/common")
         await site.folder(ANN, "/common/closed", 0o700)
-        own = []
+        own, hidden = [], []
         for number in range(40):
             if number % 20 == 0:
                 own.append(await put(site, f"/common/own-{number}"))
-            await put(site, f"/common/closed/{number}")
+            hidden.append(await put(site, f"/common/closed/{number}"))
             denied = await put(site, f"/common/{number}")
             await site.mount.perform(
                 SetXattr(denied, b"system.posix_acl_access", not_for_eve, 0, ROOT)
@@ -193,6 +197,7 @@ def test_unreadable_hits_change_no_page(tmp_path: Path, engine: Engine, monkeypa
         assert [int(one["file_id"]) for one in first["files"] + last["files"]] == own
         assert first["next_cursor"].startswith(f"s1.{own[0]:x}.")
         assert last["next_cursor"] is None
+        assert not any(map(eve.gateway.parts.client.known_attributes, hidden))  # nor cost a check
 
     searching(tmp_path, engine, work)
 
@@ -333,6 +338,19 @@ def test_a_process_without_exact_search_is_not_used(tmp_path: Path, monkeypatch)
     searching(tmp_path, embedded(tmp_path / "index"), work)
 
 
+def test_below_its_level_the_index_is_not_asked(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(_exact, "EXACT_SEARCH", HIGHEST + 1)
+
+    async def work(site: Site) -> None:
+        ann = await site.user(ANN)
+        await put(site, "/ann/red")
+        await rest(site)
+        assert await all_pages(ann, tag="colour") == ["red"]
+        assert "upgrade" in (await ann.ask("GET", find(q="red"))).json["message"]
+
+    searching(tmp_path, embedded(tmp_path / "index"), work)
+
+
 def test_an_index_that_is_behind_marks_all_later_pages(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         ann, world = await site.user(ANN), site.scene.world
@@ -392,3 +410,15 @@ def test_an_old_index_stays_while_its_process_runs(tmp_path: Path) -> None:
     with tantivy.Index.open(str(index)).writer(), pytest.raises(Failure, match="stop the other"):
         engine.open()
     assert tantivy.Index.open(str(index)).searcher().num_docs
+
+
+@pytest.mark.long
+@pytest.mark.timeout(400)
+@ONE_SERVER
+def test_an_old_index_of_opensearch_is_begun_anew(opensearch: str) -> None:
+    url, headers = f"{opensearch}/old", {"Content-Type": "application/json"}
+    definition = b'{"mappings": {"_meta": {"format": "dfs-search-2"}}}'
+    for path, body in (("", definition), ("/_doc/0?refresh=true", b'{"stored": "progress"}')):
+        assert json_client.ask("PUT", url + path, body, headers, timeout_s=60)[0] < 300
+    engine = OpenSearch(url)
+    assert (engine.count(), engine.open(), engine.count()) == (1, "", 0)
