@@ -37,6 +37,7 @@ nav:
       - use/rewind.md
       - use/changes.md
       - use/python.md
+      - use/typescript.md
       - use/s3.md
       - use/s3-keys.md
       - use/sftp-smb-nfs.md
