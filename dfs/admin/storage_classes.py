@@ -33,7 +33,7 @@ def _settings(one: StorageClass, known: Sequence[StorageClass]) -> list[str]:
     if one.erase_within_s:
         found.append(f"erases within {duration(one.erase_within_s)}")
     if one.hot_bytes:
-        found.append(f"then {name_of(known, one.then)} above {human_bytes(one.hot_bytes)}")
+        found.append(f"then {name_of(known, one.then)} to keep about {human_bytes(one.hot_bytes)}")
     elif one.then != NEVER:
         found.append(f"then {name_of(known, one.then)} if idle for {duration(one.idle_s)}")
     if one.returns is not None:

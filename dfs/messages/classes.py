@@ -26,7 +26,7 @@ class Returns(Message, tag=525):
 
     `budget_bytes` may return in a day; 0 lets the leader choose. `has_guard` keeps backups from
     bringing files back. Only with `may_decrypt` does a file return from a class with a key to one
-    without. With `hot_bytes`, files leave when the class holds more than that, and `idle_s` only
+    without. With `hot_bytes`, files leave so that the class holds about that, and `idle_s` only
     sets how finely use is recorded.
     """
 

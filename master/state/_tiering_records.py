@@ -51,6 +51,7 @@ class UseTable(Message, tag=597):
     counted_s: float
     uses: tuple[float, ...]
     file_grains: tuple[float, ...]
+    byte_shares: tuple[float, ...] = ()
 
 
 class Ledger(Message, tag=598):

@@ -138,14 +138,14 @@ class Tiers:
         def cell_of(heat: Heat) -> int:
             return learning.cell_of(heat, now_s, self._grain_s)
 
-        files = Counter(map(cell_of, self.heats.values()))
-        self._table = learning.with_census(self._table, files, now_s, self._grain_s)
+        found = learning.Occupancy()
+        for file, heat in self.heats.items():
+            found.add(cell_of(heat), self.sizes[file])
+        self._table = learning.with_census(self._table, found, now_s, self._grain_s)
         cells = {file: cell_of(Heat(self.hot[file], self.heats[file].count)) for file in movable}
-        movable_bytes = Counter[int]()
         for file, cell in cells.items():
-            movable_bytes[cell] += self.sizes[file]
-        excess_bytes = max(0, self.hot_bytes - self.one.hot_bytes)
-        surplus = learning.Surplus(self._table, movable_bytes, excess_bytes)
+            found.movable_bytes[cell] += self.sizes[file]
+        surplus = learning.Surplus(self._table, found, self.hot_bytes, self.one.hot_bytes)
         return [file for file in sorted(cells) if surplus.take(cells[file], self.sizes[file])]
 
     def bring_back(self, returns: Returns, now_s: float) -> None:

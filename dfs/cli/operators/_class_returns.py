@@ -49,7 +49,7 @@ def options(function: F) -> F:
             "hot_bytes",
             metavar="SIZE",
             callback=partial(_size, {}),
-            help="With --idle auto: keep this much of the files that are most likely to be used.",
+            help="With --idle auto: what the class holds on average; at times a quarter more.",
         ),
         click.option(
             "--return/--no-return",

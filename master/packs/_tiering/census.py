@@ -30,8 +30,7 @@ class Tally:
     hot_bytes: int = 0
     cold_bytes: int = 0
     cold_files: Counter[int] = field(default_factory=Counter)  # by volume
-    files: Counter[int] = field(default_factory=Counter)  # by cell, hot and cold
-    movable_bytes: Counter[int] = field(default_factory=Counter)  # by cell
+    cells: learning.Occupancy = field(default_factory=learning.Occupancy)
 
 
 def counting_class(inode: Inode, classes: Mapping[int, StorageClass]) -> StorageClass | None:
@@ -64,13 +63,14 @@ class Census:
             return
         if counting.hot_bytes:
             heat = heat_of(self._tables, inode, counting)
-            self.tallies[counting.number].files[self._cell(heat, counting)] += 1
+            cells = self.tallies[counting.number].cells
+            cells.add(self._cell(heat, counting), inode.allocated_bytes)
         if counting.number != inode.storage_class:
             self._add_cold(inode, counting.number)
         if (own := self.tallies.get(inode.storage_class)) is not None:
             own.hot_bytes += inode.allocated_bytes
             if (cell := self.movable_cell(inode)) is not None:
-                own.movable_bytes[cell] += inode.allocated_bytes
+                own.cells.movable_bytes[cell] += inode.allocated_bytes
 
     def note_leaving(self, inode: Inode) -> None:
         """A file that has been added is passed on."""

@@ -74,11 +74,12 @@ class Tiering:
             async with self._turn:
                 ledger = records.ledger_of(self._tables, one.number)
                 table = learning.usable(ledger.table, now_s)
-                table = learning.with_census(table, tally.files, now_s, grain_s(one))
+                table = learning.with_census(table, tally.cells, now_s, grain_s(one))
                 ledger = replace(ledger, table=table)
                 await self._leases.propose(PutUses(ledgers=((one.number, ledger),)))
-            if (excess_bytes := tally.hot_bytes - one.hot_bytes) > 0:
-                surpluses[one.number] = learning.Surplus(table, tally.movable_bytes, excess_bytes)
+            surplus = learning.Surplus(table, tally.cells, tally.hot_bytes, one.hot_bytes)
+            if not surplus.is_empty:
+                surpluses[one.number] = surplus
         return surpluses
 
     # -- returning

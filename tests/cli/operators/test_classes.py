@@ -121,7 +121,7 @@ def test_the_options_of_two_way_tiers(dfs: Dfs) -> None:
 
     created = "create smart --then standard --idle auto --hot-size 2T"
     assert dfs("class", *created.split()) == Exit.OK
-    assert b"then standard above 2.0T, used files return" in dfs.out
+    assert b"then standard to keep about 2.0T, used files return" in dfs.out
     returns = {"budget": "auto", "guard": True, "unencrypted": False}
     assert changed("--hot-size 1T") == (None, 1 << 40, returns)
     returns |= {"budget": 5 << 30, "guard": False}

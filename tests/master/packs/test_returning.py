@@ -19,6 +19,7 @@ from dfs.messages.operations import MakeLink, Rename
 from dfs.messages.usage import TierUse
 from dfs.namespace import extents
 from dfs.namespace.queries import find_inode
+from master.packs._tiering.learning import LEEWAY
 from master.state import _tiering_records as records
 from master.state import inode_classes, queries, storage_classes
 from master.state.commands import KeepLost
@@ -206,7 +207,7 @@ def test_auto_keeps_what_its_history_says_will_be_read(run) -> None:
             for day in range(7):
                 await p.write(b"%d-%d" % (week, day), text(1, BLOCK_BYTES), sync=True)
                 await later(p, 1)
-                assert len(await hot(p)) <= 6
+                assert len(await hot(p)) <= 6 * (1 + LEEWAY)
             stayed.append(set(weekly) <= set(await hot(p)))
             await read(p, *weekly)
             if week == 5:

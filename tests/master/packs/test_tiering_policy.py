@@ -74,8 +74,20 @@ def test_a_file_that_is_no_longer_used_stops_waiting_unless_it_is_paid() -> None
 
 def test_without_history_the_least_recently_used_files_leave() -> None:
     cells = [learning.cell_of(Heat(0, 1), idle, 1) for idle in (2, 20, 200, 2000)]
-    surplus = learning.Surplus(learning.usable(None, 0), dict.fromkeys(cells, 10), 15)
+    found = learning.Occupancy(movable_bytes=Counter(dict.fromkeys(cells, 10)))
+    surplus = learning.Surplus(learning.usable(None, 0), found, hot_bytes=40, size_bytes=20)
     assert [surplus.take(cell, 10) for cell in cells] == [False, False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("cell", "size_bytes", "kept"), [(1, 100, 125), (5, 100, 100), (9, 100, 75), (9, 400, 300)]
+)
+def test_a_class_stays_near_its_size_in_busy_and_quiet_times(cell, size_bytes, kept) -> None:
+    usual = learning.Occupancy(all_bytes=Counter({1: 50, 5: 100, 9: 150}))
+    table = learning.with_census(learning.usable(None, 0), usual, now_s=10, grain_s=1)
+    now = learning.Occupancy(all_bytes=Counter({cell: 300}), movable_bytes=Counter({cell: 300}))
+    surplus = learning.Surplus(table, now, hot_bytes=300, size_bytes=size_bytes)
+    assert sum(not surplus.take(cell, 1) for _ in range(300)) == kept
 
 
 def after_chain(level: int, *returns: Returns | None) -> tuple[Driver, int]:
