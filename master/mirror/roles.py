@@ -237,6 +237,7 @@ class Roles:
             lost_chunks=0,
             verification=Verification(),
         )
+        self.on_classes_changed()  # only now, since a mirror does not look for idle files
         log.warning("%s: this cluster is promoted, and writable now", self._env.name)
 
     async def _restart_idle_times(self) -> None:
@@ -246,7 +247,6 @@ class Roles:
             one = storage_classes.find(self._tables, number)
             if one is not None and one.then != NEVER:
                 await self._keeper.commit(PutClass(replace(one, then_since_s=now_s)))
-        self.on_classes_changed()
 
     async def _change_etags(self) -> None:
         """Heartbeats tell the gateways before any file changes.

@@ -190,9 +190,12 @@ async def test_a_cold_file_returns_after_a_promotion(sites: Sites) -> None:
     await mirrored(sites)
     await sites.clock.sleep(7)
     assert class_of(sites.a, file).name == "cold"  # mirroring is no use
+    await define(sites.a, "active", creates=False, then=cold, idle_s=WEEK_S, returns=returns)
+    await sites.until_current()
     await switch_over(sites, sites.a, sites.b)
     async with sites.b.client() as client:
         assert await read(client, b"used") == SMALL
+    sites.b.cluster.leadership().idleness.returns.wake()  # the next walk is hours away
     await sites.until(lambda: class_of(sites.b, file).name == "active", 10)
 
 
