@@ -85,6 +85,7 @@ class People:
             values = values | {"invitation": ""}
         await withdraw(self.keys, old, account)
         await self.accounts.set(account.uid, **values)
+        await withdraw(self.keys, old, account)  # the person may have made a key meanwhile
         if full_name is not None:
             await self.accounts.full_names.set(account.uid, full_name)
         if values.get("password"):

@@ -93,6 +93,21 @@ def test_nobody_gets_a_key_that_is_stronger_than_the_login(tmp_path, monkeypatch
     on_site(tmp_path, work)
 
 
+def test_a_self_made_key_does_not_reach_a_bucket_in_a_private_home(tmp_path):
+    async def work(site: Site) -> None:
+        s3, keys = s3_of(site), []
+        for person in (ANN, BOB):
+            folder = await site.folder(person, f"{person.home}/backups")
+            await site.put(person, f"{person.home}/backups/k")
+            await s3.parts.buckets.adopt(person.name, int(folder), person.uid)
+            made = await (await site.user(person)).good("POST", "s3-keys", {"label": "job"})
+            keys.append(Holder(s3, made["access_key"], made["secret_key"]))
+        assert [await key.tries("GET", "/ann/k") for key in keys] == [OK, DENIED]
+        assert await keys[1].tries("PUT", "/bob/k", b"", {"x-amz-copy-source": "ann/k"}) == DENIED
+
+    on_site(tmp_path, work)
+
+
 class Program:
     """It has ID tokens, and no key."""
 
@@ -160,6 +175,8 @@ def test_keys_for_id_tokens_follow_the_account(tmp_path, idp, monkeypatch):
         await people.change(zoe, {"enabled": True, "role": "guest"})
         assert (await key.tries("GET", "/"), await program.tries()) == (ENDED, DENIED)
         await people.change(zoe, {"role": "user"})
+        removal = await (await site.user(zoe)).ask("DELETE", f"s3-keys/{parent.access_key}")
+        assert (removal.status, await program.tries()) == (403, DENIED)
         await people.own_keys.ring.remove(parent.access_key)
         new = await program.key()
         assert (await key.tries("GET", "/"), await new.tries("GET", "/")) == ("InvalidToken", OK)

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from urllib.parse import quote
 
 from dfs.gateway.common._rates import Pace, RateLimiter
+from dfs.gateway.common.ancestors import AncestryFinder
 from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.auth import _key_policies, authorization
 from dfs.gateway.s3.auth._key_ring import KeyRing
@@ -26,6 +27,7 @@ from dfs.gateway.s3.store.objects import Objects
 from dfs.gateway.s3.store.record import Found, Grant, Record
 from dfs.gateway.s3.store.uploads import Uploads
 from dfs.gateway.s3.store.versions import Versions
+from dfs.namespace import permissions
 from dfs.runtime import Env
 
 _BLOCK = "PublicAccessBlockConfiguration"
@@ -71,9 +73,11 @@ class Parts:
     warnings: PolicyWarnings
     data_keys: DataKeys = field(init=False)
     key_ring: KeyRing = field(init=False)
+    ancestries: AncestryFinder = field(init=False)
     _rate_limiter: RateLimiter = field(init=False)
 
     def __post_init__(self) -> None:  # older programs do not pass these
+        object.__setattr__(self, "ancestries", AncestryFinder(self.objects.client))
         object.__setattr__(self, "key_ring", KeyRing(self.env, self.objects.client, self.keys))
         object.__setattr__(self, "data_keys", DataKeys(self.env, self.objects.client))
         object.__setattr__(self, "_rate_limiter", RateLimiter(self.env, self.objects.client))
@@ -111,6 +115,18 @@ class Call:
         Raises S3Error NoSuchBucket, or AccessDenied if the header names another owner.
         """
         self.take_bucket(await self.parts.buckets.find(self.bucket_name), owner_header)
+        await self.must_reach_bucket()
+
+    async def must_reach_bucket(self) -> None:
+        """Raise S3Error AccessDenied if a self-made key would get into a closed directory.
+
+        Every account can have such a key, and an added bucket may lie in somebody's private home.
+        """
+        if self.identity.has_self_made_key and self.bucket.as_mounted:
+            path = await self.parts.ancestries.first(self.bucket.directory)
+            caller, enter = self.identity.credentials, permissions.EXECUTE
+            if not path or not all(permissions.may(one.attributes, caller, enter) for one in path):
+                raise S3Error("AccessDenied", "you may not enter the directory of this bucket")
 
     def take_bucket(
         self, bucket: Bucket, owner_header: str = "x-amz-expected-bucket-owner"

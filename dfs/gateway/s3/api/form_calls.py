@@ -41,6 +41,7 @@ async def post_object(call: Call) -> Response:
     await call._keep_rates()
     call.files = call.parts.objects.files(call.identity)
     call.take_bucket(call.bucket)
+    await call.must_reach_bucket()
     call.key = form.fields["key"]
     call.request.who = call.identity.name or "-"
     sent = call.request.headers

@@ -120,6 +120,8 @@ async def end_s3_key(call: Call) -> None:
     stored = await ring.read(call.segments["access_key"])
     if stored is None or stored.key.uid != uid:
         raise WebError(404, "not_found", "You have no such key.", "It may be removed already.")
+    if stored.limits.identity and not stored.key.enabled:  # the next ID token would make a new one
+        raise WebError(403, "forbidden", "These temporary keys are disabled.", "Ask the operator.")
     await ring.remove(stored.access_key)
     call.record("token", None, f"removed: S3 key {stored.access_key}")
 
