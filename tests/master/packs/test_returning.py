@@ -42,10 +42,18 @@ def run(tmp_path, expected_logs):
     return lambda scenario, **more: simulate(tmp_path, 3, scenario, knobs=KNOBS, **more)
 
 
+async def jump(p: Packs, days: float) -> None:
+    """A leader takes the new time only when it has heard it from other masters."""
+    clock = p.cluster.leading().raft.clock
+    wanted_ns = clock.now_ns() + int(days * usage.DAY_NS)
+    p.world.clock.jump_all_wall_clocks(days * DAY_S)
+    await p.until(lambda: clock.now_ns() >= wanted_ns)
+
+
 async def later(p: Packs, days: float) -> None:
     """Let time pass, and have the leader look at the files."""
     await p.client.commit()
-    p.world.clock.jump_all_wall_clocks(days * DAY_S)
+    await jump(p, days)
     p.cluster.leadership().idleness.walks.wake()
     await p.world.clock.sleep(1)
 
@@ -297,7 +305,7 @@ def test_kills_neither_exceed_the_budget_nor_lose_a_return(run, seed, expected_l
         wanted_bytes = sum(len(p.files[name]) for name in used)
         for day in range(2, wanted_bytes // budget_bytes + 3):
             victims = p.cluster.leader(), f"chunkserver-{rng.randint(1, 3)}"
-            p.world.clock.jump_all_wall_clocks(DAY_S)
+            await jump(p, 1)
             p.cluster.leadership().idleness.returns.wake()
             for victim in victims:
                 await p.world.clock.sleep(10 ** rng.uniform(-3.5, -1))
