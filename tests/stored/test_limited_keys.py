@@ -64,6 +64,7 @@ def test_an_older_release_neither_accepts_a_limited_key_nor_drops_its_limits(clu
     cluster.source = None
     records = cluster.mount / ".dfs-s3"
     assert len(list(records.glob(f"key*/*{name}"))) == 2
-    cluster.run("erase", "/s3/zoes", "--user", "zoe", "--id", "zoe-has-left", "--yes")
+    erased = cluster.attempt("erase", "--user", "zoe", "--id", "zoe-has-left", "--yes")
+    assert erased.returncode == 4, erased  # the cleaning is pending
     assert not list(records.glob(f"key*/*{name}"))
     assert refused(limited.list_buckets) == refused(temporary.list_buckets) == UNKNOWN
