@@ -135,6 +135,7 @@ class Tiers:
             self.totals["left"] += self.sizes[file]
 
     def _surplus(self, movable: list[int], now_s: float) -> list[int]:
+        @cache
         def cell_of(heat: Heat) -> int:
             return learning.cell_of(heat, now_s, self._grain_s)
 
