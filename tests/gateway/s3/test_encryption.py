@@ -35,6 +35,7 @@ def test_another_key_opens_nothing(alice: Client, bucket: str) -> None:
     for read in (alice.get_object, alice.head_object):
         assert refused(read, Bucket=bucket, Key="k")[0] == 400
         assert refused(read, Bucket=bucket, Key="k", **customer("b"))[0] == 400
+    assert refused(alice.get_object, Bucket=bucket, Key="k", PartNumber=2) == (400, "InvalidPart")
     alice.put_object(Bucket=bucket, Key="plain", Body=DATA)
     assert refused(alice.get_object, Bucket=bucket, Key="plain", **customer("a"))[0] == 400
 

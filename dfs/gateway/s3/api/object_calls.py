@@ -90,6 +90,7 @@ async def get_object(call: Call) -> Response:
     """GetObject. The answer is one object to its end, whatever happens to it meanwhile."""
     for _ in range(READ_ATTEMPTS):
         found = call.must_object("s3:GetObject", "READ", await find(call))
+        _refuse_missing_part(call, found)
         found, sealer = await to_read(call, found)
         response, start, stop = described(call, found)
         try:
@@ -107,6 +108,12 @@ async def get_object(call: Call) -> Response:
             if failure.errno not in (errno.ENOENT, errno.ESTALE):
                 raise  # otherwise the object was just replaced
     raise S3Error("SlowDown", "the object is replaced all the time; try again")
+
+
+def _refuse_missing_part(call: Call, found: Found) -> None:
+    """For an encrypted object, this error comes before that of a missing key."""
+    if found.record.sealed and found.is_as_written and (number := call.query("partNumber")):
+        _part(found, number, {})
 
 
 async def _of_present_version(call: Call, found: Found) -> Response:
