@@ -110,12 +110,14 @@ def before_hold(work):
 
 
 @contextmanager
-def after_hold(number: int, work):
-    """Do some work after a move's hold of the source (1), or of the copy (2)."""
+def after_hold(number: int, work, before=None):
+    """Do some work after a move's hold of the source (1), or of the copy (2), and some before."""
     hold, count = Side.hold, 0
 
     async def holding(*arguments, **options) -> None:
         nonlocal count
+        if before and count + 1 == number:
+            await before()
         await hold(*arguments, **options)
         if (count := count + 1) == number:
             await work()

@@ -183,6 +183,8 @@ async def test_what_writers_were_told_arrives_and_the_rest_is_refused(rig: Rig):
     await discard(mount, root, b"gone")
     log = await mount.create_file(ops.Create(root, b"log", 0o644, True, ROOT))
     told[b"log"] = b""
+    idle_mount = await rig.mount("idle")
+    buffered = await idle_mount.create_file(ops.Create(root, b"buffered", 0o644, True, ROOT))
 
     async def write() -> None:
         for number in range(10_000):
@@ -195,7 +197,11 @@ async def test_what_writers_were_told_arrives_and_the_rest_is_refused(rig: Rig):
     async def write_until_refused() -> None:
         assert await outcome(write()) == "EROFS"
 
+    async def leave_buffered() -> None:
+        await buffered.write(0, LARGE)
+
     async def while_read_only() -> None:
+        assert await outcome(buffered.close()) == "ok"
         assert "VOLUME_MOVING" in [one.code for one in (await rig.health()).notes]
         for work in (
             partial(log.write, 0, b"late"),
@@ -221,10 +227,11 @@ async def test_what_writers_were_told_arrives_and_the_rest_is_refused(rig: Rig):
     async with trio.open_nursery() as nursery:
         nursery.start_soon(write_until_refused)
         await rig.clock.sleep(0.3)
-        with after_hold(1, while_read_only):
+        with after_hold(1, while_read_only, before=leave_buffered):
             await steps.move(session, b"/v/1", 2)
     await log.close()
-    assert await names(mount, b"/v/renamed") == sorted([*told, b"large"])
+    assert await names(mount, b"/v/renamed") == sorted([*told, b"large", b"buffered"])
+    assert await get(mount, b"/v/renamed/buffered") == LARGE
     assert await get(mount, b"/v/renamed/log") == told[b"log"]
     assert await get(mount, b"/other/copy") == LARGE
 

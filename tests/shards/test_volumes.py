@@ -178,11 +178,17 @@ SET_UP = "        await set_up(junctions.InShard(shard, session.caller), own_pat
 test_a_creation_may_end_early = case(
     (volumes.create_in, SET_UP + ATTACH, ATTACH + SET_UP), logs="."
 )(crashing(creation_crashes, "command", 29))
-test_a_removal_may_end_early = case(
+test_a_removal_may_end_early = case(logs=".")(crashing(removal_crashes, "command", 11))
+
+
+@case(
     (
         volumes.remove_with_junction,
         "    try:\n",
         "    await junctions.detach(session, place, root)\n    try:\n",
     ),
-    logs=".",
-)(crashing(removal_crashes, "command", 11))
+)
+async def test_a_volume_keeps_its_name_until_its_root_is_removed(rig: Rig):
+    await put(rig.client, rig.roots[1], b"file")
+    assert "remove them first" in await refusal(volumes.remove(rig, b"/v/1"))
+    assert await outcome(get(rig.client, b"/v/1/file")) == "ok"
