@@ -1,12 +1,18 @@
 """Rate limits of accounts, S3 keys and links, on the virtual clock."""
 
+import base64
+import hmac
+import json
 from functools import partial
 
 import trio
 
 from dfs.gateway.common._rates import Rates, name_of
 from tests.files.access_methods import KEY, S3
+from tests.gateway.s3.requests import anonymous
 from tests.gateway.web.site import ANN, BOB, on_site
+from tests.support.s3_keys import OK, new_key, outcome
+from tests.support.s3_payloads import form
 from tests.support.web_shares import share
 
 RATE = 100_000
@@ -54,6 +60,7 @@ def test_a_flood_gets_the_error_of_its_protocol_with_the_cause(tmp_path):
             await site.scene.clock.sleep(int(refused[0].headers["Retry-After"]))
 
         await check(partial(ann.begin, "GET", "me"), 429, "this account", 5)
+        await check(partial(ann.begin, "HEAD", "/download?path=/ann/a"), 429, "this account", 5)
         await check(partial(ann.begin, "PROPFIND", "/dav/", depth="0"), 429, "this account", 5)
         await check(partial(bob.begin, "GET", limited.partition("?")[0]), 429, "this link", 2)
         await check(partial(bob.begin, "GET", plain.partition("?")[0]), 429, "sender's links", 5)
@@ -61,6 +68,38 @@ def test_a_flood_gets_the_error_of_its_protocol_with_the_cause(tmp_path):
         await limit(site, name_of(ANN.uid, KEY[0]), requests_per_s=1)
         await check(partial(s3.begin, "GET", "/box"), 503, "this key", 1)
         assert {one.status for one in await at_once(40, partial(bob.ask, "GET", "me"))} == {200}
+
+    on_site(tmp_path, work)
+
+
+async def post_form(key):
+    fields = {"x-amz-security-token": key.token}
+    conditions = [{"bucket": "box"}, {"key": "k"}, fields]
+    text = json.dumps({"expiration": "2100-01-01T00:00:00Z", "conditions": conditions})
+    policy = base64.b64encode(text.encode())
+    signature = base64.b64encode(hmac.digest(key.secret.encode(), policy, "sha1")).decode()
+    fields |= {"AWSAccessKeyId": key.access_key, "policy": policy.decode(), "signature": signature}
+    return await key.gateway.answer(anonymous("POST", "/box", *form(fields)))
+
+
+def test_the_rate_of_a_key_binds_sts_temporary_keys_and_forms_and_ends_with_it(tmp_path):
+    async def work(site):
+        gateway = (await S3.at(site)).gateway
+        parent = await new_key(gateway, ANN.uid)
+        temporary = await parent.assume()
+        await limit(site, name_of(ANN.uid), requests_per_s=100)
+        await limit(site, name_of(ANN.uid, parent.access_key), requests_per_s=1)
+        for ask, status, code in (
+            (parent.sts, 400, "Throttling"),
+            (partial(temporary.sts, "GetCallerIdentity"), 400, "Throttling"),
+            (partial(temporary.ask, "GET", "/box"), 503, "SlowDown"),
+            (partial(post_form, temporary), 503, "SlowDown"),
+        ):
+            refused = [one for one in await at_once(10, ask) if outcome(one) != OK]
+            assert [(one.status, outcome(one)) for one in refused] == [(status, code)] * 6
+            await site.scene.clock.sleep(int(refused[0].headers["Retry-After"]))
+        await gateway.parts.key_ring.remove(parent.access_key)
+        assert await gateway.parts._rate_limiter.documents.names() == [name_of(ANN.uid)]
 
     on_site(tmp_path, work)
 

@@ -78,7 +78,9 @@ class Gateway:
         self.parts = Parts(
             env, keys, buckets, objects, uploads, versions, secrets, notices, warnings
         )
-        self._sts = _sts.TokenService(env, self.parts.key_ring, verify_token)
+        self._sts = _sts.TokenService(
+            env, self.parts.key_ring, self.parts._rate_limiter, verify_token
+        )
         self.meter = GatewayMeter()
         self._no_payload = Payload.none(env)
 

@@ -18,7 +18,7 @@ from dfs.gateway.common.mirror import must_be_current, must_be_source, unless_be
 from dfs.gateway.common.revocation import TransferGuard
 from dfs.gateway.web import authentication, errors
 from dfs.gateway.web.api.schemas import Error
-from dfs.gateway.web.call import API, Call, access_log, json_response
+from dfs.gateway.web.call import API, Call, Route, access_log, json_response
 from dfs.gateway.web.dav import methods as dav
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.pages import render
@@ -34,8 +34,6 @@ from dfs.upgrade.levels import REWIND
 log = logging.getLogger(__name__)
 
 METRICS = "dfs_web"
-# An account at its rate limit can still load the pages that end its tokens and sessions.
-_RATE_LIMITED = (API, "/dav")
 ALWAYS = {
     "Content-Security-Policy": "default-src 'none'; frame-ancestors 'none'; sandbox",
     "X-Content-Type-Options": "nosniff",
@@ -129,7 +127,7 @@ class Gateway:
         elif not route.is_open:
             raise authentication.unknown()
         call = Call(self.parts, request, segments, principal)
-        if principal is not None and route.path.startswith(_RATE_LIMITED):
+        if principal is not None and _is_rate_limited(route):
             limiter = self.parts._rate_limiter
             await limiter.admit(await limiter.limits_of(principal.account.uid), call._pace)
         call._pace.apply_to_request(request)
@@ -140,6 +138,11 @@ class Gateway:
             answer = call._pace.apply_to_response(answer)
             return guard.guard_response(answer) if route.is_guarded else answer
         return Response(204) if answer is None else json_response(answer, route.status)
+
+
+def _is_rate_limited(route: Route) -> bool:
+    """Pages are not, so that an account at its limit can still end its tokens and sessions."""
+    return not route.is_open or route.path.startswith((API, "/dav"))
 
 
 def refused(error: WebError) -> Response:

@@ -13,6 +13,7 @@ from dfs.gateway.web.admin import people as managing
 from dfs.gateway.web.api import (
     _exact_search,
     _rewinding,
+    _s3_keys,
     comments,
     content,
     credentials,
@@ -54,6 +55,7 @@ ROUTES: tuple[Route, ...] = (
     # -- people
     *people.ROUTES,
     *credentials.ROUTES,
+    *_s3_keys.ROUTES,
     *login.ROUTES,
     *provider_login.ROUTES,
     *account.ROUTES,

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from urllib.parse import parse_qsl
 
 from dfs.client import origin
+from dfs.gateway.common._rates import Pace, RateLimiter
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.auth import _key_policies, _session_tokens, sigv4
@@ -43,6 +44,7 @@ _ERRORS = {
     "InvalidAccessKeyId": ("InvalidClientTokenId", 403),
     "InvalidToken": ("InvalidClientTokenId", 403),
     "MalformedPolicy": ("MalformedPolicyDocument", 400),
+    "SlowDown": ("Throttling", 400),
 }
 
 Parameters = Mapping[str, str]
@@ -79,11 +81,14 @@ def is_meant(request: Request) -> bool:
 class TokenService:
     """Answers the requests of STS. Without `verify_token` it accepts no web identities."""
 
-    def __init__(self, env: Env, ring: KeyRing, verify_token: VerifyToken | None) -> None:
+    def __init__(
+        self, env: Env, ring: KeyRing, limiter: RateLimiter, verify_token: VerifyToken | None
+    ) -> None:
         self._env, self._ring, self._verify_token = env, ring, verify_token
+        self._limiter = limiter
 
     async def answer(self, request: Request) -> Response:
-        """Raises S3Error, for `refusal`."""
+        """Raises S3Error and Failure, for `refusal`."""
         body = await Payload(self._env, request, None).whole(FORM_MAX_BYTES)
         parameters = request.query | _form_in(body)
         action = parameters.get("Action", "")
@@ -110,9 +115,15 @@ class TokenService:
         signer = await self._ring.signer(claim.access_key, _session_tokens.token_of(request))
         claim = replace(claim, body_hash=hashlib.sha256(body).hexdigest())
         sigv4.check(request, claim, signer.secret, self._env.clock.wall_ns() / 1e9)
+        return signer, await self._admit(request, signer)
+
+    async def _admit(self, request: Request, signer: Signer) -> Identity:
+        """Hold the request to the rates of its key and account. Its few bytes do not count."""
         identity = await self._ring.admit(signer)
         request.who = identity.name
-        return signer, identity
+        limits = await self._limiter.limits_of(identity.uid, identity.access_key)
+        await self._limiter.admit(limits, Pace())
+        return identity
 
     async def _caller_identity(
         self, request: Request, body: bytes, _parameters: Parameters
@@ -147,8 +158,7 @@ class TokenService:
         if not token:
             raise S3Error("MissingParameter", "WebIdentityToken is missing: send an ID token")
         person = await self._verify_token(token)
-        identity = await self._ring.admit(Signer(person.parent.key.secret, person.parent))
-        request.who = identity.name
+        identity = await self._admit(request, Signer(person.parent.key.secret, person.parent))
         now_ns = self._env.clock.wall_ns()
         wanted_ns = now_ns + terms.duration_s * 10**9 if terms.duration_s else person.expires_ns
         expires_ns = min(wanted_ns, now_ns + WEB_DURATION_MAX_S * 10**9)

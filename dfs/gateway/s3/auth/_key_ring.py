@@ -25,6 +25,7 @@ import msgspec
 
 from dfs.client import Client, origin
 from dfs.gateway.accounts.tokens import Tokens
+from dfs.gateway.common import _rates
 from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.s3.auth import _key_policies, _session_tokens
 from dfs.gateway.s3.auth._session_tokens import Session, TemporaryKey
@@ -110,6 +111,7 @@ class KeyRing:
         self._secrets = Documents(env, client, bytes, "state")
         self._settings = Documents(env, client, bool, "settings")
         self._tokens = Tokens(env, client)
+        self._rates = _rates.RateLimiter(env, client).documents
 
     def require_level(self) -> None:
         if self._client.level < LIMITED_KEYS:
@@ -144,12 +146,16 @@ class KeyRing:
             await self._limits.put(access_key, lambda _: _checked(limits, stored.key))
 
     async def remove(self, access_key: str) -> bool:
-        """Remove a key, which ends its temporary keys. Returns whether it existed."""
+        """Remove a key with its rate limit and temporary keys. Returns whether it existed."""
         if not is_key_name(access_key):
             return False
         await self._limits.remove(access_key)
         was_limited = await self.keys.documents.remove(LIMITED + access_key)
-        return await self.keys.documents.remove(access_key) or was_limited
+        was_plain = await self.keys.documents.remove(access_key)
+        for name in await self._rates.names():  # so a repeated removal finds it without the uid
+            if name.endswith(f"-{access_key}"):
+                await self._rates.remove(name)
+        return was_plain or was_limited
 
     async def read(self, access_key: str) -> StoredKey | None:
         """Return a stored key, even if it does not work."""

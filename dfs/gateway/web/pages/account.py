@@ -289,7 +289,6 @@ _ACTIONS: dict[str, Action] = {
     "s3-keys/{access_key}/end": _end_s3_key,
 }
 ROUTES = (
-    *_s3_keys.ROUTES,
     Route("GET", "/account", show, is_open=True),
     Route("GET", "/account/connect", show_connecting, is_open=True),
     Route("GET", "/account/devices/new", offer_device, is_open=True),
