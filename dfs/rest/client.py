@@ -3,12 +3,16 @@
 Once the gateway has answered, a request is repeated for `retry_for_s` while it is away or busy. A
 change is repeated only if it cannot have had an effect. Redirects are not followed, so the token
 goes nowhere else. Everything raises `Failure`.
+
+A request that a rate limit has refused had no effect. It is repeated until none of this client's
+requests has been admitted for `SILENCE_S`, since the others may take all turns for a long time.
 """
 
 from __future__ import annotations
 
 import io
 import json
+import math
 import os
 import ssl
 from collections import deque
@@ -41,6 +45,7 @@ KEPT_CONNECTIONS = 16
 PACED_BYTES = 64 << 10
 ERROR_MAX_BYTES = 1 << 16
 LINE_MAX_BYTES = 1 << 16
+_RATE_LIMITED = "slow_down"  # the API's error code
 _OF_NETWORK = OSError, HTTPException, HTTPError
 
 
@@ -87,6 +92,7 @@ class RestClient:
         self._retry_for_s = RETRY_FOR_S if retry_for_s is None else retry_for_s
         self._idle = deque[HTTPConnection]()
         self._has_answered = False
+        self._admitted_s = -math.inf
 
     async def call(
         self,
@@ -165,13 +171,16 @@ class RestClient:
             self._idle.pop().close()
 
     async def _repeat(self, attempt: Callable[[HTTPConnection], T], *, is_safe: bool) -> T:
-        deadline = trio.current_time() + self._retry_for_s
+        began_s = trio.current_time()
+        deadline = began_s + self._retry_for_s
         failures = 0
         while True:
             connection, is_unsent = None, False
             try:
                 connection = self._kept() or await _in_thread(self._connect)
-                return await _in_thread(attempt, connection)
+                result = await _in_thread(attempt, connection)
+                self._admitted_s = trio.current_time()
+                return result
             except _OF_NETWORK as error:
                 failure = errors.of_network(error, self.url)
             except _UnsentError as unsent:
@@ -184,7 +193,11 @@ class RestClient:
             failures += 1
             pause_s = backoff.delay_s(failures, first_s=PAUSE_S, most_s=PAUSE_MAX_S)
             is_in_time = trio.current_time() + pause_s < deadline
-            if not (failure.retryable and is_harmless and is_in_time and self._has_answered):
+            if failure.detail == _RATE_LIMITED:
+                if trio.current_time() > max(began_s, self._admitted_s) + SILENCE_S:
+                    raise failure
+                deadline = trio.current_time() + pause_s + self._retry_for_s
+            elif not (failure.retryable and is_harmless and is_in_time and self._has_answered):
                 raise failure
             await trio.sleep(pause_s)
 

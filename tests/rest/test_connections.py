@@ -16,6 +16,8 @@ from dfs.rest import RestClient
 from tests.support.certificates import make_certificate
 from tests.support.forward_proxy import clear_proxy_variables, forward_proxy
 
+SLOW_DOWN = b'{"code": "slow_down", "message": "", "help": ""}'
+
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
@@ -32,6 +34,15 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(b"2\r\non\r\n4\r\ne\ntw\r\n2\r\no\n\r\n")
 
+    def do_PUT(self) -> None:
+        """Refuse the first two requests as a rate limit does, and then send the body back."""
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        self.server.puts += 1
+        is_refused = self.server.puts <= 2
+        self.send_response_only(429 if is_refused else 200)
+        self.end_headers()
+        self.wfile.write(SLOW_DOWN if is_refused else body)
+
 
 @pytest.fixture(autouse=True)
 def plain_machine(tmp_path, monkeypatch) -> None:
@@ -44,6 +55,7 @@ def plain_machine(tmp_path, monkeypatch) -> None:
 @contextmanager
 def serving(scheme: str, directory):
     with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.puts = 0
         if scheme == "https":
             make_certificate(directory / "ca.pem", directory / "key.pem")
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -88,6 +100,11 @@ def test_the_proxy_variables_hold(tmp_path, monkeypatch, scheme, method) -> None
                 name_at(url)
             monkeypatch.setenv("NO_PROXY", "127.0.0.0/8")
             assert name_at(url) == "ann"
+
+
+def test_a_change_that_a_rate_limit_refuses_is_repeated_even_as_the_first(tmp_path) -> None:
+    with serving("http", tmp_path) as url, closing(RestClient(url, "dfs_token", 5.0)) as rest:
+        assert trio.run(rest.send, "PUT", "/file", b"data", int, int) == b"data"
 
 
 def test_an_answer_that_ends_early_is_an_error(tmp_path) -> None:
