@@ -19,6 +19,7 @@ from dfs._search_query import PAGE_MAX, Condition, SearchQuery
 from dfs.cli import output
 from dfs.cli.exits import Exit
 from dfs.cli.files.restore import time_ns
+from dfs.cli.numbers import END, Count
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import (
     CommandSession,
@@ -89,7 +90,7 @@ _time_option = partial(click.option, callback=time_ns, metavar="TIME")
 @_time_option("--before", "before_ns", help="Last changed before: 2026-03-01.")
 @click.option("--owner", metavar="NAME", help="Belongs to this account, user or uid.")
 @click.option("--all", "wants_all", is_flag=True, help="Print all hits for WORDS, unsorted.")
-@click.option("--limit", type=click.IntRange(1), help="Print so many hits at most.")
+@click.option("--limit", type=Count(1, END - 1), help="Print so many hits at most.")
 @_json_option
 async def find_command(
     session: CommandSession,
