@@ -30,7 +30,8 @@ def test_a_mirror_serves_only_links_without_a_download_limit(tmp_path, expected_
                 await gateway.parts.shares._terms.flush()
                 for headers in {}, {"range": "bytes=1-"}:
                     refused = await visitor.ask("GET", f"{limited}?download", **headers)
-                    assert refused.status == 503 and b"read-only mirror" in refused.data
+                    assert refused.status == 503
+                    assert b"read-only mirror" in refused.data
                 assert await status(site.stranger(), f"{limited}?download") == 200
                 await sites.must_be_equal()
                 assert await status(visitor, limited) == 410
