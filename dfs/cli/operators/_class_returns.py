@@ -107,6 +107,9 @@ def resolved(old: StorageClass, given: Mapping[str, Any]) -> dict[str, Any]:
 def home_for(one: StorageClass, name: str, known: Sequence[StorageClass]) -> int:
     """Return the number of the class after --return-to. Raises Failure(CONFIG)."""
     home = named(known, name)
+    if home.number == one.number:
+        text = f"the files would already be in class {one.name}"
+        raise Failure(Code.CONFIG, f"{text}: give --return-to the class that used files should get")
     if not takes_back(home, one.number):
         option = "--return" if home.returns is None else "--return-unencrypted"
         text = f"files do not return from class {one.name} to {home.name}"

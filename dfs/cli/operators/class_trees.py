@@ -120,6 +120,9 @@ async def set_class(
     if encrypted and not key_of(number):
         text = f"the class of {output.counted(encrypted, 'path')} had a key, and this one has none"
         output.remark(f"warning: {text}: that data will be stored unencrypted")
+    elif encrypted and home is not None and not key_of(home):
+        text = f"the class of {output.counted(encrypted, 'path')} had a key"
+        output.remark(f"warning: {text}: that data will be stored unencrypted when it returns")
 
 
 async def _number_in(client: Client, number: int, shard: int) -> int:

@@ -64,6 +64,10 @@ def test_a_tree_gets_an_encrypted_class_and_is_packed(dfs: Dfs, cluster: Path) -
     assert b"the trash" in dfs.out
     assert dfs("class", "set", "standard", ":/a/g") == Exit.OK
     assert "stored unencrypted" in dfs.err
+    created = "create open --then secret --idle 1d --return --return-unencrypted"
+    assert dfs("class", *created.split()) == Exit.OK
+    assert dfs("class", "set", "secret", "--return-to", "open", ":/a/b/f") == Exit.OK
+    assert "unencrypted when it returns" in dfs.err
 
 
 def test_apply_names_a_copy_whose_data_stays_in_another_class(dfs: Dfs) -> None:
@@ -152,6 +156,7 @@ MISTAKES = (
     ("create x --return-budget 0", "above 0"),
     ("create x --hot-size much", "no size"),
     ("set hot --return-to standard :", "change standard --return"),
+    ("set hot --return-to hot :", "already be in class hot"),
     ("create x --after soon", "such as 90s"),
     ("create x --after 99999999999999999999999d", "100 years"),
     ("create x --code 4x2", "such as 4+2"),
