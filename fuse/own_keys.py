@@ -2,7 +2,7 @@
 
 A new inode has its directory's storage class. So this matters only where a file or directory has a
 key of its own, which its parent lacks. Swap files and backups that are named after such a file get
-its class, too.
+its class, too. If idleness has given it the key, they also get its home class, and so can return.
 
 Invariants: only an inode without a key changes its class, and only to one with a key. A wrong guess
 therefore encrypts too much, never too little. Memory is bounded: the oldest notes go first.
@@ -15,11 +15,13 @@ import errno
 import stat
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
+from typing import NamedTuple
 
-from dfs.client.classes import set_class
+from dfs.client import Client
+from dfs.client.classes import home_of, set_class
 from dfs.errors import INSUFFICIENT, Code, Failure, ignoring
 from dfs.lru import LruCache
-from dfs.messages.common import Attributes, Credentials
+from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import (
     Create,
     MakeDirectory,
@@ -38,13 +40,20 @@ NOTES_MAX = 65536  # of each kind
 Name = tuple[int, bytes]  # with its directory
 
 
+class _Protection(NamedTuple):
+    """A class with a key, and the class to which the file may return from it."""
+
+    storage_class: int
+    home: int | None = None
+
+
 class OwnKeys:
     """Watches one mount's changes of names."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         # The class that a name had, and until when that counts.
-        self._vacated = LruCache[Name, tuple[int, int]](most_entries=NOTES_MAX)
+        self._vacated = LruCache[Name, tuple[_Protection, int]](most_entries=NOTES_MAX)
         # The sources of refused renames, by pid and target.
         self._refused = LruCache[tuple[int, Name], Name](most_entries=NOTES_MAX)
         # The originals of directories, by pid and copy.
@@ -55,9 +64,9 @@ class OwnKeys:
         if self._backend.known_class(*name) == 0:
             return
         found = await found_at(self._backend, *name)
-        if found and stat.S_ISREG(found.mode) and await self._has_own_key(name, found):
+        if found and stat.S_ISREG(found.mode) and (own := await self._own_key(name, found)):
             until_ns = self._backend.now_ns() + GAP_NS
-            self._vacated.put(name, (found.storage_class, until_ns))
+            self._vacated.put(name, (own, until_ns))
 
     def renaming(self, rename: Rename, pid: int) -> AbstractAsyncContextManager[None]:
         """The block carries out the rename. Nothing is awaited after it."""
@@ -83,10 +92,10 @@ class OwnKeys:
 
     async def _prepare(self, source: Name, target: Name, caller: Credentials) -> None:
         """Give a file the class that it needs under its next name."""
-        if storage_class := self._class_of_vacated(target):
+        if wanted := self._class_of_vacated(target):
             arriving = await found_at(self._backend, *source)
             if arriving and stat.S_ISREG(arriving.mode):
-                await self._encrypt(arriving, storage_class, caller)
+                await self._encrypt(arriving, wanted, caller)
 
     async def created(
         self, operation: Create | MakeDirectory, made: Attributes, pid: int
@@ -99,11 +108,11 @@ class OwnKeys:
             return made
         name = operation.parent, operation.name
         try:
-            storage_class = await self._class_of_source(name, made, pid)
-            if not storage_class and stat.S_ISREG(made.mode):
-                storage_class = self._class_of_vacated(name) or await self._class_of_document(name)
-            if storage_class:
-                await self._encrypt(made, storage_class, operation.caller)
+            wanted = await self._class_of_source(name, made, pid)
+            if not wanted and stat.S_ISREG(made.mode):
+                wanted = self._class_of_vacated(name) or await self._class_of_document(name)
+            if wanted:
+                await self._encrypt(made, wanted, operation.caller)
                 made = await self._backend.attributes(made.inode)
         except Failure:
             # A second attempt would otherwise open this inode, and write without the key.
@@ -116,50 +125,63 @@ class OwnKeys:
         self._vacated.pop(name)
         return made
 
-    # -- these return a class with a key, or 0
+    # -- these return None if no key is needed
 
-    async def _class_of_source(self, name: Name, copy: Attributes, pid: int) -> int:
+    async def _class_of_source(self, name: Name, copy: Attributes, pid: int) -> _Protection | None:
         source = self._refused.pop((pid, name))
         if directory := self._originals.get((pid, name[0])):
             source = directory, name[1]
         if source is None or (original := await found_at(self._backend, *source)) is None:
-            return 0
+            return None
         if stat.S_ISDIR(original.mode):
             self._originals.put((pid, copy.inode), original.inode)
-        return original.storage_class if await self._has_own_key(source, original) else 0
+        return await self._own_key(source, original)
 
-    def _class_of_vacated(self, name: Name) -> int:
-        storage_class, until_ns = self._vacated.get(name) or (0, 0)
-        return storage_class if storage_class and self._backend.now_ns() < until_ns else 0
+    def _class_of_vacated(self, name: Name) -> _Protection | None:
+        own, until_ns = self._vacated.get(name) or (None, 0)
+        return own if own and self._backend.now_ns() < until_ns else None
 
-    async def _class_of_document(self, name: Name) -> int:
+    async def _class_of_document(self, name: Name) -> _Protection | None:
         if not (document := document_of(name[1])):
-            return 0
+            return None
         found = await found_at(self._backend, name[0], document)
-        return found.storage_class if found and await self._has_own_key(name, found) else 0
+        return await self._own_key(name, found) if found else None
 
     # -- keys
 
-    async def _encrypt(self, new: Attributes, storage_class: int, caller: Credentials) -> None:
+    async def _encrypt(self, new: Attributes, wanted: _Protection, caller: Credentials) -> None:
         """Another user's file keeps its class. So does any, if that class has been removed.
 
         A credential cannot set classes. Its call fails, so that no data loses its key.
         """
         if key_of(new.storage_class):
-            return
+            home = await self._home_of(new)
+            if home is None or key_of(home) or home == wanted.home:
+                return
+            wanted = _Protection(new.storage_class)  # or it would lose the key when it returns
         try:
             with ignoring(errno.ENOENT, Code.CONFIG):
-                await set_class(self._backend, new.inode, storage_class, caller)
+                await set_class(self._backend, new.inode, wanted.storage_class, caller)
+                if wanted.home is not None:  # needs root; the first call has checked the owner
+                    await set_class(
+                        self._backend, new.inode, wanted.storage_class, ROOT, wanted.home
+                    )
         except Failure as failure:
             if failure.errno != errno.EPERM or failure.detail == INSUFFICIENT:
                 raise
 
-    async def _has_own_key(self, name: Name, found: Attributes) -> bool:
+    async def _own_key(self, name: Name, found: Attributes) -> _Protection | None:
         key = key_of(found.storage_class)
         if not key:
-            return False
+            return None
         parent = self._backend.known_row(name[0]) or await self._backend.attributes(name[0])
-        return key != key_of(parent.storage_class)
+        if key == key_of(parent.storage_class):
+            return None
+        return _Protection(found.storage_class, await self._home_of(found))
+
+    async def _home_of(self, file: Attributes) -> int | None:
+        """Only a cluster moves idle files."""
+        return await home_of(self._backend, file) if isinstance(self._backend, Client) else None
 
 
 @dataclass(slots=True)

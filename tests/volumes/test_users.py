@@ -15,7 +15,7 @@ from dfs.messages.trash import RestorePage, RestoreStep
 from dfs.namespace import rights
 from dfs.namespace.queries import inode_record
 from dfs.namespace.snapshot_inodes import in_slot, listing_of, slot_of
-from fuse.own_keys import OwnKeys
+from fuse.own_keys import OwnKeys, _Protection
 from master.access import rows, service
 from master.access.changes import ChangeRules
 from master.access.holdings import HoldingRules
@@ -210,7 +210,7 @@ async def test_a_writer_who_loses_the_permission_keeps_the_session_and_earlier_w
 async def test_a_save_that_cannot_keep_the_key_of_a_file_fails(rig: Rig):
     client = await rig.honest()
     new = await client.attributes(await put(client, rig.ours, b"new"))
-    assert await outcome(OwnKeys(client)._encrypt(new, 1 << 16, ROOT)) == "EPERM"
+    assert await outcome(OwnKeys(client)._encrypt(new, _Protection(1 << 16), ROOT)) == "EPERM"
 
 
 @case((HoldingRules.filter_report, "inode in disowned or ", ""), masters=3)

@@ -67,7 +67,7 @@ def test_a_save_returns_a_cold_file_and_a_copying_move_keeps_its_home(tmp_path):
         ann, cold = await site.user(ANN), await create(site, "cold")
         warm = await create(site, "warm", then=cold, idle_s=86_400, returns=Returns())
         await as_volume(site, "/ann/q")
-        for name in ("saved", "moved"):
+        for name in ("saved", "moved", "draft.tmp"):
             inode = int(await site.put(ANN, f"/ann/{name}"))
             await classes.set_class(site.mount, inode, cold, ROOT, home_class=warm)
         await ann.good("PUT", "/dav/saved", b"new")
@@ -75,6 +75,9 @@ def test_a_save_returns_a_cold_file_and_a_copying_move_keeps_its_home(tmp_path):
         await ann.good("MOVE", "/dav/moved", destination="/dav/q/moved")
         moved = await stat(site, "/ann/q/moved")
         assert (moved.storage_class, await classes.home_of(site.mount, moved)) == (cold, warm)
+        await classes.set_class(site.mount, (await stat(site, "/ann/saved")).inode, cold, ROOT)
+        await ann.good("MOVE", "/dav/draft.tmp", destination="/dav/saved")
+        assert await classes.home_of(site.mount, await stat(site, "/ann/saved")) is None
 
     on_site(tmp_path, work, masters=1)
 

@@ -19,6 +19,7 @@ from dfs.messages.operations import MakeLink, Rename
 from dfs.messages.usage import TierUse
 from dfs.namespace import extents
 from dfs.namespace.queries import find_inode
+from fuse.own_keys import OwnKeys
 from master.packs._tiering.learning import LEEWAY
 from master.state import _tiering_records as records
 from master.state import inode_classes, queries, storage_classes
@@ -197,6 +198,25 @@ def test_a_name_in_an_encrypted_directory_keeps_a_file_encrypted(run) -> None:
         await can.bring_back(lost)
         await client.commit()
         assert [find_inode(p.tables, one).home_class for one in files] == [0, None, None, None]
+
+    run(scenario)
+
+
+def test_a_save_on_a_mount_returns_from_a_key_only_if_the_old_file_would(run) -> None:
+    async def scenario(p: Packs) -> None:
+        client, root = p.client, p.client.root_inode
+        p.put_key("k")
+        secret = (await p.create("secret", key="k")).number
+        await classes.set_class(client, await put(client, root, b"idle"), secret, ROOT, 0)
+        await classes.set_class(client, await put(client, root, b"chosen"), secret, ROOT)
+        new = await put(client, root, b"new")
+        for source, target, home in ((b"new", b"idle", 0), (b"idle", b"chosen", None)):
+            rename = Rename(root, source, root, target, 0, ROOT)
+            async with OwnKeys(client).renaming(rename, pid=1):
+                await client.perform(rename)
+            await client.commit()
+            saved = find_inode(p.tables, new)
+            assert (saved.storage_class, saved.home_class) == (secret, home)
 
     run(scenario)
 

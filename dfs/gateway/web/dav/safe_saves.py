@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from dfs.client.classes import for_replacement, set_class
+from dfs.client.classes import for_replacement, home_of, set_class
 from dfs.errors import Code, ignoring
 from dfs.files.inheritance import take_after
 from dfs.files.user_files import CHANGE, attribute_of
@@ -243,7 +243,8 @@ async def take_over(call: Call, new: Node, folder: Node, old: Attributes) -> Non
     """Give a file what `old` has beside its bytes. Only if it `may_take_over`."""
     await take_after(call.files(folder.replacer(old) or ROOT), new.attributes, old)
     storage_class = await for_replacement(call.parts.client, old)
-    if storage_class != new.attributes.storage_class:
+    may_return = await home_of(call.parts.client, new.attributes) is not None  # and so lose a key
+    if storage_class != new.attributes.storage_class or may_return:
         await set_class(call.parts.client, new.inode, storage_class, ROOT)
 
 
