@@ -259,12 +259,20 @@ class Documents(Generic[T]):
         client = self._files.client
         if self._all is not None and client.is_unchanged(self._all[0]):
             return self._all[1]
-        if (folder := await self._path(self._folder, make=False)) is None:
-            return {}
-        await client.attributes(folder)
-        row, found = client.known_row(folder), {name: one async for name, one in self.each()}
+        row = await self._row_of(self._folder[:-1])  # it changes when the folder is made
+        found = {}
+        if await self.has_folder():
+            row = await self._row_of(self._folder)
+            found = {name: one async for name, one in self.each()}
         self._all = None if row is None else (row, found)
         return found
+
+    async def _row_of(self, names: tuple[str, ...]) -> Attributes | None:
+        """The leased row of a directory; None if it is missing, or not leased."""
+        if (directory := await self._path(names, make=False)) is None:
+            return None
+        await self._files.client.attributes(directory)
+        return self._files.client.known_row(directory)
 
     def claim(self, name: str) -> None:
         """Claim the memory of a document that was just read, and is held beside others."""
