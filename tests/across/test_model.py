@@ -91,7 +91,9 @@ def _play(office, seed, deck=Actions.deck):
     model.check(actions.begin())
     for action in deck(actions):
         print(getattr(action, "func", action).__name__, *getattr(action, "args", ()))
-        model.check(actions.tidy() + action())
+        if deleters := actions.tidy():  # an action may check the audit trail before it returns
+            model.check(deleters)
+        model.check(action())
     for person in office.members:
         device = Device(office, person)
         device.sync()
