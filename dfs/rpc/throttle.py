@@ -3,6 +3,8 @@
 A request waits until those before it are paid for. To its handler that looks like a slow network.
 No request waits longer than `DELAY_MAX_S`, or its client would take the server for dead. One that
 would is refused after that time, as THROTTLED, and clients repeat it.
+
+Gateways use the same bucket with their own waiting times (`dfs.gateway.common._rates`).
 """
 
 from __future__ import annotations

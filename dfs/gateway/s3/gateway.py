@@ -1,7 +1,7 @@
 """Answers S3 requests: authenticates them, finds their operation, and calls its handler.
 
-Between requests a gateway keeps only caches. So any number of gateways can serve a cluster, and
-each of them any request.
+Between requests a gateway keeps only caches, and its own counts for rate limits. So any number of
+gateways can serve a cluster, and each of them any request.
 """
 
 from __future__ import annotations

@@ -47,7 +47,10 @@ from dfs.runtime import Env
 
 
 class Parts:
-    """The cluster's client, and the services built on it. They hold only caches."""
+    """The cluster's client, and the services built on it.
+
+    They hold only caches, counts for rate limits, and download counts that are not stored yet.
+    """
 
     def __init__(
         self, env: Env, client: Client, machine: Machine | None = None, url: str = ""
