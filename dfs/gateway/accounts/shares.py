@@ -167,6 +167,19 @@ class Shares:
         fields["since_ns"] = 0
         return await self._shares.change(id, lambda old: msgspec.structs.replace(old, **fields))
 
+    async def _add_link(self, link: Share, **fields: int) -> None:
+        """Store the terms first, so that a failure leaves no link without its limits."""
+        if fields:
+            await self._terms.set(link.id, **fields)
+        if fields.get("max_downloads"):
+            link = msgspec.structs.replace(link, digest=link.digest + _LIMITED)
+        await self.add(link)
+
+    async def _terms_in_force(self, link: Share) -> Terms | None:
+        """Returns None if the terms of a limited link are missing, as during its removal."""
+        default = None if link.digest.endswith(_LIMITED) else Terms()
+        return await self._terms.documents.read(link.id) or default
+
     async def _set_terms(self, link: Share, **fields: int) -> None:
         """Change a link's terms. Older gateways stop serving it before it has a download limit."""
         digest = link.digest.removesuffix(_LIMITED)

@@ -101,6 +101,15 @@ def test_only_its_visitor_resumes_the_last_download_and_no_preview_evades_it(tmp
     on_site(tmp_path, work)
 
 
+def test_a_limited_link_whose_removal_was_interrupted_serves_nothing(tmp_path):
+    async def work(site):
+        ann, path, _ = await linked(site, max_downloads=1)
+        await site.gateways[0].parts.shares._terms.documents.remove((await shown(ann))["share_id"])
+        assert await status(site.stranger(1), f"{path}?download") == 404
+
+    on_site(tmp_path, work)
+
+
 def in_seconds(site, seconds):
     now_s = site.gateways[0].parts.env.clock.wall_ns() // 10**9
     return datetime.fromtimestamp(now_s + seconds, UTC).isoformat()

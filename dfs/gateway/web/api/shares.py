@@ -165,9 +165,10 @@ async def give(call: Call) -> Made:
     identity = await call.parts.share_rights.identify(node)
     new = [(replace(one, identity=identity), token) for one, token in new]
     for one, _ in new:
-        await shares.add(one)
-        if one.digest:  # nobody has its token yet
-            await shares._set_terms(one, **terms)
+        if one.digest:
+            await shares._add_link(one, **terms)
+        else:
+            await shares.add(one)
         call.record("share", node, await _in_words(call, one))
     await _notify(call, [one for one, _ in new], node)
     file = await described(call, node)

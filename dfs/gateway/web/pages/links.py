@@ -81,7 +81,9 @@ async def _answer(call: Call) -> Response:
     origin.identify_link(share.id)
     finder, top = await call.parts.share_rights.open(share)
     call.rely_on(top)
-    terms = await call.parts.shares._terms.of(share.id)
+    terms = await call.parts.shares._terms_in_force(share)
+    if terms is None:
+        raise os_failure(errno.ENOENT)
     await _link_downloads.admit(call, share, terms)
     if call.request.method == "POST":
         return await _unlock(call, share)
