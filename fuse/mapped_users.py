@@ -27,7 +27,7 @@ from fuse.errors import handler, refusal
 from fuse.operations import Operations
 
 FOR_EXECUTION = 0x20  # FMODE_EXEC among the flags of an open
-SEARCHABLE_BY_ALL = 0o111
+_SEARCHABLE_BY_ALL = 0o111
 
 
 class MappedOperations(Operations):
@@ -79,7 +79,7 @@ class MappedOperations(Operations):
             return True
         if credential.user is not None:
             return not may(found, credential.user, EXECUTE)
-        if found.mode & SEARCHABLE_BY_ALL != SEARCHABLE_BY_ALL:
+        if found.mode & _SEARCHABLE_BY_ALL != _SEARCHABLE_BY_ALL:
             return True
         return any(not entry.permissions & EXECUTE for entry in acls.parse(found.acl))
 

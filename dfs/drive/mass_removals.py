@@ -28,7 +28,7 @@ from dfs.namespace._mass_changes import SUSPICIOUS_FILES
 
 FILES_MAX, FILES_MIN = 1000, 20  # between these, half of all files are the limit
 WINDOW_NS = 600 * 10**9
-CHANGES_MIN = 10  # from here to `SUSPICIOUS_FILES`, half of all files are the limit
+_CHANGES_MIN = 10  # from here to `SUSPICIOUS_FILES`, half of all files are the limit
 SETTING, CHANGES = "removals", "changes"
 WARY = "wary"  # a setting: even one removal at the cluster has to wait
 _OF_REPOSITORY = b"HEAD", b"objects", b"refs"
@@ -153,7 +153,7 @@ class MassRemovals:
 
     def are_many_changes(self, files: int, *, copies: int = 0) -> bool:
         """Whether so many have to wait. `copies`: the synced files that are remains of others."""
-        if files < CHANGES_MIN:
+        if files < _CHANGES_MIN:
             return False
         return files >= SUSPICIOUS_FILES or files > (self._state.count_synced() - copies) // 2
 

@@ -315,7 +315,7 @@ class ClusterTarget:
         self._offset += length_bytes
         self._hole_bytes += length_bytes
 
-    async def keep_key(self, source: ClusterSource) -> None:
+    async def _keep_key(self, source: ClusterSource) -> None:
         """Take over a key of the source's own. It has to precede the data."""
         original, session = source.version.attributes, self._session
         if key_of(original.storage_class):
@@ -385,7 +385,7 @@ async def clone(
     if not isinstance(source, ClusterSource) or not isinstance(target, ClusterTarget):
         return 0
     if keeps_key:
-        await target.keep_key(source)
+        await target._keep_key(source)
     return await target.take_from(source, shares=shares)
 
 

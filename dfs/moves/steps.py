@@ -50,7 +50,7 @@ from dfs.namespace.junctions import COMPARED, INCOMPLETE, MOVED
 from dfs.namespace.paths import base_name
 from dfs.namespace.shard_inodes import shard_of
 
-PASSES_MAX = 4  # while the volume is writable
+_PASSES_MAX = 4  # while the volume is writable
 SHORT_PASS_S = 1.0  # after such a one, too little has changed for another
 EDITOR_LOOKS, EDITOR_LOOK_S = 120, 5.0
 
@@ -229,7 +229,7 @@ class Mover:
     async def _copy_ahead(self, copy: IncrementalCopy) -> None:
         """Make passes while they get much shorter. An open editor would abort the move later."""
         last_s = math.inf
-        for _ in range(PASSES_MAX):
+        for _ in range(_PASSES_MAX):
             began_at = self._clock.monotonic()
             copied = await copy.update()
             took_s = self._clock.monotonic() - began_at

@@ -21,7 +21,7 @@ REVOKED = "revoked"
 CROWDED = "crowded"
 UNCONFIRMED = "unconfirmed"
 LIMITED_PART = 0.75  # of a server's connections; the rest is kept for the cluster key
-LANES_PART = 0.25  # with more of its connections in use, a server accepts no lane
+_LANES_PART = 0.25  # with more of its connections in use, a server accepts no lane
 _REASONS = {
     CROWDED: "has too many connections: see `dfs credential limit --connections`",
     UNCONFIRMED: "cannot be confirmed, since this server reaches no leader: see `dfs status`",
@@ -68,7 +68,7 @@ class _NoLaneError(Failure):
 
 def check_lane(endpoint: Endpoint) -> None:
     """Raise OVERLOADED unless there are connections to spare."""
-    if len(endpoint.inbound) >= LANES_PART * endpoint.limits.max_connections:
+    if len(endpoint.inbound) >= _LANES_PART * endpoint.limits.max_connections:
         raise _NoLaneError
 
 

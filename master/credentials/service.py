@@ -37,7 +37,7 @@ from master.state.mirror._volumes import VolumeFollower
 
 MARGIN_S = 0.5  # for clocks that run at different rates, and for requests in progress
 # Volumes without credentials that a mirror gets. It asks for all of them every few seconds.
-MIRRORED_VOLUMES_MAX = 10_000
+_MIRRORED_VOLUMES_MAX = 10_000
 
 
 class CredentialService:
@@ -74,9 +74,9 @@ class CredentialService:
         records = tuple(credentials.records(self._tables))
         found = (volumes.find(self._tables, record.credential.volume) for record in records)
         retained = {volume.inode: volume.retained_max for volume in found if volume}
-        first = list(islice(volumes.listed(self._tables), MIRRORED_VOLUMES_MAX))
+        first = list(islice(volumes.listed(self._tables), _MIRRORED_VOLUMES_MAX))
         retained |= {volume.inode: volume.retained_max for volume in first if volume.is_ready}
-        has_all = len(first) < MIRRORED_VOLUMES_MAX
+        has_all = len(first) < _MIRRORED_VOLUMES_MAX
         return CredentialList(records, dict(sessions), tuple(retained.items()), has_all)
 
     async def _revoke(self, request: Request) -> Done:

@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 
 PAGE_SESSIONS = 1000
 INODES_MAX = 100  # in each list
-OPEN_FILES_LISTED = 20
+_OPEN_FILES_LISTED = 20
 HOLDERS_LISTED = 8  # sessions listed for each inode
 # Directory entries read in search of the names of files; takes some hundredths of a second.
 ENTRIES_FOR_FILES = 5_000
@@ -114,7 +114,7 @@ class Overview:
             if live is not None and session != message.own_session:
                 inside = (one for one in live.opens if self._is_file_in(message.inode, one))
                 found += ((inode, session) for inode in inside if live.may_be_using(inode))
-        first = found[:OPEN_FILES_LISTED]
+        first = found[:_OPEN_FILES_LISTED]
         paths, listed = paths_found_soon(self._tables, (inode for inode, _ in first)), []
         for inode, session in first:
             (known,) = queries.sessions_after(self._tables, session - 1, 1)

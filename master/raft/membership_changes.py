@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 NEARLY = 100  # a new member that lacks at most so many entries delays nobody
-FLUSHES_AWAITED = 2  # of its own, before a leader sees the last acknowledgement of its successor
+_FLUSHES_AWAITED = 2  # of its own, before a leader sees the last acknowledgement of its successor
 
 
 class MembershipChanges:
@@ -181,7 +181,7 @@ class MembershipChanges:
         target = successor(core, self._links, self._reach, id)
         self._node.handing_over = True
         try:
-            catch_up_s = patience_s + FLUSHES_AWAITED * self._store.recent_flush_s
+            catch_up_s = patience_s + _FLUSHES_AWAITED * self._store.recent_flush_s
             if not await self._node.until(partial(self._has_all, core, target), catch_up_s):
                 raise Failure(Code.UNAVAILABLE, f"master {target} lags behind")
             await self._node.request(partial(self._hand_over, core, target))

@@ -72,7 +72,7 @@ EVERY_MIN_S, EVERY_MAX_S = 60, 3660 * 86_400
 
 CATALOG, BY_NUMBER, BY_NAME, BY_SLOT = b"snap c", b"snap s", b"snap n", b"snap l"
 DELETING, SCHEDULES, CURSORS = b"snap g", b"snap e", b"snap f"
-IF_CHANGED = b"snap h"
+_IF_CHANGED = b"snap h"
 _CATALOG, _RECORD = struct.Struct(">B6Q?"), struct.Struct(">BQq4Q?")
 _SCHEDULE, _CURSOR = struct.Struct(">BQq"), struct.Struct(">BQQ")
 
@@ -198,7 +198,7 @@ def schedules(tables: Readable) -> tuple[Schedule, ...]:
 
 def _schedule(tables: Readable, every_s: int, value: bytes) -> Schedule:
     keep, due_ns = fields_of(_SCHEDULE, value, "settings")
-    if_changed = tables.get(SETTINGS, IF_CHANGED + key(every_s)) is not None
+    if_changed = tables.get(SETTINGS, _IF_CHANGED + key(every_s)) is not None
     return Schedule(every_s, keep, due_ns, if_changed)
 
 
@@ -354,11 +354,11 @@ def set_schedule(transaction: Transaction, command: SetSchedule) -> Done:
     due = {one.every_s: one.due_ns for one in schedules(tables)}
     if not schedule.keep:
         tables.delete(SETTINGS, SCHEDULES + key(schedule.every_s))
-        tables.delete(SETTINGS, IF_CHANGED + key(schedule.every_s))
+        tables.delete(SETTINGS, _IF_CHANGED + key(schedule.every_s))
         return Done()
     if schedule.every_s not in due and len(due) >= SCHEDULES_MAX:
         raise refusal(errno.EINVAL, f"there are {SCHEDULES_MAX} schedules; end one first")
-    flag = IF_CHANGED + key(schedule.every_s)
+    flag = _IF_CHANGED + key(schedule.every_s)
     if schedule.if_changed and transaction.level >= REWIND:
         tables.put(SETTINGS, flag, bytes([FORMAT]))
     elif tables.get(SETTINGS, flag) is not None:  # an ordinary schedule replaces it, as a new one
@@ -389,7 +389,7 @@ def begin_hourly(transaction: Transaction) -> None:
     if [(one.every_s, one.keep) for one in schedules(tables)] == [(DAILY.every_s, DAILY.keep)]:
         lead_s = DAILY.every_s - HOURLY.every_s // 2
         _put_schedule(tables, HOURLY, schedules(tables)[0].due_ns - lead_s * 10**9)
-        tables.put(SETTINGS, IF_CHANGED + key(HOURLY.every_s), bytes([FORMAT]))
+        tables.put(SETTINGS, _IF_CHANGED + key(HOURLY.every_s), bytes([FORMAT]))
 
 
 def bring_forward(tables: Tables, now_ns: int) -> None:

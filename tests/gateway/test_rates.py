@@ -98,7 +98,7 @@ def test_the_rate_of_a_key_binds_sts_temporary_keys_and_forms_and_ends_with_it(t
             refused = [one for one in await at_once(10, ask) if outcome(one) != OK]
             assert [(one.status, outcome(one)) for one in refused] == [(status, code)] * 6
             await site.scene.clock.sleep(int(refused[0].headers["Retry-After"]))
-        await gateway.parts.key_ring.remove(parent.access_key)
+        await gateway.parts._key_ring.remove(parent.access_key)
         assert await gateway.parts._rate_limiter.documents.names() == [name_of(ANN.uid)]
 
     on_site(tmp_path, work)

@@ -42,7 +42,7 @@ from dfs.upgrade.levels import OFFICE
 if TYPE_CHECKING:
     from dfs.gateway.search.engine import Engine
 
-BEST_HITS = 200
+_BEST_HITS = 200
 NICENESS = 10  # indexing yields the processor to everything else
 PASSWORD_VARIABLE = "DFS_SEARCH_PASSWORD"
 _json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
@@ -117,7 +117,7 @@ async def find_command(
     is_exact = not words or query != SearchQuery(kind=query.kind, since_ns=query.since_ns)
     if is_exact or wants_all or (limit or 0) > PAGE_MAX:
         return await _print_pages(search, path, replace(query, words=question), limit, printer)
-    wanted = Wanted(question, limit or BEST_HITS, query.kind or "", query.since_ns)
+    wanted = Wanted(question, limit or _BEST_HITS, query.kind or "", query.since_ns)
     found = await search.best(path, wanted)
     if not found.in_contents:
         output.remark("only names were searched: no search process answers (`dfs search status`)")

@@ -11,7 +11,7 @@ from dfs import backoff
 from dfs.messages.metadata import ChunkLocation, Replica
 from dfs.runtime import Env
 
-LATE_MIN_S = 1.0  # for so long a server is asked last after its first lost hedge
+_LATE_MIN_S = 1.0  # for so long a server is asked last after its first lost hedge
 
 
 class Servers:
@@ -107,7 +107,7 @@ class Servers:
         losses, until = self._late.get(server, (0, now))
         if now >= until:
             losses = 1 if now - until > self._avoid_s else losses + 1
-            pause_s = backoff.delay_s(losses, first_s=LATE_MIN_S, most_s=self._avoid_s)
+            pause_s = backoff.delay_s(losses, first_s=_LATE_MIN_S, most_s=self._avoid_s)
             self._late[server] = losses, now + pause_s
 
     def is_slow(self, server: int) -> bool:

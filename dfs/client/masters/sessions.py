@@ -84,7 +84,7 @@ LEARN_MASTERS_EVERY = 8  # heartbeats
 OF_DATA = (CommitWrite, SetContents, AllocateChunks, DropReplicas, ReplaceChunk, TakeRoom)
 AGAIN_S = 0.05  # until the answers that are outstanding are counted again
 # The longest pause after a refusal. It adds to the time that a failover takes (C6).
-REFUSED_PAUSE_MAX_S = 0.25
+_REFUSED_PAUSE_MAX_S = 0.25
 
 
 @dataclass(slots=True, eq=False)
@@ -423,7 +423,7 @@ class Sessions:
     async def _send_again(self, pending: _Pending, doubtful: int) -> None:
         """Send one operation alone. It may wait for a silent client, and others need not."""
         pending.backoff = pending.backoff or Backoff(self._env, self._rpc)
-        await self._env.clock.sleep(min(pending.backoff.next_s(), REFUSED_PAUSE_MAX_S))
+        await self._env.clock.sleep(min(pending.backoff.next_s(), _REFUSED_PAUSE_MAX_S))
         if doubtful and pending.sent_in is not self.current:
             text = "the session has expired: whether this was done is not known"
             self._finish(pending, Failure(Code.NO_SESSION, text, errno=errno.ESTALE))

@@ -79,7 +79,7 @@ class Gateway:
             env, keys, buckets, objects, uploads, versions, secrets, notices, warnings
         )
         self._sts = _sts.TokenService(
-            env, self.parts.key_ring, self.parts._rate_limiter, verify_token
+            env, self.parts._key_ring, self.parts._rate_limiter, verify_token
         )
         self.meter = GatewayMeter()
         self._no_payload = Payload.none(env)
@@ -165,7 +165,7 @@ class Gateway:
     async def identify(self, request: Request) -> tuple[Identity, ChunkSigner | None]:
         """The user who has signed the request. Raises S3Error."""
         now_s = self._env.clock.wall_ns() / 1e9
-        ring, token = self.parts.key_ring, _session_tokens.token_of(request)
+        ring, token = self.parts._key_ring, _session_tokens.token_of(request)
         older = sigv2.claim_of(request)
         if older is not None:
             key = await ring.signer(older.access_key, token)

@@ -51,7 +51,7 @@ T = TypeVar("T")
 REST_S, RESTLESS_S = 1.5, 30.0  # after the second, a file that keeps changing is found by name
 ROUND_S, ROUND_LETTERS, AT_ONCE = 1.0, 8 << 20, 8
 PAUSE_S, AGAIN_S = 0.25, 5.0
-BEHIND_S = 10.0  # an index that lacks older changes makes an exact search incomplete
+_BEHIND_S = 10.0  # an index that lacks older changes makes an exact search incomplete
 WAITING_MAX, LISTED_AT_ONCE = 20_000, 1000
 
 
@@ -116,7 +116,7 @@ class Indexer:
 
     @property
     def is_current(self) -> bool:
-        return self.is_whole and self._env.clock.monotonic() < self._indexed_to_s + BEHIND_S
+        return self.is_whole and self._env.clock.monotonic() < self._indexed_to_s + _BEHIND_S
 
     @property
     def problem(self) -> str:

@@ -77,8 +77,8 @@ LOOK_S = 5.0
 RETRY_S = 60.0  # until a scheduled snapshot that has failed is tried again
 JOBS_MAX = 64  # snapshots that are asked for, or whose outcome nobody has fetched
 VOLUME_GAP_S = 10.0  # between the snapshots that one volume asks for; each pauses all writers
-VOLUME_JOBS_MAX = 4  # unfinished ones of all volumes
-OF_VOLUMES_MAX = 1000  # snapshots that all volumes together have asked for
+_VOLUME_JOBS_MAX = 4  # unfinished ones of all volumes
+_OF_VOLUMES_MAX = 1000  # snapshots that all volumes together have asked for
 
 
 @dataclass(slots=True)
@@ -109,7 +109,7 @@ class SnapshotService:
         self._asked, self._to_take = trio.open_memory_channel[CreateSnapshot](JOBS_MAX)
         self._retry_at = 0.0  # monotonic
         self._alert_retry_at = 0.0
-        self._volume_turns = LruCache[int, float](most_entries=OF_VOLUMES_MAX)  # monotonic
+        self._volume_turns = LruCache[int, float](most_entries=_OF_VOLUMES_MAX)  # monotonic
         self.on_look: Callable[[], None] = lambda: None  # at least every `LOOK_S`
         self._timetable, self._meter = Timetable(shared), shared.meter
         self._meter.schedule_problem = ""
@@ -152,7 +152,7 @@ class SnapshotService:
     def _is_turn_of(self, volume: int) -> bool:
         running = sum(1 for job in self._jobs.values() if job.volume and job.outcome is None)
         turn_at = self._volume_turns.get(volume) or -math.inf
-        return running < VOLUME_JOBS_MAX and self._env.clock.monotonic() >= turn_at
+        return running < _VOLUME_JOBS_MAX and self._env.clock.monotonic() >= turn_at
 
     def _must_allow_rewind(self, volume: int) -> None:
         _occasions.must_have_level(self._tables)
@@ -160,8 +160,8 @@ class SnapshotService:
         kept = {one.volume: len(its) for one, its in self._retention.occasional().items()}
         kept.pop(0, None)
         adds_one = volume and kept.get(volume, 0) < _occasions.limit_of(volume)
-        if adds_one and sum(kept.values()) >= OF_VOLUMES_MAX:
-            raise busy(f"volumes have {OF_VOLUMES_MAX} snapshots of rewinds")
+        if adds_one and sum(kept.values()) >= _OF_VOLUMES_MAX:
+            raise busy(f"volumes have {_OF_VOLUMES_MAX} snapshots of rewinds")
         if volume:
             self._must_have_space()
 

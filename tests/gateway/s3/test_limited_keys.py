@@ -163,7 +163,7 @@ def test_a_temporary_key_expires_and_ends_with_its_parent(tmp_path, monkeypatch)
 
         parent = await new_key(s.gateway, ALICE)
         child = await parent.assume()
-        await s.parts.key_ring.remove(parent.access_key)
+        await s.parts._key_ring.remove(parent.access_key)
         assert await child.tries("GET", "/") == "InvalidAccessKeyId"
         await s.parts.keys.create(Key(parent.secret, ALICE, ALICE), None, parent.access_key)
         assert await child.tries("GET", "/") == "InvalidToken"
@@ -208,7 +208,7 @@ def test_wrong_tokens_and_requests_get_the_errors_of_the_protocol(tmp_path):
 def test_a_key_without_its_own_limits_does_not_work(tmp_path):
     async def scene(s: Inside) -> None:
         with pytest.raises(S3Error, match=r"need dfs 0\.17\.0"):
-            await s.parts.key_ring.create(Key("", 0, 0), Limits(read_only=True))
+            await s.parts._key_ring.create(Key("", 0, 0), Limits(read_only=True))
         key = await new_key(s.gateway, ALICE, read_only=True)
         document = LIMITED + key.access_key
         assert await s.parts.keys.find(key.access_key) is None

@@ -72,13 +72,13 @@ class Parts:
     notices: Notices
     warnings: PolicyWarnings
     data_keys: DataKeys = field(init=False)
-    key_ring: KeyRing = field(init=False)
-    ancestries: AncestryFinder = field(init=False)
+    _key_ring: KeyRing = field(init=False)
+    _ancestries: AncestryFinder = field(init=False)
     _rate_limiter: RateLimiter = field(init=False)
 
     def __post_init__(self) -> None:  # older programs do not pass these
-        object.__setattr__(self, "ancestries", AncestryFinder(self.objects.client))
-        object.__setattr__(self, "key_ring", KeyRing(self.env, self.objects.client, self.keys))
+        object.__setattr__(self, "_ancestries", AncestryFinder(self.objects.client))
+        object.__setattr__(self, "_key_ring", KeyRing(self.env, self.objects.client, self.keys))
         object.__setattr__(self, "data_keys", DataKeys(self.env, self.objects.client))
         object.__setattr__(self, "_rate_limiter", RateLimiter(self.env, self.objects.client))
 
@@ -115,15 +115,15 @@ class Call:
         Raises S3Error NoSuchBucket, or AccessDenied if the header names another owner.
         """
         self.take_bucket(await self.parts.buckets.find(self.bucket_name), owner_header)
-        await self.must_reach_bucket()
+        await self._must_reach_bucket()
 
-    async def must_reach_bucket(self) -> None:
+    async def _must_reach_bucket(self) -> None:
         """Raise S3Error AccessDenied if a self-made key would get into a closed directory.
 
         Every account can have such a key, and an added bucket may lie in somebody's private home.
         """
         if self.identity.has_self_made_key and self.bucket.as_mounted:
-            path = await self.parts.ancestries.first(self.bucket.directory)
+            path = await self.parts._ancestries.first(self.bucket.directory)
             caller, enter = self.identity.credentials, permissions.EXECUTE
             if not path or not all(permissions.may(one.attributes, caller, enter) for one in path):
                 raise S3Error("AccessDenied", "you may not enter the directory of this bucket")
@@ -186,7 +186,7 @@ class Call:
         A request may outlast its temporary key, as at Amazon, but not that key's parent.
         """
         if not self.identity.is_anonymous:
-            key = await self.parts.key_ring.working(self.identity.access_key)
+            key = await self.parts._key_ring.working(self.identity.access_key)
             then = self.identity.credentials
             if key is None or not {then.gid, *then.groups} <= {key.gid, *key.groups}:
                 return False
@@ -206,7 +206,7 @@ class Call:
         do this, and users to whom a policy allows it.
         """
         if not self.may(action, permission):
-            self.must_be_within_limits(self._named(action))
+            self._must_be_within_limits(self._named(action))
             raise S3Error("AccessDenied", f"{action} on {self.bucket_name} is not permitted")
         if self._admission is None:
             self._admission = lambda call: call.must(action, permission)
@@ -225,9 +225,9 @@ class Call:
                 if name.startswith(begin):
                     self.must_not_be_denied(action)
                     if name != "x-amz-acl" or value not in _CLOSED_ACLS:
-                        self.must_be_within_limits(action)
+                        self._must_be_within_limits(action)
 
-    def must_be_within_limits(self, action: str, more: Context | None = None) -> None:
+    def _must_be_within_limits(self, action: str, more: Context | None = None) -> None:
         """Raise S3Error AccessDenied unless the limits of the caller's key allow this.
 
         `may`, `must` and `must_object` include this check.
@@ -236,7 +236,7 @@ class Call:
             text = f"the limits of this key do not allow {action} on {self._resource(self.key)!r}"
             raise S3Error("AccessDenied", text)
 
-    def listed_within_limits(self, buckets: list[Bucket]) -> list[Bucket]:
+    def _listed_within_limits(self, buckets: list[Bucket]) -> list[Bucket]:
         """Return those that the caller's key may see. Raises S3Error AccessDenied."""
         context = self._context()
         for policy in self.identity.policies:
@@ -274,7 +274,7 @@ class Call:
                 code = "NoSuchVersion" if self.version_id else "NoSuchKey"
                 headers = {"x-amz-delete-marker": "false"}
                 raise S3Error(code, f"there is no object {self.key!r}", headers)
-            self.must_be_within_limits(self._named(action), more)
+            self._must_be_within_limits(self._named(action), more)
             raise S3Error("AccessDenied", f"{action} on {self.bucket_name} is not permitted")
         if found.record.tags:
             more = {**of_tags(found.record.tags, "existing"), **(more or {})}
@@ -282,7 +282,7 @@ class Call:
         # Access control lists grant no rights for tags.
         acl = () if action.endswith("Tagging") else found.record.acl or ()
         if not self._may(action, permission, acl, owners, found.key, more):
-            self.must_be_within_limits(self._named(action), more)
+            self._must_be_within_limits(self._named(action), more)
             raise S3Error("AccessDenied", f"{action} of {found.key!r} is not permitted")
         if self._admission is None:
             self._admission = lambda call: call.must_object(action, permission, found, more)

@@ -35,7 +35,7 @@ async def create(call: Call) -> Response:
     """CreateBucket."""
     if call.identity.is_anonymous:
         raise S3Error("AccessDenied", "only who has a key can have buckets")
-    call.must_be_within_limits("s3:CreateBucket")
+    call._must_be_within_limits("s3:CreateBucket")
     region = _region_in(await call.payload.whole(DOCUMENT_MAX_BYTES))
     uid = call.identity.uid
     granted = await acls.of_headers(call, uid, uid)
@@ -48,12 +48,15 @@ async def create(call: Call) -> Response:
         text = "Bucket cannot have ACLs set with ObjectOwnership's BucketOwnerEnforced setting"
         raise S3Error("InvalidBucketAclWithObjectOwnership", text)
     if any(grant.who != f"uid:{uid}" for grant in acl):
-        call.must_be_within_limits("s3:PutBucketAcl")
+        call._must_be_within_limits("s3:PutBucketAcl")
     if has_locks:
-        call.must_be_within_limits("s3:PutBucketObjectLockConfiguration")
+        call._must_be_within_limits("s3:PutBucketObjectLockConfiguration")
     if ownership:
-        call.must_be_within_limits("s3:PutBucketOwnershipControls")
-    if call.identity.has_self_made_key and not await call.parts.key_ring.allows_self_made_buckets():
+        call._must_be_within_limits("s3:PutBucketOwnershipControls")
+    if (
+        call.identity.has_self_made_key
+        and not await call.parts._key_ring.allows_self_made_buckets()
+    ):
         await _must_exist(call)
     bucket = await call.parts.buckets.create(call.bucket_name, call.identity, acl, locks=has_locks)
     if ownership or region:
@@ -173,7 +176,7 @@ async def get_policy(call: Call) -> Response:
 
 async def put_policy(call: Call) -> Response:
     """PutBucketPolicy."""
-    call.must_be_within_limits("s3:PutBucketPolicy")
+    call._must_be_within_limits("s3:PutBucketPolicy")
     if call.identity.uid != call.bucket.owner or call.identity.is_anonymous:
         call.must("s3:PutBucketPolicy")  # the owner can always correct the policy
     body = await call.payload.whole(POLICY_MAX_BYTES)
@@ -194,7 +197,7 @@ async def put_policy(call: Call) -> Response:
 
 async def delete_policy(call: Call) -> Response:
     """DeleteBucketPolicy."""
-    call.must_be_within_limits("s3:DeleteBucketPolicy")
+    call._must_be_within_limits("s3:DeleteBucketPolicy")
     if call.identity.uid != call.bucket.owner or call.identity.is_anonymous:
         call.must("s3:DeleteBucketPolicy")
     await _assign(call, "policy", None)

@@ -72,7 +72,7 @@ async def _must_go_on(call: Call) -> None:
         call.said = upload.said
     except S3Error:
         if await _done(call) is not None:
-            call.must_be_within_limits("s3:PutObject")
+            call._must_be_within_limits("s3:PutObject")
             return  # the upload is complete, so only its answer is repeated
     call.must("s3:PutObject", "WRITE")
 

@@ -16,7 +16,7 @@ from dfs.gateway.search.words import folded
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 
 FOUND_MAX = 20
-WORDS_MAX = 10
+_WORDS_MAX = 10
 
 
 class Space(Struct):
@@ -103,7 +103,7 @@ async def people(call: Call) -> People:
 
 
 def _with(text: str, named: list[Named]) -> list[Named]:
-    words = text.replace(",", " ").split()[:WORDS_MAX]
+    words = text.replace(",", " ").split()[:_WORDS_MAX]
     spelled = ((one, folded(f"{one.name} {one.full_name}")) for one in named)
     found = [one for one, names in spelled if all(word in names for word in words)]
     found.sort(key=lambda one: (not folded(one.name).startswith(text), one.name))
