@@ -29,7 +29,6 @@ from tests.local.driver import Local
 
 pytestmark = [
     pytest.mark.mount,
-    pytest.mark.long,
     pytest.mark.skipif(os.getuid() != 0, reason="servers for several users are root's"),
     pytest.mark.skipif(
         not all(map(shutil.which, ("sftp", "smbclient", "openssl"))),
@@ -148,6 +147,7 @@ def sftp_door(place: Path, projects: Path, options: str, settings: str) -> Itera
         run("umount", bound)
 
 
+@pytest.mark.long(needs="sshd")
 def test_sftp_shows_one_directory_until_it_is_ended(place: Path, projects: Path) -> None:
     (place / "mine").write_text("from a laptop")
     with sftp_door(place, projects, "bind", sshd()) as client:
@@ -175,6 +175,7 @@ def test_sftp_shows_one_directory_until_it_is_ended(place: Path, projects: Path)
         assert "Permission denied" in run("sftp", "-b", "-", *client, ok=False, text="ls\n")
 
 
+@pytest.mark.long(needs="sshd")
 @pytest.mark.parametrize("way", ["-R", "ro"])
 def test_sftp_can_be_read_only(place: Path, projects: Path, way: str) -> None:
     settings = sshd().replace("internal-sftp ", "internal-sftp -R ") if way == "-R" else sshd()
@@ -186,6 +187,7 @@ def test_sftp_can_be_read_only(place: Path, projects: Path, way: str) -> None:
         assert (projects / "there").exists()
 
 
+@pytest.mark.long(needs="sshd")
 def test_an_expired_key_lets_nobody_in(place: Path, projects: Path) -> None:
     with sftp_door(place, projects, "bind", sshd()) as client:
         keys = place / USER
@@ -233,6 +235,7 @@ def connected(
         yield process, rows[0]
 
 
+@pytest.mark.long(needs="Samba")
 def test_samba_serves_encrypted_until_it_is_ended(
     place: Path, projects: Path, smb: tuple[Path, list[object]]
 ) -> None:
@@ -260,6 +263,13 @@ def test_samba_serves_encrypted_until_it_is_ended(
 # -- S3
 
 
+@pytest.mark.long(
+    covered_by=(
+        "gateway/s3/test_tls.py",
+        "gateway/s3/test_certificates.py",
+        "gateway/s3/test_access.py",
+    )
+)
 def test_s3_speaks_tls_alone_and_a_disabled_key_opens_nothing(
     place: Path, local: Local, projects: Path
 ) -> None:

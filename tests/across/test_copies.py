@@ -15,7 +15,6 @@ from tests.local.driver import Local
 from tests.support.awkward_tree import TOP, make_awkward_tree
 
 pytestmark = [
-    pytest.mark.long,
     pytest.mark.mount,
     pytest.mark.timeout(600),
     pytest.mark.skipif(os.getuid() != 0, reason="only root makes accounts"),

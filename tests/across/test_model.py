@@ -13,12 +13,13 @@ from random import Random
 
 import pytest
 
-from tests.across.actions import Actions
+from tests.across.actions import INCOMPLETE, Actions
 from tests.across.model import Model
-from tests.across.office import ENCRYPTED, TEAM, Office
+from tests.across.office import ENCRYPTED, TEAM, Office, Person
 from tests.across.ways import Dav, Device, Mount, Pages
 from tests.local.driver import Local
 from tests.support.saves import DOCUMENT, SAVES
+from tests.waiting import until
 
 LAYOUTS = {
     "one-shard": None,
@@ -65,20 +66,28 @@ def test_files_stay_what_people_expect_through_a_few_actions(office):
     _play(office, seed=1, deck=Actions.short_deck)
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_files_stay_what_people_expect_through_a_few_actions")
 @pytest.mark.seeds(1, weight=8)
 def test_files_stay_what_people_expect(office, seed):
     _play(office, seed)
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=("test_files_stay_what_people_expect_through_a_few_actions", "shards/test_web.py")
+)
 @pytest.mark.parametrize("office", [LAYOUTS["team-in-all"]], ids=["team-in-all"], indirect=True)
 @pytest.mark.seeds(1, weight=8)
 def test_files_stay_what_people_expect_on_three_shards(office, seed):
     _play(office, seed)
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=(
+        "test_files_stay_what_people_expect_through_a_few_actions",
+        "files/test_copies.py",
+        "shards/test_moves_and_gateways.py",
+    )
+)
 @pytest.mark.seeds(1, weight=8)
 @pytest.mark.timeout(1800)
 def test_files_stay_what_people_expect_through_copies_and_moves(office_of_seed, seed):
@@ -139,8 +148,8 @@ def test_a_share_survives_when_a_folders_owner_saves_a_colleagues_file(shared_of
         assert office.cy.try_rest("GET", f"/files/{pages.id_of(path)}/download").data == b"new"
 
 
-@pytest.mark.long
-def test_each_programs_save_keeps_a_share_by_every_way(office):
+def test_each_programs_save_keeps_a_share_by_every_way(shared_office):
+    office = shared_office
     pages, lost = Pages(office, office.ann), []
     for kind in (Mount, Dav, Device):
         folders = {f"{TEAM}/{kind.__name__} {name}": save for name, save in SAVES.items()}
@@ -157,3 +166,27 @@ def test_each_programs_save_keeps_a_share_by_every_way(office):
             if office.cy.try_rest("GET", f"/files/{id}/download").data != folder.encode():
                 lost.append(folder)
     assert lost == []
+
+
+def test_an_erased_person_leaves_only_files_of_the_team(shared_office):
+    office, hers = shared_office, f"{TEAM}/by-zoe.txt"
+    zoe = Person(office, "zoe", "--groups", "sales")
+    pages = Pages(office, zoe)
+    pages.write("/home/zoe/diary.txt", b"private")
+    pages.write(hers, b"for the team")
+    zoe.s3.list_buckets()
+    comments = f"/files/{pages.id_of(hers)}/comments"
+    for person in (office.bob, zoe):
+        person.rest("POST", comments, text=f"by {person.name}")
+
+    erase = "erase", "--user", "zoe", "--id", "leaver", "--yes", "--json"
+    report = json.loads(office.dfs(*erase, code=INCOMPLETE))
+    assert [(one["path"], one["reason"]) for one in report["kept"]] == [(hers, "owned")]
+    until(lambda: not office.on_mount("/home/zoe").exists(), 60)
+    until(lambda: len(office.bob.rest("GET", comments)["comments"]) == 1, 60)
+    assert office.bob.rest("GET", comments)["comments"][0]["text"] == "by bob"
+    assert zoe.try_rest("GET", "/me").status == 401
+    with pytest.raises(Exception, match="InvalidAccessKeyId"):
+        zoe.s3.list_buckets()
+    office.dfs("user", "create", "newcomer")
+    assert office.on_mount("/home/newcomer").stat().st_uid != zoe.uid

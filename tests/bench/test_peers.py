@@ -201,7 +201,7 @@ def test_the_headlines_need_no_other_work(tmp_path: Path) -> None:
     assert sorted(found) == sorted(lines.HEADLINES + besides)
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="iproute2")
 @pytest.mark.mount
 @pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("ip"), reason="needs root and iproute2")
 @pytest.mark.parametrize("rtt_ms", ["0", "0.7"])

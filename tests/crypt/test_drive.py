@@ -84,7 +84,6 @@ def test_locking_stops_syncing_and_another_key_does_not_go_on(ann):
     assert ann.get("a") == b"a"
 
 
-@pytest.mark.long
 def test_a_running_client_follows_lock_and_unlock(ann):
     own = Own(str(synced(ann).folder))
     with ann.running():
@@ -135,7 +134,6 @@ def test_a_share_is_accepted_only_once_it_is_unlocked(desk_of, clinic):
     assert len(files_below(place)) == 2
 
 
-@pytest.mark.long
 def test_a_share_goes_on_syncing_after_a_move_into_a_quota(desk_of, clinic):
     ann, archive = desk_of(clinic.ann).create("/home/ann"), Folder(clinic.ann)
     route, name = f"/files/{ann.stored().stat().st_ino}", ann.stored().name

@@ -155,7 +155,6 @@ def test_an_operator_erases_one_file_without_learning_its_name(ann, desk_of, cli
     assert ("class set hot crypt://…" in trail, "zqxjk" in trail) == (True, False)
 
 
-@pytest.mark.long
 def test_a_quota_counts_ciphertext_and_loses_nothing(desk, clinic):
     desk.put("f", b"old")
     clinic.dfs("quota", "set", desk.path, "--bytes", "1M")

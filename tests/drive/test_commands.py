@@ -59,7 +59,9 @@ def test_two_laptops_stay_the_same(gateway, tmp_path) -> None:
     assert len(two.files()) == 2
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=("test_progress.py", "test_process.py", "test_a_folder_of_the_last_release_goes_on")
+)
 def test_a_first_sync_shows_an_estimate_under_a_limit_and_leaves_out_the_excluded(
     gateway, tmp_path
 ) -> None:
@@ -82,7 +84,6 @@ def test_a_first_sync_shows_an_estimate_under_a_limit_and_leaves_out_the_exclude
     assert "big: excluded" in laptop.ok("status")
 
 
-@pytest.mark.long
 def test_a_folder_behind_a_symlink_outlives_its_trash_and_a_move(gateway, tmp_path) -> None:
     (tmp_path / "real").mkdir()
     (tmp_path / "link").symlink_to("real")
@@ -148,7 +149,6 @@ def test_mistakes_get_one_line(gateway, tmp_path) -> None:
     refused(1, ".dfsignore cannot be used", "run", "--once")
 
 
-@pytest.mark.long
 def test_a_folder_of_the_last_release_goes_on(gateway, tmp_path) -> None:
     new, top = Laptop(tmp_path, gateway), f"{HOME}/upgraded"
     old = new.with_release("2d3aa8b7")

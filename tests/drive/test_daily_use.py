@@ -118,7 +118,9 @@ def test_a_file_moved_into_a_view_only_share_stays_and_is_reported(laptop, plans
     assert laptop.json("trash") == []
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by="test_status.py::test_refusals_name_their_cause_and_small_files_pass_a_proxy"
+)
 def test_a_full_share_keeps_the_file_and_names_the_quota(office, laptop, plans, here):
     office.dfs("quota", "set", plans.path, "--bytes=1M")
     (here / "big").write_bytes(os.urandom(6 << 20))
@@ -152,7 +154,6 @@ def test_ignored_files_stay_so_in_a_share_and_on_their_way_there(laptop, home, p
     assert plans.names("office") == ["plain", "x.pem"]
 
 
-@pytest.mark.long
 def test_what_a_share_ignores_is_not_uploaded_when_it_moves_out(laptop, home, here):
     (here / ".dfsignore").write_text("*.key\n")
     (here / "office").mkdir()
@@ -170,7 +171,6 @@ def test_what_a_share_ignores_is_not_uploaded_when_it_moves_out(laptop, home, he
     assert home.names("office") == ["plain", "x.key"]
 
 
-@pytest.mark.long
 def test_a_running_client_follows_what_happens_to_a_shares_folder(office, laptop, home, plans):
     here, there = (laptop.folder / SHARED / name for name in ("plans", "other"))
     other = Folder(office.ann, "other", Folder(office.ann))
@@ -194,7 +194,7 @@ def test_a_running_client_follows_what_happens_to_a_shares_folder(office, laptop
     assert (plans.names(), other.names()) == (["a", "b"], ["o", "p"])
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_a_running_client_follows_what_happens_to_a_shares_folder")
 def test_more_shares_than_the_usual_threads_stay_synced(office, laptop, plans):
     folders = [Folder(office.ann, within=plans) for _ in range(22)]
     for folder in folders:
@@ -245,7 +245,6 @@ def test_accepting_can_be_repeated_after_a_crash_at_each_step(laptop, home, plan
     assert (last > 3, [*laptop.files().values()], home.names()) == (True, [b"Ann's"], [])
 
 
-@pytest.mark.long
 def test_the_last_release_hands_over_its_folder_and_uploads_no_share(laptop, home, plans, tmp_path):
     old = laptop.with_release("e21d43be")
     home.write("f", b"first")
@@ -291,7 +290,6 @@ def test_versions_trash_and_links_take_local_paths(office, laptop, plans, here, 
     assert actions == ["downloaded", "uploaded", "downloaded"]
 
 
-@pytest.mark.long
 def test_a_tree_that_was_removed_in_a_share_is_restored(laptop, plans, here):
     (here / "d/e").mkdir(parents=True)
     (here / "d/e/f").write_bytes(b"Bob's")

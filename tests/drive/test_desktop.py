@@ -100,7 +100,7 @@ def remove_many(laptop) -> None:
     (laptop.folder / "many").rename(laptop.folder.with_name("removed"))
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="dunst")
 def test_a_daemon_that_starts_late_gets_each_notification_once(
     office, laptop, home, plans, desktop
 ):
@@ -123,7 +123,7 @@ def test_a_daemon_that_starts_late_gets_each_notification_once(
     assert len(desktop.notifications()) == 4
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="Xvfb and a tray")
 def test_the_icon_shows_the_state_and_activity_and_takes_clicks(laptop, home, desktop):
     home.write("my_notes", b"notes")
     icon = desktop.start(*laptop.command("tray"))

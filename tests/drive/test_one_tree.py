@@ -71,7 +71,12 @@ def test_what_moves_between_teams_belongs_to_the_new_one(office, laptop):
     assert read_by_ann(office, "leaving/offer") is None
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=(
+        "test_commands.py::test_a_folder_of_the_last_release_goes_on",
+        "test_a_move_into_a_share_removes_nothing_until_it_has_arrived",
+    )
+)
 def test_a_device_of_the_last_release_goes_on_and_can_go_back(office, laptop, home, plans):
     old = laptop.with_release("d2be394d")
     team_folder(office, "earlier")
@@ -119,7 +124,7 @@ def test_a_move_into_a_share_removes_nothing_until_it_has_arrived(office, laptop
     assert sorted(one["file_name"] for one in favourites) == ["mine", "work"]
 
 
-@pytest.mark.long
+@pytest.mark.long_except("False")
 @pytest.mark.parametrize("is_running", [False, True])
 def test_files_cross_in_both_directions_at_once(office, laptop, home, plans, is_running):
     home.write("mine", b"mine")
@@ -159,7 +164,7 @@ def test_a_refused_move_removes_nothing_after_a_save(laptop, home, plans, case):
     assert (home.names(), plans.read(moved.name)) == ([], b"edited")
 
 
-@pytest.mark.long
+@pytest.mark.long_except("False")
 @pytest.mark.parametrize("has_ended", [False, True])
 def test_a_synced_namesake_delays_no_removal_and_gets_no_link(laptop, home, plans, has_ended):
     bob = home.owner
@@ -192,7 +197,6 @@ def test_a_moved_file_leaves_its_link_to_no_new_file_with_its_name(office, lapto
     assert office.ask("GET", link["url"] + "?download").data == b"public"
 
 
-@pytest.mark.long
 def test_a_removal_waits_also_if_an_older_file_takes_the_name(laptop, home, plans, tmp_path):
     (older := tmp_path / "older").write_bytes(b"older")
     view_only(plans)
@@ -204,7 +208,7 @@ def test_a_removal_waits_also_if_an_older_file_takes_the_name(laptop, home, plan
     assert home.read("mine") == b"mine"
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_swaps.py")
 def test_files_swap_their_places_across_the_border(laptop, home, plans):
     here, theirs = accepted(laptop, "plans"), plans.read("a")
     (laptop.folder / "a").write_bytes(b"mine")

@@ -23,7 +23,7 @@ from tests.drive.laptops import Laptop, Link, files_below
 from tests.local.driver import Local
 from tests.waiting import pause, until
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(900)]
 
 ROUNDS = 12
 FILES = {b"a/f": b"f", b"g": b"g"}
@@ -104,6 +104,7 @@ def settle(laptops: list[Laptop], cluster: Cluster) -> dict[bytes, bytes]:
     return files_below(cluster.work)
 
 
+@pytest.mark.long(needs="LibreOffice and vim")
 @pytest.mark.skipif(not all(map(shutil.which, ("vim", "soffice"))), reason="needs both editors")
 def test_programs_work_while_processes_die_and_the_link_is_cut(cluster, tmp_path) -> None:
     keys = cluster.told["AWS_ACCESS_KEY_ID"], cluster.told["AWS_SECRET_ACCESS_KEY"]
@@ -192,6 +193,12 @@ def mounted(*words):
         run("umount", "--lazy", words[-1])
 
 
+@pytest.mark.long(
+    covered_by=(
+        "test_syncing.py::test_a_full_disk_keeps_the_old_file",
+        "test_syncing.py::test_a_missing_disk_a_lost_top_and_a_revoked_token_delete_nothing",
+    )
+)
 @pytest.mark.skipif(os.getuid() != 0, reason="only root mounts")
 def test_a_full_or_unmounted_disk_deletes_nothing(cluster, tmp_path) -> None:
     fill(cluster)
@@ -218,6 +225,9 @@ def test_a_folder_on_the_mount_is_refused(cluster) -> None:
     assert (done.returncode, "is on a dfs mount" in done.stderr) == (2, True)
 
 
+@pytest.mark.long(
+    covered_by="test_syncing.py::test_a_missing_disk_a_lost_top_and_a_revoked_token_delete_nothing"
+)
 def test_a_revoked_device_keeps_its_files(cluster) -> None:
     fill(cluster)
     token = cluster.rest("POST", "/tokens", {"name": "one", "scope": "write"})
@@ -230,6 +240,12 @@ def test_a_revoked_device_keeps_its_files(cluster) -> None:
     assert (one.files(), files_below(cluster.work)) == ({b"a/f": b"f"}, {b"g": b"g"})
 
 
+@pytest.mark.long(
+    covered_by=(
+        "test_syncing.py::test_a_restored_laptop_overwrites_and_deletes_nothing",
+        "test_syncing.py::test_a_restored_cluster_deletes_nothing",
+    )
+)
 @pytest.mark.parametrize("restored", ["laptop", "cluster"])
 def test_a_restore_deletes_nothing(cluster, tmp_path, restored: str) -> None:
     fill(cluster)

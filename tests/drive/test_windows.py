@@ -27,7 +27,7 @@ from tests.waiting import until
 
 PREPARED = os.environ.get("DFS_WINDOWS_PYTHON")
 pytestmark = [
-    pytest.mark.long,
+    pytest.mark.long(needs="Wine"),
     pytest.mark.timeout(1200),
     pytest.mark.xdist_group("windows"),
     pytest.mark.skipif(not shutil.which("wine"), reason="needs wine"),

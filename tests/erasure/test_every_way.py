@@ -24,7 +24,6 @@ from tests.support.scenarios import content
 from tests.waiting import until
 
 pytestmark = [
-    pytest.mark.long,
     pytest.mark.mount,
     pytest.mark.timeout(1500),
     pytest.mark.skipif(os.getuid() != 0, reason="only root makes accounts"),
@@ -179,6 +178,7 @@ def _erase_at_both(source: Site, mirror: Site, id: str, *what: str) -> dict:
     return json.loads(source.run("erasure", id, "--json").stdout)
 
 
+@pytest.mark.long(covered_by=("test_rules.py", "test_mirror.py"))
 def test_marked_files_of_every_way_leave_both_sites(sites):
     office, source, mirror = sites
     single = f"{TEAM}/{SINGLE}.txt"
@@ -227,6 +227,12 @@ def test_marked_files_of_every_way_leave_both_sites(sites):
     assert not office.on_mount(CASE).exists()
 
 
+@pytest.mark.long(
+    covered_by=(
+        "across/test_model.py::test_an_erased_person_leaves_only_files_of_the_team",
+        "test_mirror.py",
+    )
+)
 def test_a_person_leaves_both_sites(sites):
     office, source, mirror = sites
     terms = "--groups", "sales", "--full-name", f"Zoe {PERSON}", "--email", f"{PERSON}@example.org"
@@ -261,6 +267,7 @@ def test_a_person_leaves_both_sites(sites):
     assert office.on_mount("/home/newcomer").stat().st_uid != zoe.uid
 
 
+@pytest.mark.long(covered_by="test_rules.py::test_a_rule_holds")
 def test_an_object_lock_gets_one_line_and_changes_nothing(sites):
     office, source, _ = sites
     s3, key = office.ann.s3, {"Bucket": "locked", "Key": "case/file"}

@@ -14,7 +14,7 @@ from tests.erasure.searching import holders
 from tests.local.driver import Local
 from tests.waiting import until
 
-pytestmark = pytest.mark.long(needs="real processes")
+pytestmark = pytest.mark.long(covered_by=("test_rules.py", "test_crossings.py"))
 
 NAME, TEXT = "zqxjkname", "zqxjktext"
 PATHS = [f"/case/{directory}/{NAME}{file}" for directory in range(20) for file in range(150)]

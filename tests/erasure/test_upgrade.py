@@ -11,12 +11,15 @@ from tests.support.upgrades import has_risen, masters_agree
 from tests.waiting import until
 from tests.whole.earlier import Cluster, source_of
 
-pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(900)]
 
 RELEASE = "e21d43be"
 SECRET = "zqxjksecret"
 
 
+@pytest.mark.long(
+    covered_by=("test_crossings.py::test_there_is_no_erasure_before_its_level", "test_rules.py")
+)
 def test_it_begins_at_its_level_and_waits_for_an_older_mount(tmp_path):
     cluster = Cluster(tmp_path)
 

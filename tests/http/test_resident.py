@@ -21,7 +21,11 @@ from tests.support.http_heads import MIB, head
 from tests.support.web_script import Script
 from tests.waiting import pause
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.usefixtures("new_interpreters")]
+pytestmark = [
+    pytest.mark.mount,
+    pytest.mark.long(covered_by="test_memory.py"),
+    pytest.mark.usefixtures("new_interpreters"),
+]
 
 BUDGET = 64 * MIB
 CACHES = 48 * MIB  # as configured below, and what the allocator keeps

@@ -28,7 +28,7 @@ from tests.support.scenarios import content
 from tests.waiting import until
 from tests.whole.earlier import source_of
 
-pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.long(needs="Vault"), pytest.mark.mount, pytest.mark.timeout(900)]
 
 BUCKET = {"Bucket": "invoices"}
 ACME = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "acme"}

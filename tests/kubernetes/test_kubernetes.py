@@ -34,7 +34,7 @@ def test_the_chart_has_the_version_of_the_release() -> None:
     assert re.findall(r"^(?:appV|v)ersion: (.*)", chart, re.MULTILINE) == [__version__] * 2
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="kubelet")
 @pytest.mark.mount
 @pytest.mark.timeout(3600)
 def test_the_chart_runs_two_shards(tmp_path: Path) -> None:
@@ -43,7 +43,7 @@ def test_the_chart_runs_two_shards(tmp_path: Path) -> None:
     machines.play("tests.kubernetes.two_shards", tmp_path)
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="kubelet")
 @pytest.mark.mount
 @pytest.mark.timeout(3600)
 def test_pods_lose_nothing_whatever_is_replaced(tmp_path: Path) -> None:

@@ -13,8 +13,12 @@ from dfs.fsspec import DfsFileSystem, _shared
 
 pytestmark = pytest.mark.mount
 fsspec.register_implementation("dfs", DfsFileSystem, clobber=True)
-# Patterns are expanded above the backends, so their many edge cases need only one.
-one_backend = pytest.mark.parametrize("backend", ["cluster"])
+
+
+def edge_cases(test):
+    """Patterns are expanded above the backends, so their many edge cases need only one."""
+    usual = pytest.mark.long_except("fil?1-False-None-expected0-cluster")
+    return usual(pytest.mark.parametrize("backend", ["cluster"])(test))
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -40,19 +44,19 @@ class Fixtures(abstract.AbstractFixtures):
         return here
 
 
-@pytest.mark.long
+@pytest.mark.long_except("cluster")
 class TestCopy(abstract.AbstractCopyTests, Fixtures):
-    test_copy_glob_edge_cases = one_backend(abstract.AbstractCopyTests.test_copy_glob_edge_cases)
+    test_copy_glob_edge_cases = edge_cases(abstract.AbstractCopyTests.test_copy_glob_edge_cases)
 
 
-@pytest.mark.long
+@pytest.mark.long_except("cluster")
 class TestGet(abstract.AbstractGetTests, Fixtures):
-    test_get_glob_edge_cases = one_backend(abstract.AbstractGetTests.test_get_glob_edge_cases)
+    test_get_glob_edge_cases = edge_cases(abstract.AbstractGetTests.test_get_glob_edge_cases)
 
 
-@pytest.mark.long
+@pytest.mark.long_except("cluster")
 class TestPut(abstract.AbstractPutTests, Fixtures):
-    test_put_glob_edge_cases = one_backend(abstract.AbstractPutTests.test_put_glob_edge_cases)
+    test_put_glob_edge_cases = edge_cases(abstract.AbstractPutTests.test_put_glob_edge_cases)
 
 
 class TestOpen(abstract.AbstractOpenTests, abstract.AbstractPipeTests, Fixtures):
@@ -93,7 +97,7 @@ def test_the_variables_of_the_commands_count(site, here, monkeypatch, tmp_path):
     assert not DfsFileSystem(skip_instance_cache=True).fs.stat(here).owner
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="pandas, pyarrow and Dask")
 def test_partitioned_parquet_with_pandas_pyarrow_and_dask(site, backend, here):
     pandas, parquet = pytest.importorskip("pandas"), pytest.importorskip("pyarrow.parquet")
     options, url = site.options(backend), f"dfs:/{here}/table"

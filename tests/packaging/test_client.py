@@ -17,7 +17,7 @@ from tests.local.driver import Local
 from tests.support.packages import PINS, ROOT
 from tests.waiting import until
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(600)]
 
 
 class SmallLaptop(Laptop):
@@ -51,6 +51,7 @@ def local(tmp_path: Path) -> Iterator[Local]:
     made("down", "--force", "--purge", "--yes")
 
 
+@pytest.mark.long
 def test_it_syncs_once_and_watches(program: Path, local: Local, tmp_path: Path) -> None:
     printed = local.ok("up", "--masters", 1, "--chunkservers", 1, "--web", "--mount", local.mount)
     told, work = dict(re.findall(r"(DFS_\w+)=(\S+)", printed)), local.mount / "work"
@@ -84,6 +85,12 @@ def test_it_syncs_once_and_watches(program: Path, local: Local, tmp_path: Path) 
     assert files_below(work) == files | {b"later": b"later"}
 
 
+@pytest.mark.long(
+    covered_by=(
+        "library/test_commands.py::test_the_small_installation_has_encrypted_folders",
+        "crypt/test_drive.py",
+    )
+)
 def test_it_has_encrypted_folders(program: Path, local: Local, tmp_path: Path) -> None:
     printed = local.ok("up", "--masters", 1, "--chunkservers", 1, "--web")
     told = dict(re.findall(r"(DFS_\w+)=(\S+)", printed))

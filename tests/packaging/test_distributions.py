@@ -74,13 +74,14 @@ def test_the_source_distribution_has_documentation_and_packaging(
     assert "packaging/editor/package-lock.json" in names
 
 
-@pytest.mark.long
 def test_a_wheel_is_built_without_codemirror_if_npm_cannot_fetch_it(
     source: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     copy = shutil.copytree(source, tmp_path / "source")
     shutil.rmtree(copy / "build", ignore_errors=True)
     (copy / BUNDLE).write_text("// of other versions")
+    monkeypatch.setenv("CC", "false")  # the extensions are optional
+    monkeypatch.setenv("PIP_COMPILE", "0")
     monkeypatch.setenv("npm_config_offline", "true")
     monkeypatch.setenv("npm_config_cache", str(tmp_path / "empty"))
     with zipfile.ZipFile(built(copy, tmp_path / "wheels", *WHEEL)) as wheel:

@@ -15,7 +15,7 @@ from tests.support.packages import ROOT, is_possible, pins
 
 pytestmark = [
     pytest.mark.mount,
-    pytest.mark.long,
+    pytest.mark.long(needs="containers with Debian and systemd"),
     pytest.mark.timeout(1200),
     pytest.mark.xdist_group("package"),  # it is built once
 ]

@@ -13,7 +13,12 @@ from tests.whole.earlier import source_of
 
 EARLIER = "3aaf5fb"  # 0.2.0
 
-pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.alone, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.long(needs="containers with systemd"),
+    pytest.mark.mount,
+    pytest.mark.alone,
+    pytest.mark.timeout(3600),
+]
 
 
 def packed(source: Path, directory: Path) -> Path:

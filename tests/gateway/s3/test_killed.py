@@ -26,7 +26,7 @@ def put_until_it_dies(client: Client, bucket: str, letter: int, done: list[int])
             done.append(number)
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by=("test_together.py", "test_uploads.py"))
 def test_objects_are_whole_and_uploads_go_on(site: Site, alice: Client, bucket: str) -> None:
     begun = alice.create_multipart_upload(Bucket=bucket, Key="parts")
     about = {"Bucket": bucket, "Key": "parts", "UploadId": begun["UploadId"]}

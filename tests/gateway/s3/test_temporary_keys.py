@@ -169,7 +169,12 @@ def provider(site, tmp_path, monkeypatch, new_interpreters) -> Iterator[VaultPro
         gateway.wait()
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=(
+        "gateway/web/test_s3_keys.py::test_keys_for_id_tokens_follow_the_account",
+        "test_limited_keys.py::test_a_temporary_key_expires_and_ends_with_its_parent",
+    )
+)
 def test_boto3_renews_its_keys_during_an_upload_that_outlasts_them(
     site, provider, tmp_path, monkeypatch
 ):

@@ -412,7 +412,7 @@ def test_an_old_index_stays_while_its_process_runs(tmp_path: Path) -> None:
     assert tantivy.Index.open(str(index)).searcher().num_docs
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="OpenSearch")
 @pytest.mark.timeout(400)
 @ONE_SERVER
 def test_an_old_index_of_opensearch_is_begun_anew(opensearch: str) -> None:

@@ -61,7 +61,7 @@ def test_a_purge_erases_only_what_was_removed(engine, request, tmp_path, monkeyp
     assert (engine.long_text(4), engine.long_text(3), engine.count()) == ("other", "", 66)
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="OpenSearch")
 @pytest.mark.timeout(400)
 def test_batches_fit_the_limit_of_opensearch(opensearch):
     engine = OpenSearch(f"{opensearch}/large")

@@ -305,7 +305,6 @@ def test_texts_that_are_replaced_in_a_row_leave_the_disk_together(tmp_path: Path
     searching(tmp_path, Embedded(str(index)), work)
 
 
-@pytest.mark.long(needs="worker processes")
 def test_hostile_documents_cost_a_worker_and_nothing_else(tmp_path: Path, engine: Engine) -> None:
     async def work(site: Site) -> None:
         ann, files = await site.user(ANN), documents.hostile()
@@ -321,7 +320,7 @@ def test_hostile_documents_cost_a_worker_and_nothing_else(tmp_path: Path, engine
     searching(tmp_path, engine, work)
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="LibreOffice")
 @pytest.mark.skipif(not documents.SOFFICE, reason="LibreOffice is not installed")
 def test_documents_of_libreoffice_are_found_and_shown(tmp_path: Path, engine: Engine) -> None:
     made = documents.by_libreoffice(tmp_path, "Übersicht für das Walross")

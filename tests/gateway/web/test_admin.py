@@ -245,3 +245,26 @@ def test_the_buttons_for_servers_and_accounts_take_effect(tmp_path: Path) -> Non
         assert not was_bob(BOB.uid, site.mount.now_ns() + 60 * 10**9)
 
     on_site(tmp_path, work, masters=1)
+
+
+def test_a_new_disk_is_accepted(tmp_path: Path, expected_logs) -> None:
+    expected_logs("chunkserver.1|disk")
+
+    async def work(site: Site) -> None:
+        ann, world = await browser(site, ANN), site.scene.world
+
+        async def page() -> str:
+            await site.scene.clock.sleep(5)
+            return (await ann.ask("GET", "/admin/servers")).data.decode()
+
+        disk = re.findall(r'name="disk" value="([^"]+)"', await page())[0]
+        world.crash("chunkserver-1")
+        world.disk("chunkserver-1").wipe(disk)
+        world.restart("chunkserver-1")
+        assert "Accept the new disk" in await page()
+        form = {"server": 1, "disk": disk, "sure": "yes", "proof": PASSWORD}
+        assert (await post(ann, "servers", "accept", **form)).status == 303
+        assert "Accept the new disk" not in await page()
+        assert b"Everything works" in (await ann.ask("GET", "/admin")).data
+
+    on_site(tmp_path, work)

@@ -26,7 +26,9 @@ SCRIPT = "<script>alert(document.cookie)</script>"
 pytestmark = NEEDS
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by="test_login.py::test_with_a_second_factor_neither_password_nor_invitation_is_enough"
+)
 def test_a_login_needs_the_second_factor(office: Office) -> None:
     office.person("ada")
     tab = office.tab("ada")
@@ -62,7 +64,21 @@ def are_equal(one: Path, other: Path) -> bool:
     return subprocess.run(["cmp", one, other], check=False).returncode == 0
 
 
-@pytest.mark.long
+def test_a_dropped_folder_waits_for_the_network(office: Office, tmp_path: Path) -> None:
+    home, tab = office.person("bea"), office.tab("bea")
+    (file := tmp_path / "photos/inner/a.txt").parent.mkdir(parents=True)
+    file.write_text("text")
+    os.utime(file, (10**9, 10**9))
+    tab.page.route(uploads := re.compile("on_conflict="), lambda route: route.abort())
+    tab.drop(tmp_path / "photos")
+    tab.note("Waiting for the server")
+    tab.page.unroute(uploads)
+    tab.note("Uploaded 1 file")
+    arrived = home / "photos/inner/a.txt"
+    assert (arrived.read_text(), arrived.stat().st_mtime, tab.errors) == ("text", 10**9, [])
+
+
+@pytest.mark.long(covered_by="test_a_dropped_folder_waits_for_the_network")
 @pytest.mark.timeout(900)
 def test_a_dropped_folder_arrives_although_the_network_fails(
     office: Office, tmp_path: Path
@@ -346,26 +362,29 @@ def test_the_pages_suit_phones_and_screen_readers(office: Office, colours: Any, 
         tab.judge(f"{colours}-{name}")
 
 
-@pytest.mark.long
+@pytest.mark.parametrize(
+    ("files", "matches"),
+    [(600, "1 item"), pytest.param(12_000, "11 items", marks=pytest.mark.long)],
+)
 @pytest.mark.timeout(900)
-def test_a_folder_of_12_000_files_scrolls(office: Office) -> None:
-    office.fill(office.person("gus"), (f"file {number}" for number in range(12_000)))
-    tab = office.tab("gus")
-    expect(tab.page.locator("#count")).to_have_text("12,000 items", timeout=300_000)
+def test_a_large_folder_scrolls(office: Office, files: int, matches: str) -> None:
+    office.fill(office.person(f"gus{files}"), (f"file {number}" for number in range(files)))
+    tab = office.tab(f"gus{files}")
+    expect(tab.page.locator("#count")).to_have_text(f"{files:,} items", timeout=300_000)
     tab.page.get_by_role("grid").press("End")
-    expect(tab.row("file 11999")).to_be_in_viewport()
+    expect(tab.row(f"file {files - 1}")).to_be_in_viewport()
     assert tab.page.get_by_role("row").count() < 100
     tab.button("Name").click()
-    expect(tab.row("file 11999")).to_have_attribute("aria-rowindex", "2")
-    tab.page.get_by_role("grid").press("Control+a")
-    tab.button("Download").click()
-    tab.note("One download takes up to 10,000 items")
-    tab.page.get_by_role("grid").press("Escape")
+    expect(tab.row(f"file {files - 1}")).to_have_attribute("aria-rowindex", "2")
+    if files > 10_000:
+        tab.page.get_by_role("grid").press("Control+a")
+        tab.button("Download").click()
+        tab.note("One download takes up to 10,000 items")
+        tab.page.get_by_role("grid").press("Escape")
     tab.page.get_by_label("Filter").fill("e 543")
-    expect(tab.page.locator("#count")).to_have_text("11 items")
+    expect(tab.page.locator("#count")).to_have_text(matches)
 
 
-@pytest.mark.long
 def test_the_viewer_knows_old_encodings_and_goes_with_back(office: Office) -> None:
     home, text = office.person("tess"), "Grüße für 5 €"
     (folder := home / "texts").mkdir()

@@ -10,7 +10,7 @@ from playwright.sync_api import expect
 
 from tests.gateway.web.browser import NEEDS, WITH_AXE, WITH_CODEMIRROR, Office, give
 
-pytestmark = [*NEEDS, WITH_AXE, WITH_CODEMIRROR, pytest.mark.long]
+pytestmark = [*NEEDS, WITH_AXE, WITH_CODEMIRROR]
 MINUTES = """# Harbour meeting
 
 The **offer** goes out on Friday. <img src=x onerror=alert(1)>
@@ -76,6 +76,7 @@ def test_markdown_is_formatted_searched_and_previewed(office: Office) -> None:
     assert tab.errors + other.errors == []
 
 
+@pytest.mark.long
 def test_thousands_of_replacements_arrive_and_are_undone(office: Office) -> None:
     file = text_of(office, "bob", "list.txt", text := "😀 old\n" * 2000)
     tab = office.tab("bob")
@@ -134,6 +135,7 @@ def test_a_second_escape_drops_no_typing(office: Office) -> None:
     office.local.until(lambda: file.read_text() == "typed")
 
 
+@pytest.mark.long
 def test_tasks_and_panels_show_on_a_phone_and_typing_outlasts_a_login(office: Office) -> None:
     file = text_of(office, "planner", "Tasks for the harbour.md", "- [x] www.example.org\n- [ ] b")
     tab = office.tab("planner")

@@ -78,7 +78,12 @@ def test_colleagues_have_their_own_undo_and_cursors_through_a_rename(office: Off
     assert ray.errors + sue.errors == []
 
 
-@long
+@long(
+    covered_by=(
+        "test_colleagues_have_their_own_undo_and_cursors_through_a_rename",
+        "test_editing.py::test_nothing_is_lost_or_doubled_while_savers_die",
+    )
+)
 @WITH_CODEMIRROR
 def test_two_browsers_on_two_gateways_type_while_a_mount_appends(office: Office) -> None:
     home = office.person("kim")
@@ -105,7 +110,9 @@ def test_two_browsers_on_two_gateways_type_while_a_mount_appends(office: Office)
         assert os.listdir(home) == [file.name]
 
 
-@long
+@long(
+    covered_by=("test_admin.py::test_grave_actions_ask_again_and_all_are_recorded", "test_login.py")
+)
 def test_an_administrator_needs_no_shell(office: Office) -> None:
     office.person("lou", "--role", "admin")
     tab = office.tab("lou")
@@ -132,7 +139,7 @@ def test_an_administrator_needs_no_shell(office: Office) -> None:
     assert tab.errors + invited.errors == []
 
 
-@long
+@long(covered_by="test_admin.py::test_a_new_disk_is_accepted")
 def test_an_administrator_replaces_a_disk(office: Office, tmp_path: Path) -> None:
     local = Local(tmp_path)
     try:
@@ -170,7 +177,7 @@ def test_an_administrator_replaces_a_disk(office: Office, tmp_path: Path) -> Non
         local("down", "--force", "--purge", "--yes")
 
 
-@long
+@long(covered_by="test_open_id.py")
 @pytest.mark.skipif(not PROVIDER.exists(), reason="oidc-provider is not installed")
 def test_a_person_logs_in_through_a_provider_until_removed_there(
     office: Office, tmp_path: Path
@@ -205,7 +212,12 @@ def test_a_person_logs_in_through_a_provider_until_removed_there(
     office.dfs("user", "provider", "remove", "corp")
 
 
-@long
+@long(
+    covered_by=(
+        "test_everyday_pages_suit_keys_phones_and_screen_readers",
+        "test_browser.py::test_a_large_folder_scrolls",
+    )
+)
 @pytest.mark.timeout(900)
 def test_a_folder_of_1500_photos_is_a_grid_that_scrolls(office: Office) -> None:
     (folder := office.person("ola") / "photos").mkdir()
@@ -237,8 +249,9 @@ def furnish(office: Office, name: str) -> Path:
     return home
 
 
+@pytest.mark.long_except("light-1100")
 @WITH_AXE
-@pytest.mark.parametrize(("colours", "width"), [pytest.param(*one, marks=long) for one in LOOKS])
+@pytest.mark.parametrize(("colours", "width"), LOOKS)
 @pytest.mark.timeout(900)
 def test_everyday_pages_suit_keys_phones_and_screen_readers(
     office: Office, tmp_path: Path, colours: Any, width: int
@@ -356,7 +369,6 @@ def test_administrators_pages_suit_phones_and_screen_readers(
     tab.judge(f"{name}-confirm")
 
 
-@long
 def test_rows_are_dragged_and_system_files_are_hidden(office: Office) -> None:
     home = furnish(office, "pia")
     (home / ".DS_Store").touch()

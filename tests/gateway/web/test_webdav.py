@@ -338,3 +338,16 @@ def test_a_folder_that_may_not_be_read_is_not_listed(tmp_path: Path) -> None:
         await expect(ann, 403, "PROPFIND", "/dav/closed", depth="1")
 
     on_site(tmp_path, work, masters=1)
+
+
+def test_a_listing_goes_on_over_several_pages(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("dfs.gateway.web.dav.properties.PAGE", 2)
+
+    async def work(site: Site) -> None:
+        ann = await site.user(ANN)
+        for name in "abcde":
+            await site.put(ANN, f"/ann/{name}")
+        answer = await expect(ann, 207, "PROPFIND", "/dav/", depth="1")
+        assert [answer.data.count(b">/dav/%c<" % name) for name in b"abcde"] == [1] * 5
+
+    on_site(tmp_path, work)

@@ -73,7 +73,7 @@ def test_all_groups_of_litmus_pass(served: Served, tmp_path: Path) -> None:
     assert groups == ["basic", "copymove", "props", "locks", "http"], printed
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="cadaver")
 @needs("cadaver")
 def test_cadaver(served: Served, tmp_path: Path) -> None:
     (tmp_path / ".netrc").write_text(f"default login {served.home.name} password {served.token}\n")
@@ -86,7 +86,7 @@ def test_cadaver(served: Served, tmp_path: Path) -> None:
     assert (os.listdir(served.home / "c"), (tmp_path / "back").read_text()) == (["c d"], "text")
 
 
-@pytest.mark.long
+@pytest.mark.long_except("owncloud")
 @needs("rclone")
 @pytest.mark.parametrize("vendor", ["other", "owncloud"])
 def test_rclone(served: Served, tmp_path: Path, vendor: str) -> None:
@@ -104,7 +104,7 @@ def test_rclone(served: Served, tmp_path: Path, vendor: str) -> None:
     assert not (served.home / vendor).exists()
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="davfs2")
 @needs("mount.davfs")
 @pytest.mark.skipif(os.getuid() != 0, reason="only root mounts it")
 def test_davfs2(served: Served, tmp_path: Path) -> None:
@@ -132,7 +132,7 @@ def small_gateway(served: Served) -> Iterator[tuple[int, int]]:
         yield gateway.pid, port
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_webdav.py::test_a_listing_goes_on_over_several_pages")
 def test_a_large_listing_streams(served: Served, small_gateway) -> None:
     pid, port = small_gateway
     (folder := served.home / "many").mkdir()
