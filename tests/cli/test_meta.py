@@ -107,6 +107,10 @@ def test_what_was_loaded_can_be_dumped_without_any_master(
     assert after["records"]["inodes"] == before["records"]["inodes"]
     assert after["lineage"] > before["lineage"] == 0
     assert json.loads(checked.stdout)["digest"] == after["digest"]
+    recovered = driver.dfs("master", "recover", "--config", config, "--yes")
+    assert recovered.returncode == 0, recovered.stderr
+    checked = driver.dfs("meta", "check", "--offline", config, "--json")
+    assert json.loads(checked.stdout)["lineage"] > after["lineage"]
 
 
 def test_without_a_recovery_there_is_nothing_to_end(dfs: Dfs) -> None:

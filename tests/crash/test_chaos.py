@@ -10,7 +10,17 @@ import pytest
 from tests.crash.chaos import all_work, chaos, prepare
 from tests.crash.cluster import Cluster
 
-pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.alone, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.long(
+        covered_by=(
+            "acceptance/test_acceptance.py::test_they_go_on_when_processes_die",
+            "test_crash.py",
+        )
+    ),
+    pytest.mark.mount,
+    pytest.mark.alone,
+    pytest.mark.timeout(600),
+]
 
 MINUTES = 0.5  # four kills
 EVERY_S = 9.0

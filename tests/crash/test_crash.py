@@ -78,14 +78,14 @@ def noticed(made: Make, base: Path, fault: str) -> bool:
         return any(REFUSED.search(log.read_text()) for log in base.glob("root/logs/*.log"))
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_what_was_acknowledged_survives_kills_and_stops")
 @pytest.mark.parametrize("fault", faults.SHOWN_BY_KILLS)
 def test_broken_durability_is_noticed(made: Make, tmp_path: Path, fault: str) -> None:
     assert noticed(made, tmp_path, fault)
 
 
 @needs_disks
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_what_was_synced_survives_power_loss")
 @pytest.mark.parametrize("fault", faults.SHOWN_BY_POWER_CUTS)
 def test_a_missing_fsync_is_noticed_when_power_is_lost(
     made: Make, tmp_path: Path, fault: str

@@ -56,7 +56,7 @@ def test_a_log_has_its_first_lines(lines: tuple[int, ...], done: int, sound: boo
     assert (not appended(files(log=log), done)) is sound
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by=("test_crash.py", "leases/test_owned.py"))
 @pytest.mark.mount
 @pytest.mark.timeout(300)
 def test_a_killed_mount_leaves_a_moment_that_it_went_through(tmp_path: Path) -> None:

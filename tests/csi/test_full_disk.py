@@ -12,7 +12,7 @@ import pytest
 from tests.csi.driver import NEEDS, Driver
 from tests.local.driver import Local
 
-pytestmark = [*NEEDS, pytest.mark.long]
+pytestmark = NEEDS
 
 
 def test_a_write_error_outlasts_the_process_that_has_seen_it(tmp_path: Path) -> None:

@@ -23,7 +23,6 @@ from tests.csi.driver import MIB, NEEDS, Driver, pid_of
 from tests.waiting import pause, until
 
 pytestmark = NEEDS
-long = pytest.mark.long
 resends = pytest.mark.skipif(not is_at_least((6, 9)), reason="this kernel repeats no requests")
 
 
@@ -72,7 +71,6 @@ def test_a_killed_process_leaves_files_locks_and_unwritten_data(driver: Driver) 
     driver.unpublish(id)
 
 
-@long
 def test_a_call_in_progress_is_repeated_or_refused_and_never_hangs(driver: Driver) -> None:
     volume, data = driver.publish(id := driver.create("progress")), os.urandom(MIB)
     with ThreadPoolExecutor() as pool, (volume / "data").open("wb", 0) as file:
@@ -150,7 +148,6 @@ def kill_at_some_moment(chance: Random, volume: Path) -> None:
     until(lambda: pid_of(volume) != pid)
 
 
-@long
 @resends
 def test_an_attribute_is_created_and_removed_once_whatever_is_killed(driver: Driver) -> None:
     volume, chance = driver.publish(id := driver.create("attributes")), Random(1)
@@ -175,7 +172,12 @@ def test_an_attribute_is_created_and_removed_once_whatever_is_killed(driver: Dri
     driver.unpublish(id)
 
 
-@long
+@pytest.mark.long(
+    covered_by=(
+        "test_a_killed_process_leaves_files_locks_and_unwritten_data",
+        "test_no_call_fails_while_the_drivers_processes_are_replaced",
+    )
+)
 @resends
 @pytest.mark.timeout(900)
 def test_no_call_fails_at_whatever_moment_the_process_is_killed(driver: Driver) -> None:
@@ -183,7 +185,6 @@ def test_no_call_fails_at_whatever_moment_the_process_is_killed(driver: Driver) 
     while_working(driver, "kills", *[kill] * 10, replacing(driver, "mounts", signal.SIGKILL))
 
 
-@long
 def test_what_others_have_changed_meanwhile_stays_and_is_reported(driver: Driver) -> None:
     volume = driver.publish(id := driver.create("conflict"))
     files = [
@@ -211,7 +212,6 @@ def test_what_others_have_changed_meanwhile_stays_and_is_reported(driver: Driver
     driver.unpublish(id)
 
 
-@long
 def test_a_shutdown_without_the_cluster_loses_nothing(driver: Driver) -> None:
     volume, data = driver.publish(id := driver.create("shutdown")), os.urandom(MIB)
     file = (volume / "last").open("wb", 0)
@@ -231,7 +231,6 @@ def test_a_shutdown_without_the_cluster_loses_nothing(driver: Driver) -> None:
     driver.unpublish(id)
 
 
-@long
 def test_a_lock_stays_while_others_only_look(driver: Driver) -> None:
     volume = driver.publish(id := driver.create("looked-at"))
     with (volume / "file").open("wb", 0) as file:
@@ -246,7 +245,6 @@ def test_a_lock_stays_while_others_only_look(driver: Driver) -> None:
     driver.unpublish(id)
 
 
-@long
 def test_what_a_power_loss_has_left_stops_no_other_volume(driver: Driver) -> None:
     (left := driver.base / "state/mounts/.left").mkdir()
     for name in ("mount.json", "facts", "7.1.writes"):
@@ -266,7 +264,12 @@ def lane_bytes(pid: int) -> int:
     return 0
 
 
-@long
+@pytest.mark.long(
+    covered_by=(
+        "test_no_call_fails_while_the_drivers_processes_are_replaced",
+        "whole/test_lanes.py::test_lanes_carry_fresh_packed_and_overlaid_data",
+    )
+)
 def test_reads_on_lanes_go_on_with_the_next_process(driver: Driver) -> None:
     """The file is packed, or it would be read from the replica on this machine."""
     volume, data = driver.publish(id := driver.create("lanes")), os.urandom(12 * MIB)

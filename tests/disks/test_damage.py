@@ -100,7 +100,9 @@ def test_a_damaged_replica_is_replaced(rig: Rig, kind: str) -> None:
     until(lambda: rig.sound(3), "the replica is whole after a restart, too", MENDED_S)
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=("test_a_damaged_replica_is_replaced", "chunkserver/disk/test_store.py")
+)
 def test_a_damaged_block_is_kept_in_quarantine(rig: Rig) -> None:
     write_three(rig)
     bad = rig.copies()[:1]

@@ -112,7 +112,7 @@ def test_readers_see_no_error_while_one_disk_works(rig: Rig, call: str) -> None:
         assert rig.read() == DATA
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_writers_see_no_error_while_one_disk_works")
 def test_new_files_go_to_the_disks_that_work(rig: Rig) -> None:
     rig.write(DATA)
     rig.fail(rig.copies()[:2], "write", errno.EIO)
@@ -146,7 +146,12 @@ def test_an_error_of_all_disks_reaches_the_application(impatient: Rig, error: st
     assert impatient.read() == NEW
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=(
+        "disks/test_damage.py::test_where_no_replica_is_good_that_range_alone_is_eio",
+        "simulation/test_failed_disks.py",
+    )
+)
 def test_a_read_that_no_disk_can_serve_is_eio(impatient: Rig) -> None:
     impatient.write(DATA)
     impatient.fail(impatient.copies(), "read", errno.EIO)

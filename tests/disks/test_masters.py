@@ -49,8 +49,8 @@ def test_a_leader_whose_disk_fails_ends_and_the_others_go_on(rig: Rig, call: str
     assert rig.cluster.masters_differ() == ""
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("part", always(("0.5", "0.02"), "0.5"))
+@pytest.mark.long(covered_by="master/backup/test_opening.py::test_a_master_does_not_start_on_it")
+@pytest.mark.parametrize("part", ["0.5", "0.02"])
 def test_a_master_with_a_state_cut_short_refuses_in_one_line(rig: Rig, part: str) -> None:
     for number in range(100):
         rig.write(b"data", f"file-{number}")

@@ -139,7 +139,7 @@ def test_deep_paths_and_dot_dot(mounted: Path) -> None:
 # -- reading directories
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_entries_that_stay_are_listed_once_whatever_goes")
 def test_a_huge_directory_is_listed_completely(mounted: Path) -> None:
     """One listing of all, and every entry once; made as links, which is the fastest."""
     names = {f"entry-{number:06}" for number in range(MANY)}

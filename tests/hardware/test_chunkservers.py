@@ -11,7 +11,11 @@ from tests.hardware.links import JUMBO_MTU
 from tests.hardware.programs import Programs, content, write_synced
 from tests.waiting import until
 
-pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.long(covered_by="simulation/test_sick_chunkservers.py"),
+    pytest.mark.mount,
+    pytest.mark.timeout(600),
+]
 
 SICK, SIZE = "c2", 600_000
 

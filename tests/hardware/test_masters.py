@@ -8,7 +8,12 @@ from tests.hardware.links import JUMBO_MTU
 from tests.hardware.programs import Programs, write_synced
 from tests.waiting import until
 
-pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.alone, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.long(covered_by="simulation/test_sick_masters.py"),
+    pytest.mark.mount,
+    pytest.mark.alone,
+    pytest.mark.timeout(600),
+]
 
 PATIENCE_S = 120.0
 MASTERS = ("m1", "m2", "m3")

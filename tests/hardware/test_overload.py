@@ -25,7 +25,9 @@ OF_A_REPAIR = "SERVER_DEAD chunkserver 1 |LACKS_COPIES|SETTLING"
 OF_A_BROKEN_WRITE = "is yet to be resynced|has no replica of chunk|here, the request names"
 
 pytestmark = [
-    pytest.mark.long,
+    pytest.mark.long(
+        covered_by=("simulation/test_sick_chunkservers.py", "simulation/test_sick_masters.py")
+    ),
     pytest.mark.mount,
     pytest.mark.alone,
     pytest.mark.timeout(2 * OVERLOAD_S + 400),

@@ -11,7 +11,12 @@ import pytest
 from tests.hardware.programs import Programs, content, write_synced
 from tests.waiting import until
 
-pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.alone, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.long(covered_by="simulation/test_sick_reads.py"),
+    pytest.mark.mount,
+    pytest.mark.alone,
+    pytest.mark.timeout(600),
+]
 
 SIZE = 6 << 20
 FILES = 4

@@ -8,7 +8,7 @@ from tests.hardware.links import JUMBO_MTU
 from tests.hardware.programs import Programs, content, write_synced
 from tests.waiting import until
 
-pytestmark = [pytest.mark.long, pytest.mark.mount]
+pytestmark = [pytest.mark.long(needs="modelled hardware"), pytest.mark.mount]
 SIZE = 100_000
 
 

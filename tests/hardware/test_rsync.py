@@ -9,7 +9,11 @@ import pytest
 from tests.house import ROOT
 from tests.waiting import until
 
-pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.long(covered_by="simulation/test_sick_chunkservers.py"),
+    pytest.mark.mount,
+    pytest.mark.timeout(600),
+]
 
 
 def test_rsync_copies_a_tree_there_and_back_while_a_disk_hangs(start_cluster, tmp_path):

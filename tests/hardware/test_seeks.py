@@ -9,7 +9,12 @@ import pytest
 from chunkserver.disk._header_index import SLOT_BYTES
 from tests.waiting import until
 
-pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.alone, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.long(covered_by="simulation/test_seeks.py"),
+    pytest.mark.mount,
+    pytest.mark.alone,
+    pytest.mark.timeout(600),
+]
 
 FILES = 300
 FILE_BYTES = 100 << 10

@@ -72,7 +72,6 @@ def test_status_says_what_runs_where(local: Local) -> None:
     assert os.path.isdir(master["data_dir"])
 
 
-@pytest.mark.long
 def test_a_cluster_that_grows_makes_more_copies_of_what_it_has(local: Local) -> None:
     local.ok("up", "--mount", local.mount, "--masters", 1, "--chunkservers", 1)
     (local.mount / "file").write_bytes(bytes(1 << 20))
@@ -134,7 +133,6 @@ def test_a_mount_in_use_stays_unless_forced(local: Local) -> None:
             os.close(user)
 
 
-@pytest.mark.long
 def test_down_tells_when_something_written_is_lost(local: Local) -> None:
     local.ok("up", "--masters", 1, "--chunkservers", 1)
     with (local.root / "client.toml").open("a") as config:
@@ -257,7 +255,6 @@ def test_an_empty_root_does_not_mean_the_default_one(local: Local) -> None:
     assert (done.returncode, "--root is empty" in done.stderr) == (2, True)
 
 
-@pytest.mark.long
 def test_down_ends_an_idle_mount_whose_master_cannot_start(local: Local) -> None:
     local.ok("up", "--masters", 1, "--chunkservers", 1, "--mount", local.mount)
     os.kill(local.pids()["master", 1], signal.SIGKILL)

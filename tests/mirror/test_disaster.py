@@ -188,7 +188,9 @@ def etags_of_new_bytes(programs, data):
     ).split()
 
 
-@pytest.mark.long(needs="real processes")
+@pytest.mark.long(
+    covered_by="shards/test_mirror.py::test_etags_follow_the_forced_promotion_of_their_own_shard"
+)
 @pytest.mark.timeout(300)
 def test_a_promoted_site_gives_no_etag_of_a_lost_version_to_other_bytes(start):
     a, b = start(0, math.inf, 0, "--masters=1", "--chunkservers=1")
@@ -215,7 +217,12 @@ def test_a_promoted_site_gives_no_etag_of_a_lost_version_to_other_bytes(start):
         b.dfs("mirror", "demote")
 
 
-@pytest.mark.long(needs="real processes")
+@pytest.mark.long(
+    covered_by=(
+        "test_same_files.py",
+        "shards/test_mirror.py::test_a_mirror_shows_all_shards_and_is_promoted",
+    )
+)
 @pytest.mark.timeout(900)
 def test_a_site_burns_down_comes_back_and_takes_over_again(start, tmp_path):
     a, b = start(100, 20, 0.01, "--masters=1")

@@ -19,7 +19,6 @@ from tests.waiting import until
 
 pytestmark = [
     pytest.mark.mount,
-    pytest.mark.long,
     pytest.mark.timeout(300),
     pytest.mark.skipif(os.geteuid() != 0, reason="mounting small file systems needs root"),
 ]
@@ -201,11 +200,15 @@ def the_cluster_was_set_up_a_year_ahead(machines: Machines) -> None:
     assert "is not ahead" in machines.dfs("clock", "reset").stdout
 
 
+@pytest.mark.long_except("a_disk_mounts_late_and_is_then_replaced")
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.__name__)
 def test_the_verdict_after(row: Callable[[Machines], None], machines: Machines) -> None:
     row(machines)
 
 
+@pytest.mark.long(
+    covered_by="runtime/test_write_ahead_log.py::test_damage_to_any_byte_of_a_synced_commit_is_refused"
+)
 def test_a_killed_master_refuses_its_damaged_log(machines: Machines) -> None:
     begin(machines)
     for n in range(3):

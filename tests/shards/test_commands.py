@@ -5,10 +5,11 @@ import json
 import pytest
 
 import dfs
+from dfs.namespace.shard_inodes import shard_of
 from tests.shards.real import Sharded
 from tests.support.scenarios import content
 
-pytestmark = [pytest.mark.long(needs="real processes"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(900)]
 
 LARGE = content(1, 300_000)
 
@@ -46,6 +47,13 @@ def test_files_and_their_history(shards: Sharded, tmp_path):
     assert shards.json("info", "/v/2/tree/file")[0]["chunks"][0]["problems"] == []
     assert "dfs volume remove" in shards.refusal("rm", "-r", "/v/1")
 
+    told = shards.run("volume", "move", "/v/2", "--shard", 3)
+    (old,) = (one["inode"] for one in shards.json("volume", "list") if one["old_copy"])
+    assert f"dfs volume discard {old}" in told
+    shards.run("volume", "discard", old)
+    assert not any(one["old_copy"] for one in shards.json("volume", "list"))
+    assert shard_of(shards.json("stat", "/v/2/tree/file")[0]["inode"]) == 3
+
 
 def test_reports_and_settings(shards: Sharded, tmp_path):
     (tmp_path / "file").write_bytes(LARGE)
@@ -77,7 +85,11 @@ def test_reports_and_settings(shards: Sharded, tmp_path):
     shards.run("volume", "detach", "/v/2")
     assert f"dfs volume attach {root}" in shards.attempt("fsck").stdout
     shards.run("volume", "attach", root, "/elsewhere")
+    spare = shards.json("shard", "list")[3]
     shards.run("shard", "remove", 3)
+    assert [one["shard"] for one in shards.json("shard", "list")] == [0, 1, 2]
+    assert spare["leader"] in shards.run("shard", "add", 3, *spare["masters"])
+    assert spare["leader"] in shards.run("shard", "list")
     shards.run("shard", "sync")
     shards.run("status", "--check")
     shards.kill_shard(0)
@@ -95,7 +107,6 @@ def test_a_status_as_json_covers_all_shards(cluster: Sharded):
     assert json.loads(done.stdout)["other_shards"][0]["error"]
 
 
-@pytest.mark.long(needs="real processes")
 def test_arrays_as_json_cover_all_shards(cluster: Sharded):
     cluster.ok("up", "--shards", 2, "--masters", 1, "--chunkservers", 1)
     with_ids = [f"{what} list --all-shards" for what in ("node", "disk", "session", "master")]

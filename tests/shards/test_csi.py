@@ -12,7 +12,7 @@ from fuse.csi import messages as m
 from tests.csi.driver import MIB, NEEDS, Driver, pid_of, refused
 from tests.shards.real import Sharded
 
-pytestmark = [pytest.mark.timeout(1200), pytest.mark.long, *NEEDS]
+pytestmark = [pytest.mark.timeout(1200), *NEEDS]
 
 
 @pytest.fixture
@@ -25,7 +25,8 @@ def driver(cluster: Sharded, tmp_path: Path) -> Iterator[Driver]:
     made.end()
 
 
-def test_claims_are_volumes_of_all_shards(cluster: Sharded, driver: Driver):
+@pytest.mark.parametrize("loses_a_shard", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_claims_are_volumes_of_all_shards(cluster: Sharded, driver: Driver, loses_a_shard: bool):
     def shard(id: str) -> int:
         return shard_of((cluster.mount / id[1:]).stat().st_ino)
 
@@ -47,7 +48,8 @@ def test_claims_are_volumes_of_all_shards(cluster: Sharded, driver: Driver):
         os.fsync(file.fileno())
     assert "hot" in cluster.run("class", "list", f"{id}/file")
 
-    cluster.kill_shard(2)
+    if loses_a_shard:
+        cluster.kill_shard(2)
     asked = m.CreateSnapshot(id, "first")
     while not (
         taken := driver.call("Controller/CreateSnapshot", asked, m.OneSnapshot).snapshot
@@ -58,10 +60,11 @@ def test_claims_are_volumes_of_all_shards(cluster: Sharded, driver: Driver):
     for copy in copies:
         assert (shard(copy), (cluster.mount / copy[1:] / "file").read_bytes()) == (1, data)
     fresh = driver.create("fresh")
-    assert shard(fresh) != 2
-    with refused("UNAVAILABLE"):
-        driver.call("Controller/DeleteVolume", m.ById(claims[2]))
-    cluster.ok("up")
+    if loses_a_shard:
+        assert shard(fresh) != 2
+        with refused("UNAVAILABLE"):
+            driver.call("Controller/DeleteVolume", m.ById(claims[2]))
+        cluster.ok("up")
 
     driver.unpublish(id)
     cluster.run(

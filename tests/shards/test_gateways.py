@@ -16,7 +16,11 @@ from tests.shards.real import Sharded
 from tests.support.scenarios import content
 from tests.waiting import pause
 
-pytestmark = [pytest.mark.timeout(2400), pytest.mark.long, *NEEDS]
+pytestmark = [
+    pytest.mark.timeout(2400),
+    pytest.mark.long(covered_by=("test_drive.py", "test_s3.py", "test_web.py")),
+    *NEEDS,
+]
 
 FOLDERS = {f"{TEAM}/{shard}": shard for shard in range(3)}
 CALM_S = 3.0  # between kills

@@ -20,7 +20,7 @@ from tests.support.scenarios import content
 from tests.waiting import pause
 from tests.whole.earlier import source_of
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(2400)]
 
 LISTING = "find . -type f -exec md5sum {} + | sort -k2; find . -printf '%y %m %p %l\\n' | sort"
 CALM_S = 3.0  # between kills
@@ -43,6 +43,9 @@ def start(cluster: Sharded, masters: int, chunkservers: int) -> None:
         cluster.run("volume", "create", f"/v/{shard}", "--shard", shard)
 
 
+@pytest.mark.long(
+    covered_by="shards/test_namespace.py::test_a_call_waits_for_the_failover_of_its_shard"
+)
 def test_rsync_mv_and_find_go_on_while_leaders_are_killed(cluster: Sharded, tmp_path: Path):
     source, killed = make_tree(tmp_path / "source"), []
     expected = cluster.sh(LISTING, source)
@@ -71,6 +74,9 @@ def test_rsync_mv_and_find_go_on_while_leaders_are_killed(cluster: Sharded, tmp_
     cluster.until(lambda: cluster.attempt("fsck").returncode == 0)
 
 
+@pytest.mark.long(
+    covered_by="shards/test_namespace.py::test_a_silent_shard_fails_and_holds_up_no_other"
+)
 def test_with_a_shard_stopped_rsync_deletes_nothing_and_other_work_goes_on(
     cluster: Sharded, tmp_path: Path
 ):
@@ -155,6 +161,9 @@ class Users:
             assert (found["Body"].read(), found["ETag"]) == (data, f'"{md5(data).hexdigest()}"')
 
 
+@pytest.mark.long(
+    covered_by=("test_commands.py", "test_moves_and_gateways.py", "whole/test_upgrade.py")
+)
 def test_a_running_cluster_of_0_9_0_upgrades_and_moves_a_volume_to_a_second_shard(
     cluster: Sharded, tmp_path: Path
 ):

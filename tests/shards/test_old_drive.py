@@ -17,7 +17,7 @@ from tests.shards.real import Sharded
 from tests.support.scenarios import content
 
 pytestmark = [
-    pytest.mark.long,
+    pytest.mark.long(covered_by="test_drive.py"),
     pytest.mark.mount,
     pytest.mark.timeout(1200),
     pytest.mark.skipif(os.getuid() != 0, reason="only root makes accounts"),

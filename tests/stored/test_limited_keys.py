@@ -9,7 +9,11 @@ from tests.shards.real import Sharded
 from tests.stored.cluster import SERVERS, unpack
 from tests.whole.earlier import source_of
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.mount,
+    pytest.mark.long(covered_by="gateway/s3/test_limited_keys.py"),
+    pytest.mark.timeout(600),
+]
 RELEASE, UID = "d2be394d", 4711
 UNKNOWN = (403, "InvalidAccessKeyId")
 

@@ -8,7 +8,7 @@ from tests.shards.real import Sharded
 from tests.stored.cluster import HOME, SERVERS, unpack, web_api
 from tests.whole.earlier import source_of
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(600)]
 RELEASE = "d2be394d"
 
 

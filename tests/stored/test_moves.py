@@ -11,7 +11,17 @@ from tests.shards.real import Sharded
 from tests.stored.cluster import FACTS, HOME, SERVERS, all_facts, facts, fill, unpack, web_api
 from tests.whole.earlier import source_of
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.mount,
+    pytest.mark.long(
+        covered_by=(
+            "leases/test_quota_renames.py",
+            "shards/test_moves_and_gateways.py",
+            "test_versions.py",
+        )
+    ),
+    pytest.mark.timeout(900),
+]
 RELEASE = "d2be394d"
 
 

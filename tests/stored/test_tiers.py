@@ -8,7 +8,13 @@ from tests.stored.cluster import SERVERS
 from tests.support.sim_packs import text
 from tests.whole.earlier import source_of
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [
+    pytest.mark.mount,
+    pytest.mark.long(
+        covered_by=("master/packs/test_returning.py", "master/packs/test_tiering_policy.py")
+    ),
+    pytest.mark.timeout(600),
+]
 RELEASE = "d2be394d"
 DATA = text(1, 200_000)
 

@@ -17,7 +17,6 @@ from tests.local.driver import Local
 
 pytestmark = [
     pytest.mark.mount,
-    pytest.mark.long,
     pytest.mark.timeout(900),
     pytest.mark.skipif(os.getuid() != 0, reason="only root makes volumes"),
 ]
@@ -91,6 +90,7 @@ def site(tmp_path):
         yield Site(local, mounts, stack)
 
 
+@pytest.mark.long(covered_by="test_users.py")
 def test_git_rsync_and_sqlite_work_with_mapped_users_through_a_failover(site: Site):
     site.start(masters=3)
     user = site.mount(site.credential("user", "--user", f"{USER}:{USER}"))
@@ -149,6 +149,12 @@ def test_squashed_root_uses_no_name_that_a_user_has_left_in_the_kernel(site: Sit
         os.getxattr(mount / "before", "user.note")
 
 
+@pytest.mark.long(
+    covered_by=(
+        "fuse/test_background.py",
+        "volumes/test_history.py::test_snapshots_show_what_was_in_the_volume_at_their_time",
+    )
+)
 def test_a_mount_from_fstab_begins_without_a_master_and_shows_the_volumes_snapshots(site: Site):
     site.start(masters=1)
     site.admin("mkdir", "-p", "/acme/folder/inner")
@@ -183,6 +189,7 @@ def test_a_mount_shows_its_credentials_rights_and_is_not_taken_for_another(site:
         site.mount(writer)
 
 
+@pytest.mark.long(needs="pjdfstest")
 @pytest.mark.skipif("DFS_PJDFSTEST" not in os.environ, reason="needs pjdfstest")
 def test_pjdfstest_passes(site: Site):
     site.start(masters=1)

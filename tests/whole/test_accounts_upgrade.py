@@ -15,7 +15,11 @@ from tests.gateway.s3.conftest import Site, refused, start_gateway
 from tests.support.upgrades import EARLIER, LATER
 from tests.whole.earlier import Cluster, source_of
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = [
+    pytest.mark.mount,
+    pytest.mark.long(covered_by="cli/operators/test_user.py"),
+    pytest.mark.timeout(400),
+]
 
 
 @pytest.fixture(params=[EARLIER, LATER])

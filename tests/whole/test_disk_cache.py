@@ -22,7 +22,7 @@ from tests.local.driver import Local
 from tests.waiting import pause
 from tests.whole.exerciser import run_fsx_until, step
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(900)]
 
 FILE_BYTES = 3 << 20
 ROUNDS = 5  # of snapshots and packing
@@ -73,6 +73,7 @@ def rig(local: Local, tmp_path: Path, request: pytest.FixtureRequest) -> Iterato
     ok("a", "fsck")
 
 
+@pytest.mark.long(covered_by="simulation/test_disk_cache.py")
 def test_random_changes_are_seen_on_both_mounts(rig: Rig) -> None:
     chance = random.Random(1)
     model = bytearray(chance.randbytes(FILE_BYTES))
@@ -84,6 +85,7 @@ def test_random_changes_are_seen_on_both_mounts(rig: Rig) -> None:
     assert all(path.read_bytes() == model for path in rig.paths)
 
 
+@pytest.mark.long(needs="fsx")
 @pytest.mark.skipif("DFS_FSX" not in os.environ, reason="needs fsx: its path in DFS_FSX")
 def test_fsx_is_clean(rig: Rig, tmp_path: Path) -> None:
     run_fsx_until(rig.done, rig.paths, "-c", 10, "-l", FILE_BYTES, "-P", tmp_path)

@@ -56,7 +56,13 @@ def content(n: int) -> bytes:
     return bytes([n + 1]) * FILE_BYTES
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=(
+        "client/test_failures.py",
+        "chunkserver/test_data_path.py",
+        "simulation/test_trash_limits.py",
+    )
+)
 def test_full_disks_are_enospc_and_recover(small_disks: Local) -> None:
     local = small_disks
     local.ok("up", "--mount", local.mount)

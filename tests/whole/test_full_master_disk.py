@@ -74,7 +74,9 @@ def test_a_disk_that_is_filling_up_takes_no_more_names(small: Local) -> None:
     assert ("master", 1) in small.pids()
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by="disks/test_masters.py::test_a_leader_whose_disk_fails_ends_and_the_others_go_on"
+)
 def test_a_full_disk_ends_the_master_and_loses_nothing(small: Local, tmp_path: Path) -> None:
     local = small
     local.ok("up", "--masters", 1)

@@ -27,7 +27,14 @@ def mount_point() -> Iterator[Path]:
         yield Path(name)
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=(
+        "fuse/test_mounted_files.py",
+        "fuse/test_mounted_names.py",
+        "fuse/test_differential.py",
+        "fuse/test_limits.py",
+    )
+)
 def test_the_mount_behaves_on_a_cluster_as_it_does_alone(mount_point: Path, local: Local) -> None:
     local.ok("up", "--mount", mount_point)
     command = [sys.executable, "-m", "pytest", "-q", "-x", "-p", "no:cacheprovider"]

@@ -152,7 +152,6 @@ def test_lanes_carry_fresh_packed_and_overlaid_data(mounts):
         read_scattered(descriptor, data)
 
 
-@pytest.mark.long
 def test_the_servers_threads_understand_those_of_a_mount(mounts, tmp_path):
     skip_without_cached_reads(tmp_path)
     here, there = mounts
@@ -195,7 +194,12 @@ def test_reads_of_a_stopped_server_return_to_python(mounts):
         here.until_counted(read_while_stopped, RETURNED, cause="late")
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=(
+        "fuse/test_killed.py::test_who_waits_for_the_cluster_can_be_killed",
+        "test_reads_of_a_stopped_server_return_to_python",
+    )
+)
 def test_a_killed_reader_ends_while_no_server_answers(mounts):
     here, there = mounts
     (there.path / "killed").write_bytes(data := contents(4))
@@ -221,7 +225,7 @@ def test_the_list_of_sessions_names_a_mount_without_lanes(mounts):
         assert plain.metric("dfs_fuse_lanes") == 0
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_lanes_carry_fresh_packed_and_overlaid_data")
 def test_s3_and_a_link_agree_with_lanes_on_overlays_of_frozen_and_packed_data(mounts):
     here, there = mounts
     printed = dict(re.findall(r"(\w+)='?([^'\s]+)", here.local.ok("up", "--web", "--s3")))
@@ -315,7 +319,7 @@ def disturbed(mounts):
     mounts[0].dfs("fsck")
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_lanes_carry_fresh_packed_and_overlaid_data")
 @pytest.mark.timeout(900)
 def test_random_changes_are_seen_during_snapshots_packing_and_kills(mounts_of_three_masters):
     mounts, chance, model = mounts_of_three_masters, random.Random(1), contents(3)
@@ -332,7 +336,7 @@ def test_random_changes_are_seen_during_snapshots_packing_and_kills(mounts_of_th
         assert (mount.path / "exercised").read_bytes() == model
 
 
-@pytest.mark.long
+@pytest.mark.long(needs="fsx")
 @pytest.mark.timeout(900)
 @pytest.mark.skipif("DFS_FSX" not in os.environ, reason="needs fsx: its path in DFS_FSX")
 @pytest.mark.parametrize("options", [(), ("-L",)], ids=["truncating", "fixed-size"])

@@ -13,7 +13,7 @@ from tests.whole.earlier import Cluster, source_of
 
 EARLIER = "07e69c4f"
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(400)]
 
 
 def test_no_commit_is_lost_on_the_way_there_and_back(tmp_path: Path) -> None:

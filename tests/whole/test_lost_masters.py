@@ -62,7 +62,7 @@ def go_on(local: Local, *new_masters: int) -> Any:
     return status[0]
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by=("simulation/test_recovery.py", "cli/test_meta.py"))
 def test_files_outlive_two_of_three_masters_and_then_all_of_them(
     local: Local, tmp_path: Path
 ) -> None:

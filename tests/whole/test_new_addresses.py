@@ -19,7 +19,11 @@ from dfs.local import mounts
 from tests.local.ports import base_port
 from tests.waiting import until
 
-pytestmark = [pytest.mark.long, pytest.mark.mount, pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.long(covered_by="master/raft/test_new_addresses.py"),
+    pytest.mark.mount,
+    pytest.mark.timeout(300),
+]
 
 MASTERS, SERVERS = (1, 2, 3), (1, 2)
 PATIENCE_S = 60.0

@@ -24,7 +24,7 @@ from tests.support.upgrades import has_risen
 from tests.whole.earlier import source_of
 from tests.whole.packed import PackedCluster
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(1500)]
 
 MIB = 1 << 20
 WRITING = ["place a body", "store a packet", "write a body", "seal", "commit", "delete"]
@@ -52,6 +52,9 @@ def lacking(cluster: PackedCluster) -> int:
     return cluster.health()["leader"]["under_replicated"]
 
 
+@pytest.mark.long(
+    covered_by="master/packs/test_codes.py::test_any_m_servers_may_be_away_and_one_more_gives_eio"
+)
 def test_any_m_servers_may_die_and_with_one_more_reads_fail_until_it_returns(cluster) -> None:
     cluster.begin(6, "--masters", 1, impatient=True)
     cluster.run("class", "change", "standard", "--code", "4+2")
@@ -83,6 +86,9 @@ def test_any_m_servers_may_die_and_with_one_more_reads_fail_until_it_returns(clu
     cluster.until_empty()
 
 
+@pytest.mark.long(
+    covered_by="master/packs/test_codes.py::test_the_pieces_of_dead_servers_are_rebuilt_elsewhere"
+)
 def test_the_pieces_of_m_dead_servers_are_rebuilt(cluster) -> None:
     cluster.begin(8, "--masters", 1)
     cluster.run("class", "change", "standard", "--code", "4+2")
@@ -97,6 +103,7 @@ def test_the_pieces_of_m_dead_servers_are_rebuilt(cluster) -> None:
     cluster.check()
 
 
+@pytest.mark.long(covered_by="simulation/test_pack_rules.py")
 @pytest.mark.seeds(0)
 @pytest.mark.parametrize("job", JOBS)
 def test_a_kill_at_any_step_loses_nothing_and_leaks_nothing(
@@ -163,6 +170,7 @@ def begin(cluster: PackedCluster, job: str, n: int) -> None:
         cluster.run("scrub", "start")
 
 
+@pytest.mark.long(covered_by=("master/packs/test_packing.py", "simulation/test_overlays.py"))
 def test_sqlite_survives_snapshots_packing_and_compaction(cluster) -> None:
     cluster.begin(6, "--masters", 1)
     cluster.run("class", "change", "standard", "--code", "4+2")
@@ -186,6 +194,7 @@ def test_sqlite_survives_snapshots_packing_and_compaction(cluster) -> None:
     cluster.run("fsck", "--deep")
 
 
+@pytest.mark.long(covered_by=("master/packs/test_packing.py", "simulation/test_overlays.py"))
 @pytest.mark.skipif(os.geteuid() or not shutil.which("mkfs.ext4"), reason="needs root and ext4")
 def test_ext4_on_a_loop_device_survives_snapshots_packing_and_compaction(cluster, tmp_path) -> None:
     cluster.begin(6, "--masters", 1)
@@ -219,6 +228,7 @@ def test_ext4_on_a_loop_device_survives_snapshots_packing_and_compaction(cluster
     cluster.run("fsck", "--deep")
 
 
+@pytest.mark.long(covered_by="master/packs/test_keys_and_buckets.py")
 def test_a_real_s3_server_is_the_outside_tier(cluster, tmp_path) -> None:
     with running(tmp_path / "minio", tls=True, MINIO_API_REQUESTS_MAX="2") as minio:
         cluster.begin(3, "--masters", 1, impatient=True)
@@ -255,6 +265,13 @@ def test_a_real_s3_server_is_the_outside_tier(cluster, tmp_path) -> None:
             )
 
 
+@pytest.mark.long(
+    covered_by=(
+        "test_upgrade.py",
+        "master/state/test_inode_classes.py",
+        "master/packs/test_set_class.py",
+    )
+)
 def test_a_cluster_of_0_3_0_upgrades_node_by_node_and_packs_only_when_asked(
     cluster, tmp_path
 ) -> None:

@@ -39,7 +39,7 @@ def refusals(log: Path, stranger: str) -> int:
     return log.read_text().count(f"refused {stranger}: ")
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="rpc/test_strangers.py::test_a_stranger_is_one_log_line")
 def test_a_stranger_is_refused_with_one_line(local: Local) -> None:
     local.ok("up", "--mount", local.mount)
     (local.mount / "before").write_text("kept")

@@ -13,7 +13,11 @@ from tests.support.mounted_trash import described, dfs, until_kept
 from tests.support.upgrades import awaits_only_clients, masters_agree
 from tests.whole.earlier import Cluster, source_of
 
-pytestmark = [pytest.mark.mount, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.mount,
+    pytest.mark.long(covered_by=("leases/mounts/test_restore.py", "test_upgrade.py")),
+    pytest.mark.timeout(900),
+]
 
 TREE = "mkdir -p $0/sub && cd $0 && seq 30000 >a && ln a sub/link && echo 1 | tee b c sub/d"
 CHURN = "cd $0 && : >b && sed -i s/1/2/ c && mv c sub/c && touch new && ls >/dev/null && rm new"

@@ -81,7 +81,7 @@ def the_earlier_release_refuses_the_data(cluster: Cluster, earlier: Path) -> Non
     assert state.read_bytes() == before
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_one_master_and_one_chunkserver")
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize(("commit", "level"), [(EARLIER, 0), (LATER, 1), ("d035de81", 3)])
 def test_three_masters_and_three_chunkservers(
@@ -115,7 +115,9 @@ def test_three_masters_and_three_chunkservers(
     the_earlier_release_refuses_the_data(cluster, earlier)
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by="master/test_upgrade.py::test_clients_count_for_levels_that_concern_them"
+)
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(("commit", "version"), [("07e69c4f", "0.3.0"), ("d035de81", "0.4.0")])
 def test_the_level_waits_for_an_older_mount_and_then_refuses_it(
@@ -146,7 +148,7 @@ def test_the_level_waits_for_an_older_mount_and_then_refuses_it(
     assert (cluster.mount / "file").read_bytes() == bytes(100_000)
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by=("test_one_master_and_one_chunkserver", "master/test_upgrade.py"))
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize(
     "commit", ["af3eaa97", "5ecd03a9", "7e270b2d", "3c32ec70", "2d3aa8b7", "3009a548", "d2be394d"]
@@ -167,7 +169,9 @@ def test_mounts_that_know_packs_go_on_at_the_highest_level(
     the_earlier_release_refuses_the_data(cluster, earlier)
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by="simulation/test_frames.py::test_frames_begin_at_their_level_beside_older_packs"
+)
 @pytest.mark.timeout(400)
 def test_packs_with_and_without_frames_are_read_by_both_releases(
     cluster: Cluster, tmp_path: Path
@@ -201,7 +205,7 @@ def test_packs_with_and_without_frames_are_read_by_both_releases(
     run("fsck", "--deep")
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="volumes/test_removed_files.py")
 @pytest.mark.timeout(400)
 def test_an_older_mount_with_a_credential_keeps_its_removed_file_and_the_trash_a_clone(
     cluster: Cluster, tmp_path: Path
@@ -240,7 +244,9 @@ def test_an_older_mount_with_a_credential_keeps_its_removed_file_and_the_trash_a
     run("fsck")
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by="credentials/test_connections.py::test_there_are_no_credentials_below_their_level"
+)
 @pytest.mark.timeout(400)
 def test_credentials_begin_with_the_last_server_beside_an_older_mount(
     cluster: Cluster, tmp_path: Path
@@ -280,7 +286,12 @@ async def token_of_device(cluster: Cluster, uid: int) -> str:
         return await Tokens(env, client).create(Token(uid, "laptop", is_device=True))
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=(
+        "drive/test_gateway.py::test_nothing_is_synced_below_the_level",
+        "stored/test_versions.py",
+    )
+)
 @pytest.mark.timeout(400)
 def test_syncing_waits_for_all_servers_and_older_clients_go_on(
     cluster: Cluster, tmp_path: Path

@@ -24,9 +24,10 @@ def stalled(tmp_path: Path) -> Iterator[Local]:
     cluster = Local(tmp_path)
     try:
         cluster.ok("up", "--masters", 1, "--chunkservers", 1, "--mount", cluster.mount)
-        os.kill(cluster.pids()["chunkserver", 1], signal.SIGSTOP)
+        os.kill(silent := cluster.pids()["chunkserver", 1], signal.SIGSTOP)
         (cluster.mount / "f").write_bytes(bytes(1 << 20))
         yield cluster
+        os.kill(silent, signal.SIGCONT)  # or `down` would wait for it
     finally:
         cluster("down", "--force", "--purge", "--yes")
 
@@ -43,7 +44,6 @@ def has_ended(process: int) -> bool:
     return bool(select.select([process], [], [], 0)[0])
 
 
-@pytest.mark.long
 def test_a_mount_says_what_it_waits_for_and_a_second_signal_gives_it_up(stalled: Local) -> None:
     pid, process = mount_of(stalled)
     log = stalled.root / "logs" / "mount-1.log"
@@ -55,7 +55,6 @@ def test_a_mount_says_what_it_waits_for_and_a_second_signal_gives_it_up(stalled:
     assert LOST in log.read_text()
 
 
-@pytest.mark.long
 def test_an_unmount_by_force_says_what_is_lost(stalled: Local) -> None:
     _, process = mount_of(stalled)
     done = stalled.dfs("umount", "--force", stalled.mount)

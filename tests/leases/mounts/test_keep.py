@@ -46,7 +46,6 @@ def test_a_mount_that_dies_is_replaced(cluster: Local, tmp_path: Path) -> None:
     assert os.listdir(place) == []
 
 
-@pytest.mark.long
 def test_nobody_writes_into_the_directory_while_a_mount_cannot_be_replaced(
     tmp_path: Path,
 ) -> None:

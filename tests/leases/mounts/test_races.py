@@ -52,7 +52,7 @@ def test_one_mount_alone_behaves_as_a_local_directory(sides: tuple[Path, Path]) 
     deal(sides[0], sides[0], Pace(300, HANG_S))
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_race")
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("race", RACES)
 def test_race_while_servers_are_killed(

@@ -209,7 +209,6 @@ def test_a_file_comes_back_from_a_snapshot_under_all_its_names(
     shell(cluster, there, f"dfs snapshot remove {snapshot}")
 
 
-@pytest.mark.long
 def test_paths_mean_what_they_mean_to_other_programs(
     cluster: Local, sides: Sides, tmp_path: Path
 ) -> None:

@@ -117,7 +117,6 @@ def test_a_tree_comes_back_from_a_snapshot(
     run("cmp", tree / "large", sides[0] / "clone")
 
 
-@pytest.mark.long
 def test_a_real_snapshots_directory_is_copied_and_a_mount_may_use_another_name(
     cluster: Local, sides: Sides, operator: Operator, tmp_path: Path
 ) -> None:
@@ -174,7 +173,6 @@ def test_users_have_the_rights_that_they_had(sides: Sides, operator: Operator) -
     assert reads(0, [])
 
 
-@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="handles are opened by root only")
 def test_file_handles_are_good_until_the_removal(sides: Sides, operator: Operator) -> None:
     (sides[0] / "file").write_bytes(b"old")
@@ -206,7 +204,7 @@ def write_at_random(path: Path, begun: Event, stop: Event) -> None:
                 return
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_small_writes_between_snapshots_change_only_the_present")
 def test_a_database_opens_clean_from_every_snapshot(
     sides: Sides, operator: Operator, tmp_path: Path
 ) -> None:

@@ -64,7 +64,13 @@ def test_appends_of_three_lose_nothing(three: tuple[Path, ...]) -> None:
         assert sorted((side / "log").read_bytes().splitlines()) == expected, side
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by=(
+        "leases/mounts/test_locks.py::test_a_counter_misses_nobody",
+        "leases/test_many_locks.py",
+        "leases/test_new_leader.py",
+    )
+)
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_counter_survives_a_leader_and_a_mount(

@@ -62,7 +62,9 @@ def make_tree(top: Path) -> None:
             (path.parent / "symlink").symlink_to(path.name)
 
 
-@pytest.mark.long
+@pytest.mark.long(
+    covered_by="leases/mounts/test_restore.py::test_a_random_tree_comes_back_as_it_was"
+)
 @pytest.mark.timeout(900)
 def test_a_tree_of_many_files_comes_back_as_it_was(cluster: Local, sides: Sides) -> None:
     here, there = sides
@@ -76,7 +78,6 @@ def test_a_tree_of_many_files_comes_back_as_it_was(cluster: Local, sides: Sides)
     assert described(there / "tree") == before
 
 
-@pytest.mark.long
 def test_an_object_that_s3_has_replaced_comes_back(cluster: Local, sides: Sides) -> None:
     exports = [line for line in cluster.ok("up", "--s3").splitlines() if line.startswith("export")]
     told = dict(word.split("=", 1) for line in exports for word in shlex.split(line)[1:])
