@@ -1,5 +1,6 @@
 """`dfs mirror` between two small clusters of real processes on this machine."""
 
+import re
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -33,7 +34,7 @@ def sites(tmp_path):
         yield made
 
 
-def test_a_mirror_follows_and_takes_over(sites):
+def test_a_mirror_follows_and_takes_over_as_planned_or_by_force(sites):
     a, b = sites
     a.run("mkdir", "/early")
     b.run("mirror", "follow")
@@ -47,3 +48,12 @@ def test_a_mirror_follows_and_takes_over(sites):
     b.run("mkdir", "/new")
     assert b.run("ls", "/").split() == ["early", "last", "new"]
     a.until(lambda: "new" in a.attempt("ls", "/").stdout)
+
+    a.run("mirror", "pause")
+    b.run("mkdir", "/unmirrored")
+    a.run("mirror", "promote", "--force")
+    assert a.run("ls", "/").split() == ["early", "last", "new"]
+    assert "--set-aside" in b.refusal("mirror", "follow")
+    printed = b.run("mirror", "follow", "--set-aside")
+    (snapshot,) = re.findall(r"snapshot (\S+) keeps what was here", printed)
+    assert "unmirrored" in b.run("ls", f"/.snapshots/{snapshot}")

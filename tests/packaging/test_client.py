@@ -51,7 +51,6 @@ def local(tmp_path: Path) -> Iterator[Local]:
     made("down", "--force", "--purge", "--yes")
 
 
-@pytest.mark.long
 def test_it_syncs_once_and_watches(program: Path, local: Local, tmp_path: Path) -> None:
     printed = local.ok("up", "--masters", 1, "--chunkservers", 1, "--web", "--mount", local.mount)
     told, work = dict(re.findall(r"(DFS_\w+)=(\S+)", printed)), local.mount / "work"

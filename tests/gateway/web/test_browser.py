@@ -406,7 +406,6 @@ def test_the_viewer_knows_old_encodings_and_goes_with_back(office: Office) -> No
     assert tab.errors == []
 
 
-@pytest.mark.long
 def test_a_shared_folder_takes_copies_and_its_owner_ends_a_readers_link(office: Office) -> None:
     home, other = office.person("vera"), office.person("ugo")
     (folder := home / "common").mkdir()

@@ -76,7 +76,6 @@ def test_markdown_is_formatted_searched_and_previewed(office: Office) -> None:
     assert tab.errors + other.errors == []
 
 
-@pytest.mark.long
 def test_thousands_of_replacements_arrive_and_are_undone(office: Office) -> None:
     file = text_of(office, "bob", "list.txt", text := "😀 old\n" * 2000)
     tab = office.tab("bob")
@@ -135,7 +134,6 @@ def test_a_second_escape_drops_no_typing(office: Office) -> None:
     office.local.until(lambda: file.read_text() == "typed")
 
 
-@pytest.mark.long
 def test_tasks_and_panels_show_on_a_phone_and_typing_outlasts_a_login(office: Office) -> None:
     file = text_of(office, "planner", "Tasks for the harbour.md", "- [x] www.example.org\n- [ ] b")
     tab = office.tab("planner")

@@ -348,8 +348,9 @@ def look_around(tab: Tab, name: str) -> None:
     expect(page.locator("#empty")).to_be_visible()
 
 
+@pytest.mark.long_except("dark-390")
 @WITH_AXE
-@pytest.mark.parametrize(("colours", "width"), [pytest.param(*one, marks=long) for one in LOOKS])
+@pytest.mark.parametrize(("colours", "width"), LOOKS)
 def test_administrators_pages_suit_phones_and_screen_readers(
     office: Office, colours: Any, width: int
 ) -> None:
@@ -404,7 +405,6 @@ def writing(config: Path) -> Iterator[None]:
         writer.result()
 
 
-@long
 @WITH_AXE
 def test_a_busy_tenant_is_found_and_revoked(
     office: Office, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -445,7 +445,6 @@ def test_a_busy_tenant_is_found_and_revoked(
     assert tab.errors == []
 
 
-@long
 @WITH_AXE
 @pytest.mark.timeout(600)
 def test_a_day_from_the_start_page_to_a_handover(office: Office) -> None:
@@ -520,7 +519,6 @@ def test_a_day_from_the_start_page_to_a_handover(office: Office) -> None:
     assert tab.errors == []
 
 
-@long
 def test_names_stay_readable_beside_marks_and_in_shares(office: Office) -> None:
     home = office.person("vic")
     office.person("wanda", "--full-name=Wanda Maria Kowalska-Nowak")
