@@ -27,7 +27,7 @@ import hypothesis
 import pytest
 
 from tests import master_count, scheduling, seeds, time_limits
-from tests.marks import UNEXPLAINED, mark_long_cases, unexplained
+from tests.marks import COLLECTED, mark_long_cases
 from tests.progress import Progress
 from tests.skips import ListedSkips
 
@@ -96,7 +96,7 @@ def pytest_pycollect_makeitem():
 def pytest_make_collect_report(collector: pytest.Collector):
     report = yield
     cases = [node for node in report.result if isinstance(node, pytest.Function)]
-    collector.config.stash.setdefault(UNEXPLAINED, []).extend(unexplained(cases))
+    collector.config.stash.setdefault(COLLECTED, []).extend(cases)
     return report
 
 

@@ -2,21 +2,23 @@
 
 Every behaviour should have a case in the usual run. A test with only long cases needs a reason:
 - it plants a fault, and has `mutant` in its name;
-- it has real processes, a shared cluster or a `skipif`, or says `long(needs="PROGRAM")`;
-- `long(covered_by="NAME")`: it is a sweep, a variant or a large size of that usual test in its
-  module, or of tests in that file of its folder.
+- `long(needs="PROGRAM")`: it tests dfs with a program that the usual run does not install;
+- `long(covered_by=...)`: it is a sweep, a large size or a variant with real processes of usual
+  tests. Name one of its module as "test_a", a file of its folder as "test_b.py", any other as
+  "folder/test_b.py" or "folder/test_b.py::test_a", and several in a tuple.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from pathlib import Path
 
 import pytest
 from _pytest.mark.structures import ParameterSet
 
-from tests import scheduling, seeds
+from tests import seeds
 
-UNEXPLAINED = pytest.StashKey[list[str]]()
+COLLECTED = pytest.StashKey[list[pytest.Item]]()  # all cases, also those that are deselected
 
 
 def always(values: Iterable[str], *chosen: str) -> list[ParameterSet]:
@@ -43,15 +45,33 @@ def mark_long_cases(cases: Sequence[pytest.Item]) -> None:
 
 
 def unexplained(cases: Sequence[pytest.Item]) -> list[str]:
-    """The tests among these cases of one module that are wholly long without a valid reason."""
-    usual = {case.originalname for case in cases if not case.get_closest_marker("long")}
-    long = {case.originalname: case for case in cases if case.originalname not in usual}
-    return [case.nodeid for case in long.values() if not _has_reason(case, usual)]
+    """The tests among these cases of whole modules that are wholly long without a valid reason."""
+    usual: dict[Path, set[str]] = {case.path: set() for case in cases}
+    for case in cases:
+        if not case.get_closest_marker("long"):
+            usual[case.path].add(case.originalname)
+    long = (case for case in cases if case.originalname not in usual[case.path])
+    return sorted({case.nodeid.partition("[")[0] for case in long if not _has_reason(case, usual)})
 
 
-def _has_reason(case: pytest.Item, usual: set[str]) -> bool:
+def _has_reason(case: pytest.Item, usual: dict[Path, set[str]]) -> bool:
     stated = case.get_closest_marker("long").kwargs
-    if other := stated.get("covered_by"):
-        return other in usual or case.path.with_name(other).is_file()
-    is_real = scheduling.group_of(case) or case.get_closest_marker("skipif") or stated.get("needs")
-    return bool(is_real or "mutant" in case.originalname)
+    if covering := stated.get("covered_by"):
+        references = [covering] if isinstance(covering, str) else covering
+        return all(_is_usual(*_resolve(each, case.path), usual) for each in references)
+    return "needs" in stated or "mutant" in case.originalname
+
+
+def _resolve(reference: str, module: Path) -> tuple[Path, str]:
+    """The file and the test that a value of `covered_by` names. The latter may be empty."""
+    file, _, test = reference.partition("::")
+    if not file.endswith(".py"):
+        return module, reference
+    folder = Path(__file__).parent if "/" in file else module.parent
+    return folder / file, test
+
+
+def _is_usual(file: Path, test: str, usual: dict[Path, set[str]]) -> bool:
+    if file not in usual:  # this run has not collected it
+        return file.is_file()
+    return test in usual[file] if test else bool(usual[file])

@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.marks import UNEXPLAINED
+from tests.marks import COLLECTED, unexplained
 
 
 def test_each_wholly_long_test_has_a_reason(pytestconfig: pytest.Config) -> None:
-    tests = pytestconfig.stash[UNEXPLAINED]
+    tests = unexplained(pytestconfig.stash[COLLECTED])
     assert not tests, "\n".join(["these need a reason from tests/marks.py:", *tests])
