@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-import pytest
 from playwright.sync_api import expect
 
 from tests.gateway.web.browser import NEEDS, WITH_AXE, WITH_CODEMIRROR, Office, give
