@@ -29,7 +29,6 @@ from tests.support.scenarios import content, simulate
 pytestmark = pytest.mark.three_masters
 
 STALL_MAX_S = 3.0
-LOST = "chunkserver-1"
 OLD, NEW = content(1, 300_000), content(2, 100_000)
 
 
@@ -95,7 +94,7 @@ async def make(client: Client, name: str) -> OpenFile:
     return file
 
 
-def ignore_requests(world: World, taps: Taps) -> None:
+def ignore_requests(world: World, lost: str, taps: Taps) -> None:
     """It takes all requests and answers none but that to fence a session."""
 
     def dispatch(
@@ -106,20 +105,20 @@ def ignore_requests(world: World, taps: Taps) -> None:
         payload: memoryview,
         buffer: bytearray | None,
     ) -> None:
-        if service._name != LOST or isinstance(message, FenceSession):
+        if service._name != lost or isinstance(message, FenceSession):
             original(service, number, message, payload, buffer)
 
     taps.around(Service, "dispatch", dispatch)
 
 
-LOSSES: dict[str, Callable[[World, Taps], None]] = {
+LOSSES: dict[str, Callable[[World, str, Taps], None]] = {
     "answers nothing": ignore_requests,
-    "event loop hangs": lambda world, _: world.hang(LOST),
-    "disks hang": lambda world, _: world.disk(LOST).hang("/disk"),
-    "one disk hangs": lambda world, _: world.disk(LOST).hang("/disk-a"),
-    "stopped": lambda world, _: world.pause(LOST),
-    "link drops all": lambda world, _: world.isolate(LOST),
-    "link drops answers": lambda world, _: world.silence(LOST),
+    "event loop hangs": lambda world, lost, _: world.hang(lost),
+    "disks hang": lambda world, lost, _: world.disk(lost).hang("/disk"),
+    "one disk hangs": lambda world, lost, _: world.disk(lost).hang("/disk-a"),
+    "stopped": lambda world, lost, _: world.pause(lost),
+    "link drops all": lambda world, lost, _: world.isolate(lost),
+    "link drops answers": lambda world, lost, _: world.silence(lost),
 }
 
 
@@ -136,12 +135,14 @@ def test_nobody_waits_for_long_when_a_chunkserver_is_lost(
 
 
 async def scenario(cluster: SimCluster, loss: str, taps: Taps) -> None:
-    """All acts at a time, each by a client of its own."""
+    """All acts at a time, each by a client of its own. The lost server is one act's primary."""
     clock, took_s = cluster.world.clock, dict[str, float]()
+    inodes = dict[str, int]()
 
     async def work(name: str, act: Act, ready: trio.Event, begin: trio.Event) -> None:
         async with cluster.client(name, sync=False, hard=True) as client:
             file = await make(client, name)
+            inodes[name] = file.inode
             ready.set()
             await begin.wait()
             began = clock.monotonic()
@@ -159,7 +160,8 @@ async def scenario(cluster: SimCluster, loss: str, taps: Taps) -> None:
                 ready = trio.Event()
                 nursery.start_soon(work, name, act, ready, begin)
                 await ready.wait()
-            LOSSES[loss](cluster.world, taps)
+            (chunk,) = (await observer.chunk_map(inodes["overwrite"], 0, 1)).chunks
+            LOSSES[loss](cluster.world, f"chunkserver-{chunk.replicas[0].server}", taps)
             begin.set()
         slow = {name: round(s, 2) for name, s in took_s.items() if s > STALL_MAX_S}
         assert not slow, slow
