@@ -39,7 +39,7 @@ def test_small_files_share_their_seeks_and_survive_a_power_cut(start_cluster):
     [disk] = cluster.disks["c1"]
     before = disk.counters()
     files = write_files(cluster)
-    assert disk.counters().since(before).seeks < 3 * FILES
+    assert disk.counters().since(before).seeks < FILES
     assert len(disk.replicas()) == FILES
 
     cluster.heal()
