@@ -80,7 +80,8 @@ class _Pairing:
         await self._trace(snapshot)
         for entry in self._unpaired():
             self._pair_with_inode(entry, self.traces.successors.get(entry.inode, 0))
-        rest = [entry for entry in self._unpaired() if entry.inode not in self.traces.trashed]
+        deleted = self.traces.trashed.keys() - self.traces.successors.keys()
+        rest = [entry for entry in self._unpaired() if entry.inode not in deleted]
         for _, level in groupby(sorted(rest, key=_depth), key=_depth):
             await self._pair_by_name(list(level))
 
@@ -130,7 +131,8 @@ class _Pairing:
         inodes = [(old.attributes.inode, new.inode) for old, new in pairs]
         for (old, new), comparison in zip(pairs, await compare(self._shard, inodes), strict=True):
             is_equal = comparison.same_contents and not old.is_folder
-            if is_equal or not comparison.is_other_file:  # R5
+            is_trashed = old.inode in self.traces.trashed
+            if is_equal or not (is_trashed or comparison.is_other_file):  # R5
                 self._pair(old, new)
 
     def nodes(self) -> dict[Entry, Node]:
