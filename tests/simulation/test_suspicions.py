@@ -137,6 +137,8 @@ def test_a_partition_of_one_server_from_the_master_does_not_delay_another_ones_l
 def test_an_open_file_unlinked_by_another_survives_failovers(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:
+    expected_logs("heartbeat to .* refused")  # if it connects just as the leader crashes
+
     async def scenario(cluster: SimCluster) -> None:
         world = cluster.world
         async with cluster.client("client-1") as one, cluster.client("client-2") as two:
