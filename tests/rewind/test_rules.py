@@ -278,6 +278,22 @@ async def test_a_hard_link_outside_of_the_folder_is_not_changed(rig: Rig):
 
 
 @case()
+async def test_hard_links_with_inline_data_get_the_snapshots_chunks(rig: Rig):
+    root = Desk(rig.client)
+    await root.write("a", LARGE)
+    await root.link("a", "b")
+    inode = await root.inode("a")
+    await take(rig.client, b"good")
+    (before,) = (await rig.client.chunk_map(inode, 0, 1)).chunks
+    await root.change("a", size_bytes=0)
+    await root.write("a", b"pay")
+    await root.rewind("good")
+    assert await root.contents() == {"a": LARGE, "b": LARGE}
+    (after,) = (await rig.client.chunk_map(inode, 0, 1)).chunks
+    assert after.handle == before.handle
+
+
+@case()
 async def test_a_changed_passphrase_stays_and_a_destroyed_key_file_returns(rig: Rig):
     root, name = Desk(rig.client), marks.CONFIG_NAME.decode()
     await root.set_xattr("", marks.MARK, marks.MARK_VALUE)
