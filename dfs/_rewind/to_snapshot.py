@@ -63,6 +63,7 @@ class _Pairing:
     ) -> None:
         self._shard, self._caller, self._old, self._new = shard, caller, old, new
         self._partners = {old[0]: new[0]}  # by the old entry
+        self._originals = {entry.inode for entry in old}
         self._by_place = {(entry.parent, entry.name): entry for entry in new}
         self._free = defaultdict[int, dict[Entry, None]](dict)  # present names, by their inode
         for entry in new[1:]:
@@ -80,13 +81,19 @@ class _Pairing:
         await self._trace(snapshot)
         for entry in self._unpaired():
             self._pair_with_inode(entry, self.traces.successors.get(entry.inode, 0))
-        deleted = self.traces.trashed.keys() - self.traces.successors.keys()
-        rest = [entry for entry in self._unpaired() if entry.inode not in deleted]
+        rest = [entry for entry in self._unpaired() if not self._is_unchanged_in_trash(entry)]
         for _, level in groupby(sorted(rest, key=_depth), key=_depth):
             await self._pair_by_name(list(level))
 
     def _unpaired(self) -> list[Entry]:
         return [entry for entry in self._old if entry not in self._partners]
+
+    def _is_unchanged_in_trash(self, entry: Entry) -> bool:
+        """A changed file is replaced by a copy, and so is in the trash again after a rewind."""
+        trashed = self.traces.trashed.get(entry.inode)
+        if trashed is None:
+            return False
+        return trashed.attributes.data_version == entry.attributes.data_version
 
     def _at_place_of(self, entry: Entry) -> Entry | None:
         parent = entry.parent and self._partners.get(entry.parent)
@@ -107,6 +114,8 @@ class _Pairing:
         old, new = entry.attributes, partner.attributes
         if entry.inode == partner.inode:
             return True
+        if partner.inode in self._originals:
+            return False  # the next plan would take the restored copy for that file's successor
         if stat.S_IFMT(old.mode) != stat.S_IFMT(new.mode) or (old.flags | new.flags) & JUNCTION:
             return False
         is_closed = old.uid != new.uid and not can(new, self._caller, READ | WRITE)
@@ -131,8 +140,11 @@ class _Pairing:
         inodes = [(old.attributes.inode, new.inode) for old, new in pairs]
         for (old, new), comparison in zip(pairs, await compare(self._shard, inodes), strict=True):
             is_equal = comparison.same_contents and not old.is_folder
-            is_trashed = old.inode in self.traces.trashed
-            if is_equal or not (is_trashed or comparison.is_other_file):  # R5
+            if old.inode in self.traces.trashed:
+                is_partner = is_equal and old.attributes.mtime_ns == new.attributes.mtime_ns
+            else:
+                is_partner = is_equal or not comparison.is_other_file  # R5
+            if is_partner:
                 self._pair(old, new)
 
     def nodes(self) -> dict[Entry, Node]:
@@ -196,14 +208,12 @@ def _note_hard_links(nodes: list[Node], links_inside: Counter[int]) -> None:
     for node in nodes:
         if node.frozen is not None and node.target is not None and not node.is_folder:
             by_original[present_of(node.frozen.inode)].append(node)
-    paired = Counter(map(_inode_of, nodes))
     for original, names in by_original.items():
         first = min(names, key=lambda one: (_inode_of(one) != original, one.place is None))
         inode, links = _inode_of(first), first.known.nlink
         if inode == original:
-            is_ours = paired[inode] == sum(_inode_of(one) == inode for one in names)
-            first.in_place = len(names) > 1 and links == links_inside[inode] and is_ours
-        elif inode and (inode in by_original or links > len(names)):
+            first.in_place = len(names) > 1 and links == links_inside[inode]
+        elif inode and links > len(names):
             first.contents = True  # it has become a link of another file
         keeps_inode = first.in_place or not first.contents
         for node in names:
