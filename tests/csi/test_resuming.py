@@ -264,12 +264,6 @@ def lane_bytes(pid: int) -> int:
     return 0
 
 
-@pytest.mark.long(
-    covered_by=(
-        "test_no_call_fails_while_the_drivers_processes_are_replaced",
-        "whole/test_lanes.py::test_lanes_carry_fresh_packed_and_overlaid_data",
-    )
-)
 def test_reads_on_lanes_go_on_with_the_next_process(driver: Driver) -> None:
     """The file is packed, or it would be read from the replica on this machine."""
     volume, data = driver.publish(id := driver.create("lanes")), os.urandom(12 * MIB)

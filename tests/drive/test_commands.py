@@ -59,9 +59,6 @@ def test_two_laptops_stay_the_same(gateway, tmp_path) -> None:
     assert len(two.files()) == 2
 
 
-@pytest.mark.long(
-    covered_by=("test_progress.py", "test_process.py", "test_a_folder_of_the_last_release_goes_on")
-)
 def test_a_first_sync_shows_an_estimate_under_a_limit_and_leaves_out_the_excluded(
     gateway, tmp_path
 ) -> None:

@@ -267,7 +267,9 @@ def test_a_person_leaves_both_sites(sites):
     assert office.on_mount("/home/newcomer").stat().st_uid != zoe.uid
 
 
-@pytest.mark.long(covered_by="test_rules.py::test_a_rule_holds")
+@pytest.mark.long(
+    covered_by="shards/test_s3.py::test_a_locked_old_version_refuses_an_erasure_under_its_s3_name"
+)
 def test_an_object_lock_gets_one_line_and_changes_nothing(sites):
     office, source, _ = sites
     s3, key = office.ann.s3, {"Bucket": "locked", "Key": "case/file"}

@@ -5,9 +5,14 @@ from __future__ import annotations
 import errno
 import re
 from contextlib import asynccontextmanager
+from datetime import UTC, datetime
+from unittest.mock import patch
 
+import boto3
 import pytest
+from botocore.config import Config
 from msgspec import json
+from urllib3 import encode_multipart_formdata
 
 from dfs.client import classes
 from dfs.errors import INSUFFICIENT, Failure
@@ -21,6 +26,8 @@ from dfs.messages.kms import GatewayKeys
 from dfs.messages.mirror import Demote, Depth, PauseMirror, Promote, Verify
 from dfs.mirror import chunks, reading
 from dfs.upgrade.levels import KMS, Release
+from tests.gateway.s3.inside import SECRET, access_key
+from tests.gateway.s3.requests import HOST
 from tests.gateway.s3.simulated import VERSIONED
 from tests.kms.rig import (
     CLASS_KEY,
@@ -95,6 +102,48 @@ def test_copies_versions_and_uploads_get_the_key_that_they_ask_for(tmp_path):
             await restore_keys(r)
             assert (await s3.do("POST", place, parts)).headers[DATA_KEY] == first
             assert [await s3.read(f"/bucket/{key}") for key in ("parts", "shared")] == [DATA] * 2
+
+    play(tmp_path, scene)
+
+
+def test_signed_urls_and_forms_get_the_wrapped_key(tmp_path):
+    endpoint = f"http://{HOST}"
+    signer = boto3.client(  # it sends nothing
+        "s3",
+        endpoint_url=endpoint,
+        aws_access_key_id=access_key("alice"),
+        aws_secret_access_key=SECRET,
+        config=Config(signature_version="s3v4"),
+    )
+
+    def signed_url(action: str, key: str, **parameters: str) -> str:
+        url = signer.generate_presigned_url(action, {"Bucket": "bucket", "Key": key, **parameters})
+        return url.removeprefix(endpoint)
+
+    async def scene(r: Rig) -> None:
+        async with r.gateway() as s3:
+            await r.add()
+            now = datetime.fromtimestamp(r.env.clock.wall_ns() / 1e9, UTC)
+            with (
+                patch("botocore.auth.get_current_datetime", return_value=now),
+                patch("botocore.crt.auth.get_current_datetime", return_value=now),
+                patch("botocore.signers.get_current_datetime", return_value=now),
+            ):
+                put = signed_url(
+                    "put_object", "url", ServerSideEncryption="aws:kms", SSEKMSKeyId="acme"
+                )
+                conditions = [{name: value} for name, value in sse().items()]
+                form = signer.generate_presigned_post("bucket", "form", sse(), conditions)
+                gets = {key: signed_url("get_object", key) for key in ("url", "form")}
+            await s3.do("PUT", put, DATA, sse(), user="")
+            body, kind = encode_multipart_formdata(form["fields"] | {"file": ("form", DATA)})
+            await s3.do("POST", "/bucket", body, {"content-type": kind}, user="")
+            for key, url in gets.items():
+                assert DATA_KEY in (await s3.do("HEAD", f"/bucket/{key}")).headers
+                assert await s3.read(url, user="") == DATA
+            await expire_keys(r)
+            for url in gets.values():
+                assert await s3.refusal("GET", url, user="") == "ServiceUnavailable"
 
     play(tmp_path, scene)
 

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import inspect
 from pathlib import Path
 
 import pytest
 
 from dfs.admin.health import State
+from dfs.cli.operators.clock import reset_command
+from dfs.cli.target import CommandSession
 from dfs.client.restore import Restore
+from dfs.client.tree import Tree
 from dfs.errors import Failure
 from dfs.messages.cluster import ResetTime
 from dfs.messages.common import ROOT
@@ -143,6 +147,28 @@ def test_only_an_operator_sets_the_time_back_before_any_leap(tmp_path: Path) -> 
         await site.until_agreed()
 
     at_site(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_clock_reset_needs_the_operators_clock_to_agree_or_force(tmp_path, capfd, force):
+    async def scenario(site: Site) -> None:
+        async def reset(*, force: bool) -> str:
+            async with site.client("operator") as client:
+                env, config = client.shared.env, client.shared.config
+                session = CommandSession(env, client, Tree(client, ROOT), ROOT, 0, config)
+                await inspect.unwrap(reset_command.callback)(session, force=force)
+            return capfd.readouterr().out
+
+        await site.set_clocks(-YEAR_S)
+        with pytest.raises(Failure, match="correct them first, or say --force"):
+            await reset(force=False)
+        if not force:
+            site.world.jump_wall("operator", -YEAR_S)
+        assert "set back by 36" in await reset(force=force)
+        assert await new_directory_is_off_s(site, b"after") < 2
+        assert "is not ahead" in await reset(force=False)
+
+    at_site(tmp_path, scenario, masters=1)
 
 
 def test_what_is_kept_does_not_age_by_a_leap_until_it_has_lasted(tmp_path: Path) -> None:

@@ -1,10 +1,14 @@
-"""Adding a shard whose servers have not all started yet."""
+"""Adding a shard whose servers have not all started yet, or beside a client of an old release."""
+
+from unittest.mock import patch
 
 import pytest
 import trio
 
 from dfs.admin import shards
+from dfs.client.masters import sessions
 from dfs.errors import Failure
+from dfs.upgrade.levels import SHARDS, Release
 from tests.support import sim_shards
 from tests.support.scenarios import simulate
 
@@ -27,3 +31,21 @@ def test_a_server_that_is_away_is_awaited_and_named(tmp_path, expected_logs):
                 home.world.restart(late)
 
     simulate(tmp_path, scenario)
+
+
+def test_an_old_client_prevents_a_second_shard_and_is_then_refused(tmp_path):
+    old_release = patch.object(sessions, "OURS", Release("0.12.0", SHARDS - 1))
+
+    async def scenario(home):
+        [shard] = sim_shards.further_shards(home, tmp_path, [""])
+        with old_release:
+            async with sim_shards.router(home, "old") as old:
+                with pytest.raises(Failure, match=r"on all clients, .* not so for 1 session"):
+                    await sim_shards.start_and_add(old, shard)
+        async with sim_shards.router(home, "admin") as admin:
+            await shards.add(admin, 1, tuple(shard.masters.values()))
+        with old_release, pytest.raises(Failure, match=r"install dfs 0\.13\.0 or newer"):
+            async with home.client("old"):
+                pass
+
+    simulate(tmp_path, scenario, masters=1)

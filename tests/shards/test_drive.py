@@ -1,9 +1,12 @@
 """Sync clients on three shards. None removes a file because a shard is away or was restored."""
 
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 import trio
+from msgspec import structs
 
 from dfs.admin import volumes
 from dfs.drive import api
@@ -103,6 +106,28 @@ async def test_the_rest_of_a_folder_is_synced_while_a_shard_is_away(rig: Rig):
             wanted |= {"one/waits": b"6", "one/unseen": b"4"}
             await until(rig, lambda: one.files() == two.files() == newcomer.files() == wanted, 30)
         assert await drives.files() == wanted
+
+
+@case(logs=f"{AWAY}|shard 1 does not answer")
+async def test_a_client_that_knows_no_shards_is_offline_while_one_is_away(rig: Rig):
+    get_changes = api.messages.GetChanges
+
+    def as_of_0_9_0(*fields, **named):
+        return structs.replace(get_changes(*fields, **named), away=None)
+
+    old_messages = SimpleNamespace(**vars(api.messages) | {"GetChanges": as_of_0_9_0})
+    with patch.object(api, "messages", old_messages):
+        async with drives_of(rig, spans=True) as drives:
+            device, _ = await two_devices(drives, FILES)
+            sim_shards.stop(rig.shards[1])
+            device.write("one/waits", b"4")
+            wanted = FILES | {"one/waits": b"4"}
+            await device.sync("offline")
+            assert device.files() == wanted
+            await sim_shards.start_again(rig.shards[1])
+            async with running(device):
+                await rig.clock.sleep(15)
+            assert device.files() == await drives.files() == wanted
 
 
 def restoring(*, spans: bool):

@@ -17,7 +17,9 @@ from tests.shards.real import Sharded
 from tests.support.scenarios import content
 
 pytestmark = [
-    pytest.mark.long(covered_by="test_drive.py"),
+    pytest.mark.long(
+        covered_by="test_drive.py::test_a_client_that_knows_no_shards_is_offline_while_one_is_away"
+    ),
     pytest.mark.mount,
     pytest.mark.timeout(1200),
     pytest.mark.skipif(os.getuid() != 0, reason="only root makes accounts"),

@@ -5,6 +5,7 @@ import trio
 from dfs.admin import volumes
 from dfs.client import classes
 from dfs.client.shards import isolation
+from dfs.client.shards.erasures import Erasing
 from dfs.gateway.common.election import Holder
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.expiry import Expiry
@@ -214,3 +215,23 @@ async def test_erasing_an_object_leaves_nothing_of_its_versions_and_uploads(rig:
     await erase(rig, rig.client, PlanErasure(paths, "case-1"))
     assert found(b"TEXT-4711") == found(b"NAME-4711") == []
     assert await listed(s3, f"{own}?versions") == ["d/other"] * 3
+
+
+@case()
+async def test_a_locked_old_version_refuses_an_erasure_under_its_s3_name(rig: Rig):
+    async def refusal() -> str:
+        await s3.client.commit()
+        return (await Erasing(rig.client, PlanErasure((b"/s3/locked/d",), "case-1")).plan()).refusal
+
+    s3, key = await s3_on(rig), "/locked/d/file"
+    await s3.do("PUT", "/locked", headers={"x-amz-bucket-object-lock-enabled": "true"})
+    lock = {
+        "x-amz-object-lock-mode": "GOVERNANCE",
+        "x-amz-object-lock-retain-until-date": "2100-01-01T00:00:00Z",
+    }
+    first = (await s3.do("PUT", key, b"locked", lock)).headers["x-amz-version-id"]
+    await s3.do("PUT", key, b"free")
+    assert "an old version of s3://locked/d/file has an object lock until 2100" in await refusal()
+    bypass = {"x-amz-bypass-governance-retention": "true"}
+    await s3.do("DELETE", f"{key}?versionId={first}", headers=bypass)
+    assert await refusal() == ""

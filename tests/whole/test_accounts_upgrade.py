@@ -15,11 +15,7 @@ from tests.gateway.s3.conftest import Site, refused, start_gateway
 from tests.support.upgrades import EARLIER, LATER
 from tests.whole.earlier import Cluster, source_of
 
-pytestmark = [
-    pytest.mark.mount,
-    pytest.mark.long(covered_by="cli/operators/test_user.py"),
-    pytest.mark.timeout(400),
-]
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(params=[EARLIER, LATER])
@@ -55,6 +51,7 @@ def status_of(url: str) -> int:
             return error.code
 
 
+@pytest.mark.long_except(LATER)
 def test_old_and_new_gateways_follow_an_account(site: Site) -> None:
     place = {"Bucket": "old", "Key": "k"}
     anns = [site.client("Ann A", at, signature_version=v) for at in (0, 1) for v in ("s3", "s3v4")]

@@ -15,7 +15,7 @@ from tests.whole.earlier import Cluster, source_of
 
 pytestmark = [
     pytest.mark.mount,
-    pytest.mark.long(covered_by=("leases/mounts/test_restore.py", "test_upgrade.py")),
+    pytest.mark.xdist_group("release 0.3.0"),  # which is then built once
     pytest.mark.timeout(900),
 ]
 

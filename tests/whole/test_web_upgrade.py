@@ -19,13 +19,7 @@ from tests.whole.earlier import Cluster, source_of
 
 pytestmark = [
     pytest.mark.mount,
-    pytest.mark.long(
-        covered_by=(
-            "gateway/web/test_given.py",
-            "gateway/web/test_guessing.py",
-            "stored/test_versions.py",
-        )
-    ),
+    pytest.mark.xdist_group("release 0.3.0"),  # which is then built once
     pytest.mark.timeout(400),
     pytest.mark.skipif(os.getuid() != 0, reason="the account admin is made for root"),
 ]
