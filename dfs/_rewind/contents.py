@@ -26,7 +26,7 @@ from dfs.files.inheritance import give_attribute
 from dfs.files.leftovers import Leftovers
 from dfs.files.replacing import PRIVATE, FinalName, NewFile
 from dfs.files.user_files import Files, attribute_of, stamp_of
-from dfs.layout import CHUNK_BYTES, CONTENTS_MAX_BYTES
+from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes
 from dfs.namespace import acls
@@ -116,17 +116,18 @@ class Restorer:
             if stamp_of(file.attributes) != stamp_of(old) or file.attributes.nlink > old.nlink:
                 raise os_failure(errno.ESTALE)
             await files.perform(ops.SetAttributes(old.inode, files.caller, size_bytes=0))
-            await self._fill(frozen, file, was_small=old.size_bytes <= CONTENTS_MAX_BYTES)
+            if frozen.size_bytes > CONTENTS_MAX_BYTES:
+                # Even an empty row of inline data prevents a clone. A commit removes the row.
+                await files.perform(ops.CommitWrite(old.inode, end_bytes=0, caller=files.caller))
+            await self._fill(frozen, file)
             await files.finish(file)
         finally:
             await files.discard(0, b"", file)
         await self.attributes(frozen, old.inode)
 
-    async def _fill(self, frozen: Attributes, target: OpenFile, *, was_small: bool = False) -> None:
+    async def _fill(self, frozen: Attributes, target: OpenFile) -> None:
         source = await self._client.open_file(frozen.inode, self._files.caller, write=False)
         try:
-            if was_small and frozen.size_bytes > CONTENTS_MAX_BYTES:
-                await _prepare_for_clone(source, target)
             await transfer(source, target, 0, frozen.size_bytes)
         finally:
             await self._files.discard(0, b"", source)
@@ -178,10 +179,3 @@ class Restorer:
             replace(now, mtime_ns=frozen.mtime_ns),
         )
         await self._root.perform(ops.SetXattr(now.inode, RECORD, record, 0, self._root.caller))
-
-
-async def _prepare_for_clone(source: OpenFile, target: OpenFile) -> None:
-    """A file with inline data refuses clones, even when emptied, until a write outgrows its row."""
-    if await target.clone(source, 0, 0, CHUNK_BYTES) is None:
-        await target.write(0, await source.read(0, CONTENTS_MAX_BYTES + 1))
-        await target.flush()

@@ -8,7 +8,7 @@ from dfs._rewind import checks, folder, rewind, sides, to_snapshot
 from dfs._rewind.applying import Applying
 from dfs._rewind.inquiry import Inquiry
 from dfs._rewind.nodes import Reason
-from dfs.client import snapshots
+from dfs.client import classes, snapshots
 from dfs.client.trash import TrashCan
 from dfs.crypt import marks
 from dfs.files.trees import Progress
@@ -26,6 +26,7 @@ from tests.shards import rig as of_shards
 from tests.shards.rig import refusal
 from tests.support import sim_shards
 from tests.support.scenarios import content
+from tests.support.sim_packs import Packs
 from tests.support.sim_snapshots import take
 from tests.volumes.rig import LARGE, Rig, case, outcome
 
@@ -277,20 +278,74 @@ async def test_a_hard_link_outside_of_the_folder_is_not_changed(rig: Rig):
     assert await root.inode("d/a") == await root.inode("d/b")
 
 
-@case()
-async def test_hard_links_with_inline_data_get_the_snapshots_chunks(rig: Rig):
+async def large_hard_links(rig: Rig) -> Desk:
     root = Desk(rig.client)
     await root.write("a", LARGE)
     await root.link("a", "b")
-    inode = await root.inode("a")
-    await take(rig.client, b"good")
-    (before,) = (await rig.client.chunk_map(inode, 0, 1)).chunks
+    return root
+
+
+async def snapshot_and_shrink(root: Desk) -> None:
+    await take(root.client, b"good")
     await root.change("a", size_bytes=0)
     await root.write("a", b"pay")
+
+
+@case(logs="full|space")
+async def test_hard_links_with_inline_data_get_the_snapshots_chunks_even_on_full_disks(rig: Rig):
+    root, world = await large_hard_links(rig), rig.cluster.world
+    before = await handles(root, "a")
+    await snapshot_and_shrink(root)
+    for disk in map(world.disk, rig.cluster.storing):
+        disk.capacity_bytes -= disk.free_bytes()
+    await world.clock.sleep(10)
     await root.rewind("good")
     assert await root.contents() == {"a": LARGE, "b": LARGE}
-    (after,) = (await rig.client.chunk_map(inode, 0, 1)).chunks
-    assert after.handle == before.handle
+    assert await handles(root, "a") == before
+
+
+@case()
+async def test_such_links_are_rewound_in_an_encrypted_class_under_a_tight_quota(rig: Rig):
+    packs = Packs(rig.cluster, rig.client, {})
+    packs.put_key("archive")
+    secret = await packs.create("secret", key="archive")
+    await classes.set_class(rig.client, rig.ours, secret.number, ROOT)
+    root = await large_hard_links(rig)
+    await packs.apply()
+    needed = (await root.find("a")).allocated_bytes
+    await snapshot_and_shrink(root)
+    await rig.client.perform(SetQuota(rig.ours, 0, needed - 1, QuotaState.IN_FORCE, ROOT))
+    assert "exceed a quota" in await refusal(root.rewind("good"))
+    assert await root.contents() == {"a": b"pay", "b": b"pay"}
+    await rig.client.perform(SetQuota(rig.ours, 0, needed, QuotaState.IN_FORCE, ROOT))
+    await root.rewind("good")
+    assert await root.contents() == {"a": LARGE, "b": LARGE}
+    assert changes(await root.preview("good")) == {}
+
+
+@case()
+async def test_a_credential_rewinds_such_links_and_a_reader_sees_it(rig: Rig):
+    ann, _, root = desks(rig)
+    await ann.write("a", LARGE)
+    await ann.link("a", "b")
+    before = await handles(ann, "a")
+    await snapshot_and_shrink(ann)
+    assert await root.contents() == {"a": b"pay", "b": b"pay"}
+    client = await rig.honest(root_squash=True)
+    assert skips(await Desk(client, client.act_for(ANN), top="").rewind("good")) == {}
+    assert await root.contents() == {"a": LARGE, "b": LARGE}
+    assert await handles(root, "a") == before
+
+
+@case()
+async def test_hard_links_get_back_inline_data_that_a_hole_follows(rig: Rig):
+    root = Desk(rig.client)
+    await root.write("a", b"head")
+    await root.change("a", size_bytes=len(LARGE))
+    await root.link("a", "b")
+    await snapshot_and_shrink(root)
+    await root.rewind("good")
+    assert await root.contents() == dict.fromkeys("ab", b"head".ljust(len(LARGE), b"\0"))
 
 
 @case()
