@@ -446,7 +446,6 @@ async def a_mistyped_transit_key_is_not_created(r: Rig) -> None:
 @short_retries
 @short_wait_for_packing
 @pytest.mark.parametrize("name", SCENES)
-@pytest.mark.long_except(*(name for name in SCENES if name not in ("silent", "refusing")))
 def test_the_rule_holds(name, tmp_path, caplog):
     caplog.set_level(logging.DEBUG if "secret" in name else logging.WARNING)
     rigs = []

@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from dfs.admin import junctions, placement, volumes
+from dfs.admin import junctions, placement, shard_health, volumes
 from dfs.admin.placement import Candidate
 from dfs.client.shards import places
 from dfs.errors import Failure
@@ -192,3 +192,8 @@ async def test_a_volume_keeps_its_name_until_its_root_is_removed(rig: Rig):
     await put(rig.client, rig.roots[1], b"file")
     assert "remove them first" in await refusal(volumes.remove(rig, b"/v/1"))
     assert await outcome(get(rig.client, b"/v/1/file")) == "ok"
+
+
+@case(constants=((shard_health, "NUMBERS_WARNED", 1e-18),))
+async def test_each_shard_warns_when_its_inode_numbers_run_low(rig: Rig):
+    assert (await rig.problems()).count("INODE_NUMBERS_LOW") == len(rig.shards)

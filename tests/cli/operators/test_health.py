@@ -11,10 +11,12 @@ from dfs.admin.health import Health, State, judge
 from dfs.client.masters.direct_queries import Answer, leader_among
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import ClusterTime, History, RepairStatus, ServerMode, Setup
+from dfs.messages.search import SearchReport, SearchStatus
 from dfs.messages.trash import Evicted
 from tests.cli.plain import DISK, IDLE, MASTERS, SERVERS, answers, but, queue, said, servers, status
 
 SAFE, DEGRADED, ENDANGERED = State.SAFE, State.DEGRADED, State.ENDANGERED
+STOPPED_SEARCH = SearchStatus((SearchReport("s1", "tantivy", problem="no space"),))
 DEAD = status(servers=servers(alive=False, disks=(), replicas=0))
 
 
@@ -77,6 +79,22 @@ def test_early_removals_are_a_note_with_their_reason() -> None:
     health = judge(answers(status(history=History(3, 9e3, 1, 0.0, 0, evicted=days))))
     assert found(health) == [(SAFE, "REMOVED_EARLY")]
     assert "full: 10 names of the trash and 1 snapshot (the last one was monday)" in texts(health)
+
+
+@pytest.mark.parametrize(
+    ("fields", "state", "code", "text"),
+    [
+        ({"blocked_volumes": 2}, SAFE, "VOLUMES_BLOCKED", "to 2 volumes"),
+        ({"recovering": "a dump"}, DEGRADED, "RECOVERING", "from a dump"),
+        ({"lacks_lease": True}, DEGRADED, "LEADER_UNCONFIRMED", "serves nobody"),
+        ({"commit_index": 10**6}, DEGRADED, "MASTER_BEHIND", "of the log behind"),
+        ({"search": STOPPED_SEARCH}, SAFE, "SEARCH_STOPPED", "s1 does not index: no space"),
+    ],
+)
+def test_a_state_of_the_leader_gets_its_finding(fields, state, code, text) -> None:
+    health = judge(answers(status(**fields)))
+    assert set(found(health)) == {(state, code)}
+    assert text in texts(health)
 
 
 def test_a_late_schedule_degrades() -> None:

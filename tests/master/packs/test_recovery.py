@@ -234,7 +234,7 @@ def test_an_overlay_needs_no_bases_once_it_was_packed(
     simulate(tmp_path, 4, scenario)
 
 
-@pytest.mark.parametrize("kind", [CommitPacked, long(ReplaceBody), long(CommitUnpacked)])
+@pytest.mark.parametrize("kind", [CommitPacked, ReplaceBody, CommitUnpacked])
 def test_what_the_dump_would_delete_stays_if_it_was_committed_since(
     tmp_path, monkeypatch, kind
 ) -> None:
