@@ -25,7 +25,8 @@ from dfs.messages.operations import Keep, RemoveDirectory, SetAttributes, Unlink
 from dfs.messages.trash import BringBack
 from dfs.namespace._rewinding import may_chmod
 from dfs.namespace.flags import JUNCTION
-from dfs.namespace.permissions import EXECUTE, WRITE, may
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
+from dfs.namespace.snapshot_inodes import present_of
 
 ASIDE_NAME_BYTES = 200
 _OVERTAKEN = (errno.ESTALE, errno.ENOENT, errno.EEXIST, errno.ENOTEMPTY)
@@ -189,12 +190,32 @@ class Applying:
             await self._rename(occupant, Place(node.target.parent, aside))
         if node.place is not None:
             await self._rename(node, node.target)
-        elif node.trashed is not None:
-            await self._bring_back(node, directory, name)
+        elif node.trashed is not None and await self._take_from_trash(node, directory, name):
             self._note(node, node.target, node.known.inode)
         else:
             inode = await self._restorer.copy(node.known, directory, name, old=None)
             self._note(node, node.target, inode)
+
+    async def _take_from_trash(self, node: Node, directory: int, name: bytes) -> bool:
+        """Returns False if the trash has lost the file, and the snapshot's is to be copied.
+
+        The rewind's own removals may have thinned out the versions of its name.
+        """
+        try:
+            await self._bring_back(node, directory, name)
+        except Failure as failure:
+            if not (is_errno(failure, errno.ENOENT) and self._may_copy_instead(node)):
+                raise
+            node.present = node.trashed = None
+            node.contents = node.attributes = node.permissions = False
+        return node.trashed is not None
+
+    def _may_copy_instead(self, node: Node) -> bool:
+        frozen, trashed = node.frozen, node.known
+        if frozen is None or node.problem or present_of(frozen.inode) != trashed.inode:
+            return False
+        has_same_result = node.contents or frozen.data_version == trashed.data_version
+        return has_same_result and may(trashed, self._caller, READ)
 
     async def _rename(self, node: Node, to: Place) -> None:
         directory, name, _ = await self._source(node)
