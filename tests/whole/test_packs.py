@@ -48,6 +48,11 @@ def is_safe(cluster: PackedCluster) -> bool:
     return cluster.health()["state"] == "safe"
 
 
+def check_on_mount(cluster: PackedCluster) -> None:
+    for name, data in cluster.files.items():
+        assert (cluster.mount / name).read_bytes() == data, name
+
+
 def lacking(cluster: PackedCluster) -> int:
     return cluster.health()["leader"]["under_replicated"]
 
@@ -71,7 +76,7 @@ def test_any_m_servers_may_die_and_with_one_more_reads_fail_until_it_returns(clu
     cluster.ok("up")
     cluster.kill(1, 3, 5)
     with pytest.raises(OSError, match=os.strerror(errno.EIO)):
-        (cluster.mount / "f0").read_bytes()
+        check_on_mount(cluster)  # a single file may lie within the pieces that are left
     assert cluster.health()["leader"]["unreadable"]
     checked = cluster.attempt("fsck")
     assert checked.returncode
@@ -79,7 +84,7 @@ def test_any_m_servers_may_die_and_with_one_more_reads_fail_until_it_returns(clu
     cluster.ok("up")
     cluster.kill(1, 3)
     cluster.check()
-    assert (cluster.mount / "f0").read_bytes() == cluster.files["f0"]
+    check_on_mount(cluster)
     cluster.ok("up")
     cluster.until(lambda: is_safe(cluster))
     cluster.run("fsck", "--deep")
