@@ -14,7 +14,7 @@ from functools import partial
 
 from dfs._rewind.batches import in_parallel
 from dfs._rewind.contents import Restorer
-from dfs._rewind.nodes import Node, Place
+from dfs._rewind.nodes import Node, Place, permissions_differ
 from dfs.errors import Code, Failure, os_failure
 from dfs.files.identities import IdentityFinder
 from dfs.files.leftovers import PAGE, Leftovers, session_of
@@ -214,8 +214,11 @@ class Applying:
         frozen, trashed = node.frozen, node.known
         if frozen is None or node.problem or present_of(frozen.inode) != trashed.inode:
             return False
-        has_same_result = node.contents or frozen.data_version == trashed.data_version
-        return has_same_result and may(trashed, self._caller, READ)
+        if frozen.data_version != trashed.data_version and not node.contents:
+            return False
+        if permissions_differ(frozen, trashed, with_owner=True) and not node.permissions:
+            return False  # the plan keeps a hand-over, or a colleague's change
+        return may(trashed, self._caller, READ)
 
     async def _rename(self, node: Node, to: Place) -> None:
         directory, name, _ = await self._source(node)

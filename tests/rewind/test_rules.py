@@ -14,7 +14,8 @@ from dfs.crypt import marks
 from dfs.files.trees import Progress
 from dfs.messages._rewind import ListDifferences
 from dfs.messages.common import ROOT
-from dfs.messages.operations import QuotaState, SetQuota
+from dfs.messages.operations import Keep, QuotaState, SetQuota
+from dfs.messages.trash import EmptyTrash
 from dfs.namespace.flags import IMMUTABLE
 from dfs.namespace.records import key
 from dfs.namespace.tables import DENTRIES
@@ -96,6 +97,26 @@ async def test_what_is_written_during_a_rewind_stays(rig: Rig):
     done = await bob.rewind("good", progress=Meanwhile())
     assert await ann.contents() == {"old": b"3", "new": b"3"}
     assert (done.changed, done.skipped) == (0, 2)
+
+
+@case((Applying._may_copy_instead, "and not node.permissions", "and False"))
+async def test_what_the_trash_loses_during_a_rewind_is_copied_if_that_gives_the_same(rig: Rig):
+    ann, _, root = desks(rig)
+    await ann.mkdir("d")
+    for path in ("d/plain", "handed over"):
+        await ann.write(path, LARGE)
+    await take(rig.client, b"good")
+    await root.change("handed over", uid=BOB.uid)
+    await root.remove("d/plain", "d", "handed over", keep=Keep.ALONE)
+    await rig.client.commit()
+
+    class Meanwhile(Progress):
+        async def check(self):
+            await rig.client.cluster_call(EmptyTrash(0, ROOT), may_last=True)
+
+    done = await ann.rewind("good", progress=Meanwhile())
+    assert list(skips(done)) == ["handed over"]
+    assert (await root.contents())["d/plain"] == LARGE
 
 
 @case(
