@@ -78,6 +78,24 @@ async def x1_only_last_names_count(s: Site) -> None:
     assert not s.found(SECRET)
 
 
+async def x1_a_version_goes_even_if_a_save_removed_it_as_a_backup(s: Site) -> None:
+    saved = {b"/word": b"/~WRL0002.tmp", b"/idea": b"/idea___jb_old___"}
+    moved = {b"/b": b"/ordinary", b"/c": b"/d/c~", b"/vacated": b"/~x"}
+    await s.mkdir(b"/d")
+    for path in saved | moved:
+        await s.write(path, SECRET if path in saved else b"stays")
+    await s.snapshot(b"one")
+    for path, backup in (saved | moved).items():
+        await s.move(path, backup)
+        if path != b"/vacated":
+            await s.write(path, b"new")
+        await s.remove(backup, to_trash=True)
+    report = await s.erase(*saved, *moved)
+    assert kept(report) == dict.fromkeys(moved.values(), Reason.ELSEWHERE)
+    assert await s.paths(b"one") == {b"/d", *moved}
+    assert not s.found(SECRET)
+
+
 async def x1_a_renamed_ancestor_takes_its_tree_along(s: Site) -> None:
     await s.mkdir(b"/cases", b"/cases/17")
     await s.write(b"/cases/17/old")
@@ -443,6 +461,10 @@ MUTANTS: dict[str, tuple[Callable[..., object], Plant]] = {
     "take_what_was_ever_there": (
         x1_only_last_names_count,
         _edit(_Selector._takes, "return is_inside and not", "return not"),
+    ),
+    "keep_the_backups_of_saves": (
+        x1_a_version_goes_even_if_a_save_removed_it_as_a_backup,
+        _edit(_Selector._takes, " or self._was_removed_by_save(name)", ""),
     ),
     "ignore_other_links": (
         x1_only_last_names_count,
