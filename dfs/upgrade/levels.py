@@ -65,6 +65,7 @@ LEVELS = (
     Level("0.15.0", 4),
     Level("0.16.0", 4),
     Level("0.17.0", 4),
+    Level("0.18.0", 4),
 )
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
 RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
@@ -97,6 +98,7 @@ LIMITED_KEYS = 16  # the level of S3 keys that expire or have a policy
 TWO_WAY_TIERS = 16  # the level of classes whose idle files return when they are read
 EXACT_SEARCH = 16  # the level of queries by tag, metadata, size, time and owner
 GATEWAY_LIMITS = 16  # the level of links that are cached or limited, and of rate limits in gateways
+LAST_DELETION = 17  # the level from which the trash does not thin out the last deletion of a name
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -4,6 +4,7 @@
 name's versions, one goes when its neighbours are closer together than half the age of the older
 one, unless a person has deleted it by hand, or has replaced it by one of less than half its size.
 The record of a deletion outlasts the versions before it, as it separates them from the next file.
+From level 17 on, a name's last deletion is never thinned out: snapshots may have its file.
 
 **Versions follow a file.** After a rename, the files that it has replaced under its old name have a
 second record under the new one. The first stays: the rename may undo a mistake, as `mv b a` does
@@ -22,7 +23,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Inode, decode_entry, key, key_number
 from dfs.namespace.rows import Changes
 from dfs.namespace.tables import DENTRIES, INODES
-from dfs.upgrade.levels import IDENTITY
+from dfs.upgrade.levels import IDENTITY, LAST_DELETION
 from master.state import copy_moves
 from master.state.transaction import Transaction
 from master.state.trash import records, trees
@@ -163,6 +164,8 @@ def thin_out(transaction: Transaction, at: bytes) -> None:
 def _too_many(transaction: Transaction, versions: list[Found]) -> list[Found]:
     """Return those of a name's versions that are not needed beside their neighbours."""
     kept, dropped = versions[:1], list[Found]()
+    deletions = [at for at, (_, lost) in enumerate(versions) if lost.is_deleted]
+    last_deletion = deletions[-1] if deletions and transaction.level >= LAST_DELETION else None
     for at in range(1, len(versions) - 1):
         before, after = kept[-1][1].lost_ns, versions[at + 1][1].lost_ns
         is_deleted = versions[at][1].is_alone and versions[at][1].how == How.REMOVED
@@ -172,7 +175,8 @@ def _too_many(transaction: Transaction, versions: list[Found]) -> list[Found]:
         is_surplus = is_close or len(versions) - len(dropped) > VERSIONS_MAX
         if transaction.is_limited:  # the newest go, so that a flood displaces nothing
             is_surplus = is_close or len(kept) + 1 >= VERSIONS_MAX
-        if is_surplus and not _ends_a_file(versions[at][1], previous=kept[-1][1]):
+        is_border = at == last_deletion or _ends_a_file(versions[at][1], previous=kept[-1][1])
+        if is_surplus and not is_border:
             dropped.append(versions[at])
         else:
             kept.append(versions[at])

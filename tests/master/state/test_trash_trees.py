@@ -8,6 +8,7 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeLink, QuotaState, SetQuota, Unlink
 from dfs.messages.trash import Eviction, Why
+from dfs.upgrade.levels import LAST_DELETION
 from master.history import restore_steps
 from master.state import evictions, queries, trash
 from master.state.commands import EvictLost, ForgetLost, KeepLost
@@ -225,6 +226,24 @@ def test_a_version_that_was_thinned_out_is_named(state: Trees) -> None:
         state.wait(pause_s * SECOND_NS)
         state.save(top, b"a", b"bad")
     assert state.undo(b"top", since_ns) == {b"a": Why.THINNED}
+
+
+@pytest.mark.parametrize("level", [LAST_DELETION - 1, LAST_DELETION])
+def test_the_last_deletion_of_a_name_is_not_thinned_out_from_its_level_on(level) -> None:
+    state, deleted = Trees(level=level), []
+    for _ in range(3):
+        deleted.append(state.store(state.file(b"a", ROOT_INODE), b"of another file"))
+        state.wait(HOUR_NS)
+        state.done(Unlink(ROOT_INODE, b"a", ROOT, is_final=True))
+    for pause_ns in (0, HOUR_NS, 10 * HOUR_NS):
+        state.wait(pause_ns)
+        state.save(ROOT_INODE, b"a", b"own")
+    found = trash.of_name(state.tables, ROOT_INODE, b"a")
+    first, _, last = deleted
+    wanted = [first, last] if level == LAST_DELETION else [first]
+    assert [lost.inode for _, lost in found if lost.is_deleted] == wanted
+    state.remove(b"a")
+    assert_all_ends(state)
 
 
 def test_versions_follow_a_file_and_stay_private(state: Trees) -> None:

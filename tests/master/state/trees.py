@@ -41,9 +41,9 @@ ACL = acls.pack(
 class Trees(Driver):
     """Each command takes a millisecond."""
 
-    def __init__(self, seed: int = 0) -> None:
+    def __init__(self, seed: int = 0, level: int = HIGHEST) -> None:
         super().__init__()
-        self.command(RaiseLevel(HIGHEST))
+        self.command(RaiseLevel(level))
         self.random, self.made = Random(seed), 0
 
     def batch(self, *commands: object) -> list[Any]:
