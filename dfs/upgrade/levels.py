@@ -99,6 +99,7 @@ TWO_WAY_TIERS = 16  # the level of classes whose idle files return when they are
 EXACT_SEARCH = 16  # the level of queries by tag, metadata, size, time and owner
 GATEWAY_LIMITS = 16  # the level of links that are cached or limited, and of rate limits in gateways
 LAST_DELETION = 17  # the level from which the trash does not thin out the last deletion of a name
+ERASED_BACKUPS = 17  # the level from which an erasure takes versions with the names of backups
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

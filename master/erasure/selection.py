@@ -20,10 +20,11 @@ from dfs.errors import Code, Failure, quoted
 from dfs.files.encrypted import RECORD
 from dfs.layout import ROOT_INODE
 from dfs.messages.erasure import Reason, names_in
-from dfs.namespace import flags, saves
+from dfs.namespace import flags
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import TIME_MAX_NS, Inode, decode_blob, key
 from dfs.namespace.tables import XATTRS, Readable
+from master.erasure._saved_over import was_removed_by_save
 from master.erasure.names import PAGE, History, Name, last_of, paced
 from master.state import past, volumes
 from master.state.erasure.records import Spot
@@ -135,12 +136,6 @@ def _lock_in(stored: bytes | None) -> _Lock:
         return msgspec.json.decode(decode_blob(stored), type=_Object).lock if stored else _Lock()
     except (msgspec.DecodeError, RecursionError):  # S3 takes such a record for empty, too
         return _Lock()
-
-
-def _is_removed_backup(backup: Name, document: Name) -> bool:
-    """A backup that a snapshot has is a file of its own: somebody has kept it for a while."""
-    is_beside = backup.directory == document.directory
-    return bool(backup.lost) and is_beside and saves.is_temporary(backup.name)
 
 
 class _Selector:
@@ -271,7 +266,8 @@ class _Selector:
         found, row = self._found, find_inode(self._tables, name.inode)
         if row is None or not row.nlink:
             is_inside = all(found.covers(*one.spot) for one in self._last_names(name))
-            is_inside = is_inside or self._was_removed_by_save(name)
+            names = self._old_names.get(name.inode, ())
+            is_inside = is_inside or was_removed_by_save(self._history, name, names)
             return is_inside and not self._is_locked(name.inode)
         if not name.is_present or self._is_locked(name.inode) or self._is_too_new(row):
             return False
@@ -280,16 +276,6 @@ class _Selector:
         found.present.append((top, name))
         self._links[name.inode] += 1
         return stat.S_ISDIR(row.mode) or self._links[name.inode] == row.nlink
-
-    def _was_removed_by_save(self, name: Name) -> bool:
-        """Whether the file went from this name to a backup's only, and another took its place."""
-        if self._history.is_directory(name.inode):
-            return False
-        later = (one for one in self._old_names.get(name.inode, ()) if one.rank >= name.rank)
-        if not all(one.spot == name.spot or _is_removed_backup(one, name) for one in later):
-            return False
-        others = (one for one in self._history.names_at(*name.spot) if one.inode != name.inode)
-        return any(one.rank > name.rank for one in others)
 
     def _is_locked(self, inode: int) -> bool:
         if lock := lock_on(self._tables, inode, self._now_ns):

@@ -21,7 +21,16 @@ from dfs.messages.names import GetNames
 from dfs.messages.operations import Keep, MakeDirectory, SetXattr
 from dfs.messages.search import SearchReport
 from dfs.namespace import flags
-from master.erasure import cleaning, copies, documents, history, own_files, removal, selection
+from master.erasure import (
+    _saved_over,
+    cleaning,
+    copies,
+    documents,
+    history,
+    own_files,
+    removal,
+    selection,
+)
 from master.leases.table import LeaseTable
 from master.state.erasure import history as stored_history
 from master.state.erasure import present
@@ -80,7 +89,7 @@ async def x1_only_last_names_count(s: Site) -> None:
 
 async def x1_a_version_goes_even_if_a_save_removed_it_as_a_backup(s: Site) -> None:
     saved = {b"/word": b"/~WRL0002.tmp", b"/idea": b"/idea___jb_old___"}
-    moved = {b"/b": b"/ordinary", b"/c": b"/d/c~", b"/vacated": b"/~x"}
+    moved = {b"/a": b"/other.bak", b"/b": b"/ordinary", b"/c": b"/d/c~", b"/vacated": b"/~x"}
     await s.mkdir(b"/d")
     for path in saved | moved:
         await s.write(path, SECRET if path in saved else b"stays")
@@ -94,6 +103,24 @@ async def x1_a_version_goes_even_if_a_save_removed_it_as_a_backup(s: Site) -> No
     assert kept(report) == dict.fromkeys(moved.values(), Reason.ELSEWHERE)
     assert await s.paths(b"one") == {b"/d", *moved}
     assert not s.found(SECRET)
+
+
+async def x1_a_backup_that_somebody_has_kept_stays_with_its_versions(s: Site) -> None:
+    for path in (b"/kept", b"/late"):
+        await s.write(path, b"first")
+    await s.snapshot(b"one")
+    await s.write(b"/kept.tmp", b"second")
+    await s.move(b"/kept.tmp", b"/kept", Keep.ALONE)
+    for path in (b"/kept", b"/late"):
+        await s.move(path, path + b".bak")
+        await s.write(path, b"new")
+    await s.client.commit()
+    s.clock.jump_all_wall_clocks(2 * 3600)
+    await s.clock.sleep(5)
+    await s.remove(b"/late.bak", to_trash=True)
+    await s.erase(b"/kept", b"/late")
+    assert await s.paths(b"one") == {b"/kept", b"/late"}
+    assert await s.read(b"/kept.bak") == b"second"
 
 
 async def x1_a_renamed_ancestor_takes_its_tree_along(s: Site) -> None:
@@ -464,7 +491,15 @@ MUTANTS: dict[str, tuple[Callable[..., object], Plant]] = {
     ),
     "keep_the_backups_of_saves": (
         x1_a_version_goes_even_if_a_save_removed_it_as_a_backup,
-        _edit(_Selector._takes, " or self._was_removed_by_save(name)", ""),
+        _edit(_Selector._takes, " or was_removed_by_save(self._history, name, names)", ""),
+    ),
+    "take_the_versions_of_a_kept_backup": (
+        x1_a_backup_that_somebody_has_kept_stays_with_its_versions,
+        _edit(_saved_over._is_step_of_save, "all(one.lost for", "any(one.lost for"),
+    ),
+    "take_a_backup_that_was_removed_much_later": (
+        x1_a_backup_that_somebody_has_kept_stays_with_its_versions,
+        _edit(_saved_over._got_new_file, "-saves.NEW_NS <= ", ""),
     ),
     "ignore_other_links": (
         x1_only_last_names_count,

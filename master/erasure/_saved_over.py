@@ -1,0 +1,44 @@
+"""Recognizes a version that a save has moved to a backup name, and removed there (X1).
+
+Nothing brings back what an erasure takes. So in doubt the answer is no, and the file is reported.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from dfs.namespace import saves
+from dfs.namespace._program_names import document_of
+from dfs.upgrade.levels import ERASED_BACKUPS
+from master.erasure.names import History, Name
+from master.state import trash
+from master.state.level import level_at_least
+
+
+def was_removed_by_save(history: History, document: Name, names: Iterable[Name]) -> bool:
+    """`document` is an old name of a removed file, and `names` are all of its old names."""
+    # An older leader may have shown the plan that the operator has confirmed.
+    if not level_at_least(history.tables, ERASED_BACKUPS) or history.is_directory(document.inode):
+        return False
+    later = (one for one in names if one.rank >= document.rank and one.spot != document.spot)
+    return all(_is_step_of_save(history, one, document) for one in later)
+
+
+def _is_step_of_save(history: History, backup: Name, document: Name) -> bool:
+    if backup.directory != document.directory or not _is_backup_name(backup.name, document.name):
+        return False
+    if not all(one.lost for one in history.names_at(*backup.spot)):
+        return False  # somebody has kept a file under that name, and its versions follow it
+    record = trash.find(history.tables, backup.lost)
+    return record is not None and _got_new_file(history, document, around_ns=record.lost_ns)
+
+
+def _is_backup_name(name: bytes, document: bytes) -> bool:
+    has_random_stem = name.lower().endswith(b".tmp")  # as Microsoft Office makes them
+    return saves.is_temporary(name) and (has_random_stem or document_of(name) in (b"", document))
+
+
+def _got_new_file(history: History, document: Name, *, around_ns: int) -> bool:
+    later = (one.inode for one in history.names_at(*document.spot) if one.rank > document.rank)
+    rows = (history.newest_row(inode) for inode in later if inode != document.inode)
+    return any(row and -saves.NEW_NS <= row.btime_ns - around_ns <= saves.GAP_NS for row in rows)
