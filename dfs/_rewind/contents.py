@@ -18,6 +18,7 @@ from dfs._rewind.nodes import restored_mode
 from dfs.client import OpenFile
 from dfs.client.classes import keep_home
 from dfs.errors import os_failure
+from dfs.files._emptying import empty_for_copy
 from dfs.files._metadata import apply_metadata, read_metadata
 from dfs.files.content import transfer
 from dfs.files.encrypted import RECORD, record_if_encrypted
@@ -26,7 +27,6 @@ from dfs.files.inheritance import give_attribute
 from dfs.files.leftovers import Leftovers
 from dfs.files.replacing import PRIVATE, FinalName, NewFile
 from dfs.files.user_files import Files, attribute_of, stamp_of
-from dfs.layout import CONTENTS_MAX_BYTES
 from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes
 from dfs.namespace import acls
@@ -115,10 +115,7 @@ class Restorer:
         try:
             if stamp_of(file.attributes) != stamp_of(old) or file.attributes.nlink > old.nlink:
                 raise os_failure(errno.ESTALE)
-            await files.perform(ops.SetAttributes(old.inode, files.caller, size_bytes=0))
-            if frozen.size_bytes > CONTENTS_MAX_BYTES:
-                # Even an empty row of inline data prevents a clone. A commit removes the row.
-                await files.perform(ops.CommitWrite(old.inode, end_bytes=0, caller=files.caller))
+            await empty_for_copy(files, old.inode, source=frozen)
             await self._fill(frozen, file)
             await files.finish(file)
         finally:

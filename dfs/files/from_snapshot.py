@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from dfs.client.classes import keep_home, number_in
 from dfs.client.tree import require
 from dfs.errors import os_failure
+from dfs.files._emptying import empty_for_copy
 from dfs.files.content import Version
 from dfs.files.encrypted import RECORD, record_if_encrypted
 from dfs.files.identities import IdentityFinder
@@ -83,7 +84,7 @@ async def restore(
 async def _rewrite(files: Files, version: Version, old: Attributes) -> None:
     file = await files.client.open_file(old.inode, files.caller, write=True)
     try:
-        await files.perform(SetAttributes(old.inode, files.caller, size_bytes=0))
+        await empty_for_copy(files, old.inode, source=version.attributes)
         await version.copy_to(file)
         await file.sync()
     finally:

@@ -11,7 +11,9 @@ from dfs._rewind.nodes import Reason
 from dfs.client import classes, snapshots
 from dfs.client.trash import TrashCan
 from dfs.crypt import marks
+from dfs.files import from_snapshot
 from dfs.files.trees import Progress
+from dfs.files.user_files import Files
 from dfs.messages._rewind import ListDifferences
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, QuotaState, SetQuota
@@ -306,6 +308,13 @@ async def large_hard_links(rig: Rig) -> Desk:
     return root
 
 
+async def fill_disks(rig: Rig) -> None:
+    world = rig.cluster.world
+    for disk in map(world.disk, rig.cluster.storing):
+        disk.capacity_bytes -= disk.free_bytes()
+    await world.clock.sleep(10)
+
+
 async def snapshot_and_shrink(root: Desk) -> None:
     await take(root.client, b"good")
     await root.change("a", size_bytes=0)
@@ -314,15 +323,24 @@ async def snapshot_and_shrink(root: Desk) -> None:
 
 @case(logs="full|space")
 async def test_hard_links_with_inline_data_get_the_snapshots_chunks_even_on_full_disks(rig: Rig):
-    root, world = await large_hard_links(rig), rig.cluster.world
+    root = await large_hard_links(rig)
     before = await handles(root, "a")
     await snapshot_and_shrink(root)
-    for disk in map(world.disk, rig.cluster.storing):
-        disk.capacity_bytes -= disk.free_bytes()
-    await world.clock.sleep(10)
+    await fill_disks(rig)
     await root.rewind("good")
     assert await root.contents() == {"a": LARGE, "b": LARGE}
     assert await handles(root, "a") == before
+
+
+@case(logs="full|space")
+async def test_restoring_one_such_file_needs_no_free_space_either(rig: Rig):
+    root = await large_hard_links(rig)
+    await snapshot_and_shrink(root)
+    await fill_disks(rig)
+    files = Files(rig.client.env, rig.client, ROOT)
+    frozen = await root.find("/.snapshots/good/ours/a")
+    await from_snapshot.restore(files, frozen, rig.ours, b"a", records=None, as_new=None)
+    assert await root.contents() == {"a": LARGE, "b": LARGE}
 
 
 @case()
