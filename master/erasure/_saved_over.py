@@ -5,14 +5,20 @@ Nothing brings back what an erasure takes. So in doubt the answer is no, and the
 
 from __future__ import annotations
 
+import re
+import stat
+from collections import defaultdict
 from collections.abc import Iterable
 
 from dfs.namespace import saves
 from dfs.namespace._program_names import document_of
 from dfs.upgrade.levels import ERASED_BACKUPS
 from master.erasure.names import History, Name
-from master.state import trash
+from master.state import past, trash
 from master.state.level import level_at_least
+
+# Microsoft Office's names, such as ~WRL0002.tmp and 5A1C93F0.tmp, do not name the document.
+_RANDOM_BACKUP = re.compile(rb"(?:.*~\w+|[0-9a-f]{1,8})\.tmp", re.IGNORECASE)
 
 
 def was_removed_by_save(history: History, document: Name, names: Iterable[Name]) -> bool:
@@ -22,6 +28,29 @@ def was_removed_by_save(history: History, document: Name, names: Iterable[Name])
         return False
     later = (one for one in names if one.rank >= document.rank and one.spot != document.spot)
     return all(_is_step_of_save(history, one, document) for one in later)
+
+
+async def possible_backups(history: History, documents: Iterable[Name]) -> list[int]:
+    """Return the removed files that may be backups from saves of these documents (X10).
+
+    The trash does not record their earlier names. Times do not rule one out either, since the
+    versions between it and the document may have expired.
+    """
+    names_by_directory = defaultdict[int, set[bytes]](set)
+    for document in documents:
+        names_by_directory[document.directory].add(document.name)
+    found = []
+    for directory, names in names_by_directory.items():
+        async for one in history.names_in(directory):
+            has_backup_name = _RANDOM_BACKUP.fullmatch(one.name) or document_of(one.name) in names
+            if has_backup_name and _is_removed_file(history, one.inode):
+                found.append(one.inode)
+    return found
+
+
+def _is_removed_file(history: History, inode: int) -> bool:
+    row = history.newest_row(inode)
+    return row is not None and stat.S_ISREG(row.mode) and not past.is_named(history.tables, inode)
 
 
 def _is_step_of_save(history: History, backup: Name, document: Name) -> bool:

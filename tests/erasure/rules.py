@@ -123,6 +123,22 @@ async def x1_a_backup_that_somebody_has_kept_stays_with_its_versions(s: Site) ->
     assert await s.read(b"/kept.bak") == b"second"
 
 
+async def x10_a_version_that_only_has_a_backups_name_is_reported(s: Site) -> None:
+    backups = b"/~WRL0002.tmp", b"/5A1C93F0.tmp", b"/report.docx___jb_old___"
+    await s.mkdir(b"/d")
+    for other in (b"/ordinary", b"/other.docx.tmp", b"/other.bak", b"/d/~WRL0003.tmp"):
+        await s.write(other, b"stays")
+        await s.remove(other, to_trash=True)
+    await s.write(b"/report.docx", SECRET)
+    for backup in backups:
+        await s.move(b"/report.docx", backup)
+        await s.write(b"/report.docx", SECRET + backup)
+        await s.remove(backup, to_trash=True)
+    assert kept(await s.erase(b"/report.docx")) == dict.fromkeys(backups, Reason.VERSION)
+    assert not kept(await s.erase(*backups))
+    assert not s.found(SECRET)
+
+
 async def x1_a_renamed_ancestor_takes_its_tree_along(s: Site) -> None:
     await s.mkdir(b"/cases", b"/cases/17")
     await s.write(b"/cases/17/old")
@@ -500,6 +516,10 @@ MUTANTS: dict[str, tuple[Callable[..., object], Plant]] = {
     "take_a_backup_that_was_removed_much_later": (
         x1_a_backup_that_somebody_has_kept_stays_with_its_versions,
         _edit(_saved_over._got_new_file, "-saves.NEW_NS <= ", ""),
+    ),
+    "hide_the_backups_of_saves": (
+        x10_a_version_that_only_has_a_backups_name_is_reported,
+        _edit(copies.add_related, "versions += await", "await"),
     ),
     "ignore_other_links": (
         x1_only_last_names_count,
