@@ -38,7 +38,8 @@ async def possible_backups(history: History, documents: Iterable[Name]) -> list[
     """
     names_by_directory = defaultdict[int, set[bytes]](set)
     for document in documents:
-        names_by_directory[document.directory].add(document.name)
+        if not history.is_directory(document.inode):
+            names_by_directory[document.directory].add(document.name)
     found = []
     for directory, names in names_by_directory.items():
         async for one in history.names_in(directory):

@@ -17,8 +17,7 @@ from dfs.messages.erasure import Reason, names_in
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import Extent, Inode, decode_blob, is_identity_key, key, key_number
 from dfs.namespace.tables import EXTENTS, INODES, SYMLINKS, Readable
-from master.erasure._saved_over import possible_backups
-from master.erasure.names import History, Name, every_value, paced, paged
+from master.erasure.names import History, every_value, paced, paged
 from master.erasure.selection import Selection
 from master.state import packs, past, trash
 from master.state.chunkmap import find_chunk
@@ -59,7 +58,6 @@ async def add_related(history: History, selection: Selection, identities: set[in
         else:
             selection.kept.setdefault(inode, Reason.SHARES_DATA)
     versions = await _predecessors(history, selection) + await _with_identity(tables, identities)
-    versions += await possible_backups(history, _erased_alone(history, selection))
     for inode in versions:
         if inode not in selection.taken:
             selection.kept.setdefault(inode, Reason.VERSION)
@@ -114,13 +112,6 @@ async def _predecessors(history: History, selection: Selection) -> list[int]:
             if is_file and other.rank < own.rank and not past.is_named(history.tables, other.inode):
                 found.append(other.inode)
     return found
-
-
-def _erased_alone(history: History, selection: Selection) -> list[Name]:
-    """Return the names of the taken files whose directories stay."""
-    tops = (one for one in selection.names if one.directory not in selection.taken)
-    taken = (one for one in tops if one.inode in selection.taken)
-    return [one for one in taken if not history.is_directory(one.inode)]
 
 
 async def _with_identity(tables: Readable, identities: set[int]) -> list[int]:

@@ -35,6 +35,7 @@ from dfs.namespace.paths import HIDDEN
 from dfs.namespace.tables import Readable
 from master.erasure import copies
 from master.erasure._same_contents import with_same_contents
+from master.erasure._saved_over import possible_backups
 from master.erasure.documents import Cleanup, Finder, Folders
 from master.erasure.elsewhere import OtherShards
 from master.erasure.names import History, damage_as_failure, paced, paged
@@ -160,6 +161,10 @@ class Planner:
         copies.add_other_spellings(self.history, selection, scope.paths)
         if person is not None:
             await copies.add_owned(self.history, selection, person.uid)
+        # These are only guesses, so they come last in the list.
+        tops = (one for one in selection.names if one.directory not in selection.taken)
+        for inode in await possible_backups(self.history, tops):
+            selection.kept.setdefault(inode, Reason.VERSION)
         for inode in selection.taken:
             selection.kept.pop(inode, None)
         return Plan(selection, cleanup, finder, others)

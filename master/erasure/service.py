@@ -50,7 +50,7 @@ from master.erasure.selection import Scope
 from master.leases.leases import Leases
 from master.periodic import LeaderJob
 from master.shared import Shared
-from master.state import audit, trash
+from master.state import audit, past, trash
 from master.state.erasure import records
 from master.state.erasure.commands import PutCleaning, PutErasure
 from master.state.erasure.records import ACTIVE, CLOSED, Erasure, Stage
@@ -214,16 +214,23 @@ class ErasureService:
         if asked.hurries and erasure.stage < Stage.CLEANING:
             erasure = await self._ledger.change(erasure, is_urgent=True)
             self.job.wake()
-        found, kept = self._report(erasure), dict[int, Reason]()
+        found = self._report(erasure)
         if not asked.with_files:
             return found
-        async for inode, reason in planning.kept_by(self._tables, erasure.number):
-            if len(kept) == messages.LISTED_MAX:
-                break
-            kept[inode] = Reason(reason)
         with damage_as_failure():
+            kept = await self._kept_to_list(erasure)
             files = await planning.described(History(self._tables), kept)
         return replace(found, kept=files, kept_count=max(found.kept_count, len(files)))
+
+    async def _kept_to_list(self, erasure: Erasure) -> dict[int, Reason]:
+        """Removed files that only may be versions come last, since a folder can have hundreds."""
+        first, last = dict[int, Reason](), dict[int, Reason]()
+        async for inode, reason in planning.kept_by(self._tables, erasure.number):
+            is_guess = reason == Reason.VERSION and not past.is_named(self._tables, inode)
+            (last if is_guess else first)[inode] = Reason(reason)
+            if len(first) == messages.LISTED_MAX:
+                break
+        return first | last
 
     def _list(self, request: Request) -> Erasures:
         both = (

@@ -14,7 +14,7 @@ from dfs.client.disk_cache.updater import Updater
 from dfs.errors import Failure, ignoring
 from dfs.files.documents import Documents
 from dfs.messages.common import ROOT
-from dfs.messages.erasure import Outcome, Place, Reason
+from dfs.messages.erasure import LISTED_MAX, Outcome, Place, Reason
 from dfs.messages.feed import Changed, GetChanges
 from dfs.messages.identities import AssignIdentity, ExpectCopyMove
 from dfs.messages.names import GetNames
@@ -137,6 +137,17 @@ async def x10_a_version_that_only_has_a_backups_name_is_reported(s: Site) -> Non
     assert kept(await s.erase(b"/report.docx")) == dict.fromkeys(backups, Reason.VERSION)
     assert not kept(await s.erase(*backups))
     assert not s.found(SECRET)
+
+
+async def x10_many_backups_do_not_hide_a_copy(s: Site) -> None:
+    for number in range(LISTED_MAX):
+        await s.write(b"/~WRL%04d.tmp" % number, b"stays")
+        await s.remove(b"/~WRL%04d.tmp" % number, to_trash=True)
+    await s.write(b"/report.docx")
+    await s.snapshot(b"one")
+    await s.move(b"/report.docx", b"/moved.docx")
+    report = await s.erase(b"/report.docx")
+    assert (report.kept[0].path, report.kept_count) == (b"/moved.docx", LISTED_MAX + 1)
 
 
 async def x1_a_renamed_ancestor_takes_its_tree_along(s: Site) -> None:
@@ -519,7 +530,7 @@ MUTANTS: dict[str, tuple[Callable[..., object], Plant]] = {
     ),
     "hide_the_backups_of_saves": (
         x10_a_version_that_only_has_a_backups_name_is_reported,
-        _edit(copies.add_related, "versions += await", "await"),
+        _edit(_saved_over._is_removed_file, "S_ISREG", "S_ISDIR"),
     ),
     "ignore_other_links": (
         x1_only_last_names_count,
