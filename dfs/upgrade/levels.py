@@ -66,6 +66,7 @@ LEVELS = (
     Level("0.16.0", 4),
     Level("0.17.0", 4),
     Level("0.18.0", 4),
+    Level("0.19.0", 4),
 )
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
 RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
@@ -100,6 +101,7 @@ EXACT_SEARCH = 16  # the level of queries by tag, metadata, size, time and owner
 GATEWAY_LIMITS = 16  # the level of links that are cached or limited, and of rate limits in gateways
 LAST_DELETION = 17  # the level from which the trash does not thin out the last deletion of a name
 ERASED_BACKUPS = 17  # the level from which an erasure takes versions with the names of backups
+HELD_NOTES = 18  # the level from which an erasure drops WebDAV's notes in read-only volumes
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -30,6 +30,7 @@ from master.erasure.planning import Handover, Planner
 from master.erasure.selection import Scope, Selection, lock_on, select_superseded
 from master.history.snapshots.taking import accepted
 from master.state import expiring_notes, name_ages, past, trash
+from master.state._vacated import VACATED as VACATED
 from master.state.erasure import records
 from master.state.erasure.commands import BlankOldLists, DropTraces, RemoveNames
 from master.state.erasure.records import Erasure, Spot, Stage
@@ -39,7 +40,6 @@ from master.tables import SETTINGS
 
 ROUNDS_MAX = 8  # what programs still write into the tree after so many is kept
 NEW_NS = 3600 * 10**9  # what is created so much later than the erasure began belongs to others
-VACATED = b"trusted.web.vacated"  # names that a folder has lost (`dfs.gateway.web.dav.safe_saves`)
 
 IsErased = Callable[[int, bytes], bool]  # a directory, and a name in it
 

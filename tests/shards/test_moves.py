@@ -2,6 +2,7 @@
 
 from functools import partial
 
+import msgspec
 import pytest
 import trio
 
@@ -16,6 +17,7 @@ from dfs.client.shards.places import Places
 from dfs.client.trash import TrashCan
 from dfs.client.tree import Tree
 from dfs.files.content import transfer
+from dfs.gateway.web.dav.safe_saves import VACATED
 from dfs.messages import operations as ops
 from dfs.messages.audit import AuditSettings
 from dfs.messages.classes import StorageClass
@@ -279,6 +281,20 @@ async def test_an_erasure_reaches_the_old_copies(rig: Rig):
     await erase(rig, rig.client, PlanErasure((b"/v/new/later",), "b"))
     then = await Tree(rig.client, ROOT, taken.root).find(b"v/0")
     assert [one.name async for one in entries_of(rig.client, then.inode)] == [b"stays"]
+
+
+@case((volume_holds._erases_note, "HELD_NOTES", "HELD_NOTES + 99"), logs=AWAY)
+async def test_an_erasure_drops_webdavs_note_of_a_name_from_the_old_copy(rig: Rig):
+    old = rig.roots[1]
+    await put(rig.client, old, b"secret")
+    note = msgspec.json.encode([[1000, b"secret", 1, 0, None]])
+    await rig.client.perform(ops.SetXattr(old, VACATED, note, 0, ROOT))
+    await steps.move(await rig.command(), b"/v/1", 2)
+    assert VACATED in await rig.client.list_xattrs(old, ROOT)
+    await erase(rig, rig.client, PlanErasure((b"/v/1/secret",), "a"))
+    new = await Tree(rig.client, ROOT).find(b"/v/1")
+    for folder in (old, new.inode):
+        assert VACATED not in await rig.client.list_xattrs(folder, ROOT)
 
 
 @case(
