@@ -101,10 +101,12 @@ async def erase(rig: Rig, client, asked: PlanErasure):
     plan = await erasing.plan()
     assert (plan.refusal, plan.missing) == ("", ())
     await erasing.begin(is_urgent=True, uid=0, via="a test")
-    with rig.clock.fail_after(120):
+    with rig.clock.move_on_after(120):
         while (await erasures.report(client, asked.id)).is_pending:
             await rig.clock.sleep(1)
-    return await erasures.report(client, asked.id, with_files=True)
+    report = await erasures.report(client, asked.id, with_files=True)
+    assert not report.is_pending, report.places
+    return report
 
 
 async def refusal(work: Any) -> str:
