@@ -27,6 +27,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.identities import FileIdentity
 from dfs.moves.copying import ShardCopier, data_ranges, one_failure
 from dfs.namespace import flags
+from dfs.namespace._vacated import VACATED
 from dfs.namespace.junctions import UNUSABLE
 from dfs.namespace.paths import join
 from dfs.namespace.storage_classes import key_of
@@ -169,7 +170,7 @@ async def _xattrs(client: Client, inode: int) -> dict[bytes, bytes]:
     return {
         name: b"" if name in _REWRITTEN else await client.get_xattr(inode, name, ROOT)
         for name in names
-        if name not in (UNUSABLE, COPIED)
+        if name not in (UNUSABLE, COPIED, VACATED)
     }
 
 

@@ -27,6 +27,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import RemoveXattr, SetAttributes, SetXattr
 from dfs.messages.trash import GetKeep, Kept, SetKeep
 from dfs.namespace import flags
+from dfs.namespace._vacated import VACATED
 from dfs.namespace.junctions import UNUSABLE
 
 ALL_XATTRS = (b"",)
@@ -151,6 +152,10 @@ class ShardCopier(TreeCopier):
         await super().make_like(inode, like)
         if stat.S_ISREG(like.mode):
             await self._stamp_record(inode, like)
+        elif await attribute_of(self.files.client, like.inode, VACATED, ROOT):
+            # It has earlier names of files by their old inodes, so an erasure could miss them.
+            with ignoring(errno.ENODATA):
+                await self.files.perform(RemoveXattr(inode, VACATED, ROOT))
         own = like.flags & flags.KNOWN
         if own and like.nlink > 1 and not stat.S_ISDIR(like.mode):
             self._flags_of_linked[inode] = own

@@ -16,10 +16,10 @@ all nodes know it (`master.upgrade`). The rules:
 
 **To add something that an older release does not know:**
 
-- Take the last level of `LEVELS` if no release has had it yet; otherwise append one with the next
-  release. If the feature concerns clients (a row that they cache, a message that they get), set
-  `clients` to that level. Then the leader waits for them, too, and older clients cannot begin a
-  session. Otherwise `clients` is that of the level before.
+- Take the last level of `LEVELS` if it is not on the main branch yet, from which clusters may run.
+  Otherwise append one with the next release. If the feature concerns clients (a row that they
+  cache, a message that they get), set `clients` to that level. Then the leader waits for them, too,
+  and older clients cannot begin a session. Otherwise `clients` is that of the level before.
 - In masters, use the feature only where `level_at_least(tables, N)` is true. This works in the
   state machine as well, since the level is part of the state. Reading needs no check.
 - A client knows the level from its heartbeats (`Sessions.level`). Chunkservers know that level
@@ -101,7 +101,7 @@ EXACT_SEARCH = 16  # the level of queries by tag, metadata, size, time and owner
 GATEWAY_LIMITS = 16  # the level of links that are cached or limited, and of rate limits in gateways
 LAST_DELETION = 17  # the level from which the trash does not thin out the last deletion of a name
 ERASED_BACKUPS = 17  # the level from which an erasure takes versions with the names of backups
-HELD_NOTES = 18  # the level from which an erasure drops WebDAV's notes in read-only volumes
+WEBDAV_NOTES = 18  # the level from which an erasure drops WebDAV's notes in read-only folders
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

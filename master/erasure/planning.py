@@ -30,6 +30,7 @@ from dfs.messages.erasure import (
     Person,
     Reason,
 )
+from dfs.messages.shards import Hold
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.tables import Readable
@@ -42,7 +43,7 @@ from master.erasure.names import History, damage_as_failure, paced, paged
 from master.erasure.selection import Scope, Selection, select
 from master.own_client import open_own_client
 from master.shared import Shared
-from master.state import past
+from master.state import past, volume_holds, volumes
 from master.state.erasure import records
 from master.state.mirror.records import is_mirror
 from master.tables import SETTINGS
@@ -114,6 +115,11 @@ async def described(
     return tuple(KeptFile(inode, kept[inode], paths[inode], is_named[inode]) for inode in some)
 
 
+def _is_in_old_copy(tables: Readable, inode: int) -> bool:
+    tag = volumes.tag_of(tables, inode)
+    return bool(tag) and volume_holds.of_tag(tables, tag) >= Hold.OLD_COPY
+
+
 @asynccontextmanager
 async def open_planner(shared: Shared) -> AsyncIterator[Planner]:
     async with open_own_client(shared, "erasure", PATIENCE_S) as client:
@@ -176,6 +182,8 @@ class Planner:
             why += ": erase it at the source first, and wait until that has arrived"
         elif selection.locked:
             inode, why = next(iter(selection.locked.items()))
+            if _is_in_old_copy(self._tables, inode):
+                why += ". If only this read-only old copy is still locked, run `dfs volume discard`"
             if others := len(selection.locked) - 1:
                 why += f" ({others:,} more are locked)"
         else:

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import errno
 import math
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import groupby
 
@@ -20,8 +20,12 @@ from dfs.messages.common import ROOT
 from dfs.messages.erasure import Reason
 from dfs.messages.mirror import Role
 from dfs.messages.operations import RemoveXattr
+from dfs.namespace._vacated import VACATED as VACATED
 from dfs.namespace.records import decode_blob, key, key_number
+from dfs.namespace.saves import GAP_NS
+from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.tables import XATTRS
+from dfs.upgrade.levels import WEBDAV_NOTES
 from master.erasure import planning
 from master.erasure.history import without_snapshot_leases
 from master.erasure.ledger import Ledger
@@ -30,10 +34,11 @@ from master.erasure.planning import Handover, Planner
 from master.erasure.selection import Scope, Selection, lock_on, select_superseded
 from master.history.snapshots.taking import accepted
 from master.state import expiring_notes, name_ages, past, trash
-from master.state._vacated import VACATED as VACATED
 from master.state.erasure import records
+from master.state.erasure._webdav_notes import DropVacated
 from master.state.erasure.commands import BlankOldLists, DropTraces, RemoveNames
 from master.state.erasure.records import Erasure, Spot, Stage
+from master.state.level import level_at_least
 from master.state.mirror.records import is_mirror, site_of
 from master.state.trash.records import key_of
 from master.tables import SETTINGS
@@ -48,6 +53,7 @@ class _Vacated(msgspec.Struct, array_like=True):
     uid: int
     name: bytes
     inode: int
+    at_ns: int = 0
 
 
 class Removal:
@@ -123,15 +129,20 @@ class Removal:
                 await self._remove(top, directory, names)
 
     async def _remove(self, top: int, directory: int, names: tuple[Name, ...]) -> None:
-        leases = self._ledger.leases
         inodes = list(dict.fromkeys((directory, *(name.inode for name in names))))
-        leases.occupy(inodes)
-        try:
-            await leases.clear(inodes)
+        async with self._without_leases(inodes):
             now_ns = self._shared.raft.clock.now_ns()
             free = (one for one in names if not lock_on(self._tables, one.inode, now_ns))
             command = RemoveNames(top, directory, tuple((one.name, one.inode) for one in free))
-            accepted(await leases.submit(command, inodes).wait())
+            accepted(await self._ledger.leases.submit(command, inodes).wait())
+
+    @asynccontextmanager
+    async def _without_leases(self, inodes: list[int]) -> AsyncIterator[None]:
+        leases = self._ledger.leases
+        leases.occupy(inodes)
+        try:
+            await leases.clear(inodes)
+            yield
         finally:
             leases.release(inodes)
 
@@ -184,7 +195,10 @@ class Removal:
             with suppress(msgspec.DecodeError):
                 found = msgspec.json.decode(decode_blob(value), type=list[_Vacated])
                 return any(
-                    one.inode in selection.taken or is_erased(folder, one.name) for one in found
+                    one.inode in selection.taken
+                    or is_erased(folder, one.name)
+                    or self._is_untraceable(folder, one)
+                    for one in found
                 )
             return False
 
@@ -192,8 +206,7 @@ class Removal:
         if not is_mirror(tables):
             async for row_key, value in paged(tables, XATTRS):
                 if is_about(row_key, value):
-                    with ignoring(errno.ENOENT, errno.ENODATA):
-                        await files.perform(RemoveXattr(key_number(row_key), VACATED, ROOT))
+                    await self._drop_vacated_of(key_number(row_key))
             await files.commit()
         olds = [
             past.Old(XATTRS, row_key, number).encode()
@@ -204,6 +217,22 @@ class Removal:
         for some in self._ledger.batches(olds):
             async with without_snapshot_leases(self._ledger.leases):
                 await self._ledger.commit(BlankOldLists(some))
+
+    def _is_untraceable(self, folder: int, note: _Vacated) -> bool:
+        """Moves before 0.19.0 have copied notes, whose inodes mean nothing in this shard."""
+        has_expired = self._shared.raft.clock.now_ns() > note.at_ns + GAP_NS
+        is_foreign = shard_of(note.inode) != shard_of(folder)
+        return has_expired and is_foreign and level_at_least(self._tables, WEBDAV_NOTES)
+
+    async def _drop_vacated_of(self, folder: int) -> None:
+        if not level_at_least(self._tables, WEBDAV_NOTES):
+            with ignoring(errno.ENOENT, errno.ENODATA):
+                await self._planner.folders.files.perform(RemoveXattr(folder, VACATED, ROOT))
+            return
+        leases = self._ledger.leases
+        await leases.until_reported()
+        async with self._without_leases([folder]):
+            accepted(await leases.submit(DropVacated(folder), [folder]).wait())
 
 
 def _spot(row_key: bytes) -> Spot:

@@ -131,6 +131,7 @@ from master.state.confinement import Confinement
 from master.state.erasure import commands as erasing
 from master.state.erasure import history as erased_history
 from master.state.erasure import present as erased_present
+from master.state.erasure._webdav_notes import DropVacated, drop_vacated
 from master.state.identities.commands import assign_identity, pass_identity
 from master.state.mirror import commands as mirror_commands
 from master.state.mirror import landing, pins, staging
@@ -368,6 +369,7 @@ _COMMANDS: dict[type, Callable[[Transaction, Any], object]] = {
     erasing.EraseOldNames: erased_history.erase_old_names,
     erasing.EraseOldRows: erased_history.erase_old_rows,
     erasing.BlankOldLists: erased_history.blank_old_lists,
+    DropVacated: drop_vacated,
 }
 # What has to be true before some commands. A mirror refuses operations one by one.
 _GUARDS: dict[type, Callable[[Tables], None]] = {
@@ -377,7 +379,7 @@ _GUARDS: dict[type, Callable[[Tables], None]] = {
     **dict.fromkeys((MendRecords, AdjustInode), mirror.before_repair),
     **dict.fromkeys((ProtectSnapshot, SkipSnapshot), _occasions.must_have_level),
     **dict.fromkeys((Alert, DismissAlert), _occasions.must_have_level),
-    **dict.fromkeys((erasing.RemoveNames, ReturnFile), mirror.must_be_writable),
+    **dict.fromkeys((erasing.RemoveNames, DropVacated, ReturnFile), mirror.must_be_writable),
     **dict.fromkeys((erasing.EraseOldNames, erasing.EraseOldRows), mirror.must_be_whole),
 }
 

@@ -29,10 +29,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import NUMBER_END, decode_blob, decode_entry, encode_blob, key
 from dfs.namespace.tables import DENTRIES, Readable
 from dfs.rpc.codec import decode_as, encode
-from dfs.upgrade.levels import HELD_NOTES
 from master.state import volumes
-from master.state._vacated import VACATED
-from master.state.level import level_at_least
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
 
@@ -96,7 +93,7 @@ def refuse_writer(tables: Readable, inode: int, credential: Credential | None) -
 
 def check(tables: Readable, operation: ops.Operation) -> None:
     """Raise EROFS if the operation would change a held volume. Its root may be renamed."""
-    if _may_change_mark(tables, operation) or _erases_note(tables, operation):
+    if _may_change_mark(tables, operation):
         return
     changed = [operation.target] if type(operation) is ops.CloneChunks else ops.named(operation)
     removes = _is_step_of_removal(operation)
@@ -112,12 +109,6 @@ def _may_change_mark(tables: Readable, operation: ops.Operation) -> bool:
         return False
     root = find_inode(tables, operation.inode) if isinstance(operation, ops.RemoveXattr) else None
     return root is None or xattrs.find(tables, root, UNUSABLE) != MOVED
-
-
-def _erases_note(tables: Readable, operation: ops.Operation) -> bool:
-    """An erasure has to remove a file's earlier names from the old copy of a volume, too."""
-    is_note = isinstance(operation, ops.RemoveXattr) and operation.name == VACATED
-    return is_note and level_at_least(tables, HELD_NOTES)
 
 
 def _is_step_of_removal(operation: ops.Operation) -> bool:

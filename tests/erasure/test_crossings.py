@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 
+import msgspec
 import pytest
 import trio
 
@@ -15,9 +16,11 @@ from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.credentials import Role
 from dfs.messages.erasure import LEVEL, GetErasure, Outcome, Person, Place, PlanErasure, Reason
-from dfs.messages.operations import MakeSymlink, QuotaState, SetQuota
+from dfs.messages.operations import MakeSymlink, QuotaState, SetQuota, SetXattr
+from dfs.namespace.flags import IMMUTABLE
 from dfs.namespace.records import key
 from dfs.namespace.tables import INODES
+from dfs.upgrade.levels import WEBDAV_NOTES
 from master import upgrade
 from master.erasure import removal, selection, service
 from master.state import name_index, quota_use, trash
@@ -304,6 +307,33 @@ async def test_a_bucket_that_refuses_deletions_is_pending(s: Site):
     await s.finish()
     assert sum(map(len, outside.objects.values())) < 2 * LARGE
     assert await s.read(b"/other") == marked(b"other", 2)
+
+
+def test_webdavs_note_in_an_immutable_folder_goes_once_the_level_allows_it(
+    tmp_path, expected_logs, monkeypatch
+):
+    async def upgrade_during_erasure(s: Site) -> None:
+        await s.mkdir(b"/inbox")
+        note = msgspec.json.encode([[1000, SECRET, await s.write(b"/file"), 0, None]])
+        inbox = await s.inode(b"/inbox")
+        await s.client.perform(SetXattr(inbox, removal.VACATED, note, 0, ROOT))
+        await s.change(b"/inbox", flags=IMMUTABLE)
+        await s.snapshot(b"one")
+        await s.begin(b"/file")
+        await s.clock.sleep(5)
+        assert "immutable" in (await s.pending())[Place.FILES]
+        assert s.found(note)
+        monkeypatch.setattr(upgrade, "HIGHEST", WEBDAV_NOTES)
+        await s.cluster.stop(leader := s.cluster.leader())
+        s.world.restart(leader)
+        await s.finish()
+        assert not s.found(note)
+        assert not await s.client.list_xattrs(inbox, ROOT)
+        assert (await s.client.attributes(inbox)).flags & IMMUTABLE
+
+    expected_logs("")
+    monkeypatch.setattr(upgrade, "HIGHEST", WEBDAV_NOTES - 1)
+    play(tmp_path, upgrade_during_erasure, masters=3)
 
 
 def test_there_is_no_erasure_before_its_level(tmp_path):

@@ -26,7 +26,9 @@ from dfs.messages.erasure import PlanErasure
 from dfs.messages.trash import SetKeep
 from dfs.moves import comparing, leftovers, steps
 from dfs.moves.copying import ShardCopier
+from dfs.namespace.flags import IMMUTABLE
 from dfs.namespace.shard_inodes import shard_of
+from master.erasure.removal import Removal
 from master.shards.holds import HoldService
 from master.state import volume_holds
 from tests.shards.gateways import restore
@@ -283,18 +285,41 @@ async def test_an_erasure_reaches_the_old_copies(rig: Rig):
     assert [one.name async for one in entries_of(rig.client, then.inode)] == [b"stays"]
 
 
-@case((volume_holds._erases_note, "HELD_NOTES", "HELD_NOTES + 99"), logs=AWAY)
-async def test_an_erasure_drops_webdavs_note_of_a_name_from_the_old_copy(rig: Rig):
-    old = rig.roots[1]
-    await put(rig.client, old, b"secret")
-    note = msgspec.json.encode([[1000, b"secret", 1, 0, None]])
-    await rig.client.perform(ops.SetXattr(old, VACATED, note, 0, ROOT))
+@case((Removal._is_untraceable, "!=", "=="), logs=AWAY)
+async def test_an_erasure_leaves_webdavs_note_of_an_earlier_name_in_neither_copy(rig: Rig):
+    client, old = rig.client, rig.roots[1]
+
+    async def has_note(folder: int) -> bool:
+        return VACATED in await client.list_xattrs(folder, ROOT)
+
+    await put(client, old, b"file")
+    file = await Tree(client, ROOT).find(b"/v/1/file")
+    note = msgspec.json.encode([[1000, b"earlier name", file.inode, 0, None]])
+    await client.perform(ops.SetXattr(old, VACATED, note, 0, ROOT))
     await steps.move(await rig.command(), b"/v/1", 2)
-    assert VACATED in await rig.client.list_xattrs(old, ROOT)
-    await erase(rig, rig.client, PlanErasure((b"/v/1/secret",), "a"))
-    new = await Tree(rig.client, ROOT).find(b"/v/1")
-    for folder in (old, new.inode):
-        assert VACATED not in await rig.client.list_xattrs(folder, ROOT)
+    new = (await Tree(client, ROOT).find(b"/v/1")).inode
+    assert (await has_note(old), await has_note(new)) == (True, False)
+    await client.perform(ops.SetXattr(new, VACATED, note, 0, ROOT))  # as older moves have
+    await erase(rig, client, PlanErasure((b"/v/1/file",), "a"))
+    assert (await has_note(old), await has_note(new)) == (False, False)
+
+
+@case(logs=AWAY)
+async def test_an_erasure_asks_to_discard_an_old_copy_that_has_the_file_locked(rig: Rig):
+    async def set_flags(flags: int) -> None:
+        file = await Tree(rig.client, ROOT).find(b"/v/1/file")
+        await rig.client.perform(ops.SetAttributes(file.inode, ROOT, flags=flags))
+        await rig.client.commit()
+
+    await put(rig.client, rig.roots[1], b"file")
+    await set_flags(IMMUTABLE)
+    move = await steps.move(await rig.command(), b"/v/1", 2)
+    await set_flags(0)
+    asked = PlanErasure((b"/v/1/file",), "a")
+    assert "`dfs volume discard`" in (await Erasing(rig.client, asked).plan()).refusal
+    await leftovers.discard(rig, move.source)
+    await erase(rig, rig.client, asked)
+    assert await names(rig.client, b"/v/1") == []
 
 
 @case(

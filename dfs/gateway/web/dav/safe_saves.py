@@ -31,10 +31,11 @@ from dfs.messages.identities import FileIdentity
 from dfs.messages.operations import SetXattr
 from dfs.messages.trash import BringBack, ListLost, LostNames, PurgeLost
 from dfs.namespace import saves
+from dfs.namespace._vacated import VACATED as VACATED
 from dfs.namespace.permissions import READ, WRITE
 from dfs.upgrade.levels import OFFICE
 
-VACATED, VACATED_KEPT = b"trusted.web.vacated", 8
+VACATED_KEPT = 8
 NEW_NS = saves.NEW_NS
 
 
