@@ -23,7 +23,6 @@ from dfs.messages.operations import RemoveXattr
 from dfs.namespace._vacated import VACATED as VACATED
 from dfs.namespace.records import decode_blob, key, key_number
 from dfs.namespace.saves import GAP_NS
-from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.tables import XATTRS
 from dfs.upgrade.levels import WEBDAV_NOTES
 from master.erasure import planning
@@ -52,7 +51,7 @@ IsErased = Callable[[int, bytes], bool]  # a directory, and a name in it
 class _Vacated(msgspec.Struct, array_like=True):
     uid: int
     name: bytes
-    inode: int
+    inode: planning.Number
     at_ns: int = 0
 
 
@@ -194,11 +193,8 @@ class Removal:
                 return False
             with suppress(msgspec.DecodeError):
                 found = msgspec.json.decode(decode_blob(value), type=list[_Vacated])
-                return any(
-                    one.inode in selection.taken
-                    or is_erased(folder, one.name)
-                    or self._is_untraceable(folder, one)
-                    for one in found
+                return self._is_untraceable(found) or any(
+                    one.inode in selection.taken or is_erased(folder, one.name) for one in found
                 )
             return False
 
@@ -218,11 +214,13 @@ class Removal:
             async with without_snapshot_leases(self._ledger.leases):
                 await self._ledger.commit(BlankOldLists(some))
 
-    def _is_untraceable(self, folder: int, note: _Vacated) -> bool:
+    def _is_untraceable(self, entries: list[_Vacated]) -> bool:
         """Moves before 0.19.0 have copied notes, whose inodes mean nothing in this shard."""
-        has_expired = self._shared.raft.clock.now_ns() > note.at_ns + GAP_NS
-        is_foreign = shard_of(note.inode) != shard_of(folder)
-        return has_expired and is_foreign and level_at_least(self._tables, WEBDAV_NOTES)
+        now_ns = self._shared.raft.clock.now_ns()
+        is_in_use = any(now_ns <= one.at_ns + GAP_NS for one in entries)
+        if is_in_use or not level_at_least(self._tables, WEBDAV_NOTES):
+            return False
+        return any(self._history.newest_row(one.inode) is None for one in entries)
 
     async def _drop_vacated_of(self, folder: int) -> None:
         if not level_at_least(self._tables, WEBDAV_NOTES):

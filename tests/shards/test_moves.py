@@ -285,7 +285,7 @@ async def test_an_erasure_reaches_the_old_copies(rig: Rig):
     assert [one.name async for one in entries_of(rig.client, then.inode)] == [b"stays"]
 
 
-@case((Removal._is_untraceable, "!=", "=="), logs=AWAY)
+@case((Removal._is_untraceable, "is None", "is not None"), logs=AWAY)
 async def test_an_erasure_leaves_webdavs_note_of_an_earlier_name_in_neither_copy(rig: Rig):
     client, old = rig.client, rig.roots[1]
 
