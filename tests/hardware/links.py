@@ -64,6 +64,9 @@ class Links:
         for sender, receiver in ((one, other), (other, one)):
             self._drop(f"iifname {self._port(sender)} oifname {self._port(receiver)}")
 
+    def flush_arp_cache(self, host: str) -> None:
+        self._run(self.numbers[host], "ip neighbour flush dev eth0")
+
     def heal(self) -> None:
         self._run(SWITCH, f"nft flush chain {_CHAIN}")
         while self._limited:

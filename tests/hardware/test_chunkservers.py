@@ -32,6 +32,12 @@ def stop_three_times(cluster):
         until(lambda: not has_found(cluster, "SERVER_DEAD"), 60)
 
 
+def cut_without_arp_entry(cluster):
+    """Every few seconds, connecting then fails with EHOSTUNREACH instead of a timeout."""
+    cluster.links.cut(SICK, "client")
+    cluster.links.flush_arp_cache("client")
+
+
 FAULTS = {
     "slow disk": ("DISK_SLOW", lambda cluster: cluster.disks[SICK][0].spin(200)),
     "hung disk": ("STALLED", lambda cluster: cluster.disks[SICK][0].hang()),
@@ -39,6 +45,7 @@ FAULTS = {
     "small frames": ("SERVER_SUSPECT", lambda cluster: cluster.links.drop_jumbo_frames(SICK)),
     "cut from a peer": ("SERVER_SUSPECT", lambda cluster: cluster.links.cut(SICK, "c1")),
     "cut from the client": ("SERVER_UNREACHED", lambda cluster: cluster.links.cut(SICK, "client")),
+    "no route from the client": ("SERVER_UNREACHED", cut_without_arp_entry),
     "unsteady process": ("SERVER_SUSPECT", stop_three_times),
 }
 

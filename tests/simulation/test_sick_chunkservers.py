@@ -35,6 +35,7 @@ from tests.simulation.faults.sick_chunkservers import SLOW_SEEK_S, ill, overload
 from tests.simulation.mutants.directed_runs import check_found, names_in
 from tests.simulation.taps import Taps
 from tests.simulation.world.env import SimEnv
+from tests.simulation.world.network import Fabric
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_snapshots import take
 
@@ -217,6 +218,27 @@ async def test_a_clients_complaint_is_shown_and_condemns_nobody(w):
     async with w.within(2.0):
         assert not any(SICK in w.servers(name) for name in await w.create(6))
     assert not await w.findings("SERVER_SUSPECT")
+    w.world.heal()
+    await w.recovers()
+
+
+@scenario()
+async def test_a_server_without_an_arp_reply_is_unreached_too(w):
+    async def connect(original, fabric, node, target):
+        if node != "client" or not target.startswith(f"{NODE}:"):
+            return await original(fabric, node, target)
+        # The kernel gives up on a neighbour every three seconds, for all that wait for it.
+        await w.world.clock.sleep(3 - w.world.clock.monotonic() % 3)
+        raise OSError(errno.EHOSTUNREACH, "No route to host")
+
+    with Taps() as taps:
+        taps.around(Fabric, "connect", connect)
+        w.world.partition("client", NODE)
+        await w.create(12)
+        await w.site.wait(60.0)
+        assert await w.findings("SERVER_UNREACHED")
+        async with w.within(2.0):
+            assert not any(SICK in w.servers(name) for name in await w.create(6))
     w.world.heal()
     await w.recovers()
 

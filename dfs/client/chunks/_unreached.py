@@ -7,6 +7,8 @@ leader is told, for `dfs status`. It believes only its own tests.
 
 from __future__ import annotations
 
+import errno
+
 import trio
 
 from dfs import backoff
@@ -58,5 +60,6 @@ class Unreached:
                 address, message, [_PADDING], timeout_s=timeout_s, silence_s=timeout_s
             )
         except Failure as failure:
-            return failure.code is Code.TIMEOUT
+            # EHOSTUNREACH is the kernel's own timeout, if the host does not answer ARP.
+            return failure.code is Code.TIMEOUT or failure.errno == errno.EHOSTUNREACH
         return False
