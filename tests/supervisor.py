@@ -24,6 +24,7 @@ from pathlib import Path
 from dfs.daemon.mountinfo import Mounted, mount_table
 from tests.waiting import pause
 
+RUN_PREFIX = "dfs-test-"  # of the directory that has a run's files and mounts
 GRACE_S = 10
 PATIENCE_S = 60  # for killed processes to end
 TESTS_FAILED = 1  # pytest's exit code
@@ -37,7 +38,7 @@ def main(*arguments: str) -> int:
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, signals)
     _prctl(PR_SET_CHILD_SUBREAPER, 1)
     _prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
-    directory = Path(tempfile.mkdtemp(prefix="dfs-test-"))
+    directory = Path(tempfile.mkdtemp(prefix=RUN_PREFIX))
     directory.chmod(0o1777)  # tests act as other users, too
     command = [sys.executable, "-m", "pytest", f"--basetemp={directory}/tmp", *arguments]
     variables = os.environ | {"TMPDIR": str(directory)}

@@ -12,6 +12,7 @@ import pytest
 
 from tests.fuse.processes import is_mounted, mount_process
 from tests.house import ROOT
+from tests.packaging.isolation import isolated
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(300)]
 
@@ -71,3 +72,12 @@ def test_a_run_leaves_nothing_behind(victim, sent, exit_code, bystander, tmp_pat
     assert sorted(os.listdir(bystander.parent)) == ["log", "mount"]
     assert is_mounted(bystander)
     (bystander / victim).write_text("still served")
+
+
+@pytest.mark.long(needs="mount and network namespaces")
+def test_a_tests_own_namespace_keeps_no_mount_of_another_test(bystander):
+    command = isolated("cat", "/proc/self/mountinfo")
+    inside = subprocess.check_output(command, cwd=ROOT, text=True)
+    assert " /proc " in inside
+    assert str(bystander) not in inside
+    assert is_mounted(bystander)

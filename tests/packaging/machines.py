@@ -24,6 +24,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from dfs.daemon.mountinfo import mount_table
+from tests.packaging.isolation import isolated
 from tests.waiting import until
 
 ROOT = Path(__file__).parents[2]
@@ -357,8 +358,7 @@ def _remove_cgroup(cgroup: Path) -> None:
 def play(module: str, *arguments: object) -> None:
     """Run a module that makes machines, and clear up after it. It must succeed."""
     cgroup = Path(tempfile.mkdtemp(prefix="dfs-machines-", dir=_cgroups()))
-    isolated = "unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"
-    command = [*isolated, sys.executable, "-u", "-m", module, *map(str, arguments)]
+    command = isolated(sys.executable, "-u", "-m", module, *arguments)
     try:
         with tempfile.TemporaryDirectory() as packages:
             fetch = "apt-get", "-qq", "-o", "APT::Sandbox::User=root", "download", IFUPDOWN

@@ -11,6 +11,7 @@ import pytest
 from packaging.utils import canonicalize_name
 
 from tests.packaging import machines
+from tests.packaging.isolation import isolated
 from tests.support.packages import ROOT, is_possible, pins
 
 pytestmark = [
@@ -69,8 +70,8 @@ def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_it_is_installed_and_removed_and_data_stays(package: Path) -> None:
-    isolated = ["unshare", "-mnpf", "--kill-child", "bash", "-ec", IN_A_COPY, str(package), LIFE]
-    done = subprocess.run(isolated, capture_output=True, text=True, check=False)
+    command = isolated("bash", "-ec", IN_A_COPY, package, LIFE)
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-4000:]
 
 
