@@ -28,6 +28,7 @@ class Condition:
     """Outlives the server's registrations with one leader. Disks are named by their paths."""
 
     evidence: Evidence | None = None  # None from a release before 0.14.0
+    evidence_at: float = 0.0
     outages: Outages = field(default_factory=Outages)
     disk_outages: dict[str, Outages] = field(default_factory=dict)
     unreached_by: Recent[str] | None = None  # hosts of clients; this decides nothing
@@ -40,11 +41,14 @@ class Condition:
     def take(self, evidence: Evidence | None, now: float) -> None:
         """Take the evidence of a heartbeat."""
         stalled, was_stalled = self.stalled_disks, self.is_loop_stalled
-        self.evidence = evidence
+        interval_s = now - self.evidence_at
+        self.evidence, self.evidence_at = evidence, now
         for path in stalled:
             if path not in self.stalled_disks:
                 self.disk_outages.setdefault(path, Outages()).ended_at.append(now)
-        if was_stalled and not self.is_loop_stalled:
+        # The loop may have run and stopped again between two heartbeats.
+        is_new_stall = evidence is not None and evidence.loop_stalled_s < interval_s
+        if was_stalled and (is_new_stall or not self.is_loop_stalled):
             self.outages.ended_at.append(now)
 
     @property
