@@ -2,7 +2,7 @@
 
 Storage classes go by name, and a file has its class before it gets any data. Holes stay holes.
 S3's records are stamped anew, since they name an inode. Only the times of the last change and of
-birth differ.
+birth differ, and folders lose WebDAV's note of earlier names.
 """
 
 from __future__ import annotations
