@@ -61,6 +61,7 @@ def install_python(directory: Path) -> Path:
     subprocess.run([*create.split(), directory], check=True)
     project = tomllib.loads((ROOT / "packaging/client/pyproject.toml").read_text())["project"]
     install = "-m pip install -q --platform win_amd64 --python-version 3.12 --only-binary :all:"
+    install += " --no-compile"  # the bytecode would be for this Python's version
     places = "--constraint", PINS, "--target", directory / "Lib/site-packages"
     libraries = *project["dependencies"], "cffi", "colorama"  # pip reads markers as for Linux
     subprocess.run([sys.executable, *install.split(), *places, *libraries], check=True)

@@ -38,7 +38,7 @@ def program(tmp_path: Path) -> Path:
         ignored = shutil.ignore_patterns("__pycache__", "build", "*.egg-info")
         shutil.copytree(ROOT / folder, source / folder, ignore=ignored)
     subprocess.run([sys.executable, "-m", "venv", home], check=True)
-    options = "--quiet", "--only-binary", ":all:", "--constraint", PINS
+    options = "--quiet", "--no-compile", "--only-binary", ":all:", "--constraint", PINS
     subprocess.run([home / "bin/pip", "install", *options, source / "packaging/client"], check=True)
     shutil.rmtree(source)
     return home / "bin/dfs"
