@@ -87,21 +87,23 @@ def test_hanging_disk_delays_no_heartbeat_and_is_told(tmp_path: Path, inline: bo
             # The server in a thread of its own: in the first case its loop hangs as well.
             done = threading.Event()
             server = functools.partial(trio.run, _serve_until, done, env, config)
-            nursery.start_soon(trio.to_thread.run_sync, server)
-            try:
-                await leader.until_heartbeats(2)
-                client = TestClient(site.env("client"), nursery)
-                await client.write((site.address("cs1"),), 1, 0, b"data")
-                env.hanging.gate.clear()
-                nursery.start_soon(client.write, (site.address("cs1"),), 1, 0, b"more")
-                while (await leader.until_heartbeats(5))[-1].stalled_s < 0.5:
-                    pass
-                env.hanging.gate.set()
-                while leader.heartbeats[-1].stalled_s > 0:
-                    await leader.until_heartbeats(1)
-            finally:
-                env.hanging.gate.set()
-                done.set()
+            async with trio.open_nursery() as serving:  # the leader must outlive the server
+                serving.start_soon(trio.to_thread.run_sync, server)
+                try:
+                    await leader.until_heartbeats(2)
+                    client = TestClient(site.env("client"), nursery)
+                    await client.write((site.address("cs1"),), 1, 0, b"data")
+                    env.hanging.gate.clear()
+                    async with trio.open_nursery() as writing:
+                        writing.start_soon(client.write, (site.address("cs1"),), 1, 0, b"more")
+                        while (await leader.until_heartbeats(5))[-1].stalled_s < 0.5:
+                            pass
+                        env.hanging.gate.set()
+                    while leader.heartbeats[-1].stalled_s > 0:
+                        await leader.until_heartbeats(1)
+                finally:
+                    env.hanging.gate.set()
+                    done.set()
             nursery.cancel_scope.cancel()
 
     real_site(tmp_path).run(main)
