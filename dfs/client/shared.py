@@ -146,6 +146,7 @@ class Shared:
     def _watch_servers(self) -> None:
         self.unreached = Unreached(self.env, self.pool, self.nursery, self.limits.read_timeout_s)
         self.servers.unreached = self.sessions.unreached = self.unreached.servers
+        self.sessions.on_unreached = self.unreached.update_addresses
         self.servers.read_last = lambda: self.sessions.read_last
         self.servers.nearby = lambda: self.leader.servers_in_zone
         self.hedger = Hedger(self.env, self.limits, self.meter, self.nursery)

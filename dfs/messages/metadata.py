@@ -111,6 +111,7 @@ class Registered(Message, tag=62):
     cleaning: int = 0  # changes when disk caches have to be emptied for an erasure
     shards: Shards | None = None  # from shard 0, if the client knows another version
     read_last: tuple[int, ...] = ()  # chunkservers with a slow disk or link
+    unreached: tuple[Replica, ...] = ()  # the current addresses of `RegisterOpens.unreached`
 
 
 class ReportAccess(Message, tag=75):

@@ -25,6 +25,7 @@ from dfs.messages.metadata import (
     OpenSession,
     Registered,
     RegisterOpens,
+    Replica,
     SessionOpened,
     StatFs,
 )
@@ -185,7 +186,12 @@ class Clients:
             audits=1 + trail.reads if trail.is_on else 0,
             shards=self._changed_shards(request),
             read_last=self._chunkservers.read_last,
+            unreached=self._addresses_of(message.unreached),
         )
+
+    def _addresses_of(self, servers: tuple[int, ...]) -> tuple[Replica, ...]:
+        connected = map(self._chunkservers.connected, servers)
+        return tuple(Replica(live.id, live.address) for live in connected if live)
 
     def _changed_shards(self, request: Request) -> Shards | None:
         """Return the shards, unless the client knows them or is confined to a volume."""

@@ -222,6 +222,31 @@ async def test_a_clients_complaint_is_shown_and_condemns_nobody(w):
     await w.recovers()
 
 
+@scenario(chunkservers=3)
+async def test_an_unreached_server_is_used_again_at_its_new_address(w):
+    old_address = w.site.leadership().chunkservers.connected(SICK).address
+    new_address = f"{NODE}:7100"
+
+    async def connect(original, fabric, node, target):
+        if target == old_address:
+            await trio.sleep_forever()
+        return await original(fabric, node, target)
+
+    w.world.partition("client", NODE)
+    await w.create(12)
+    await w.until_named("SERVER_UNREACHED")
+    with Taps() as taps:
+        taps.around(Fabric, "connect", connect)
+        w.world.crash(NODE)
+        w.site.restart(NODE, listen=new_address, advertise=new_address)
+        w.world.heal()
+        await w.site.wait(30.0)
+        assert w.client.shared.servers.to_avoid() == ()
+        for name in await w.create(6):
+            assert new_address in [replica.address for replica in w.chunk(name).replicas]
+        await w.recovers()
+
+
 @scenario()
 async def test_a_server_without_an_arp_reply_is_unreached_too(w):
     async def connect(original, fabric, node, target):

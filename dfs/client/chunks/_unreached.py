@@ -2,12 +2,14 @@
 
 A failure is forgotten after some seconds, and the next program would have to wait for the same
 timeout. So a server that was silent is probed in the background, and avoided until it answers. The
-leader is told, for `dfs status`. It believes only its own tests.
+leader is told, for `dfs status`. It believes only its own tests. Its answer has the server's
+current address, since a server that has moved never answers at the old one.
 """
 
 from __future__ import annotations
 
 import errno
+from collections.abc import Iterable
 
 import trio
 
@@ -32,6 +34,7 @@ class Unreached:
     def __init__(self, env: Env, pool: Pool, nursery: trio.Nursery, timeout_s: float) -> None:
         self._env, self._pool, self._nursery, self._timeout_s = env, pool, nursery, timeout_s
         self._failures: dict[int, int] = {}  # by server, while it is probed
+        self._addresses: dict[int, str] = {}  # of the same servers
 
     def servers(self) -> tuple[int, ...]:
         return tuple(server for server, count in self._failures.items() if count >= _FAILURES)
@@ -41,16 +44,23 @@ class Unreached:
         is_new = replica.server not in self._failures
         if is_new and replica.address and len(self._failures) < NAMED_MAX:
             self._failures[replica.server] = 0
-            self._nursery.start_soon(self._watch, replica)
+            self._addresses[replica.server] = replica.address
+            self._nursery.start_soon(self._watch, replica.server)
 
-    async def _watch(self, replica: Replica) -> None:
+    def update_addresses(self, current: Iterable[Replica]) -> None:
+        """Send further probes to the addresses that the leader has for these servers."""
+        for replica in current:
+            if replica.server in self._addresses:
+                self._addresses[replica.server] = replica.address
+
+    async def _watch(self, server: int) -> None:
         for count in range(1, _PROBES_MAX):
             pause_s = backoff.delay_s(count, first_s=_PAUSE_MIN_S, most_s=_PAUSE_MAX_S)
             await self._env.clock.sleep(pause_s)
-            if not await self._is_silent(replica.address):
+            if not await self._is_silent(self._addresses[server]):
                 break
-            self._failures[replica.server] = count
-        del self._failures[replica.server]
+            self._failures[server] = count
+        del self._failures[server], self._addresses[server]
 
     async def _is_silent(self, address: str) -> bool:
         """A refusal is an answer, and a server that refuses connections delays nobody."""

@@ -48,6 +48,7 @@ from dfs.messages.metadata import (
     OpenSession,
     Registered,
     RegisterOpens,
+    Replica,
     SessionOpened,
     Submit,
     SubmitDone,
@@ -145,6 +146,7 @@ class Sessions:
         self.cleaned: Callable[[], int] = lambda: self.cleaning  # as in `RegisterOpens`
         self.read_last: tuple[int, ...] = ()  # as in `Registered`
         self.unreached: Callable[[], tuple[int, ...]] = tuple  # as in `RegisterOpens`
+        self.on_unreached: Callable[[tuple[Replica, ...]], None] = lambda _: None
         self.use_report_s = 0.0  # see `dfs.client.file_use`
         self.patience_s = math.inf  # of callers, while the masters commit nothing
         self.lacks_lanes = False  # although this is a mount
@@ -534,6 +536,7 @@ class Sessions:
             self.rate_limits = registered.limits
             self.on_rate_limits()
         self.read_last = registered.read_last
+        self.on_unreached(registered.unreached)
         self.cleaning = registered.cleaning
         self.on_cleaning(self.cleaning)
         self.leader_passes_sizes = registered.passes_sizes
