@@ -36,12 +36,12 @@ until [ -e ../stop ]; do
     head -c 100000 /dev/urandom >repo/file-$round
     git -C repo add .
     git -C repo -c user.name=test -c user.email=test@example.com commit -qm $round
-    rsync -a --delete repo/ copy/
+    rsync -a --delete --modify-window=-1 repo/ copy/  # two commits may fall into one second
     sqlite3 db "insert into rounds values ($round, randomblob(50000))"
     echo $round
 done
 git -C copy fsck --strict
-diff -r repo copy
+diff -r repo copy >&2
 test "$(git -C copy rev-list --count HEAD)" = $round
 test "$(sqlite3 db 'pragma integrity_check; select count(*) from rounds' | xargs)" = "ok $round"
 """
