@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -76,13 +76,34 @@ class Sides:
         self.common.add(top)
         first = ListDifferences(top, self._folder.files.caller, snapshot)
         async for page in differences(self._shard, first):
-            self.common.update(page.common)
-            for one in page.differences:
-                self._add(one.directory, one.name)
-            for directory, name in page.folders.values():
-                self._add(directory, name)
+            self._add_page(page)
         for junction in await places.junctions_below(client, top):
             await self._add_path_to(junction.inode)
+
+    async def add_hard_links(self, snapshot: int, old: list[Entry]) -> bool:
+        """Add the other names of the old side's files. Returns whether that side has grown.
+
+        Moving a directory out of the folder does not change its files, so no difference leads to
+        their hard links that have stayed.
+        """
+        files = [entry for entry in old if not entry.is_folder and entry.attributes.nlink > 1]
+        links = Counter(entry.inode for entry in files)
+        incomplete = {one.inode for one in files if links[one.inode] < one.attributes.nlink}
+        top, caller, before = self._folder.inode, self._folder.files.caller, self._name_count()
+        for some in batches(sorted(incomplete)):
+            asked = ListDifferences(top, caller, snapshot, files=some)
+            self._add_page(await self._shard.cluster_call(asked, Differences))
+        return self._name_count() > before
+
+    def _name_count(self) -> int:
+        return sum(map(len, self._names.values()))
+
+    def _add_page(self, page: Differences) -> None:
+        self.common.update(page.common)
+        for one in page.differences:
+            self._add(one.directory, one.name)
+        for directory, name in page.folders.values():
+            self._add(directory, name)
 
     async def _add_path_to(self, inode: int) -> None:
         """A volume's changes are in its own shard, so no difference leads to its junction."""

@@ -30,9 +30,13 @@ async def plan(folder: Folder, snapshot: Snapshot, frozen: Attributes, prefix: b
     """`frozen` is the folder in the snapshot, and `prefix` the name of the plan's top."""
     shard, caller = await folder.shard(), folder.files.caller
     sides = Sides(folder, shard)
-    if present_of(frozen.inode) == folder.inode:
+    is_same_folder = present_of(frozen.inode) == folder.inode
+    if is_same_folder:
         await sides.narrow(snapshot.number)
-    old, new = await sides.read(frozen), await sides.read(await shard.attributes(folder.inode))
+    old = await sides.read(frozen)
+    if is_same_folder and await sides.add_hard_links(snapshot.number, old):
+        old = await sides.read(frozen)
+    new = await sides.read(await shard.attributes(folder.inode))
     old[0].name = new[0].name = prefix
     pairing = _Pairing(shard, caller, old, new)
     await pairing.run(snapshot.number)

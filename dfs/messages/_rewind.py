@@ -20,6 +20,9 @@ class ListDifferences(Message, tag=1760):
 
     It leaves out hidden names, directories that are closed to the caller, and the contents of new
     directories. `holder` and `after` are from the page before.
+
+    With `files`, the only page has the present names of these inodes instead, changed or not.
+    An older leader ignores that field.
     """
 
     top: int
@@ -28,6 +31,7 @@ class ListDifferences(Message, tag=1760):
     newer: int = 0
     holder: int = 0
     after: bytes = b""
+    files: tuple[int, ...] = ()
 
 
 class Change(enum.StrEnum):

@@ -306,6 +306,7 @@ _classify(
     newer=SEQUENCE,
     holder=SEQUENCE,
     after=Annotated[bytes, Meta(max_length=NAME_MAX_BYTES + 64)],
+    files=_REWOUND,  # only their names below `top` are answered
 )
 _classify(_rewind.TraceFiles, top=INODE, caller=CALLER, snapshot=SEQUENCE, inodes=_REWOUND)
 _classify(_rewind.CompareFiles, pairs=_many(_group(INODE, INODE), _rewind.FILES_MAX))

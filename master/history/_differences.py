@@ -77,6 +77,10 @@ class Page:
 
     def answer(self) -> Differences:
         tables, asked = self._tables, self._asked
+        if asked.files:
+            for number in asked.files:
+                self._add_inode(number)
+            return self._page(holder=0, after=b"")
         holder = asked.holder or diff.holder_below(tables, asked.newer or NUMBER_END)
         records = list(islice(past.held_by(tables, holder, self._start()), diff.PAGE))
         for table, row_key, _ in records:
@@ -89,13 +93,16 @@ class Page:
         after = self._cursor(records[-1]) if len(records) == diff.PAGE else b""
         if not after:
             holder = diff.holder_below(tables, holder)
+        return self._page(holder=holder if holder >= asked.older else 0, after=after)
+
+    def _page(self, *, holder: int, after: bytes) -> Differences:
         passed = dict.fromkeys((*self._older.directories(), *self._newer.directories()))
         common = tuple(one for one in passed if self._older.has(one) and self._newer.has(one))
         return Differences(
             differences=tuple(self._found),
             folders=self._present_names(list(passed)),
             common=common,
-            holder=holder if holder >= asked.older else 0,
+            holder=holder,
             after=after,
         )
 

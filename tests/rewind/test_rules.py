@@ -301,6 +301,20 @@ async def test_a_hard_link_outside_of_the_folder_is_not_changed(rig: Rig):
     assert await root.inode("d/a") == await root.inode("d/b")
 
 
+@case()
+async def test_a_folder_that_was_moved_out_comes_back_with_its_hard_links(rig: Rig):
+    ann, client = Desk(rig.client, ANN), await rig.honest(root_squash=True)
+    for path in ("d", "d/stays", "d/stays/deep", "d/leaves"):
+        await ann.mkdir(path)
+    await ann.write("d/stays/deep/a", b"1")
+    await ann.link("d/stays/deep/a", "d/leaves/b")
+    await take(rig.client, b"good")
+    await ann.move("d/leaves", "outside")
+    assert skips(await Desk(client, client.act_for(ANN), top="").rewind("good", "d")) == {}
+    assert await ann.inode("d/leaves/b") == await ann.inode("d/stays/deep/a")
+    assert changes(await ann.preview("good", "d")) == {}
+
+
 async def large_hard_links(rig: Rig) -> Desk:
     root = Desk(rig.client)
     await root.write("a", LARGE)
