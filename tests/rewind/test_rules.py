@@ -419,6 +419,7 @@ async def test_a_credential_rewinds_its_volume_and_learns_of_no_other(rig: Rig):
     ann, _, root = desks(rig)
     for path in ("changed", "removed"):
         await ann.write(path, LARGE)
+    await root.write("/theirs/secret", b"")
     snapshot, good = await take(rig.client, b"good"), await root.contents()
     await ann.write("changed", NOISE)
     await ann.remove("removed")
@@ -429,6 +430,9 @@ async def test_a_credential_rewinds_its_volume_and_learns_of_no_other(rig: Rig):
     bob = Desk(client, client.act_for(BOB), top="")
     pages = sides.differences(client, ListDifferences(rig.ours, BOB, snapshot.number))
     assert "secret" not in repr([page async for page in pages])
+    files = (await root.inode("/theirs/secret"), await root.inode("changed"))
+    page = await client.cluster_call(ListDifferences(rig.ours, BOB, snapshot.number, files=files))
+    assert ([one.name for one in page.differences], page.folders) == ([b"changed"], {})
     pages = []
     for guess in (b"a", b"secret-3", b"z"):
         after = past.Old(DENTRIES, key(rig.theirs) + guess, 0).encode()
