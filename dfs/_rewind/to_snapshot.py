@@ -85,17 +85,17 @@ class _Pairing:
         await self._trace(snapshot)
         for entry in self._unpaired():
             self._pair_with_inode(entry, self.traces.successors.get(entry.inode, 0))
-        rest = [entry for entry in self._unpaired() if not self._is_unchanged_in_trash(entry)]
+        rest = [entry for entry in self._unpaired() if not self._returns_from_trash(entry)]
         for _, level in groupby(sorted(rest, key=_depth), key=_depth):
             await self._pair_by_name(list(level))
 
     def _unpaired(self) -> list[Entry]:
         return [entry for entry in self._old if entry not in self._partners]
 
-    def _is_unchanged_in_trash(self, entry: Entry) -> bool:
-        """A changed file is replaced by a copy, and so is in the trash again after a rewind."""
+    def _returns_from_trash(self, entry: Entry) -> bool:
+        """A file that was changed or saved over is restored as a copy, and stays in the trash."""
         trashed = self.traces.trashed.get(entry.inode)
-        if trashed is None:
+        if trashed is None or entry.inode in self.traces.successors:
             return False
         return trashed.attributes.data_version == entry.attributes.data_version
 
