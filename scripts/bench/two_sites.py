@@ -59,12 +59,11 @@ class Site:
         self._hosts.start(f"{name}-{self.host}", self.host, *command, env=self.variables)
 
     def destroy(self) -> None:
-        """Kill all processes of the host at once."""
+        """Kill all processes of the host at once. Its mount fails every call until `unmount`."""
         for process in self._hosts.processes(self.host):
             with suppress(ProcessLookupError):
                 os.kill(process, signal.SIGKILL)
         self._hosts.stop(f"link-{self.host}")
-        self.unmount()
 
     def unmount(self) -> None:
         subprocess.run(["umount", "--internal-only", "--lazy", "--quiet", self.mount])

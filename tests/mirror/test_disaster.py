@@ -260,6 +260,7 @@ def test_a_site_burns_down_comes_back_and_takes_over_again(start, tmp_path):
         safe = list(counts)
         has_arrived(a, b)
         a.destroy()
+    a.unmount()  # after the programs have stopped, or they could write into the bare mount point
     as_in_the_manual("The source is lost", b=b)
     rows = rows_in(b.mount)
     assert rows == list(range(len(rows)))
