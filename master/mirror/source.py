@@ -231,6 +231,8 @@ class Source:
         token = last.token if last else self._keeper.token()
         if snapshot is None:
             snapshot = self.find(token) or await self.take_mark(token)
+            if self._snapshot_after(asked):  # the mark has waited for it, and must not skip it
+                return await self._offer(asked)
         else:
             await self._keeper.commit(PutMark(snapshot.number, self._marked(token)))
         base = [one for one in site.given if one[0] == asked.base != token]

@@ -154,6 +154,7 @@ class Storm:
         self.reach = Counter[str]()
         self._clients, self._is_lying = 0, False
         self._compared = set[tuple[bytes, int]]()  # received snapshots
+        self._expected = set[bytes]()  # snapshots since the first copy and the last change of roles
         sites.taps.around(Serving, "_rows", self._rows)
         sites.taps.around(Serving, "_blocks", self._blocks)
 
@@ -196,6 +197,8 @@ class Storm:
 
     async def _take_snapshot(self, client: Client) -> None:
         name = b"by-hand-%d" % self.chance.getrandbits(32)
+        if self.mirror.cluster.leader() and self.mirror.site.landed:
+            self._expected.add(name)
         with suppress(Failure):
             made = await snapshots.create(client, name)
             if self.chance.random() < 0.3:
@@ -270,6 +273,8 @@ class Storm:
     async def check(self) -> None:
         await self.sites.must_be_equal(400)
         ours, theirs = (set(site.snapshot_times()) for site in (self.source, self.mirror))
+        if missing := self._expected & {name for name, _ in ours - theirs}:
+            raise Violation("the mirror gets each snapshot", repr(sorted(missing)))
         times = Counter(taken_ns for _, taken_ns in theirs)  # equal ones, if the clock stood still
         both = sorted(one for one in ours & theirs - self._compared if times[one[1]] == 1)
         for name, _ in both[-SNAPSHOTS_COMPARED:]:
@@ -291,7 +296,11 @@ class Storm:
         await self.mirror.ask(Promote())
         if await self.mirror.files() != before:
             raise Violation("a switch-over loses nothing", "the files differ")
+        self._swap_roles()
+
+    def _swap_roles(self) -> None:
         self.source, self.mirror = self.mirror, self.source
+        self._expected.clear()
 
     async def _disaster(self) -> None:
         """Both sites are written to, and then the old source follows."""
@@ -301,7 +310,7 @@ class Storm:
                 nursery.start_soon(partial(self._work, site, 3, has_faults=False))
         before = await self.source.files()
         await self.source.follow(set_aside=1 + self.chance.getrandbits(60))
-        self.source, self.mirror = self.mirror, self.source
+        self._swap_roles()
         await self.check()
         kept = [name for name in self.mirror.snapshot_names() if name.startswith(b"split-2")]
         if await self.mirror.files(b".snapshots/" + kept[-1]) != before:

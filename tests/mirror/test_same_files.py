@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from dfs.client import classes
+from dfs.client import classes, snapshots
 from dfs.errors import Failure
 from dfs.files.content import Version
 from dfs.files.user_files import READ_BYTES, Files
@@ -313,3 +313,19 @@ async def test_the_source_says_that_its_mirror_is_paused_and_empty(sites: Sites)
     await sites.b.ask(PauseMirror(True))
     await sites.clock.sleep(15)
     assert await codes(sites.a) == {"MIRROR", "MIRROR_PAUSED"}
+
+
+@on_two_sites
+async def test_no_snapshot_is_skipped_by_a_mark_that_had_to_wait_for_it(sites: Sites) -> None:
+    await mirrored(sites)
+    sites.world.disk(sites.a.cluster.leader()).sync_delay_s = 0.1
+    names = [b"first", b"second", b"third"]
+    async with sites.a.client() as client:
+        for name in names:
+            await sites.until_current()
+            await make_directory(client, name)  # makes a mark due once the snapshot commits it
+            await snapshots.create(client, name)
+    await sites.must_be_equal()
+    assert [name for name in sites.b.snapshot_names() if name in names] == names
+    for path in (b".snapshots/" + name for name in names):
+        assert await sites.b.files(path) == await sites.a.files(path)
