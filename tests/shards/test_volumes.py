@@ -149,14 +149,14 @@ async def removal_crashes(rig: Rig, victim: str, step: int) -> bool:
     return has_crashed
 
 
-def crashing(check, victim: str, stride: int, seed: int = 0):
+def crashing(check, victim: str, stride: int, seed: int = 0, *, crashes_min: int = 2):
     async def scenario(rig: Rig) -> None:
         for step in moments(seed, stride=stride):
             if not await check(rig, victim, step):
                 break
             assert [one.root for one in await places.junctions(rig.client)] == rig.roots[1:]
             assert [one.inode for one in await volumes.listed(rig.client)] == rig.roots
-        assert step > 2 * stride
+        assert step > crashes_min * stride
 
     return scenario
 
@@ -170,7 +170,9 @@ def test_a_crash_at_every_step_leaves_what_can_be_repeated(
     check, victim, seed, tmp_path, expected_logs
 ):
     expected_logs("")
-    play(tmp_path, crashing(check, victim, STRIDE, seed))
+    # A removal takes shard 0 fewer than 15 steps, so some seeds crash its master only once.
+    crashes_min = 1 if (check, victim) == (removal_crashes, "master-1") else 2
+    play(tmp_path, crashing(check, victim, STRIDE, seed, crashes_min=crashes_min))
 
 
 ATTACH = "        await junctions.attach(session, place, root)\n"
