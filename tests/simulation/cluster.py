@@ -144,10 +144,16 @@ class SimCluster:
     def master_node(self, n: int) -> str:
         return f"{self._prefix}master-{n}"
 
-    async def start(self) -> None:
-        """Start all processes. Returns when all are listening."""
+    async def start(self, *, leader_first: bool = False) -> None:
+        """Start all processes. Returns when all are listening.
+
+        With `leader_first` the chunkservers start after the election. That saves their attempts
+        to register during it, which are almost half the cost of a start.
+        """
         for n in self.masters:
             await self.world.start(self.master_node(n), partial(self._run_master, n))
+        if leader_first:
+            await self.until_leader()
         for n in self.chunkservers:
             await self.start_chunkserver(n)
 

@@ -36,7 +36,7 @@ def simulate(
             chunkservers=chunkservers,
             masters=masters or master_count.default,
         )
-        await cluster.start()
+        await cluster.start(leader_first=masters is None and master_count.default == 1)
         await cluster.until_leader()
         await scenario(cluster)
 
