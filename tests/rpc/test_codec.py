@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import enum
 import importlib
+import math
 import pkgutil
+import random
 import types
 import typing
 from functools import cache
@@ -13,7 +15,7 @@ from typing import Any
 import msgpack
 import msgspec
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 import dfs.messages
@@ -31,6 +33,7 @@ for _name in ("master.state.commands", "dfs.rpc"):
     importlib.import_module(_name)
 
 CLASSES = Message.__subclasses__()
+fields_of = cache(msgspec.structs.fields)
 
 
 def wire_id_of(cls: type[Message]) -> int:
@@ -66,29 +69,69 @@ def values(hint: Any) -> st.SearchStrategy[Any]:
     return messages(hint)
 
 
+@cache
 def messages(cls: type[Message]) -> st.SearchStrategy[Any]:
     if cls is Borrowed:  # a base has no bases
-        fields = [f for f in msgspec.structs.fields(ChunkLocation) if f.name != "bases"]
+        fields = [f for f in fields_of(ChunkLocation) if f.name != "bases"]
         base = st.builds(ChunkLocation, **{f.name: values(f.type) for f in fields})
         return st.builds(Borrowed, st.binary(), base)
-    return st.builds(cls, **{f.name: values(f.type) for f in msgspec.structs.fields(cls)})
+    return st.builds(cls, **{f.name: values(f.type) for f in fields_of(cls)})
 
 
 ANY_MESSAGE = st.sampled_from(CLASSES).flatmap(messages)
 
 
-@pytest.mark.parametrize("cls", CLASSES, ids=lambda cls: cls.__name__)
-def test_every_message_survives_the_wire(cls: type[Message]) -> None:
-    @settings(max_examples=settings().max_examples // 10)  # there are hundreds of classes
-    @given(messages(cls))
-    def check(value: Message) -> None:
-        encoded = codec.encode(value)
-        assert msgpack.unpackb(encoded, strict_map_key=False)[0] == wire_id_of(cls)
-        decoded = codec.decode(encoded)
-        assert decoded == codec.decode_as(cls, encoded) == value
-        assert type(decoded) is cls
+EXTREMES: dict[Any, tuple[object, ...]] = {
+    int: (0, 2**64 - 1, -(2**63), 300),
+    bool: (False, True),
+    float: (0.0, -math.inf, 5e-324),
+    str: ("", "\0\xe4\U0010ffff" * 20),
+    bytes: (b"", bytes(range(256))),
+    type(None): (None,),
+}
 
-    check()
+
+def sample(hint: Any, choose: random.Random) -> Any:
+    """One of `values(hint)`, made of extremes. Hypothesis is too slow for hundreds of classes."""
+    if hint in EXTREMES:
+        return choose.choice(EXTREMES[hint])
+    origin, args = typing.get_origin(hint), typing.get_args(hint)
+    if origin is dict:
+        return dict(sample(tuple[tuple[args], ...], choose))
+    if origin is tuple:
+        kinds = [args[0]] * choose.randrange(3) if args[-1] is Ellipsis else args
+        return tuple(sample(kind, choose) for kind in kinds)
+    if origin in (typing.Union, types.UnionType):
+        return sample(choose.choice(args), choose)
+    if issubclass(hint, enum.Enum):
+        return choose.choice(list(hint))
+    if hint is Borrowed:  # a base has no bases
+        fields = {
+            f.name: sample(f.type, choose) for f in fields_of(ChunkLocation) if f.name != "bases"
+        }
+        return Borrowed(sample(bytes, choose), ChunkLocation(**fields))
+    return hint(**{f.name: sample(f.type, choose) for f in fields_of(hint)})
+
+
+def check_round_trip(value: Message) -> None:
+    cls, encoded = type(value), codec.encode(value)
+    assert msgpack.unpackb(encoded, strict_map_key=False)[0] == wire_id_of(cls)
+    decoded = codec.decode(encoded)
+    assert decoded == codec.decode_as(cls, encoded) == value
+    assert type(decoded) is cls
+
+
+@pytest.mark.seeds(0)
+def test_every_message_survives_the_wire(seed: int) -> None:
+    choose = random.Random(seed)
+    for cls in CLASSES:
+        for _ in range(10):
+            check_round_trip(sample(cls, choose))
+
+
+@given(ANY_MESSAGE)
+def test_any_values_survive_the_wire(value: Message) -> None:
+    check_round_trip(value)
 
 
 def fits(value: object, hint: Any) -> bool:
