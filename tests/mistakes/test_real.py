@@ -202,7 +202,6 @@ def the_cluster_was_set_up_a_year_ahead(machines: Machines) -> None:
 
 @pytest.mark.long_except(
     "a_disk_mounts_late_and_is_then_replaced",
-    "a_disk_is_added_beside_a_full_one",
     "a_disk_has_no_inodes_left",
     "a_host_name_leads_to_loopback",
 )

@@ -55,7 +55,9 @@ def give_up(file: int, kind: str, *, start: int = 0, length: int = 0) -> None:
 
 def is_free(path: Path, kind: str, *, exclusive: bool = True) -> bool:
     """Whether another program could lock the whole file."""
-    with program(lambda: _try(path, kind, exclusive)) as trying:
+    if kind != "fcntl":  # such a lock belongs to the open file, so this needs no fork
+        return _try(path, kind, exclusive)
+    with program(lambda: os._exit(0 if _try(path, kind, exclusive) else 1)) as trying:
         trying.join(PATIENCE_S)
         assert trying.exitcode in (0, 1), trying.exitcode
         return bool(trying.exitcode == 0)
@@ -66,14 +68,17 @@ def until_free(path: Path, kind: str) -> None:
     until(lambda: is_free(path, kind), PATIENCE_S)
 
 
-def _try(path: Path, kind: str, exclusive: bool) -> None:
+def _try(path: Path, kind: str, exclusive: bool) -> bool:
     file = os.open(path, os.O_RDWR)
     try:
         take(file, kind, exclusive=exclusive)
     except BlockingIOError:
-        os._exit(1)
-    give_up(file, kind)  # now, not when the mount hears that this process has ended
-    os._exit(0)
+        return False
+    else:
+        give_up(file, kind)  # now, not when the mount hears that the file is closed
+        return True
+    finally:
+        os.close(file)
 
 
 @contextmanager

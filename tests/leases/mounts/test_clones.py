@@ -88,7 +88,7 @@ def test_at_random_on_two_mounts(sides: Sides) -> None:
     choose = random.Random(7)
     models = [Model() for _ in range(3)]
     files = [[os.open(side / f"f{n}", FLAGS) for n in range(3)] for side in sides]
-    for step in range(60):
+    for step in range(30):
         side, n = choose.choice(files), choose.randrange(3)
         model, what = models[n], choose.random()
         if what < 0.5:

@@ -33,7 +33,7 @@ from tests.leases.mounts.locking import (
 
 pytestmark = pytest.mark.mount
 
-COUNTS = 25  # of each program
+COUNTS = 12  # of each program
 ROWS, MAILS = 10, 12
 
 

@@ -196,7 +196,8 @@ def test_a_file_comes_back_from_a_snapshot_under_all_its_names(
     snapshot = here.name
     shell(cluster, here, "mkdir -m 750 d; echo old | tee a d/gone; ln a b; chmod 4755 d/gone")
     os.setxattr(here / "a", "user.state", b"old")
-    shell(cluster, here, f"dfs snapshot create {snapshot}; echo new >>a; mv a renamed; rm -r d")
+    shell(cluster, here, f"dfs snapshot create {snapshot}")
+    shell(cluster, here, "echo new >>a; mv a renamed; rm -r d")
     os.setxattr(here / "b", "user.state", b"new")
     assert f"@{snapshot}" in shell(cluster, there, "dfs versions renamed")
     shell(cluster, there, f"dfs versions renamed --restore @{snapshot}")
@@ -214,11 +215,14 @@ def test_paths_mean_what_they_mean_to_other_programs(
 ) -> None:
     (here, _), name = sides, sides[0].name
     (tmp_path / "link").symlink_to(here)
-    inside = "dfs mkdir d && echo 1 | dfs put - d/a && cd d && dfs cp a b && dfs mv b ../c"
-    inside += f" && dfs cat a ../c {here}/c /{name}/c && dfs trash keep . --days 29"
-    assert shell(cluster, here, inside) == "1\n" * 4 + "29 days at most\n"
-    outside = f"dfs cat {here}/c link/c {name}/c && dfs trash keep / && dfs trash keep link/d"
-    assert shell(cluster, tmp_path, outside) == "1\n" * 3 + "30 days at most\n29 days at most\n"
+    shell(cluster, here, "dfs mkdir d")
+    shell(cluster, here, "echo 1 | dfs put - d/a")
+    inside = "cp a b", "mv b ../c", f"cat a ../c {here}/c /{name}/c", "trash keep . --days 29"
+    said = "".join(shell(cluster, here / "d", f"dfs {command}") for command in inside)
+    assert said == "1\n" * 4 + "29 days at most\n"
+    outside = f"cat {here}/c link/c {name}/c", "trash keep /", "trash keep link/d"
+    said = "".join(shell(cluster, tmp_path, f"dfs {command}") for command in outside)
+    assert said == "1\n" * 3 + "30 days at most\n29 days at most\n"
     for command in ("ls", "stat", "du", "find", "info", "versions", "fsck", "trash list"):
         shell(cluster, here / "d", f"dfs {command} {'.' if command == 'trash list' else 'a'}")
     assert "give . for this directory" in shell(cluster, here, "dfs trash list")
@@ -232,7 +236,8 @@ def test_paths_mean_what_they_mean_to_other_programs(
 @pytest.mark.skipif(os.geteuid() != 0, reason="manages accounts")
 def test_buckets_homes_and_team_folders_take_paths_on_the_mount(cluster, sides):
     here, name = sides[0], sides[0].name
-    shell(cluster, here, "mkdir paths-bucket && cd paths-bucket && dfs s3 bucket add .")
+    shell(cluster, here, "mkdir paths-bucket")
+    shell(cluster, here / "paths-bucket", "dfs s3 bucket add .")
     assert "paths-bucket" in shell(cluster, here, "dfs s3 bucket list")
     made = shell(cluster, here, "dfs user create paths --groups paths --home home/paths --json")
     assert f'"/{name}/home/paths"' in made

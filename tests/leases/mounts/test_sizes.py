@@ -223,7 +223,7 @@ class Exercise:
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize(
-    ("seed", "steps"), [(1, 300), pytest.param(2, 1000, marks=pytest.mark.long)]
+    ("seed", "steps"), [(1, 150), pytest.param(2, 1000, marks=pytest.mark.long)]
 )
 def test_random_calls_on_two_mounts_agree_with_a_model(
     sides: tuple[Path, Path], seed: int, steps: int

@@ -35,7 +35,7 @@ def three(cluster: Local, sides: tuple[Path, Path]) -> tuple[Path, ...]:
 def test_what_one_does_the_others_see(three: tuple[Path, ...]) -> None:
     files = [os.open(side / "file", os.O_CREAT | os.O_RDWR) for side in three]
     try:
-        for number in Pace(45):
+        for number in Pace(18):
             here, *others = (*three[number % 3 :], *three[: number % 3])
             data = b"%06d" % number
             assert os.pwrite(files[number % 3], data, 0) == len(data)

@@ -43,19 +43,28 @@ def cluster(tmp_path: Path) -> Iterator[Local]:
         made("down", "--force", "--purge", "--yes")
 
 
-def test_only_the_destroyed_files_are_in_the_alert(cluster: Local, tmp_path: Path) -> None:
-    """A single file of the ordinary work would change its folder, its count and its snapshot."""
-    work, offers, photos = tmp_path / "a/work", tmp_path / "a/offers", tmp_path / "photos"
-    for folder in (work, offers, photos):
+def do_ordinary_work(work: Path, photos: Path) -> None:
+    for folder in (work, photos):
         folder.mkdir()
     for number in range(FILES):
         (photos / f"{number}.jpg").write_bytes(content(number, 20_000))
-        (offers / f"{number}.docx").write_bytes(b"an offer\n" * (3000 if number % 2 else 20))
     subprocess.run(["sh", "-ec", WORK, photos], cwd=work, check=True)
     with closing(sqlite3.connect(work / "orders.db", isolation_level=None)) as database:
         database.execute("create table orders (data)")
         for _ in range(FILES):
             database.execute("insert into orders values (randomblob(2000))")
+
+
+@pytest.mark.parametrize("has_work", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_only_the_destroyed_files_are_in_the_alert(
+    cluster: Local, tmp_path: Path, *, has_work: bool
+) -> None:
+    """A single file of the ordinary work would change its folder, its count and its snapshot."""
+    (offers := tmp_path / "a/offers").mkdir()
+    for number in range(FILES):
+        (offers / f"{number}.docx").write_bytes(b"an offer\n" * (3000 if number % 2 else 20))
+    if has_work:
+        do_ordinary_work(tmp_path / "a/work", tmp_path / "photos")
     dfs(cluster, "snapshot", "create", "before")
 
     def alerts() -> list[dict]:
