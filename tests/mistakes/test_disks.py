@@ -77,7 +77,7 @@ def test_a_disk_that_mounts_late_is_taken_up_and_brought_up_to_date(
         await check(site, changed)
         assert site.storing[NODE] is process
 
-    at_site(tmp_path, scenario)
+    at_site(tmp_path, scenario, masters=1)
 
 
 def test_nothing_is_lost_when_the_disks_of_all_servers_mount_late(tmp_path: Path) -> None:
@@ -91,7 +91,7 @@ def test_nothing_is_lost_when_the_disks_of_all_servers_mount_late(tmp_path: Path
             site.mount(name, A)
         await check(site)
 
-    at_site(tmp_path, scenario)
+    at_site(tmp_path, scenario, masters=1)
 
 
 def test_accepting_one_disk_does_not_accept_another_or_the_next(tmp_path: Path) -> None:
@@ -108,7 +108,7 @@ def test_accepting_one_disk_does_not_accept_another_or_the_next(tmp_path: Path) 
         restart_without(site, NODE, A)
         await site.until(lambda health: missing(health) == 1)
 
-    at_site(tmp_path, scenario)
+    at_site(tmp_path, scenario, masters=1)
 
 
 def test_an_added_disk_needs_no_acceptance_even_after_one_was_taken_out(tmp_path: Path) -> None:
@@ -119,7 +119,7 @@ def test_an_added_disk_needs_no_acceptance_even_after_one_was_taken_out(tmp_path
         assert not (await site.status()).findings
         assert site.world.disk(NODE).exists("/disk-c/identity.json")
 
-    at_site(tmp_path, scenario)
+    at_site(tmp_path, scenario, masters=1)
 
 
 def test_the_wrong_disk_that_mounts_late_is_named_and_left_alone(tmp_path: Path) -> None:
@@ -135,7 +135,7 @@ def test_the_wrong_disk_that_mounts_late_is_named_and_left_alone(tmp_path: Path)
         site.mount(NODE, A)
         await site.until_safe()
 
-    at_site(tmp_path, scenario)
+    at_site(tmp_path, scenario, masters=1)
 
 
 def test_a_new_disk_beside_a_full_one_is_filled(
@@ -169,7 +169,7 @@ def test_a_new_disk_beside_a_full_one_is_filled(
         assert site.storing[NODE].store.repair_bytes == moved_bytes
         await check(site, files)
 
-    at_site(tmp_path, scenario)
+    at_site(tmp_path, scenario, masters=1)
 
 
 def test_a_slow_server_gets_no_new_chunks_until_it_is_fast_again(tmp_path: Path) -> None:
@@ -183,4 +183,4 @@ def test_a_slow_server_gets_no_new_chunks_until_it_is_fast_again(tmp_path: Path)
         await fill(site, {b"again %d" % n: FILES[b"0"] for n in range(10)})
         assert site.replicas(1)
 
-    at_site(tmp_path, scenario, chunkservers=5)
+    at_site(tmp_path, scenario, masters=1, chunkservers=5)

@@ -155,12 +155,12 @@ async def the_masters_disk_is_not_mounted(site: Site) -> None:
     site.world.restart("master-1")
 
 
-@row(DEGRADED, "SERVER_REFUSED", "id 2 is in use", remedy=stop_clone)
+@row(DEGRADED, "SERVER_REFUSED", "id 2 is in use", remedy=stop_clone, masters=1)
 async def a_chunkserver_is_cloned_to_another_address(site: Site) -> None:
     site.clone("chunkserver-2")
 
 
-@row(DEGRADED, "SERVER_REFUSED", "stop the clone", remedy=stop_clone)
+@row(DEGRADED, "SERVER_REFUSED", "stop the clone", remedy=stop_clone, masters=1)
 async def a_chunkserver_is_cloned_with_its_address(site: Site) -> None:
     site.clone("chunkserver-2", advertise=f"chunkserver-2:{PORT}")
 
@@ -229,49 +229,54 @@ async def start_without_disk(site: Site) -> None:
 
 for name, step in (("a_disk_is_not_mounted", mount_it), ("a_disk_was_replaced", accept_it)):
     ROWS[name] = Row(
-        start_without_disk, DEGRADED, "DISK_MISSING", "dfs disk accept 3 /disk-a", remedy=step
+        start_without_disk,
+        DEGRADED,
+        "DISK_MISSING",
+        "dfs disk accept 3 /disk-a",
+        remedy=step,
+        masters=1,
     )
 
 
-@row(SAFE, "EMPTY_DISK_FAILED", "it was unmounted")
+@row(SAFE, "EMPTY_DISK_FAILED", "it was unmounted", masters=1)
 async def a_disk_is_unmounted_under_its_server(site: Site) -> None:
     site.unmount("chunkserver-3", "/disk-a")
 
 
-@row(DEGRADED, "CANNOT_WRITE", "and has 1", writes=False)
+@row(DEGRADED, "CANNOT_WRITE", "and has 1", writes=False, masters=1)
 async def the_data_directories_belong_to_root(site: Site) -> None:
     for n in (1, 2):
         site.world.disk(f"chunkserver-{n}").fail("/disk", errno.EACCES, "write")
 
 
-@row(DEGRADED, "CANNOT_WRITE", "and has 1", writes=False, chunkservers=1)
+@row(DEGRADED, "CANNOT_WRITE", "and has 1", writes=False, chunkservers=1, masters=1)
 async def there_is_one_chunkserver_and_two_are_needed(site: Site) -> None:
     pass
 
 
-@row(DEGRADED, "CANNOT_WRITE", "and has 1", writes=False)
+@row(DEGRADED, "CANNOT_WRITE", "and has 1", writes=False, masters=1)
 async def empty_chunkservers_are_stopped(site: Site) -> None:
     for n in (1, 2):
         site.world.crash(f"chunkserver-{n}")
 
 
-@row(DEGRADED, "CANNOT_WRITE", "and has 0", writes=False)
+@row(DEGRADED, "CANNOT_WRITE", "and has 0", writes=False, masters=1)
 async def small_disks_have_only_their_reserve_left(site: Site) -> None:
     for name in site.storing:
         site.leave_free(name, 60 * MIB)
 
 
-@row(SAFE, "NO_CHUNKSERVERS", "only names and small files", writes=None, chunkservers=0)
+@row(SAFE, "NO_CHUNKSERVERS", "only names and small files", writes=None, chunkservers=0, masters=1)
 async def no_chunkserver_was_started_yet(site: Site) -> None:
     pass
 
 
-@row(SAFE, "DISK_SLOW", "disk /disk-a: a request takes 8")
+@row(SAFE, "DISK_SLOW", "disk /disk-a: a request takes 8", masters=1)
 async def a_disk_is_slow(site: Site) -> None:
     site.world.disk("chunkserver-2").sync_delay_s = 0.7
 
 
-@row(DEGRADED, "STALLED", "chunkserver 2", chunkservers=4)
+@row(DEGRADED, "STALLED", "chunkserver 2", chunkservers=4, masters=1)
 async def an_idle_disk_hangs(site: Site) -> None:
     site.world.disk("chunkserver-2").hang("/disk-a")
 
@@ -289,7 +294,7 @@ async def a_masters_key_file_gets_a_blank_line(site: Site) -> None:
     site.key_file(site.leader()).write_bytes(KEY + b"\n\n" + OTHER_KEY)
 
 
-@row(DEGRADED, "KEY_FILE", "byte order mark", remedy=correct_keys)
+@row(DEGRADED, "KEY_FILE", "byte order mark", remedy=correct_keys, masters=1)
 async def a_chunkservers_key_file_gets_a_byte_order_mark(site: Site) -> None:
     site.key_file("chunkserver-1").write_bytes(b"\xef\xbb\xbf" + KEY)
 
@@ -328,13 +333,13 @@ async def a_firewall_keeps_the_operator_from_the_leader(site: Site) -> None:
     site.world.partition("operator", site.leader())
 
 
-@row(DEGRADED, "SERVER_OUT_OF_REACH", "nor to any other chunkserver", writes=False)
+@row(DEGRADED, "SERVER_OUT_OF_REACH", "nor to any other chunkserver", writes=False, masters=1)
 async def all_chunkservers_are_behind_firewalls(site: Site) -> None:
     for name in site.storing:
         site.world.shut(name)
 
 
-@row(DEGRADED, "LOOPBACK", "chunkserver 2 at chunkserver-2:7000")
+@row(DEGRADED, "LOOPBACK", "chunkserver 2 at chunkserver-2:7000", masters=1)
 async def a_host_name_in_listen_is_loopback(site: Site) -> None:
     async def own_host(network: SimNetwork, towards: str) -> str:
         return "127.0.0.1" if towards.startswith("chunkserver-2") else "10.0.0.1"
@@ -345,7 +350,7 @@ async def a_host_name_in_listen_is_loopback(site: Site) -> None:
         await site.wait(1)
 
 
-@row(SAFE, "FEW_MACHINES", "name 2 machines")
+@row(SAFE, "FEW_MACHINES", "name 2 machines", masters=1)
 async def a_configuration_was_copied_with_its_machine(site: Site) -> None:
     for name in ("chunkserver-1", "chunkserver-2"):
         site.restart(name, machine="first")
@@ -373,7 +378,7 @@ async def there_are_two_masters(site: Site) -> None:
     pass
 
 
-@row(SAFE, "")
+@row(SAFE, "", masters=1)
 async def two_chunkservers_are_restarted_during_a_write(site: Site) -> None:
     away = "chunkserver-1", "chunkserver-2"
     async with site.client() as client:
