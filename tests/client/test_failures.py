@@ -489,6 +489,7 @@ def test_a_slow_chain_is_not_taken_for_a_dead_one(tmp_path: Path, behind: int) -
     play(tmp_path, scene, knobs=CHUNKS)
 
 
+@pytest.mark.long_except("1")
 @pytest.mark.parametrize("behind", [0, 1, 2])
 def test_many_files_that_share_a_slow_link_keep_all_their_replicas(
     tmp_path: Path, behind: int

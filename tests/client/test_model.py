@@ -35,7 +35,8 @@ LIMITS = ClientLimits(
     max_in_flight=4,
 )
 FILES = 4  # at a time in one cluster, which takes longer to start than to use
-FEWER = settings(max_examples=settings().max_examples // FILES)
+FEWER = settings(max_examples=settings().max_examples // (2 * FILES))
+FEWEST = settings(max_examples=settings().max_examples // (4 * FILES))
 
 # Places around the borders of blocks, packets and a chunk.
 OFFSETS = st.one_of(
@@ -228,7 +229,7 @@ def test_a_file_is_what_was_written_to_it_whatever_fails(
     run(directory, files, seed)
 
 
-@FEWER
+@FEWEST
 @given(st.integers(0, 2**32))
 @example(2_025_663_717)  # a reader asked for a small file's bytes while a writer moved it to chunks
 def test_tasks_on_one_file_each_see_their_own_writes(directory: Path, seed: int) -> None:

@@ -62,6 +62,7 @@ def test_a_mount_goes_on_though_one_of_its_masters_does_not_take_its_key(
     simulate(tmp_path, scenario, knobs=Knobs(session_ttl_s=30))
 
 
+@pytest.mark.long_except("2")
 @pytest.mark.parametrize("seed", [2, 3, 4])
 def test_a_busy_mount_waits_for_its_masters_though_one_address_has_another_key(
     tmp_path: Path, expected_logs: ExpectedLogs, seed: int

@@ -124,7 +124,7 @@ def test_no_call_waits_for_ever_for_masters_that_are_away(
                     await call()
                 assert failed.value.code is Code.UNAVAILABLE
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, masters=1)
 
 
 def test_no_write_waits_for_ever_for_a_release_that_cannot_end(

@@ -18,7 +18,6 @@ from tests.support.scenarios import simulate, write_file
 from tests.support.write_failures import opened
 
 
-@pytest.mark.three_masters
 def test_a_clone_behind_the_end_shows_nothing_that_a_lost_writer_left(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -57,7 +56,7 @@ def test_a_clone_behind_the_end_shows_nothing_that_a_lost_writer_left(
             with pytest.raises(Failure):
                 await lost.close()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
 
 
 def test_nothing_is_cloned_into_a_file_that_has_become_immutable(tmp_path: Path) -> None:

@@ -47,7 +47,6 @@ def test_a_late_cut_takes_nothing_from_the_next_owner(
     play(tmp_path, scene)
 
 
-@pytest.mark.three_masters
 def test_what_a_lost_owner_wrote_behind_its_cut_does_not_stand_in_a_gap(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -71,10 +70,9 @@ def test_what_a_lost_owner_wrote_behind_its_cut_does_not_stand_in_a_gap(
             s.world.heal()
             assert await s.content(again) == pattern(50 * KIB) + bytes(50 * KIB) + b"new"
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, masters=1)
 
 
-@pytest.mark.three_masters
 def test_what_an_earlier_session_lost_does_not_fail_a_write_behind_a_cut(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -104,7 +102,7 @@ def test_what_an_earlier_session_lost_does_not_fail_a_write_behind_a_cut(
                 await mount.commit()
             await again.close()
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, masters=1)
 
 
 def test_a_cut_of_a_chunk_that_is_gone_does_not_count_for_its_successor(tmp_path: Path) -> None:

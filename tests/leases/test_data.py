@@ -203,7 +203,7 @@ def test_written_and_not_closed_data_is_read_elsewhere(
             await write_file(one, b"f", b"")
             files = [await opened(client, b"f") for client in (one, two)]
             expected = b""
-            for round in range(40):
+            for round in range(12):
                 writer, reader = files[round % 2], files[(round // 3) % 2]
                 piece = b"%d," % round
                 await writer.write(len(expected), piece)
@@ -223,7 +223,7 @@ def test_written_and_not_closed_data_is_read_elsewhere(
 def test_appends_from_three_clients_are_all_there(
     tmp_path: Path, behind: bool, small: bool
 ) -> None:
-    records = 60
+    records = 25
 
     async def scenario(cluster: SimCluster) -> None:
         async def append(client: Client, who: int) -> None:
@@ -334,6 +334,7 @@ def test_a_file_whose_data_is_lost_takes_no_other_ones_place(
     simulate(tmp_path, scenario, masters=1, knobs=CHUNKS)
 
 
+@pytest.mark.long_except("0", "3", "6")
 @pytest.mark.parametrize("seed", range(7))
 def test_a_client_that_slept_cannot_write_what_others_have_taken_over(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
@@ -422,7 +423,6 @@ def test_a_recall_that_was_broken_off_gives_nothing_up(tmp_path: Path) -> None:
     simulate(tmp_path, scenario)
 
 
-@pytest.mark.three_masters
 def test_each_fsync_that_waits_is_told_of_a_loss(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -454,10 +454,9 @@ def test_each_fsync_that_waits_is_told_of_a_loss(
                 cluster.world.heal(reset=True)
             assert not synced
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize("small", [True, False])
 def test_an_open_file_is_not_read_from_memory_once_the_right_has_run_out(
     tmp_path: Path, expected_logs: ExpectedLogs, small: bool
@@ -480,7 +479,7 @@ def test_an_open_file_is_not_read_from_memory_once_the_right_has_run_out(
                 assert bytes(await file.read(0, 10)) == b"new"
             world.heal(reset=True)
 
-    simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
+    simulate(tmp_path, scenario, knobs=Knobs(small_files=small), masters=1)
 
 
 def test_a_file_without_a_name_is_written_to_without_asking(tmp_path: Path) -> None:

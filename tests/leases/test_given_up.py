@@ -34,6 +34,7 @@ class Told(NoCaches):
         self.forgotten += [rows.inode for rows in changing]
 
 
+@pytest.mark.long_except("2")
 @pytest.mark.three_masters
 @pytest.mark.parametrize("seed", [2, 4, 7])
 def test_what_is_synced_after_a_truncate_was_given_up_is_there(

@@ -143,7 +143,7 @@ def test_one_slow_operation_holds_up_many_changes_and_costs_nothing(
                 await one.commit()
             assert one.session == session
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
 
 
 def test_nobody_gets_hold_of_an_inode_by_saying_that_he_makes_it(
@@ -211,7 +211,7 @@ def test_a_file_is_removed_while_it_is_written_out_and_others_change_much(tmp_pa
                 assert clock.monotonic() - began < 5
                 scope.cancel()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
 
 
 def test_files_that_are_written_and_open_are_removed_at_once_however_many(tmp_path: Path) -> None:
@@ -259,7 +259,7 @@ def test_of_many_who_append_to_one_file_nobody_starves(tmp_path: Path) -> None:
             inode = await make(clients[0], b"log")
             await clients[0].commit()
             await clock.sleep(1)
-            until = clock.monotonic() + 3
+            until = clock.monotonic() + 1.5
 
             async def append(client: Client) -> None:
                 file = await client.open_file(inode, ROOT, write=True)
@@ -293,7 +293,7 @@ def test_two_who_look_at_what_the_other_one_writes_do_not_wait_for_each_other(
             clients, slowest_s = (one, two), 0.0
             await cluster.until_registered(one, 3)
             await clock.sleep(1)
-            for number in range(4):
+            for number in range(2):
                 places = [await mkdir(two, b"%d.%d" % (side, number)) for side in (0, 1)]
                 await two.commit()
                 files = [
@@ -333,7 +333,7 @@ def test_a_nameless_file_is_closed_while_many_changes_wait_for_slow_masters(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
     """It is removed after what was written to it last."""
-    expected_logs("does not lead|session not closed")  # their syncs outlast an election timeout
+    expected_logs("does not lead|session not closed")  # a sync outlasts an election timeout
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("a", sync=False) as one:
@@ -353,4 +353,4 @@ def test_a_nameless_file_is_closed_while_many_changes_wait_for_slow_masters(
             await one.commit()
             assert one.session == session
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)

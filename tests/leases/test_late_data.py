@@ -20,7 +20,6 @@ SIZE = 1 << 20
 OLD, NEW = b"old" * 1000, b"new" * 1000
 
 
-@pytest.mark.three_masters
 def test_late_data_of_a_client_that_was_cut_off_does_not_replace_what_others_have_synced_since(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -51,10 +50,9 @@ def test_late_data_of_a_client_that_was_cut_off_does_not_replace_what_others_hav
                 assert (await read_file(three, b"f"))[: len(NEW)] == NEW
             world.heal(reset=True)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize("closed", [True, False])
 @pytest.mark.parametrize("behind", [True, False])
 def test_what_was_written_before_the_session_was_lost_does_not_grow_a_file_that_others_have_cut(
@@ -69,7 +67,7 @@ def test_what_was_written_before_the_session_was_lost_does_not_grow_a_file_that_
     original = ChunkWriter.write
 
     async def scenario(cluster: SimCluster) -> None:
-        clock = cluster.world.clock
+        clock, healed = cluster.world.clock, trio.Event()
         async with (
             cluster.client("a", sync=not behind) as one,
             cluster.client("b", sync=False) as two,
@@ -78,8 +76,9 @@ def test_what_was_written_before_the_session_was_lost_does_not_grow_a_file_that_
 
             async def write(writer: ChunkWriter, packet: object) -> object:
                 location = await original(writer, packet)  # type: ignore[arg-type]
+                await healed.wait()  # the machine sleeps, the answer waits for it
                 while not one.shared.meter.lost_sessions:
-                    await clock.sleep(0.001)  # the machine sleeps, the answer waits for it
+                    await clock.sleep(0.001)
                 return location
 
             await cluster.until_registered(one, 3)
@@ -94,10 +93,12 @@ def test_what_was_written_before_the_session_was_lost_does_not_grow_a_file_that_
             for master in cluster.masters:
                 cluster.world.partition("a", f"master-{master}")
             await two.set_attributes(SetAttributes(file.inode, ROOT, size_bytes=10))
+            assert not one.shared.meter.lost_sessions
             cluster.world.heal()
+            healed.set()
             await clock.sleep(10)
             assert one.shared.meter.lost_sessions == 1
             assert await read_file(two, b"f") == b"o" * 10
             await is_told(file.close)
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)

@@ -90,6 +90,7 @@ def test_late_data_of_a_session_given_up_by_its_client_does_not_replace_what_oth
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.long_except("2.4")
 @pytest.mark.three_masters
 @pytest.mark.parametrize("after_s", [2.2, 2.4, 2.6])
 def test_late_data_does_not_replace_anything_though_its_session_is_lost_while_it_is_asked_for_it(

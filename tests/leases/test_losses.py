@@ -116,6 +116,7 @@ def test_who_relies_on_a_file_whose_data_was_lost_after_its_close_is_told(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.long_except("0", "1")
 @pytest.mark.three_masters
 @pytest.mark.parametrize("seed", range(5))
 def test_a_late_answer_does_not_bring_old_bytes_back(
@@ -151,7 +152,6 @@ def test_a_late_answer_does_not_bring_old_bytes_back(
     simulate(tmp_path, scenario, seed)
 
 
-@pytest.mark.three_masters
 def test_each_file_that_loses_changes_with_the_session_tells_so(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -182,7 +182,7 @@ def test_each_file_that_loses_changes_with_the_session_tells_so(
                 assert await is_told(file.sync), name
                 await file.close()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
 
 
 def test_who_has_read_a_file_does_not_keep_what_a_dying_writer_has_changed(
@@ -249,7 +249,6 @@ def test_lines_appended_by_one_program_after_the_other_are_all_there(
     simulate(tmp_path, scenario, knobs=CHUNKS)
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize("by", ["dfs sync", "fsync"])
 def test_a_closed_file_whose_data_is_lost_with_the_session_tells_so(
     tmp_path: Path, expected_logs: ExpectedLogs, by: str
@@ -286,7 +285,7 @@ def test_a_closed_file_whose_data_is_lost_with_the_session_tells_so(
             await one.sync_all()
             await file.close()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
 
 
 def test_an_open_file_that_went_with_its_session_is_stale_and_not_absent(

@@ -32,7 +32,6 @@ async def clear(file: OpenFile) -> None:
     await file.clear(0, 3 * SIZE, Clearing.ROOM, grows=True)
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize("change", [write, clear])
 def test_a_lost_handle_changes_nothing_in_the_next_session(
     tmp_path: Path, expected_logs: ExpectedLogs, change: Callable[[OpenFile], Awaitable[None]]
@@ -64,7 +63,7 @@ def test_a_lost_handle_changes_nothing_in_the_next_session(
             assert file.inode not in mount.shared.sessions.current.opens
             assert await s.content(file) == pattern(SIZE)
 
-    play(tmp_path, scene)
+    play(tmp_path, scene, masters=1)
 
 
 def test_a_file_gets_no_zeros_for_what_a_lost_session_would_have_written(

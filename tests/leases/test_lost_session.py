@@ -16,7 +16,6 @@ from tests.support.sim_files import make
 from tests.support.write_failures import is_told, opened
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize("small", [True, False])
 def test_a_write_of_a_lost_session_does_not_undo_what_others_have_synced_since(
     tmp_path: Path, expected_logs: ExpectedLogs, small: bool
@@ -63,7 +62,7 @@ def test_a_write_of_a_lost_session_does_not_undo_what_others_have_synced_since(
             await other.close()
             await is_told(file.close)
 
-    simulate(tmp_path, scenario, knobs=Knobs(small_files=small))
+    simulate(tmp_path, scenario, knobs=Knobs(small_files=small), masters=1)
 
 
 @pytest.mark.three_masters

@@ -49,7 +49,6 @@ def restart(cluster: SimCluster, *, masters: bool) -> None:
 
 
 @short_retries
-@pytest.mark.three_masters
 @pytest.mark.parametrize("masters", [False, True])
 def test_long_outages_lose_nothing_and_tell_no_error(
     tmp_path: Path, expected_logs: ExpectedLogs, masters: bool
@@ -88,7 +87,7 @@ def test_long_outages_lose_nothing_and_tell_no_error(
             async with cluster.client("b", sync=False) as two:
                 assert await content(two, b"f") == NEW
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=3 if masters else 1)
 
 
 @short_retries

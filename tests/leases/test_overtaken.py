@@ -103,7 +103,6 @@ def test_an_fsync_that_waits_for_a_suspect_server_syncs_after_all(
     simulate(tmp_path, scenario)
 
 
-@pytest.mark.three_masters
 def test_fsync_covers_what_others_wrote_though_nobody_tells_of_them(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -142,7 +141,7 @@ def test_fsync_covers_what_others_wrote_though_nobody_tells_of_them(
             assert await read_file(two, b"f") == b"n" * LENGTH
             await file.close()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
 
 
 def test_a_file_that_others_moved_to_chunks_takes_writes_again(

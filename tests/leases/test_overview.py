@@ -158,7 +158,6 @@ class HungKernel(NoCaches):
         await trio.sleep_forever()
 
 
-@pytest.mark.three_masters
 def test_a_client_that_lives_and_does_not_let_go_is_shown_and_can_be_dropped(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -186,4 +185,4 @@ def test_a_client_that_lives_and_does_not_let_go_is_shown_and_can_be_dropped(
             assert await exists(one, b"name")
             assert (await leases(one)).wanted == ()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)

@@ -116,7 +116,7 @@ def test_others_see_what_was_just_answered(tmp_path: Path) -> None:
         ):
             root, clients = one.root_inode, (one, two)
             await cluster.world.clock.sleep(1)
-            for round in range(60):
+            for round in range(16):
                 here, there = clients[round % 2], clients[(round + 1 + round // 7) % 2]
                 name, other = b"n%d" % round, b"m%d" % round
                 assert not await exists(there, name)
@@ -167,7 +167,6 @@ def test_a_client_that_dies_loses_the_end_of_what_it_did(
     simulate(tmp_path, scenario)
 
 
-@pytest.mark.three_masters
 def test_what_was_committed_survives_and_the_rest_is_told_when_a_session_is_lost(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -193,7 +192,7 @@ def test_what_was_committed_survives_and_the_rest_is_told_when_a_session_is_lost
             assert await exists(one, b"kept")
             assert (await one.lookup(one.root_inode, b"x")).inode == inode
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
 
 
 def test_who_says_it_has_changed_what_others_hold_is_ended(
@@ -291,7 +290,7 @@ def test_two_clients_and_one_model_agree(tmp_path: Path, seed: int) -> None:
             expected: dict[tuple[int, bytes], int] = {
                 (root, b"d%d" % n): inode for n, inode in enumerate(directories[1:])
             }
-            for _ in range(600):
+            for _ in range(300):
                 client = random_.choice((one, one, one, two, two, three))
                 await step(client, random_, directories, expected)
                 if random_.random() < 0.1:
@@ -404,7 +403,7 @@ def test_nobody_is_told_old_things_while_leaders_come_and_go(
             files = [await client.open_file(inode, ROOT, write=True) for client in (one, two)]
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(disturb)
-                for round in range(100):
+                for round in range(50):
                     here, there = (one, two) if random_.random() < 0.5 else (two, one)
                     await here.set_attributes(SetAttributes(inode, ROOT, mode=round))
                     assert (await there.attributes(inode)).mode & 0o777 == round

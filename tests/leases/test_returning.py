@@ -109,7 +109,6 @@ def test_a_client_that_was_stopped_returns_while_its_silence_is_being_noted(
     simulate(tmp_path, scenario)
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize("seed", range(3))
 def test_what_is_changed_in_a_new_session_is_not_lost_with_the_old_one(
     tmp_path: Path, expected_logs: ExpectedLogs, seed: int
@@ -143,4 +142,4 @@ def test_what_is_changed_in_a_new_session_is_not_lost_with_the_old_one(
             for inode in files:
                 assert await two.get_xattr(inode, b"user.x", ROOT) == b"new"
 
-    simulate(tmp_path, scenario, seed)
+    simulate(tmp_path, scenario, seed, masters=1)

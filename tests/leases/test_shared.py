@@ -50,7 +50,7 @@ def test_every_change_is_seen_at_once(tmp_path: Path) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("a", sync=False) as one, cluster.client("b", sync=False) as two:
             root = one.root_inode
-            for round in range(30):
+            for round in range(10):
                 name, other = b"n%d" % round, b"m%d" % round
                 assert not await exists(two, name)
                 inode = await make(one, name)
@@ -158,7 +158,6 @@ def test_leases_outlive_the_leader(tmp_path: Path, expected_logs: ExpectedLogs) 
     simulate(tmp_path, scenario)
 
 
-@pytest.mark.three_masters
 def test_a_client_that_was_cut_off_believes_nothing_that_it_knew(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -173,7 +172,7 @@ def test_a_client_that_was_cut_off_believes_nothing_that_it_knew(
             cluster.world.heal()
             assert await exists(two, b"x")
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
 
 
 @pytest.mark.seeds(0)

@@ -67,7 +67,7 @@ def test_who_is_asked_together_with_a_silent_client_goes_on_writing(
             assert max(took_s) < 0.3
             cluster.world.heal()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
 
 
 def test_operations_that_wait_for_a_silent_client_do_not_hold_up_others_of_the_same_mount(

@@ -19,8 +19,6 @@ from tests.simulation.cluster import CHUNKS, SimCluster
 from tests.support.scenarios import simulate
 from tests.support.sim_files import make, mkdir
 
-pytestmark = pytest.mark.three_masters
-
 
 @pytest.mark.parametrize("wanted", ["list", "rename"])
 @pytest.mark.parametrize("slow_s", [(0.3, 0.5), (0.5, 0.7)])

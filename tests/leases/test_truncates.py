@@ -80,7 +80,6 @@ def test_what_is_written_behind_a_cut_is_there_for_others(
     simulate(tmp_path, scenario)
 
 
-@pytest.mark.three_masters
 def test_nothing_is_written_behind_a_cut_that_may_not_happen(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -109,4 +108,4 @@ def test_nothing_is_written_behind_a_cut_that_may_not_happen(
             cluster.world.heal()
             nursery.cancel_scope.cancel()
 
-    simulate(tmp_path, scenario)
+    simulate(tmp_path, scenario, masters=1)
