@@ -39,7 +39,7 @@ def test_what_was_deleted_before_the_clocks_were_set_back_goes(
             set_clocks(cluster, back_s)
             await cluster.until_clean(timeout_s=30)
 
-    simulate(tmp_path, scenario, knobs=SYNC)
+    simulate(tmp_path, scenario, knobs=SYNC, masters=1)
 
 
 def test_a_server_that_was_dropped_before_the_clocks_were_set_back_is_taken_back(
@@ -84,6 +84,7 @@ def test_files_have_the_leaders_time_whatever_clock_a_client_is_set_to(
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.long_except("start-259200.0", "later--34560000.0")
 @pytest.mark.parametrize("ahead_s", [3 * DAY_S, -400 * DAY_S])
 @pytest.mark.parametrize("at", ["start", "later"])
 def test_a_leader_whose_clock_is_days_off_takes_the_others_time(

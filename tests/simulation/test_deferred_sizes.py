@@ -17,12 +17,10 @@ from master.leases.size_recovery import SizeRecovery
 from master.state import deferred_sizes
 from master.state.commands import KeepLost
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import Knobs, SimCluster
 from tests.support import sim_recovery
 from tests.support.deferred_sizes import FIRST, Log, kill_writer, run
 from tests.support.scenarios import names, simulate, write_file
-
-pytestmark = pytest.mark.three_masters
 
 
 def test_another_client_sees_the_end_while_the_writer_lives(
@@ -35,6 +33,7 @@ def test_another_client_sees_the_end_while_the_writer_lives(
     run(tmp_path, meanwhile)
 
 
+@pytest.mark.three_masters
 def test_the_writer_is_killed(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs("")
     run(tmp_path, kill_writer)
@@ -45,6 +44,7 @@ def test_a_file_of_several_chunks(tmp_path: Path, expected_logs: ExpectedLogs) -
     run(tmp_path, kill_writer, start=CHUNK_BYTES + 5000)
 
 
+@pytest.mark.three_masters
 def test_the_writer_and_the_leader_are_killed(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs("")
 
@@ -102,6 +102,7 @@ def test_settling_takes_longer_than_the_leader_waits(
     run(tmp_path, kill_writer)
 
 
+@pytest.mark.three_masters
 def test_all_machines_lose_power(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     expected_logs("")
 
@@ -208,7 +209,7 @@ def test_a_size_is_recovered_from_a_newer_version_than_the_dump_has(
             dump = await sim_recovery.make_dump(cluster)
             cluster.world.crash("writer")
             await log.check(client)
-        await cluster.world.clock.sleep(60.0)  # until a restart leaves no replica in doubt
+        await cluster.world.clock.sleep(6.0)  # until a restart leaves no replica in doubt
         await sim_recovery.lose_masters(cluster, 1, disks=True)
         for name in list(cluster.storing):
             cluster.world.crash(name, power_loss=False)
@@ -222,4 +223,4 @@ def test_a_size_is_recovered_from_a_newer_version_than_the_dump_has(
             await cluster.world.clock.sleep(10.0)  # until then a look-up shows the committed size
             await log.check(heir)
 
-    simulate(tmp_path, scenario, masters=1)
+    simulate(tmp_path, scenario, masters=1, knobs=Knobs(rest_after_s=3.0))

@@ -58,7 +58,7 @@ def test_what_a_failed_sync_lost_is_not_taken_for_durable_after_a_restart(
             await until_whole(cluster)
             await file.sync()
             await file.close()
-            await world.clock.sleep(100)  # all is at rest
+            await world.clock.sleep(1.5 * cluster.knobs.rest_after_s)  # all is at rest
             world.crash("chunkserver-1")
             world.restart("chunkserver-1")
             await until_whole(cluster)

@@ -74,6 +74,7 @@ async def repair(client: Client) -> RepairStatus:
     return found
 
 
+@pytest.mark.long_except("False-any", "True-sync")
 @pytest.mark.parametrize("operation", ["any", "sync"])
 @pytest.mark.parametrize("drained", [False, True])
 def test_its_chunks_are_copied_to_the_disk_beside_it(

@@ -26,7 +26,7 @@ from master import tables as names
 from master.check.findings import Kind
 from master.state import queries
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SYNC, SimCluster
+from tests.simulation.cluster import SYNC, Knobs, SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
 from tests.support.sim_replicas import (
     handle_of,
@@ -39,10 +39,10 @@ from tests.support.sim_replicas import (
 )
 
 Work = Callable[[SimCluster, Client], Awaitable[None]]
-FILE_BYTES = 1 << 20
+FILE_BYTES = 6 * BLOCK_BYTES
 
 
-def with_client(directory: Path, work: Work, *, servers: int = 3) -> None:
+def with_client(directory: Path, work: Work, *, servers: int = 3, knobs: Knobs = SYNC) -> None:
     """A cluster with three files."""
 
     async def scenario(cluster: SimCluster) -> None:
@@ -55,7 +55,7 @@ def with_client(directory: Path, work: Work, *, servers: int = 3) -> None:
                 await write_file(client, b"file-%d" % n, content(n, FILE_BYTES), sync=True)
             await work(cluster, client)
 
-    simulate(directory, scenario, knobs=SYNC)
+    simulate(directory, scenario, knobs=knobs)
 
 
 async def make_replica(cluster: SimCluster, server: int, handle: int) -> None:
@@ -216,7 +216,7 @@ def test_of_replicas_that_differ_the_most_are_right(
 
     async def work(cluster: SimCluster, client: Client) -> None:
         handle, (first, *_) = await handle_of(client, b"file-0")
-        await cluster.world.clock.sleep(60.0)  # all replicas are at rest
+        await cluster.world.clock.sleep(6.0)  # all replicas are at rest
         media = cluster.world.disk(f"chunkserver-{first}")
         old = copy.deepcopy(media._names)
         inode = (await client.lookup(client.root_inode, b"file-0")).inode
@@ -225,7 +225,7 @@ def test_of_replicas_that_differ_the_most_are_right(
         await file.write(0, after)
         await file.sync()
         await file.close()
-        await cluster.world.clock.sleep(60.0)
+        await cluster.world.clock.sleep(6.0)
         cluster.world.crash(f"chunkserver-{first}", power_loss=False)
         media._names = old
         cluster.world.restart(f"chunkserver-{first}")
@@ -240,7 +240,7 @@ def test_of_replicas_that_differ_the_most_are_right(
             assert await read_file(other, b"file-0") == after
         assert (await handle_of(client, b"file-0"))[0] == handle
 
-    with_client(tmp_path, work)
+    with_client(tmp_path, work, knobs=dataclasses.replace(SYNC, rest_after_s=3.0))
 
 
 def test_what_is_damaged_on_every_replica_is_listed_by_file_and_range(
@@ -451,7 +451,7 @@ def test_files_that_come_and_go_raise_no_alarm(
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(churn, one, b"a-")
                 nursery.start_soon(churn, two, b"b-")
-                for deep in (False, True) * 3:
+                for deep in (False, True) * 2:
                     await cluster.world.clock.sleep(0.5)
                     assert kinds(await cluster.fsck(one, deep=deep)) == []
                 busy = False

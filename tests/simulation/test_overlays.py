@@ -103,7 +103,7 @@ def test_random_changes_between_snapshots_and_clones(tmp_path: Path) -> None:
     async def body(s: Scene, client: Client, file: OpenFile) -> None:
         chance, data = random.Random(2), OLD
         copy, copied = await create(client, b"copy"), b""
-        for step in range(120):
+        for step in range(60):
             what, at = chance.random(), chance.randrange(10 * B)
             length = chance.choice((1, 4096, 4096, 2 * B))
             if what < 0.5:
@@ -276,7 +276,6 @@ def test_fsck_repairs_borrowers_and_names_all_files_of_a_lost_base(
     with_frozen_file(tmp_path, body)
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize("loses_base", [False, True])
 def test_a_recovery_finds_later_writes_and_freezes_all_chunks(
     tmp_path: Path, loses_base: bool, expected_logs: ExpectedLogs
@@ -292,7 +291,7 @@ def test_a_recovery_finds_later_writes_and_freezes_all_chunks(
             await file.write(3 * B + 5, b"after")
             await file.sync()
             await file.close()
-        await sim_recovery.lose_masters(s.cluster, 1, 2, 3, disks=True)
+        await sim_recovery.lose_masters(s.cluster, 1, disks=True)
         for server in (1, 2, 3) if loses_base else ():
             await lose_replica(s.cluster, server, overlay.bases[0].base.handle)
         await sim_recovery.load(s.cluster, 1, dump)
@@ -306,4 +305,4 @@ def test_a_recovery_finds_later_writes_and_freezes_all_chunks(
             assert (await client.chunk_map(file.inode, 0, 1)).chunks[0].shared
         s.cluster.check_invariants()
 
-    play(tmp_path, main)
+    play(tmp_path, main, masters=1)

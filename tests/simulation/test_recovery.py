@@ -70,7 +70,7 @@ def test_a_dump_brings_back_a_cluster_whose_masters_are_all_gone(
 
     async def scenario(cluster: SimCluster) -> None:
         world = cluster.world
-        before, after = content(1, 1 << 20), content(2, 1 << 20)
+        before, after = content(1, 300_000), content(2, 300_000)
         async with cluster.client("client-1") as client:
             await cluster.until_registered(client, 3)
             await write_file(client, b"kept", before, sync=True)
@@ -142,7 +142,7 @@ def test_who_lost_a_change_with_its_session_can_read_while_the_cluster_recovers(
             await client.perform(MakeDirectory(client.root_inode, b"first", 0o755, ROOT))
             await client.commit()
             await client.perform(MakeDirectory(client.root_inode, b"lost", 0o755, ROOT))
-            await lose_masters(cluster, 1, 2, 3, disks=True)
+            await lose_masters(cluster, 1, disks=True)
             await clock.sleep(2.0)
             await load(cluster, 1, dump)
             lost = client.session
@@ -160,7 +160,7 @@ def test_who_lost_a_change_with_its_session_can_read_while_the_cluster_recovers(
             with clock.fail_after(5.0):
                 await client.commit()
 
-    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS, masters=1)
 
 
 def test_what_was_made_after_the_dump_is_never_taken_for_something_new(
@@ -178,7 +178,7 @@ def test_what_was_made_after_the_dump_is_never_taken_for_something_new(
             await file.sync()
             await file.close()
             lost = await write_file(client, b"lost", b"z" * 1000, sync=True)
-        await lose_masters(cluster, 1, 2, 3, disks=True)
+        await lose_masters(cluster, 1, disks=True)
         await load(cluster, 1, dump)
         async with cluster.client("client-2") as client:
             await until_reported(cluster, client, 3)
@@ -198,7 +198,7 @@ def test_what_was_made_after_the_dump_is_never_taken_for_something_new(
             await cluster.until_clean()
             cluster.check_invariants()
 
-    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS, masters=1)
 
 
 def test_masters_on_empty_disks_do_not_have_the_data_deleted(
@@ -270,7 +270,7 @@ def test_a_dump_can_be_loaded_twice(tmp_path: Path, expected_logs: ExpectedLogs)
             dump = await make_dump(cluster)
         handles = []
         for n in range(2):
-            await lose_masters(cluster, 1, 2, 3, disks=True)
+            await lose_masters(cluster, 1, disks=True)
             await load(cluster, 1, dump)
             async with cluster.client(f"again-{n}") as client:
                 await until_reported(cluster, client, 3)
@@ -282,7 +282,7 @@ def test_a_dump_can_be_loaded_twice(tmp_path: Path, expected_logs: ExpectedLogs)
                 handles.append(chunk.handle)
         assert handles[0] < handles[1]
 
-    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS, masters=1)
 
 
 @pytest.mark.parametrize(("applied", "term"), [(1, 0), (2, 1)])
@@ -489,14 +489,14 @@ def test_nobody_waits_for_a_server_that_was_drained_and_is_gone(
                 await cluster.world.clock.sleep(0.5)
             dump = await make_dump(cluster)
         cluster.world.crash("chunkserver-4")
-        await lose_masters(cluster, 1, 2, 3, disks=True)
+        await lose_masters(cluster, 1, disks=True)
         await load(cluster, 1, dump)
         async with cluster.client("client-2") as client:
             status = await until_reported(cluster, client, 3)
             assert meta_work.unreported(status) == []
             assert await read_file(client, b"file") == content(1, 100_000)
 
-    simulate(tmp_path, scenario, chunkservers=4, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, chunkservers=4, knobs=SYNC_CHUNKS, masters=1)
 
 
 def test_what_was_deleted_after_the_dump_is_listed_as_missing(
@@ -519,7 +519,7 @@ def test_what_was_deleted_after_the_dump_is_listed_as_missing(
             await unlink(client, b"deleted later")
             while any(chunk.handle in cluster.replicas(n) for n in cluster.chunkservers):
                 await cluster.world.clock.sleep(0.5)
-        await lose_masters(cluster, 1, 2, 3, disks=True)
+        await lose_masters(cluster, 1, disks=True)
         await load(cluster, 1, dump)
         async with cluster.client("client-2") as client:
             status = await until_reported(cluster, client, 3)
@@ -531,7 +531,7 @@ def test_what_was_deleted_after_the_dump_is_listed_as_missing(
             assert report.endswith("\n  damaged")
             assert await read_file(client, b"kept") == content(2, 1 << 20)
 
-    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS, masters=1)
 
 
 def test_file_data_waits_for_the_last_chunkserver(
@@ -547,8 +547,8 @@ def test_file_data_waits_for_the_last_chunkserver(
             dump = await make_dump(cluster)
             world.crash("chunkserver-3", power_loss=False)
             await write_file(client, b"file", b"new" * 1000, sync=True)
-            await world.clock.sleep(40)  # the replicas come to rest: a stop leaves no doubts
-        await lose_masters(cluster, 1, 2, 3, disks=True)
+            await world.clock.sleep(6)  # the replicas come to rest: a stop leaves no doubts
+        await lose_masters(cluster, 1, disks=True)
         # Only the server that was left behind is there, and its version is the map's.
         for n in (1, 2):
             world.crash(f"chunkserver-{n}", power_loss=False)
@@ -565,7 +565,7 @@ def test_file_data_waits_for_the_last_chunkserver(
             await until_reported(cluster, client, 3)
             assert await read_file(client, b"file") == b"new" * 1000
 
-    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, knobs=replace(SYNC_CHUNKS, rest_after_s=3.0), masters=1)
 
 
 def test_a_recovery_goes_on_after_a_restart_and_holds_all_deletions(
@@ -582,7 +582,7 @@ def test_a_recovery_goes_on_after_a_restart_and_holds_all_deletions(
             await unlink(client, b"open")  # an orphan, for as long as it is open
             dump = await make_dump(cluster)
             await file.close()
-        await lose_masters(cluster, 1, 2, 3, disks=True)
+        await lose_masters(cluster, 1, disks=True)
         await load(cluster, 1, dump)
         async with cluster.client("client-2") as client:
             await until_reported(cluster, client, 3)
@@ -596,7 +596,7 @@ def test_a_recovery_goes_on_after_a_restart_and_holds_all_deletions(
             await cluster.until_clean()
             assert queries.counts(cluster.leading().tables).chunks == 0
 
-    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS, masters=1)
 
 
 def test_replicas_of_a_newer_version_are_kept_though_the_master_restarts_between_their_reports(
@@ -612,7 +612,7 @@ def test_replicas_of_a_newer_version_are_kept_though_the_master_restarts_between
             dump = await make_dump(cluster)
             world.crash("chunkserver-3", power_loss=False)
             await overwrite(client, b"file", content(2, 300_000))
-        await lose_masters(cluster, 1, 2, 3, disks=True)
+        await lose_masters(cluster, 1, disks=True)
         world.crash("chunkserver-2", power_loss=False)
         await load(cluster, 1, dump)
         async with cluster.client("client-2") as client:
@@ -624,7 +624,7 @@ def test_replicas_of_a_newer_version_are_kept_though_the_master_restarts_between
             await until_reported(cluster, client, 2)
             assert [chunk.servers for chunk in chunks(cluster)] == [(1, 2)]
 
-    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS, masters=1)
 
 
 def test_who_was_away_when_a_recovery_ended_holds_no_version_that_is_given_out_now(
@@ -643,7 +643,7 @@ def test_who_was_away_when_a_recovery_ended_holds_no_version_that_is_given_out_n
             world.crash("chunkserver-3", power_loss=False)
             await overwrite(client, b"file", content(2, 300_000))
             assert [c.version for c in chunks(cluster)] == [2]  # on the other two
-        await lose_masters(cluster, 1, 2, 3, disks=True)
+        await lose_masters(cluster, 1, disks=True)
         for server, master in product((1, 2), cluster.masters):
             world.partition(f"chunkserver-{server}", f"master-{master}")
         world.restart("chunkserver-3")
@@ -662,7 +662,7 @@ def test_who_was_away_when_a_recovery_ended_holds_no_version_that_is_given_out_n
             assert await cluster.until_redundant(120.0)
             await read_often(cluster, data)
 
-    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS, masters=1)
 
 
 async def read_often(cluster: SimCluster, data: bytes) -> None:

@@ -28,6 +28,7 @@ from tests.simulation.cluster import SYNC_CHUNKS, Knobs, SimCluster
 from tests.support.scenarios import content, read_file, write_file
 from tests.support.sim_repair import located, simulate
 
+SHORT_GRACE = replace(SYNC_CHUNKS, repair_grace_s=5.0)
 NOISE = "chunkserver-|dfs.client|not resynced|repair of chunk|did not delete"
 
 
@@ -80,7 +81,7 @@ def test_the_chunks_of_a_dead_server_are_copied_while_a_client_writes(
         for n in range(6):
             assert await read_file(client, b"f%d" % n) == content(n, 300_000)
 
-    simulate(tmp_path, 5, scenario, seed)
+    simulate(tmp_path, 5, scenario, seed, SHORT_GRACE)
 
 
 def test_a_server_that_returns_with_old_replicas_is_brought_up_to_date(
@@ -161,7 +162,7 @@ def test_a_chunk_that_nobody_wrote_yet_gets_its_members_back(
         await until_all(cluster, client, [file.inode], lambda c: len(servers_of(c) - {dead}) == 3)
         assert await read_file(client, b"file") == content(1, 100_000)
 
-    simulate(tmp_path, 4, scenario)
+    simulate(tmp_path, 4, scenario, knobs=SHORT_GRACE)
 
 
 @pytest.mark.parametrize("jump_s", [-86_400.0, 86_400.0])

@@ -48,11 +48,11 @@ def test_the_monitors_accept_a_run_without_strikes(
 
 @pytest.mark.seeds(1, weight=10)
 def test_a_seed_holds_with_a_second_site(seed: int, expected_logs: ExpectedLogs) -> None:
-    """The fixed seed has the profile `packs`; fresh seeds take the profiles in turn."""
+    """The fixed seed is a short run of `packs`; fresh seeds take the profiles in turn."""
     expected_logs("")
     profiles = sorted(PROFILES.keys() - {"shards"})
-    profile = "packs" if seed == 1 else profiles[seed % len(profiles)]
-    result = run_here(Job(profile, seed, SECONDS, mirror=True))
+    profile, seconds = ("packs", 5.0) if seed == 1 else (profiles[seed % len(profiles)], SECONDS)
+    result = run_here(Job(profile, seed, seconds, mirror=True))
     assert not result.failure, "\n".join(result.failure)
     assert result.reach["mirror.landings"]
     assert result.reach["mirror.packs"] or seed != 1

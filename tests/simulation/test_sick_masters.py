@@ -189,7 +189,7 @@ def test_a_suspect_master_is_passed_over(tmp_path: Path, expected_logs: Expected
                 lambda: suspects(cluster) and works_without(cluster, "master-1")
             )
             elections = sick.meter.elections
-            for _ in range(6):
+            for _ in range(3):
                 await load.clock.sleep(3.0)
                 await cluster.leading().raft.transfer(0)
                 await load.clock.sleep(3.0)

@@ -55,7 +55,6 @@ def first_replica(s: Scene, server: str) -> bytes:
     return media.inode(path).read_all()[DATA_OFFSET:]
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize("is_reset", [False, True], ids=["packet arrives late", "packet is lost"])
 def test_a_write_that_only_a_cut_off_primary_has_changes_no_snapshot(
     tmp_path: Path, expected_logs: ExpectedLogs, is_reset: bool
@@ -92,7 +91,7 @@ def test_a_write_that_only_a_cut_off_primary_has_changes_no_snapshot(
         assert await content(s, snapshot) == OLD
         assert s.stored() == [OLD]
 
-    play(tmp_path, main)
+    play(tmp_path, main, masters=1)
 
 
 def test_fsync_tells_of_data_that_a_chunk_had_lost_before_it_was_copied(

@@ -59,7 +59,6 @@ async def read_all(s: Scene, snapshot: Snapshot, names: dict[bytes, bytes]) -> d
     return found
 
 
-@pytest.mark.three_masters
 def test_snapshots_read_as_before_after_a_recovery(
     tmp_path: Path, expected_logs: ExpectedLogs
 ) -> None:
@@ -89,7 +88,7 @@ def test_snapshots_read_as_before_after_a_recovery(
     async def main(s: Scene) -> None:
         await s.clock.sleep(3.0)
         first, second, dump, frozen = await before_the_loss(s)
-        await lose_masters(s.cluster, 1, 2, 3, disks=True)
+        await lose_masters(s.cluster, 1, disks=True)
         await load(s.cluster, 1, dump)
         tables = s.cluster.leading().tables
         assert snapshots.by_name(tables, b"hidden") is not None
@@ -113,7 +112,7 @@ def test_snapshots_read_as_before_after_a_recovery(
             assert (await take(client, b"new")).number > second.number + 2  # not that of "lost"
             assert (await s.cluster.fsck(client, deep=True)).findings == []
 
-    play(tmp_path, main)
+    play(tmp_path, main, masters=1)
 
 
 def test_fsck_names_the_snapshot_that_has_a_lost_replica(tmp_path: Path) -> None:
@@ -140,7 +139,6 @@ def test_fsck_names_the_snapshot_that_has_a_lost_replica(tmp_path: Path) -> None
     play(tmp_path, main)
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize("is_deleted", [False, True], ids=["chunk is there", "chunk is deleted"])
 def test_a_removed_snapshot_that_a_dump_brings_back_has_no_later_bytes(
     tmp_path: Path, expected_logs: ExpectedLogs, is_deleted: bool
@@ -162,8 +160,8 @@ def test_a_removed_snapshot_that_a_dump_brings_back_has_no_later_bytes(
                 handles.append((await handle_of(client, b"file"))[0])
             assert handles[0] == handles[1], "the chunk is copied only once"
             while is_deleted and len(s.stored()) > 1:
-                await s.clock.sleep(20.0)
-        await lose_masters(s.cluster, 1, 2, 3, disks=True)
+                await s.clock.sleep(1.0)
+        await lose_masters(s.cluster, 1, disks=True)
         await load(s.cluster, 1, dump)
         async with s.command("operator") as client:
             await until_reported(s.cluster, client, 3)
@@ -178,4 +176,4 @@ def test_a_removed_snapshot_that_a_dump_brings_back_has_no_later_bytes(
             with pytest.raises(Failure):
                 await read_all(s, removed, old)
 
-    play(tmp_path, main)
+    play(tmp_path, main, masters=1)

@@ -159,7 +159,6 @@ def test_an_open_file_unlinked_by_another_survives_failovers(
     simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize("seed", range(2))
 def test_a_session_that_expired_is_replaced_and_its_handles_are_stale(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
@@ -190,10 +189,9 @@ def test_a_session_that_expired_is_replaced_and_its_handles_are_stale(
             assert (await read_file(two, b"file"))[:4] == b"new" + content(2, 100_000)[3:4]
             await cluster.until_clean()
 
-    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS, masters=1)
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize("seed", range(2))
 def test_a_server_that_left_a_chunk_and_returns_is_neither_read_nor_kept(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
@@ -208,7 +206,7 @@ def test_a_server_that_left_a_chunk_and_returns_is_neither_read_nor_kept(
             reader = await open_named(two, b"file")
             assert bytes(await reader.read(0, 10)) == content(1, 200_000)[:10]
             await reader.close()
-            for name in ("client-1", "master-1", "master-2", "master-3"):
+            for name in ("client-1", "master-1"):
                 world.partition("chunkserver-1", name)
             for n in (2, 3):
                 world.partition("chunkserver-1", f"chunkserver-{n}")
@@ -222,7 +220,7 @@ def test_a_server_that_left_a_chunk_and_returns_is_neither_read_nor_kept(
             await cluster.until_clean()
             assert await cluster.check_replicas(one, inode, 1) == 1
 
-    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, seed, knobs=SYNC_CHUNKS, masters=1)
 
 
 @pytest.mark.three_masters

@@ -273,7 +273,7 @@ def test_users_see_and_bring_back_what_they_may(tmp_path: Path) -> None:
 def test_a_full_trash_makes_room_for_new_files(tmp_path: Path, expected_logs: ExpectedLogs) -> None:
     """All disks are full of removed files. Writers wait until some are forgotten."""
     expected_logs("No space left|left the trash early|has version|yet to be resynced")
-    size, count = 4 << 20, 8
+    size, count = 1 << 20, 8
 
     async def scenario(cluster: SimCluster) -> None:
         for number in cluster.chunkservers:

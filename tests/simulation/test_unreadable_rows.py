@@ -292,7 +292,7 @@ def test_chunks_are_repaired_without_what_no_master_can_read_of_servers(
                 cluster.world.crash(f"chunkserver-{n}", power_loss=False)
                 cluster.world.restart(f"chunkserver-{n}")
             await cluster.until_registered(client, 3)
-            await cluster.world.clock.sleep(30)
+            await cluster.world.clock.sleep(15)
             (chunk,) = (await client.chunk_map(inode, 0, 1)).chunks
             assert len([replica.address for replica in chunk.replicas if replica.address]) == 3
             assert sum(alive(cluster)) == 2

@@ -357,7 +357,8 @@ def test_servers_are_evened_out_within_the_band_and_then_left_alone(tmp_path: Pa
         await cluster.back(3)
         for _ in range(3000):
             await cluster.world.clock.sleep(0.2)
-            counts = [sum(n in servers_of(c) for c in await writer.chunks()) for n in (1, 2, 3)]
+            chunks = await writer.chunks()
+            counts = [sum(n in servers_of(c) for c in chunks) for n in (1, 2, 3)]
             if max(counts) - min(counts) <= 5:
                 break
         assert max(counts) - min(counts) <= 5

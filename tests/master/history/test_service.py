@@ -26,6 +26,7 @@ from tests.client.scene import MIB, Scene, play
 from tests.conftest import ExpectedLogs
 from tests.master.state.machine_driver import Driver
 from tests.support.scenarios import content, write_file
+from tests.support.short_waits import advance_wall_time
 from tests.support.sim_snapshots import SLOW, intervals, overdue, until_possible
 
 DAY_S = 86_400
@@ -51,6 +52,15 @@ def test_a_cluster_that_has_just_started_takes_a_snapshot(tmp_path: Path) -> Non
     play(tmp_path, main)
 
 
+async def into_the_next_minute(s: Scene) -> None:
+    """Skip the time in which nothing is due, and wait until 15 s of the next minute are over."""
+    left_s = 60 - s.cluster.leading().raft.clock.now_ns() / 1e9 % 60
+    if left_s > 10:
+        await advance_wall_time(s.clock, left_s - 5)
+        left_s = 5
+    await s.clock.sleep(left_s + 15)
+
+
 @pytest.mark.three_masters
 def test_schedules_go_on_side_by_side_and_with_the_next_leader(tmp_path: Path) -> None:
     async def main(s: Scene) -> None:
@@ -60,10 +70,10 @@ def test_schedules_go_on_side_by_side_and_with_the_next_leader(tmp_path: Path) -
             await snapshots.schedule(client, 60, 2)
             await snapshots.schedule(client, 120, 1)
             for _ in range(2):
-                await s.clock.sleep(100)
+                await into_the_next_minute(s)
                 await s.change_leader()
             now_ns = s.cluster.leading().raft.clock.now_ns()
-            await s.clock.sleep(75 - now_ns / 1e9 % 60)
+            await into_the_next_minute(s)
             found = (await snapshots.listed(client)).snapshots
             assert sorted(one.every_s for one in found) == [0, 60, 60, 120]
             minutes = [one.taken_ns // (60 * 10**9) for one in found if one.every_s == 60]

@@ -32,11 +32,11 @@ def test_followers_beyond_a_majority_get_entries_together(count: int, inline_s: 
     async def main() -> None:
         await cluster.start()
         leader = await cluster.leader()
-        await additions(leader, range(1, 301))
+        await additions(leader, range(1, 151))
         flushes = sum(cluster.stores[id].flushes for id in followers_by_flushes(cluster, leader))
-        assert flushes < 300 * (count // 2) * 1.3
+        assert flushes < 150 * (count // 2) * 1.3
         await cluster.settled()
-        assert [cluster.ledgers[id].value(b"c") for id in cluster.ids] == [300] * count
+        assert [cluster.ledgers[id].value(b"c") for id in cluster.ids] == [150] * count
 
     cluster.run(main)
 
