@@ -19,6 +19,14 @@ from tests.waiting import until
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(600)]
 
+# As variables, they also apply to the environment in which pip builds the package.
+PIP_OPTIONS = {
+    "PIP_QUIET": "1",
+    "PIP_COMPILE": "0",
+    "PIP_ONLY_BINARY": ":all:",
+    "PIP_CONSTRAINT": str(PINS),
+}
+
 
 class SmallLaptop(Laptop):
     def __init__(self, home: Path, gateway: tuple[str, str], program: Path) -> None:
@@ -37,9 +45,12 @@ def program(tmp_path: Path) -> Path:
     for folder in ("dfs", "packaging/client"):  # building leaves files beside the source
         ignored = shutil.ignore_patterns("__pycache__", "build", "*.egg-info")
         shutil.copytree(ROOT / folder, source / folder, ignore=ignored)
-    subprocess.run([sys.executable, "-m", "venv", home], check=True)
-    options = "--quiet", "--no-compile", "--only-binary", ":all:", "--constraint", PINS
-    subprocess.run([home / "bin/pip", "install", *options, source / "packaging/client"], check=True)
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", home], check=True)
+    subprocess.run(
+        [sys.executable, "-m", "pip", "--python", home, "install", source / "packaging/client"],
+        env=os.environ | PIP_OPTIONS,
+        check=True,
+    )
     shutil.rmtree(source)
     return home / "bin/dfs"
 
