@@ -13,7 +13,11 @@ from tests.whole.earlier import Cluster, source_of
 
 EARLIER = "07e69c4f"
 
-pytestmark = [pytest.mark.mount, pytest.mark.timeout(400)]
+pytestmark = [
+    pytest.mark.mount,
+    pytest.mark.xdist_group("release 0.3.0"),  # which is then built once
+    pytest.mark.timeout(400),
+]
 
 
 def test_no_commit_is_lost_on_the_way_there_and_back(tmp_path: Path) -> None:
