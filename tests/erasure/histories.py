@@ -369,4 +369,4 @@ def run_seed_with_mirror(directory: Path, seed: int) -> None:
                 await site.must_be_sound()
             await sites.must_be_equal()
 
-    two_sites.play(directory, scene, seed=seed, knobs=Knobs(raft_pace=3.0))
+    two_sites.play(directory, scene, seed=seed, knobs=Knobs(raft_pace=3.0), chunkservers=3)

@@ -25,6 +25,7 @@ from master.backup.format import Reader
 from master.state import snapshots as catalog
 from master.state.past import AsOf
 from tests.mirror import sites
+from tests.shards.small import SmallCluster
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.world.world import World
 from tests.support.scenarios import content
@@ -224,13 +225,21 @@ Scene = Callable[[Site], Awaitable[None]]
 
 
 def play(
-    directory: Path, scene: Scene, *, seed: int = 1, masters: int = 1, knobs: Knobs = SLOW
+    directory: Path,
+    scene: Scene,
+    *,
+    seed: int = 1,
+    masters: int = 1,
+    chunkservers: int = 3,
+    knobs: Knobs = SLOW,
 ) -> World:
     """Run a scene on a new cluster, which must be sound afterwards."""
     world = World(seed)
 
     async def main() -> None:
-        cluster = SimCluster(world, directory, masters=masters, knobs=knobs)
+        cluster = SmallCluster(
+            world, directory, masters=masters, chunkservers=chunkservers, knobs=knobs
+        )
         await cluster.start()
         await cluster.until_leader()
         async with cluster.client(hard=True) as client:

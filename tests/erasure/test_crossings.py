@@ -42,7 +42,7 @@ def scene(test=None, **options):
 
     def run(tmp_path, expected_logs):
         expected_logs("")
-        play(tmp_path, test, **options)
+        play(tmp_path, test, **{"chunkservers": 1} | options)
 
     run.__name__ = test.__name__
     return run

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
+from unittest.mock import patch
 
 import trio
 
@@ -29,6 +30,7 @@ from dfs.upgrade.levels import KMS
 from master.backup.format import Reader
 from tests.gateway.s3.inside import SECRET, USERS, Inside, access_key
 from tests.kms.services import OPERATOR, SERVER, FakeService
+from tests.shards.small import SmallCluster
 from tests.simulation.cluster import KEYS_DIR, Knobs, SimCluster
 from tests.support import sim_packs
 from tests.support.scenarios import content
@@ -189,7 +191,10 @@ async def start_service(world) -> FakeService:
 
 
 def play(
-    directory: Path, scene: Callable[[Rig], Awaitable[None]], knobs: Knobs | None = None
+    directory: Path,
+    scene: Callable[[Rig], Awaitable[None]],
+    knobs: Knobs | None = None,
+    chunkservers: int = 3,
 ) -> None:
     """Run a scene. Afterwards the files that it has written must be readable."""
 
@@ -198,4 +203,5 @@ def play(
         rig.files = packs.files
         await scene(rig)
 
-    sim_packs.simulate(directory, 3, scenario, knobs=knobs or Knobs())
+    with patch.object(sim_packs, "SimCluster", SmallCluster):
+        sim_packs.simulate(directory, chunkservers, scenario, knobs=knobs or Knobs())

@@ -443,6 +443,11 @@ async def a_mistyped_transit_key_is_not_created(r: Rig) -> None:
     assert "acne" not in r.service.keys
 
 
+def servers_for(name: str) -> int:
+    """One outage and the repair have several, which each keep their own keys."""
+    return 3 if name in ("sealed", "servers_start_repair_and_compact_without_keys") else 1
+
+
 @short_retries
 @short_wait_for_packing
 @pytest.mark.parametrize("name", SCENES)
@@ -454,7 +459,7 @@ def test_the_rule_holds(name, tmp_path, caplog):
         rigs.append(r)
         await SCENES[name](r)
 
-    rig.play(tmp_path, watched)
+    rig.play(tmp_path, watched, chunkservers=servers_for(name))
     for secret in getattr(rigs[0], "searched", ()):
         assert secret.decode("latin-1") not in caplog.text
         assert repr(secret)[2:-1] not in caplog.text
@@ -471,7 +476,7 @@ def test_a_token_that_cannot_be_renewed_gets_one_warning_and_still_works(
         await r.clock.sleep(2 * KEEP_S)
         assert await r.findings() == {}
 
-    rig.play(tmp_path, with_a_root_token)
+    rig.play(tmp_path, with_a_root_token, chunkservers=1)
     assert sum("is not renewed" in one for one in caplog.messages) == 1
 
 
@@ -592,4 +597,4 @@ def test_the_mutant_is_found(name, tmp_path):
     with Taps() as taps:
         taps.edit(*edit)
         with pytest.raises((AssertionError, Failure, pytest.fail.Exception)):
-            rig.play(tmp_path, SCENES[scene_name])
+            rig.play(tmp_path, SCENES[scene_name], chunkservers=servers_for(scene_name))

@@ -34,10 +34,12 @@ from dfs.rpc.codec import Message
 from dfs.runtime import Env
 from dfs.runtime.current import current_env
 from dfs.upgrade.levels import MIRROR
+from master.mirror import source
 from master.state import StateMachine, snapshots
 from master.state.level import level_of
 from master.state.mirror import records
 from master.state.past import AsOf
+from tests.shards.small import SmallCluster
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.taps import Taps
 from tests.simulation.violations import Violation
@@ -115,7 +117,8 @@ class SimSite:
     @staticmethod
     def new(world: World, directory: Path, name: str, other: str, **sizes: Any) -> SimSite:
         (directory / name).mkdir()
-        return SimSite(SimCluster(world, directory / name, prefix=f"{name}-", **sizes), name, other)
+        cluster = SmallCluster(world, directory / name, prefix=f"{name}-", **sizes)
+        return SimSite(cluster, name, other)
 
     async def start(self) -> None:
         await self.cluster.start()
@@ -258,9 +261,13 @@ def play(
     plant: Callable[[Taps], None] = lambda _: None,
     knobs: Knobs | None = None,
     masters: int = 1,
-    chunkservers: int = 3,
+    chunkservers: int = 1,
+    poll_s: float = 2.0,
 ) -> None:
-    """Run a test on two new clusters."""
+    """Run a test on two new clusters.
+
+    An idle mirror learns that it is current only when its long poll ends, after `poll_s`.
+    """
     world, knobs = World(seed), knobs or Knobs()
 
     async def main() -> None:
@@ -273,6 +280,7 @@ def play(
         await scene(sites)
 
     with Taps() as taps:
+        taps.replace(source, "WAIT_S", poll_s)
         plant(taps)
         world.run(main)
 

@@ -350,4 +350,5 @@ def run_seed(directory: Path, seed: int) -> None:
         await Storm(sites, seed).run()
 
     knobs = Knobs(small_files=chance.random() < 0.8)
-    play(directory, scene, seed=seed, plant=shrink, knobs=knobs, masters=chance.choice((1, 3)))
+    masters = chance.choice((1, 3))
+    play(directory, scene, seed=seed, plant=shrink, knobs=knobs, masters=masters, chunkservers=3)

@@ -44,7 +44,6 @@ def test_each_state_of_a_rename_is_whole_at_both_sites(
 ):
     expected_logs("")
     monkeypatch.setattr(_reassigning, "NAMES_MAX", names_max)
-    monkeypatch.setattr("master.mirror.source.WAIT_S", 1.0)
     pass_to_entries, states = _quota_trees._pass_to_entries, []
 
     async def scene(sites):
@@ -73,7 +72,7 @@ def test_each_state_of_a_rename_is_whole_at_both_sites(
             await look()
             assert quota_use.find(sites.b.tables, await inode_at(client, b"new/tree")) is None
 
-    play(tmp_path, scene, masters=masters)
+    play(tmp_path, scene, masters=masters, poll_s=1.0)
     midway = [] if names_max == NAMES else [[NAMES, 0]] * 2 + [[0, NAMES]] * 2
     assert states == [*midway, [0, NAMES]]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
@@ -56,12 +57,15 @@ def _give_keys(taps: Taps) -> None:
     taps.around(SimCluster, "start", start)
 
 
-def on_two_sites(scene: Scene) -> Callable[..., None]:
+def on_two_sites(scene: Scene, chunkservers: int = 1) -> Callable[..., None]:
     def test(tmp_path, expected_logs):
         expected_logs("")
-        play(tmp_path, scene, plant=_give_keys)
+        play(tmp_path, scene, plant=_give_keys, chunkservers=chunkservers)
 
     return test
+
+
+with_three_replicas = partial(on_two_sites, chunkservers=3)
 
 
 async def define(site: SimSite, name: str, *, creates: bool = True, **settings: Any) -> int:
@@ -98,7 +102,7 @@ async def must_verify(sites: Sites, mirror: SimSite) -> None:
     assert mirror.site.verification.repaired == 0
 
 
-@on_two_sites
+@with_three_replicas
 async def test_files_are_the_same_after_a_switch_over_and_back(sites: Sites) -> None:
     a, b = sites.a, sites.b
     await define(b, "only-here")  # so the numbers differ
@@ -199,7 +203,7 @@ async def test_a_cold_file_returns_after_a_promotion(sites: Sites) -> None:
     await sites.until(lambda: class_of(sites.b, file).name == "active", 10)
 
 
-@on_two_sites
+@with_three_replicas
 async def test_what_the_source_packs_or_encrypts_is_packed_at_once(sites: Sites) -> None:
     await define(sites.b, "secret", key="vault")
     packed = await file_of_class(sites.a, b"packed", await define(sites.a, "archive"))
@@ -217,7 +221,7 @@ async def test_what_the_source_packs_or_encrypts_is_packed_at_once(sites: Sites)
     assert sites.b.snapshot_names() == []
 
 
-@on_two_sites
+@with_three_replicas
 async def test_a_first_copy_packs_before_the_disks_are_full(sites: Sites) -> None:
     async with sites.a.client() as client:
         for number in range(16):

@@ -49,6 +49,8 @@ from tests.mirror.sites import MIB, SimSite, Sites, inode_at, make_directory, re
 from tests.support import sim_recovery
 from tests.support.scenarios import content
 
+REAL_POLL_S = source.WAIT_S
+
 # -- M5
 
 
@@ -234,7 +236,7 @@ async def m6_a_source_is_restored_from_its_dump(sites: Sites) -> None:
     await sim_recovery.lose_masters(cluster, 1, disks=True)
     await sim_recovery.load(cluster, 1, dump)
     async with sites.a.client("heir") as heir:
-        await sim_recovery.until_reported(cluster, heir, 3)
+        await sim_recovery.until_reported(cluster, heir, len(cluster.chunkservers))
         while (await sim_recovery.recovery(heir, finish=True)).under_way:
             await sites.clock.sleep(0.5)
     await sites.until_problem(sites.b, "does not know the mirror's state")
@@ -257,7 +259,7 @@ async def m6_rounds_that_fail_leave_the_base_known(sites: Sites) -> None:
 @rule(keep_the_map=edit(follower.Follower._begin, "(message.source != site.other)", "0"))
 async def m6_another_source_has_other_chunks(sites: Sites) -> None:
     """During the first copy the source is replaced by one that uses the same handles."""
-    other = SimSite.new(sites.world, sites.directory, "c", "b", masters=1)
+    other = SimSite.new(sites.world, sites.directory, "c", "b", masters=1, chunkservers=1)
     await other.start()
     await sites.clock.sleep(3)  # until its link has reserved handles, like that of the first source
     for site, seed in ((sites.a, 1), (other, 2)):
@@ -436,6 +438,7 @@ async def die_while_overwriting(sites: Sites, site: SimSite) -> None:
     serve_when_behind=skip(gateways, "must_be_current"),
 )
 async def m10_m11_the_lag_grows_without_the_link(sites: Sites) -> None:
+    sites.taps.replace(source, "WAIT_S", REAL_POLL_S)
     await mirrored(sites, serve_for_s=30)
     async with sites.b.client("gateway") as client:
         await sites.clock.sleep(40)

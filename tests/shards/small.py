@@ -1,0 +1,21 @@
+"""Simulated clusters with a single chunkserver, which cost half as much as those with three."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from dfs.config import Master
+from tests.simulation.cluster import SimCluster
+
+
+class SmallCluster(SimCluster):
+    """Like one of `dfs local`, it asks for no more replicas than it has chunkservers."""
+
+    def _master_config(self, n: int) -> Master:
+        config, servers = super()._master_config(n), len(self.chunkservers)
+        limits = replace(
+            config.limits,
+            chunk_replicas=min(config.limits.chunk_replicas, servers),
+            min_replicas=min(config.limits.min_replicas, servers),
+        )
+        return replace(config, limits=limits)
