@@ -62,7 +62,6 @@ async def all_work(cluster: SimCluster, count: int, rounds: int) -> None:
     assert max(took_s) < STALL_MAX_S
 
 
-@pytest.mark.three_masters
 @pytest.mark.parametrize(
     ("count", "rounds"), [(50, 1), pytest.param(200, 4, marks=pytest.mark.long)]
 )

@@ -110,7 +110,7 @@ def test_a_dump_brings_back_a_cluster_whose_masters_are_all_gone(
             cluster.check_invariants()
             assert await read_file(client, b"changed") == after
 
-    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, knobs=replace(SYNC_CHUNKS, rest_after_s=3.0))
 
 
 async def refused(cluster: SimCluster, client: Client) -> None:

@@ -38,7 +38,7 @@ async def with_class(p: Packs, **fields) -> None:
 
 
 async def must_be_lost(p: Packs, kind: str) -> None:
-    await p.world.clock.sleep(60)
+    await p.world.clock.sleep(25)
     with pytest.raises(Failure) as failure:
         await p.check()
     assert failure.value.errno == errno.EIO

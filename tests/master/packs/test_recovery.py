@@ -286,7 +286,7 @@ def test_a_replica_that_is_older_than_the_source_of_a_recipe_is_not_used(tmp_pat
     async def scenario(p: Packs) -> None:
         inode = await p.write(b"f", content(1, 30_000), sync=True)
         dump = await dumped(p)
-        await p.world.clock.sleep(60)  # the replicas come to rest
+        await p.world.clock.sleep(6)  # the replicas come to rest
         away = (await p.client.chunk_map(inode, 0, 1)).chunks[0].replicas[-1].server
         p.world.crash(f"chunkserver-{away}", power_loss=False)
         file = await p.client.open_file(inode, ROOT, write=True)
@@ -301,7 +301,7 @@ def test_a_replica_that_is_older_than_the_source_of_a_recipe_is_not_used(tmp_pat
         p.world.restart(f"chunkserver-{away}")
         assert (await recover(p, dump)).packed_chunks == 1
 
-    simulate(tmp_path, 4, scenario)
+    simulate(tmp_path, 4, scenario, knobs=replace_fields(CHUNKS, rest_after_s=3.0))
 
 
 def test_pieces_and_items_wait_for_a_late_server_after_the_end_and_a_failover(tmp_path) -> None:

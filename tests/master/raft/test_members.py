@@ -123,13 +123,15 @@ async def with_a_slow_newcomer(
     return answers[-1]
 
 
-def slow_to_fetch(piece_bytes: int = 64) -> Cluster:
+def slow_to_fetch(piece_bytes: int = 512) -> Cluster:
     limits = changed(LIMITS, snapshot_piece_bytes=piece_bytes, compact_entries=60, keep_entries=20)
-    return Cluster(seed=1, count=1, limits=limits)
+    cluster = Cluster(seed=1, count=1, limits=limits)
+    cluster.world.delay_link(name_of(1), name_of(4), 0.008)  # for each of some hundred pieces
+    return cluster
 
 
 # A short log may go with a large state.
-@pytest.mark.parametrize(("entries", "piece_bytes"), [(70, 8), (400, 64)])
+@pytest.mark.parametrize(("entries", "piece_bytes"), [(70, 64), (400, 512)])
 def test_a_new_master_holds_nobody_up_while_it_fetches_the_state(
     entries: int, piece_bytes: int
 ) -> None:
