@@ -19,14 +19,15 @@ from dfs.messages.cluster import (
     SetServerMode,
 )
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import Knobs, SimCluster
 from tests.support import scenarios as whole
 from tests.support.scenarios import content, read_file, write_file
 
 SIZE = 100_000
 FILES = [b"file %d" % n for n in range(8)]
 SERVER, NAME, FAILING, BESIDE = 3, "chunkserver-3", "/disk-a", "/disk-b"
-REST_S = 35.0  # until nothing is written any more, by the servers neither
+KNOBS = Knobs(rest_after_s=3.0)
+REST_S = KNOBS.rest_after_s + 5  # until nothing is written any more, by the servers neither
 PATIENCE_S = 200.0
 
 Scenario = Callable[[SimCluster, Client, int], Awaitable[None]]
@@ -45,7 +46,7 @@ def simulate(directory: Path, scenario: Scenario) -> None:
             assert 0 < concerned < len(FILES)
             await scenario(cluster, client, concerned)
 
-    whole.simulate(directory, main, masters=1)
+    whole.simulate(directory, main, knobs=KNOBS, masters=1)
 
 
 async def until(

@@ -16,7 +16,7 @@ from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
 
 DATA = content(1, 100_000)
-LEARNT_S = 30.0  # clients ask four times in the life of a session, chunkservers more often
+LEARNT_S = 12.0  # clients ask four times in the life of a session, chunkservers more often
 
 
 async def exchange_all(cluster: SimCluster, operator: Client) -> None:

@@ -14,7 +14,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.metadata import ChunkMap
 from dfs.messages.operations import AllocateChunks, Create, SetAttributes, Unlink
 from tests.conftest import ExpectedLogs
-from tests.simulation.cluster import SYNC_CHUNKS, SimCluster
+from tests.simulation.cluster import SYNC_CHUNKS, Knobs, SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
 from tests.support.sim_files import open_named
 
@@ -334,7 +334,7 @@ def test_a_replica_made_by_a_packet_that_came_late_is_deleted(
                 await world.clock.sleep(0.01)
             await cluster.until_clean()
 
-    simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
+    simulate(tmp_path, scenario, knobs=Knobs(small_files=False, sync=True, rest_after_s=3.0))
 
 
 @pytest.mark.three_masters
