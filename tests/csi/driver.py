@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from subprocess import PIPE
+from subprocess import DEVNULL, PIPE
 from typing import Any
 
 import grpc
@@ -22,6 +22,7 @@ from fuse import mountpoints
 from fuse.csi import messages as m
 from fuse.csi import protobuf
 from tests.local.driver import Local
+from tests.support import fork_server
 from tests.waiting import until
 
 NEEDS = [
@@ -70,12 +71,13 @@ class Driver(Caller):
         self.node = node
         self.local, self.base, self.processes = local, base, dict[str, subprocess.Popen]()
         base.mkdir()
-        self._next = {role: self._prepared(role) for role in ("node", "mounts")}
-        for role in self._next:
+        roles, self._next = ("node", "mounts"), dict[str, subprocess.Popen]()
+        if os.environ.get(fork_server.OFF_VARIABLE):
+            self._next = {role: self._prepared(role) for role in roles}
+        for role in roles:
             self.start(role)
 
-    def _prepared(self, role: str) -> subprocess.Popen:
-        """A new process closes the test's files, which waits while nobody serves their mount."""
+    def _command(self, role: str) -> list[str]:
         words = [
             f"--config={self.local.root}/client.toml",
             f"--role={role}",
@@ -83,17 +85,29 @@ class Driver(Caller):
         ]
         words += [f"--state={self.base}/state", f"--ready-file={self.base}/{role}.ready"]
         words += ["--role=controller", f"--endpoint=unix://{self.socket}"] * (role == "node")
-        later = ["sh", "-c", 'read go && exec "$0" "$@"', sys.executable, "-m", "dfs.cli.main"]
-        return subprocess.Popen([*later, "csi", "run", *words], stdin=PIPE, start_new_session=True)
+        return [sys.executable, "-m", "dfs.cli.main", "csi", "run", *words]
+
+    def _prepared(self, role: str) -> subprocess.Popen:
+        """A fork of the test closes its files, which waits while nobody serves their mount.
+
+        So without the fork server, which has none of them, each process is forked in advance.
+        """
+        later = ["sh", "-c", 'read go && exec "$0" "$@"', *self._command(role)]
+        return subprocess.Popen(later, stdin=PIPE, start_new_session=True)
 
     def start(self, role: str) -> None:
         (ready := self.base / f"{role}.ready").unlink(missing_ok=True)
-        self.processes[role] = process = self._next[role]
-        with process.stdin:
-            process.stdin.write(b"\n")
+        if self._next:
+            process = self._next[role]
+            with process.stdin:
+                process.stdin.write(b"\n")
+        else:
+            process = subprocess.Popen(self._command(role), stdin=DEVNULL, start_new_session=True)
+        self.processes[role] = process
         until(lambda: ready.exists() or process.poll() is not None)
         assert ready.exists()
-        self._next[role] = self._prepared(role)
+        if self._next:
+            self._next[role] = self._prepared(role)
 
     def stop(self, role: str, number: int = signal.SIGTERM) -> None:
         """SIGKILL reaches all processes of the role, as in a container."""

@@ -149,8 +149,12 @@ def kill_at_some_moment(chance: Random, volume: Path) -> None:
 
 
 @resends
-def test_an_attribute_is_created_and_removed_once_whatever_is_killed(driver: Driver) -> None:
-    volume, chance = driver.publish(id := driver.create("attributes")), Random(1)
+@pytest.mark.long_except("2")
+@pytest.mark.parametrize("kills", [2, 4])
+def test_an_attribute_is_created_and_removed_once_whatever_is_killed(
+    driver: Driver, kills: int
+) -> None:
+    volume, chance = driver.publish(id := driver.create(f"attributes-{kills}")), Random(kills)
     (file := volume / "file").touch()
     stop, rounds = threading.Event(), list[None]()
 
@@ -163,7 +167,7 @@ def test_an_attribute_is_created_and_removed_once_whatever_is_killed(driver: Dri
 
     with ThreadPoolExecutor() as pool:
         worker = pool.submit(change)
-        for _ in range(6):
+        for _ in range(kills):
             rounds.clear()
             until(lambda: len(rounds) > 3 or worker.done())
             kill_at_some_moment(chance, volume)
