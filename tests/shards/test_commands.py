@@ -16,13 +16,15 @@ LARGE = content(1, 300_000)
 
 @pytest.fixture
 def shards(cluster: Sharded) -> Sharded:
-    cluster.ok("up", "--shards", 4, "--masters", 1, "--chunkservers", 1)
-    for shard in range(3):
+    """Shard 2 has no volume yet."""
+    cluster.ok("up", "--shards", 3, "--masters", 1, "--chunkservers", 1)
+    for shard in range(2):
         cluster.run("volume", "create", f"/v/{shard}", "--shard", shard, "--bytes", "10M")
     return cluster
 
 
 def test_files_and_their_history(shards: Sharded, tmp_path):
+    shards.run("volume", "create", "/v/2", "--shard", 2, "--bytes", "10M")
     with dfs.connect(shards.root / "client.toml") as fs:
         fs.mkdir("/v/1/tree")
         with fs.replace("/v/1/tree/file") as file:
@@ -47,12 +49,12 @@ def test_files_and_their_history(shards: Sharded, tmp_path):
     assert shards.json("info", "/v/2/tree/file")[0]["chunks"][0]["problems"] == []
     assert "dfs volume remove" in shards.refusal("rm", "-r", "/v/1")
 
-    told = shards.run("volume", "move", "/v/2", "--shard", 3)
+    told = shards.run("volume", "move", "/v/2", "--shard", 1)
     (old,) = (one["inode"] for one in shards.json("volume", "list") if one["old_copy"])
     assert f"dfs volume discard {old}" in told
     shards.run("volume", "discard", old)
     assert not any(one["old_copy"] for one in shards.json("volume", "list"))
-    assert shard_of(shards.json("stat", "/v/2/tree/file")[0]["inode"]) == 3
+    assert shard_of(shards.json("stat", "/v/2/tree/file")[0]["inode"]) == 1
 
 
 def test_reports_and_settings(shards: Sharded, tmp_path):
@@ -64,12 +66,12 @@ def test_reports_and_settings(shards: Sharded, tmp_path):
     shards.run("class", "apply", "/v")
     assert shards.json("stat", "/v/1/file")[0]["packed_chunks"] == 1
     assert shards.json("usage")["volumes"][0]["path"] == "/v/1"
-    assert [one["path"] for one in shards.json("quota", "list")] == ["/v/0", "/v/1", "/v/2"]
+    assert [one["path"] for one in shards.json("quota", "list")] == ["/v/0", "/v/1"]
     assert json.loads(shards.run("top", "--json", "--interval", 0.2))["problems"] == {}
     status = shards.json("status")
-    assert [one["shard"] for one in status["shards"]] == [0, 1, 2, 3]
+    assert [one["shard"] for one in status["shards"]] == [0, 1, 2]
     assert shards.json("status", "--shard", 2)["leader"]["shard"]["number"] == 2
-    assert len(shards.json("node", "list", "--shard", 3)) == 1
+    assert len(shards.json("node", "list", "--shard", 2)) == 1
     assert "there is no shard 9" in shards.refusal("node", "list", "--shard", 9)
 
     config = tmp_path / "tenant.toml"
@@ -77,18 +79,19 @@ def test_reports_and_settings(shards: Sharded, tmp_path):
     shards.run(
         "credential", "create", "watch", "--role", "monitor", "--client-config", tmp_path / "w"
     )
-    assert shards.dfs("--config", tmp_path / "w", "status").stdout.count(" safe ") == 4
+    assert shards.dfs("--config", tmp_path / "w", "status").stdout.count(" safe ") == 3
     shards.run("meta", "dump", tmp_path / "dump", "--shard", 1)
     assert "shard 1" in shards.dfs("meta", "check", tmp_path / "dump").stdout
     assert shards.json("fsck")["state"] == "sound"
-    root = shards.json("stat", "/v/2")[0]["inode"]
-    shards.run("volume", "detach", "/v/2")
+    shards.run("volume", "create", "/v/loose", "--shard", 1)
+    root = shards.json("stat", "/v/loose")[0]["inode"]
+    shards.run("volume", "detach", "/v/loose")
     assert f"dfs volume attach {root}" in shards.attempt("fsck").stdout
     shards.run("volume", "attach", root, "/elsewhere")
-    spare = shards.json("shard", "list")[3]
-    shards.run("shard", "remove", 3)
-    assert [one["shard"] for one in shards.json("shard", "list")] == [0, 1, 2]
-    assert spare["leader"] in shards.run("shard", "add", 3, *spare["masters"])
+    spare = shards.json("shard", "list")[2]
+    shards.run("shard", "remove", 2)
+    assert [one["shard"] for one in shards.json("shard", "list")] == [0, 1]
+    assert spare["leader"] in shards.run("shard", "add", 2, *spare["masters"])
     assert spare["leader"] in shards.run("shard", "list")
     shards.run("shard", "sync")
     shards.run("status", "--check")
@@ -96,19 +99,11 @@ def test_reports_and_settings(shards: Sharded, tmp_path):
     assert shards.dfs("--config", config, "ls", "/").stdout == "file\n"
 
 
-def test_a_status_as_json_covers_all_shards(cluster: Sharded):
+def test_statuses_and_arrays_as_json_cover_all_shards(cluster: Sharded):
     cluster.ok("up", "--shards", 2, "--masters", 1, "--chunkservers", 1)
     (other,) = cluster.json("mirror", "status")["other_shards"]
     assert (other["shard"], other["findings"]) == (1, [])
     assert len(cluster.json("node", "list")) == 1
-    cluster.kill_shard(1)
-    done = cluster.attempt("mirror", "status", "--json", "--timeout", 10)
-    assert done.returncode == 4
-    assert json.loads(done.stdout)["other_shards"][0]["error"]
-
-
-def test_arrays_as_json_cover_all_shards(cluster: Sharded):
-    cluster.ok("up", "--shards", 2, "--masters", 1, "--chunkservers", 1)
     with_ids = [f"{what} list --all-shards" for what in ("node", "disk", "session", "master")]
     with_ids += ["scrub status --all-shards", "scrub quarantine --all-shards"]
     for command in (*with_ids, "key list", "meta dumps"):
@@ -116,5 +111,8 @@ def test_arrays_as_json_cover_all_shards(cluster: Sharded):
     assert len(cluster.json("scrub", "status")) == 1
     assert len(cluster.json("scrub", "quarantine", "--clear", "--yes")) == 1
     cluster.kill_shard(1)
+    done = cluster.attempt("mirror", "status", "--json", "--timeout", 10)
+    assert done.returncode == 4
+    assert json.loads(done.stdout)["other_shards"][0]["error"]
     done = cluster.attempt("node", "list", "--all-shards", "--json", "--timeout", 5)
     assert (done.returncode, [one["shard"] for one in json.loads(done.stdout)]) == (4, [0])
