@@ -96,7 +96,7 @@ async def restore(rig: Rig, number: int, dump: bytes) -> None:
     await sim_recovery.load(shard, 1, dump)
     await sim_shards.start_again(shard)
     async with shard.client("operator") as operator:
-        await sim_recovery.until_reported(shard, operator, 3)
+        await sim_recovery.until_reported(shard, operator, len(shard.chunkservers))
         await sim_recovery.recovery(operator, finish=True)
     await rig.clock.sleep(10)
 

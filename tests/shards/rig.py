@@ -25,6 +25,7 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.credentials import CreateCredential, Credential, RateLimits, Role
 from dfs.messages.erasure import PlanErasure
+from tests.shards.small import SmallCluster
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.world import World
 from tests.support import sim_shards
@@ -120,16 +121,27 @@ async def refusal(work: Any) -> str:
     return message
 
 
-def play(directory: Path, scenario: Any, masters: int = 1, knobs: Knobs | None = None) -> None:
+def play(
+    directory: Path,
+    scenario: Any,
+    masters: int = 1,
+    knobs: Knobs | None = None,
+    chunkservers: int = 3,
+) -> None:
+    """Run a scenario. Each shard has so many masters and chunkservers."""
     world = World(1)
 
     async def main() -> None:
-        home = SimCluster(world, directory, masters=masters, knobs=knobs)
-        shards = [home, *sim_shards.further_shards(home, directory, REGIONS[1:], masters)]
+        sizes = {"masters": masters, "chunkservers": chunkservers, "knobs": knobs}
+        shards = [
+            SmallCluster(world, directory, shard=number, region=region, **sizes)
+            for number, region in enumerate(REGIONS)
+        ]
+        home = shards[0]
         await home.start()
         async with AsyncExitStack() as stack:
             admin = await stack.enter_async_context(sim_shards.router(home, "admin"))
-            await home.until_registered(admin, 3)
+            await home.until_registered(admin, chunkservers)
             rig = Rig(shards, admin, stack)
             for shard in shards[1:]:
                 await sim_shards.start_and_add(admin, shard)
@@ -143,7 +155,7 @@ def play(directory: Path, scenario: Any, masters: int = 1, knobs: Knobs | None =
     world.run(main)
 
 
-case = partial(of_volumes.case, play=play)
+case = partial(of_volumes.case, play=play, chunkservers=1)
 
 
 async def tenant(rig: Rig, shard: int) -> Client:

@@ -13,7 +13,7 @@ from tests.volumes.rig import put
 SIZE_BYTES, OFFSET = 70_000, 60_000
 
 
-@case()
+@case(chunkservers=3)
 async def test_each_shard_has_its_own_lanes_and_grants(rig: Rig):
     config = replace(rig.home.client_config(), limits=ClientLimits(local_replicas=0))
     mount = await rig.enter(open_router(rig.world.env("mount"), config, "mount", hard=True))

@@ -28,7 +28,7 @@ from tests.gateway.web.site import ANN, BOB, User
 from tests.mirror.sites import SimSite
 from tests.shards.gateways import s3_on, site_on
 from tests.shards.rig import Rig, case, names, refusal, tenant
-from tests.simulation.cluster import SimCluster
+from tests.shards.small import SmallCluster
 from tests.support import sim_shards
 from tests.support.scenarios import content
 from tests.support.short_waits import HEARTBEAT_S, advance_wall_time
@@ -49,7 +49,9 @@ def _short_polls(monkeypatch) -> None:
 async def mirror_of(rig: Rig, shard: int, source: int) -> SimSite:
     """Start a shard at the second site, and the link between it and that shard of the first."""
     (rig.directory / "b").mkdir(exist_ok=True)
-    cluster = SimCluster(rig.world, rig.directory / "b", masters=1, prefix="b-", shard=shard)
+    cluster = SmallCluster(
+        rig.world, rig.directory / "b", masters=1, chunkservers=1, prefix="b-", shard=shard
+    )
     mirror = SimSite(cluster, f"b{shard}", f"a{source}")
     await mirror.start()
     await SimSite(rig.shards[source], f"a{source}", f"b{shard}").start_link()

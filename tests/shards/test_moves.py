@@ -41,7 +41,7 @@ from tests.support.sim_snapshots import take
 from tests.volumes.rig import discard, get, mkdir, outcome, put
 
 
-@case((ShardCopier.reset_directory, "self._class_for(like)", "0"), logs=AWAY)
+@case((ShardCopier.reset_directory, "self._class_for(like)", "0"), logs=AWAY, chunkservers=3)
 async def test_a_volume_moves_through_all_shards_and_stays_the_same(rig: Rig):
     for shard in rig.shards:
         shard.files[f"{KEYS_DIR}/key.key"] = b"ab" * 32
@@ -161,8 +161,8 @@ async def test_an_impossible_move_gets_one_line_and_changes_nothing(rig: Rig):
     ):
         assert why in await refusal(steps.move(rig, path, shard))
     assert "is not being moved" in await refusal(leftovers.abort(rig, b"/v/0"))
-    for server in (1, 2, 3):
-        rig.world.disk(f"s1-chunkserver-{server}").capacity_bytes = len(LARGE) // 2
+    for server in rig.shards[1].storing:
+        rig.world.disk(server).capacity_bytes = len(LARGE) // 2
     await rig.clock.sleep(3)
     assert "of free space" in await refusal(steps.move(rig, b"/v/0", 1))
     await classes.define(rig.client, StorageClass(0, "only-here", 0), ROOT, creates=True)

@@ -371,7 +371,7 @@ def test_sync_clients_lose_nothing(spans: bool, tmp_path):
                 assert one.files().items() >= wanted.items()
                 assert b"edited %d" % shard in one.files().values()  # perhaps as a conflict copy
 
-    play(tmp_path, scenario)
+    play(tmp_path, scenario, chunkservers=1)
 
 
 @case(logs=AWAY)

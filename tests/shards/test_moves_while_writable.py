@@ -79,7 +79,7 @@ async def test_changes_after_the_first_copy_arrive(rig: Rig):
 
 @pytest.mark.parametrize("step", [(ShardCopier, "copy_one"), (comparing, "compare_one")])
 def test_changes_in_the_middle_of_a_pass_arrive(step, tmp_path):
-    play(tmp_path, lambda rig: change_one_of_everything(rig, *step))
+    play(tmp_path, lambda rig: change_one_of_everything(rig, *step), chunkservers=1)
 
 
 @case()

@@ -83,7 +83,7 @@ def test_a_method_that_was_kept_follows_into_a_shard_that_is_added_later(tmp_pat
         assert (await kept["lookup"](rig.above, b"1")).inode == rig.roots[1]
 
     monkeypatch.setattr(sim_shards, "start_and_add", keep_first)
-    play(tmp_path, scenario)
+    play(tmp_path, scenario, chunkservers=1)
 
 
 @case()

@@ -57,7 +57,7 @@ async def test_peers_of_another_shard_or_region_are_refused(rig: Rig):
         ):
             await server.run(trio.Event())
     status = await (await rig.client.client_in(1)).cluster_call(GetClusterStatus())
-    assert [server.id for server in status.servers] == [1, 2, 3]
+    assert [server.id for server in status.servers] == [1]
 
 
 @case(logs=REFUSED)
@@ -115,7 +115,7 @@ def restoring(number: int):
         await sim_recovery.lose_masters(shard, 1, disks=True)
         await sim_recovery.load(shard, 1, dump)
         operator = await rig.plain(number)
-        await sim_recovery.until_reported(shard, operator, 3)
+        await sim_recovery.until_reported(shard, operator, len(shard.chunkservers))
         await sim_recovery.recovery(operator, finish=True)
         await rig.clock.sleep(10)
         for other in range(3):  # by the mount that has run all the time
