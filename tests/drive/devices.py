@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from pathlib import Path
 from random import Random
+from unittest.mock import patch
 from urllib.parse import quote
 
 import trio
@@ -27,6 +28,8 @@ from dfs.messages.operations import SetAttributes, SetXattr
 from dfs.rest import errors
 from tests.drive.fake_folder import FLAVOURS, FakeFolder
 from tests.gateway.web.site import ANN, Site, User, on_site
+from tests.shards.small import SmallCluster
+from tests.support import scenarios
 
 
 class Killed(BaseException):
@@ -393,8 +396,13 @@ async def decide(device: Device, decision) -> None:
         nursery.cancel_scope.cancel()
 
 
-def with_drives(directory: Path, work: Callable[[Drives], Awaitable[None]], **how) -> None:
+def with_drives(
+    directory: Path, work: Callable[[Drives], Awaitable[None]], chunkservers: int = 1, **how
+) -> None:
     """Run a test on a new cluster."""
+
+    def cluster(*place, **sizes) -> SmallCluster:
+        return SmallCluster(*place, **sizes | {"chunkservers": chunkservers})
 
     async def main(site: Site) -> None:
         home = await site.mount.lookup(site.mount.root_inode, b"ann")
@@ -408,17 +416,18 @@ def with_drives(directory: Path, work: Callable[[Drives], Awaitable[None]], **ho
 
     made = list[Device]()
     try:
-        on_site(directory, main, masters=1, **how)
+        with patch.object(scenarios, "SimCluster", cluster):
+            on_site(directory, main, masters=1, **how)
     finally:
         for device in made:
             device.database.close()
 
 
-def on_drives(test):
+def on_drives(test, **how):
     """Run an async test with a `Drives` as its first argument."""
 
     def run(tmp_path):
-        with_drives(tmp_path, test)
+        with_drives(tmp_path, test, **how)
 
     return run
 

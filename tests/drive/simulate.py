@@ -329,7 +329,7 @@ def _on_cluster_of(seed: int, work) -> None:
     with Taps() as taps, tempfile.TemporaryDirectory() as directory:
         taps.replace(World, "trace", lambda *_: None)  # nobody compares these traces
         taps.replace(Doors, "attach", lambda *_: None)  # or orders their faults
-        with_drives(Path(directory), work, seed=seed // SEEDS_PER_START)
+        with_drives(Path(directory), work, chunkservers=3, seed=seed // SEEDS_PER_START)
 
 
 def run(seed: int, story: bool = False, kind: type[Run] = Run) -> str:

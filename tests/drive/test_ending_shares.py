@@ -45,7 +45,10 @@ class Share:
         elif isallowed:
             await self._give()
         else:
-            await self._ann.good("DELETE", self._route)
+            await self.end()
+
+    async def end(self) -> None:
+        await self._ann.good("DELETE", self._route)
 
     async def sync_and_lose(self, moment: int) -> bool:
         """Bob loses the folder before that lookup. Returns False if the sync has fewer."""
@@ -76,6 +79,7 @@ async def at_each_moment(drives: Drives, how: str, prepare) -> AsyncIterator[Sha
             assert moment > 3
             return
         yield share
+        await share.end()  # or each further request would have to look at it
 
 
 each_way = pytest.mark.parametrize("how", always(["end", "chmod"], "end"))

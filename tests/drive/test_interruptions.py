@@ -111,7 +111,7 @@ PLAYS = {
 @pytest.mark.parametrize("victim", PLAYS)
 def test_a_client_recognizes_its_own_steps(victim, seed, tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(mass_removals, "FILES_MIN", 9999)
-    with_drives(tmp_path, partial(PLAYS[victim], seed=seed))
+    with_drives(tmp_path, partial(PLAYS[victim], seed=seed), chunkservers=3)
 
 
 # Steps of the devices 1 and 2, which begin with "a=old x/f=f", and the files in the end.

@@ -686,7 +686,7 @@ async def restored_cluster(drives):
     await sim_recovery.lose_masters(cluster, 1, disks=True)
     await sim_recovery.load(cluster, 1, dump)
     async with cluster.client("heir") as heir:
-        await sim_recovery.until_reported(cluster, heir, 3)
+        await sim_recovery.until_reported(cluster, heir, len(cluster.chunkservers))
         await sim_recovery.recovery(heir, finish=True)
     await drives.clock.sleep(10)
     await one.sync()
