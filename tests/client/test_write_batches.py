@@ -77,7 +77,6 @@ def test_a_waiting_file_can_be_used(tmp_path: Path, meanwhile: str) -> None:
     play(tmp_path, scene)
 
 
-@pytest.mark.long_except("killed-chunkserver-1", "silent-chunkserver-2", "refuses-chunkserver-3")
 @pytest.mark.parametrize("server", ["chunkserver-1", "chunkserver-2", "chunkserver-3"])
 @pytest.mark.parametrize("fault", ["killed", "silent", "refuses"])
 def test_the_files_of_a_failed_batch_are_written_singly(

@@ -290,7 +290,7 @@ def test_two_clients_and_one_model_agree(tmp_path: Path, seed: int) -> None:
             expected: dict[tuple[int, bytes], int] = {
                 (root, b"d%d" % n): inode for n, inode in enumerate(directories[1:])
             }
-            for _ in range(300):
+            for _ in range(600):
                 client = random_.choice((one, one, one, two, two, three))
                 await step(client, random_, directories, expected)
                 if random_.random() < 0.1:

@@ -103,7 +103,7 @@ def test_random_changes_between_snapshots_and_clones(tmp_path: Path) -> None:
     async def body(s: Scene, client: Client, file: OpenFile) -> None:
         chance, data = random.Random(2), OLD
         copy, copied = await create(client, b"copy"), b""
-        for step in range(60):
+        for step in range(120):
             what, at = chance.random(), chance.randrange(10 * B)
             length = chance.choice((1, 4096, 4096, 2 * B))
             if what < 0.5:

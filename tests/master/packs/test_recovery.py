@@ -214,7 +214,6 @@ def test_a_class_and_a_bucket_that_the_dump_lacks_are_found_despite_errors(tmp_p
     simulate(tmp_path, 3, scenario)
 
 
-@pytest.mark.long_except("False-True", "True-False")
 @pytest.mark.parametrize("is_packed_before", [False, True])
 @pytest.mark.parametrize("is_unpacked", [False, True])
 def test_an_overlay_needs_no_bases_once_it_was_packed(
