@@ -13,8 +13,8 @@ from dfs.gateway.s3.auth.keys import Key, User
 from dfs.gateway.s3.gateway import Gateway
 from dfs.gateway.s3.http import Response
 from tests.gateway.s3.requests import anonymous, signed
+from tests.gateway.small import simulate_small
 from tests.simulation.cluster import SimCluster
-from tests.support.scenarios import simulate
 
 SECRET = "secret"
 USERS = {"root": 0, "alice": 2001, "bob": 2002, "carol": 2003}
@@ -107,7 +107,7 @@ def play_inside(
 
     async def main(cluster: SimCluster) -> None:
         async with cluster.client("gateway", sync=False) as client:
-            await cluster.until_registered(client, 3)
+            await cluster.until_registered(client, 1)
             inside = Inside(Gateway(client.shared.env, client), client)
             for name, uid in USERS.items():
                 key = Key(SECRET, uid, uid)
@@ -115,4 +115,4 @@ def play_inside(
             await inside.do("PUT", BUCKET, b"", headers)
             await scene(inside)
 
-    simulate(tmp_path, main, masters=1)
+    simulate_small(tmp_path, main)

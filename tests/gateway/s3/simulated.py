@@ -22,8 +22,8 @@ from dfs.gateway.s3.store.record import Found
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Rename, SetAttributes
 from tests.gateway.s3.requests import signed
+from tests.gateway.small import simulate_small
 from tests.simulation.cluster import SimCluster
-from tests.support.scenarios import simulate
 
 KEY, SECRET, BUCKET = "SIMULATEDSIMULATED", "secret", "bucket"
 VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
@@ -123,7 +123,7 @@ async def _two(cluster: SimCluster) -> AsyncIterator[tuple[Program, Program]]:
         cluster.client("a", sync=False) as one,
         cluster.client("b", sync=False) as two,
     ):
-        await cluster.until_registered(one, 3)
+        await cluster.until_registered(one, 1)
         programs = Program(one), Program(two)
         await programs[0].gateway.parts.keys.create(Key(SECRET, 7, 7), User("program"), KEY)
         await programs[0].good("PUT", "")
@@ -140,4 +140,4 @@ def run(
         async with _two(cluster) as (one, two):
             await scenario(one, two)
 
-    simulate(directory, main, masters=1)  # gateways know of one leader only
+    simulate_small(directory, main)  # gateways know of one leader only, and nothing of replicas

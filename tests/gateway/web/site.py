@@ -19,12 +19,17 @@ from dfs.http.connection import PIECE_BYTES, Request, Response
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, MakeDirectory, SetAttributes
 from dfs.runtime import Buffer
-from tests.client.scene import Scene, play
+from tests.client.doors import Doors
+from tests.client.scene import Scene
+from tests.gateway.small import simulate_small
+from tests.simulation.cluster import Knobs, SimCluster
+from tests.simulation.taps import Taps
 
 ANN = Account(1001, "ann", 1001, (2000,), "admin", "/ann")
 BOB = Account(1002, "bob", 1002, (2000,), home="/bob")
 EVE = Account(1003, "eve", 1003, home="/eve")
 GUEST = Account(1004, "guest", 1004, role="guest")
+CHUNKSERVERS = 3  # of a site that names no number; tests/gateway/conftest.py lowers it
 
 
 class Body:
@@ -118,10 +123,21 @@ class Site:
         return str(inode)
 
 
-def on_site(directory: Path, work: Callable[[Site], Awaitable[None]], **how: Any) -> None:
-    """Run a test on a new cluster. `how` is as for `play`."""
+def on_site(
+    directory: Path,
+    work: Callable[[Site], Awaitable[None]],
+    *,
+    seed: int = 1,
+    knobs: Knobs | None = None,
+    masters: int | None = None,
+    chunkservers: int | None = None,
+) -> None:
+    """Run a test on a new cluster."""
+    doors = Doors()
 
-    async def main(scene: Scene) -> None:
+    async def main(cluster: SimCluster) -> None:
+        assert await cluster.until_redundant(10)
+        scene = Scene(cluster, doors)
         await scene.clock.sleep(4.5)  # until the cluster has its level
         async with AsyncExitStack() as stack:
             names = ("mount", "web-1", "web-2")
@@ -133,4 +149,6 @@ def on_site(directory: Path, work: Callable[[Site], Awaitable[None]], **how: Any
                     await site.folder(account, account.home, 0o700)
             await work(site)
 
-    play(directory, main, **how)
+    with Taps() as taps:
+        doors.attach(taps)
+        simulate_small(directory, main, seed, knobs, chunkservers or CHUNKSERVERS, masters)

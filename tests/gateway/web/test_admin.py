@@ -68,7 +68,7 @@ def test_only_an_administrators_browser_gets_in(tmp_path: Path, expected_logs) -
         assert b"Your data is safe" not in (page := (await ann.ask("GET", "/admin")).data)
         assert b"Chunkserver 1" in page, page
 
-    on_site(tmp_path, work)
+    on_site(tmp_path, work, chunkservers=3)
 
 
 def test_a_credential_is_listed_and_revoked(tmp_path: Path) -> None:
@@ -267,4 +267,4 @@ def test_a_new_disk_is_accepted(tmp_path: Path, expected_logs) -> None:
         assert "Accept the new disk" not in await page()
         assert b"Everything works" in (await ann.ask("GET", "/admin")).data
 
-    on_site(tmp_path, work)
+    on_site(tmp_path, work, chunkservers=3)

@@ -8,7 +8,6 @@ from dfs.client import snapshots
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveDirectory, Unlink
 from tests.gateway.web.site import ANN, GUEST, Site, User, on_site
-from tests.support.sim_trash import until_kept
 from tests.support.web_reading import read, status
 from tests.support.web_shares import share
 
@@ -22,7 +21,6 @@ async def earlier(user: User, target: str) -> list[bytes]:
 
 def test_a_share_does_not_give_away_the_past(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
-        await until_kept(site.scene.cluster, site.mount)
         ann, guest = await site.user(ANN), await site.user(GUEST)
         top, private = await site.folder(ANN, "/ann/top"), await site.folder(ANN, "/ann/private")
         for name in ("top/deleted", "top/saved", "private/deleted", "draft"):
@@ -53,7 +51,6 @@ def test_a_share_does_not_give_away_the_past(tmp_path: Path) -> None:
 
 def test_a_folder_comes_back_without_what_it_lost_just_before_the_share(tmp_path):
     async def work(site):
-        await until_kept(site.scene.cluster, site.mount)
         ann, guest = await site.user(ANN), await site.user(GUEST)
         top, inner = await site.folder(ANN, "/ann/top"), await site.folder(ANN, "/ann/top/inner")
         for name in ("secret", "public"):
@@ -73,7 +70,6 @@ def test_a_folder_comes_back_without_what_it_lost_just_before_the_share(tmp_path
 
 def test_the_trash_names_who_has_used_a_share(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
-        await until_kept(site.scene.cluster, site.mount)
         ann, guest = await site.user(ANN), await site.user(GUEST)
         top = await site.folder(ANN, "/ann/top")
         first = await ann.good("PUT", "content/ann/top/plan", b"first")

@@ -1,0 +1,11 @@
+"""Makes the simulated clusters of this folder small."""
+
+from __future__ import annotations
+
+import pytest
+
+
+@pytest.fixture(autouse=True)
+def _one_chunkserver(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Gateways know nothing of replicas, and two more servers double a short test's cost."""
+    monkeypatch.setattr("tests.gateway.web.site.CHUNKSERVERS", 1)
