@@ -84,9 +84,10 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     yield from running_cluster(tmp_path_factory.mktemp("cluster"))
 
 
-def running_cluster(root: Path) -> Iterator[Path]:
+def running_cluster(root: Path, chunkservers: int = 3) -> Iterator[Path]:
     try:
-        local("up", "--root", root, "--masters", 1, "--base-port", base_port())
+        servers = "--masters", 1, "--chunkservers", chunkservers
+        local("up", "--root", root, *servers, "--base-port", base_port())
         yield root
     finally:
         local("down", "--root", root, "--purge", "--yes")

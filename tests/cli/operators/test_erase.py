@@ -13,7 +13,7 @@ from tests.waiting import until
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    yield from running_cluster(tmp_path_factory.mktemp("erase"))
+    yield from running_cluster(tmp_path_factory.mktemp("erase"), chunkservers=1)
 
 
 @pytest.fixture

@@ -22,7 +22,7 @@ TOLD = LeaseOverview(9, 1204, 310, 1, 5000, 0.0008, 0.0123, (FOUGHT,), (SHARED,)
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """One of its own: clients also lease the names beside a directory, and only 100 are listed."""
-    yield from running_cluster(tmp_path_factory.mktemp("cluster"))
+    yield from running_cluster(tmp_path_factory.mktemp("cluster"), chunkservers=1)
 
 
 def test_what_two_clients_share_is_listed(cluster: Path, dfs: Dfs) -> None:

@@ -41,7 +41,7 @@ def local(tmp_path: Path) -> Iterator[Local]:
 
 
 def test_an_upload_goes_on_through_another_gateway(local: Local) -> None:
-    told = local.ok("up", "--web", "--masters", 1, "--mount", local.mount)
+    told = local.ok("up", "--web", "--masters", 1, "--chunkservers", 1, "--mount", local.mount)
     url, token = re.findall(r"^export DFS_WEB_(?:URL|TOKEN)=(\S+)$", told, re.MULTILINE)
     one = Script(url.removeprefix("http://"), {"Authorization": f"Bearer {token}"})
     folder = one.ask("GET", "me")[1]["home_folder_id"]
