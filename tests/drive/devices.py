@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import aclosing, suppress
 from pathlib import Path
 from random import Random
-from unittest.mock import patch
 from urllib.parse import quote
 
 import trio
@@ -28,8 +27,6 @@ from dfs.messages.operations import SetAttributes, SetXattr
 from dfs.rest import errors
 from tests.drive.fake_folder import FLAVOURS, FakeFolder
 from tests.gateway.web.site import ANN, Site, User, on_site
-from tests.shards.small import SmallCluster
-from tests.support import scenarios
 
 
 class Killed(BaseException):
@@ -401,9 +398,6 @@ def with_drives(
 ) -> None:
     """Run a test on a new cluster."""
 
-    def cluster(*place, **sizes) -> SmallCluster:
-        return SmallCluster(*place, **sizes | {"chunkservers": chunkservers})
-
     async def main(site: Site) -> None:
         home = await site.mount.lookup(site.mount.root_inode, b"ann")
         async with trio.open_nursery() as nursery:
@@ -416,18 +410,17 @@ def with_drives(
 
     made = list[Device]()
     try:
-        with patch.object(scenarios, "SimCluster", cluster):
-            on_site(directory, main, masters=1, **how)
+        on_site(directory, main, masters=1, chunkservers=chunkservers, **how)
     finally:
         for device in made:
             device.database.close()
 
 
-def on_drives(test, **how):
+def on_drives(test):
     """Run an async test with a `Drives` as its first argument."""
 
     def run(tmp_path):
-        with_drives(tmp_path, test, **how)
+        with_drives(tmp_path, test)
 
     return run
 

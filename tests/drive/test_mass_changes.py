@@ -170,7 +170,7 @@ async def test_endings_from_the_cluster_wait_until_they_are_rewound_or_undone(dr
     assert one.files() == two.files() == await drives.files() == good
 
 
-@partial(on_drives, chunkservers=3)  # `until_kept` waits for so many
+@on_drives
 async def test_copies_from_the_cluster_wait_until_the_originals_are_restored(drives):
     await until_kept(drives.site.scene.cluster, drives.site.mount)
     one, _ = await two_devices(drives, good := letters())

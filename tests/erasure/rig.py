@@ -25,10 +25,10 @@ from master.backup.format import Reader
 from master.state import snapshots as catalog
 from master.state.past import AsOf
 from tests.mirror import sites
-from tests.shards.small import SmallCluster
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.world.world import World
 from tests.support.scenarios import content
+from tests.support.small_clusters import SmallCluster
 
 LARGE = 150_000  # bytes of a file that has a chunk
 FILE_BYTES_MAX = 16 << 20

@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from unittest.mock import patch
 
 import trio
 
@@ -30,11 +29,11 @@ from dfs.upgrade.levels import KMS
 from master.backup.format import Reader
 from tests.gateway.s3.inside import SECRET, USERS, Inside, access_key
 from tests.kms.services import OPERATOR, SERVER, FakeService
-from tests.shards.small import SmallCluster
 from tests.simulation.cluster import KEYS_DIR, Knobs, SimCluster
 from tests.support import sim_packs
 from tests.support.scenarios import content
 from tests.support.sim_packs import Packs
+from tests.support.small_clusters import SmallCluster
 
 NODE, ADDRESS = "kms", "localhost:8200"  # the simulated network has no TLS
 REFRESH_S, KEEP_S = 5, 30
@@ -203,5 +202,4 @@ def play(
         rig.files = packs.files
         await scene(rig)
 
-    with patch.object(sim_packs, "SimCluster", SmallCluster):
-        sim_packs.simulate(directory, chunkservers, scenario, knobs=knobs or Knobs())
+    sim_packs.simulate(directory, chunkservers, scenario, knobs=knobs or Knobs(), kind=SmallCluster)

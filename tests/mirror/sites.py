@@ -39,11 +39,11 @@ from master.state import StateMachine, snapshots
 from master.state.level import level_of
 from master.state.mirror import records
 from master.state.past import AsOf
-from tests.shards.small import SmallCluster
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.taps import Taps
 from tests.simulation.violations import Violation
 from tests.simulation.world import World
+from tests.support.small_clusters import SmallCluster
 
 LINK_KEY = b"the key of a simulated link"
 PORT = 7010

@@ -25,11 +25,11 @@ from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.credentials import CreateCredential, Credential, RateLimits, Role
 from dfs.messages.erasure import PlanErasure
-from tests.shards.small import SmallCluster
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.world import World
 from tests.support import sim_shards
 from tests.support.sim_shards import Root
+from tests.support.small_clusters import SmallCluster
 from tests.volumes import rig as of_volumes
 from tests.volumes.rig import outcome
 

@@ -28,12 +28,12 @@ from tests.gateway.web.site import ANN, BOB, User
 from tests.mirror.sites import SimSite
 from tests.shards.gateways import s3_on, site_on
 from tests.shards.rig import Rig, case, names, refusal, tenant
-from tests.shards.small import SmallCluster
 from tests.support import sim_shards
 from tests.support.scenarios import content
 from tests.support.short_waits import HEARTBEAT_S, advance_wall_time
 from tests.support.sim_shards import Root
 from tests.support.sim_snapshots import take
+from tests.support.small_clusters import SmallCluster
 from tests.support.web_shares import share
 from tests.volumes.rig import get, outcome, put
 

@@ -24,12 +24,14 @@ def simulate(
     knobs: Knobs | None = None,
     chunkservers: int = 3,
     masters: int | None = None,
+    *,
+    kind: type[SimCluster] | None = None,
 ) -> World:
     """Run the scenario on a fresh cluster; the world, for its trace."""
     world = World(seed)
 
     async def main() -> None:
-        cluster = SimCluster(
+        cluster = (kind or SimCluster)(
             world,
             directory,
             knobs=knobs or Knobs(),

@@ -208,12 +208,13 @@ def simulate(
     knobs: Knobs = CHUNKS,
     masters: int = 1,
     tiers: dict[int, str] | None = None,
+    kind: type[SimCluster] = SimCluster,
 ) -> None:
     """Run a scenario. Afterwards all files must be as it has written them."""
     world = World(seed)
 
     async def main() -> None:
-        cluster = SimCluster(world, directory, masters=masters, chunkservers=servers, knobs=knobs)
+        cluster = kind(world, directory, masters=masters, chunkservers=servers, knobs=knobs)
         cluster.tiers = tiers or {}
         await cluster.start()
         await cluster.until_leader()

@@ -11,6 +11,6 @@ ALICE, BOB = Credentials(1000, 1000), Credentials(1001, 1001)
 
 
 async def until_kept(cluster: SimCluster, client: Client) -> None:
-    await cluster.until_registered(client, 3)
+    await cluster.until_registered(client, min(len(cluster.chunkservers), 3))
     while client.shared.sessions.level < TREES_LEVEL:
         await cluster.world.clock.sleep(0.5)

@@ -13,8 +13,8 @@ from dfs.gateway.s3.auth.keys import Key, User
 from dfs.gateway.s3.gateway import Gateway
 from dfs.gateway.s3.http import Response
 from tests.gateway.s3.requests import anonymous, signed
-from tests.gateway.small import simulate_small
 from tests.simulation.cluster import SimCluster
+from tests.support.small_clusters import simulate_small
 
 SECRET = "secret"
 USERS = {"root": 0, "alice": 2001, "bob": 2002, "carol": 2003}

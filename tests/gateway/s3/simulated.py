@@ -22,8 +22,8 @@ from dfs.gateway.s3.store.record import Found
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Rename, SetAttributes
 from tests.gateway.s3.requests import signed
-from tests.gateway.small import simulate_small
 from tests.simulation.cluster import SimCluster
+from tests.support.small_clusters import simulate_small
 
 KEY, SECRET, BUCKET = "SIMULATEDSIMULATED", "secret", "bucket"
 VERSIONED = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"

@@ -21,9 +21,9 @@ from dfs.messages.operations import Create, MakeDirectory, SetAttributes
 from dfs.runtime import Buffer
 from tests.client.doors import Doors
 from tests.client.scene import Scene
-from tests.gateway.small import simulate_small
 from tests.simulation.cluster import Knobs, SimCluster
 from tests.simulation.taps import Taps
+from tests.support.small_clusters import simulate_small
 
 ANN = Account(1001, "ann", 1001, (2000,), "admin", "/ann")
 BOB = Account(1002, "bob", 1002, (2000,), home="/bob")
@@ -151,4 +151,5 @@ def on_site(
 
     with Taps() as taps:
         doors.attach(taps)
-        simulate_small(directory, main, seed, knobs, chunkservers or CHUNKSERVERS, masters)
+        servers = chunkservers or CHUNKSERVERS
+        simulate_small(directory, main, seed, knobs, chunkservers=servers, masters=masters)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 
 from dfs.config import Master
 from tests.simulation.cluster import SimCluster
+from tests.support.scenarios import simulate
 
 
 class SmallCluster(SimCluster):
@@ -19,3 +21,6 @@ class SmallCluster(SimCluster):
             min_replicas=min(config.limits.min_replicas, servers),
         )
         return replace(config, limits=limits)
+
+
+simulate_small = partial(simulate, chunkservers=1, masters=1, kind=SmallCluster)
