@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import re
 import shutil
@@ -10,12 +11,23 @@ import subprocess
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field
 from pathlib import Path
+from unittest.mock import patch
 
+import argon2
 import pytest
-from playwright.sync_api import Browser, ConsoleMessage, Dialog, Locator, Page, expect
+from playwright.sync_api import (
+    Browser,
+    BrowserContext,
+    ConsoleMessage,
+    Dialog,
+    Locator,
+    Page,
+    expect,
+)
 
+from dfs.cli import main
 from dfs.cli.target import CommandSession, Target
 from dfs.messages.operations import MakeNode
 from tests.house import ROOT
@@ -28,6 +40,8 @@ PATIENCE_MS = 60_000
 PRESSES_MAX = 60  # of one key, on the way to an element
 NODE_MODULES = Path(sys.prefix) / "node/node_modules"  # scripts/test installs them
 AXE = NODE_MODULES / "axe-core/axe.min.js"
+FAULTS = """axe.run({iframes: false, resultTypes: ["violations"], selectors: false})
+    .then((found) => found.violations.map((one) => [one.id, one.nodes[0].html]))"""
 PICTURES = os.environ.get("DFS_SCREENSHOTS")  # a directory for what `Tab.judge` sees
 # The headless shell has the same engine, but draws no toolbars and tabs for each window.
 CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium")
@@ -57,6 +71,7 @@ class Office:
     local: Local
     url: str
     browser: Browser
+    _contexts: list[BrowserContext] = field(default_factory=list)
 
     def dfs(self, *words: object, text: str = "") -> str:
         """Run a command, which must succeed, with that input. Returns its output."""
@@ -73,7 +88,13 @@ class Office:
 
     def person(self, name: str, *options: str) -> Path:
         """Make an account. Returns its home on the mount."""
-        self.dfs("user", "create", name, "--password-stdin", *options, text=PASSWORD)
+        words = ["user", "create", name, "--password-stdin", *options]
+        cheap = argon2.PasswordHasher(1, 8, 1)  # the hash has its cost, so logins are cheap too
+        with (
+            patch("sys.stdin", io.TextIOWrapper(io.BytesIO(PASSWORD.encode()))),
+            patch("argon2.PasswordHasher", return_value=cheap),
+        ):
+            assert main.run([*words, f"--config={self.local.root}/client.toml"]) == 0
         return self.local.mount / "home" / name
 
     @contextmanager
@@ -81,7 +102,7 @@ class Office:
         port = free_port()
         command = ["-m", "dfs.cli.main", "web", "run", f"--listen=127.0.0.1:{port}"]
         with serving([sys.executable, *command], port, env=self.environment):
-            yield replace(self, url=f"http://127.0.0.1:{port}")
+            yield Office(self.local, f"http://127.0.0.1:{port}", self.browser)
 
     def fill(self, folder: Path, names: Iterable[str]) -> None:
         """Make empty files through the client library, which is cheaper than the mount."""
@@ -96,13 +117,42 @@ class Office:
 
         Target(f"{self.local.root}/client.toml", PATIENCE_MS / 1000).run(make)
 
-    def tab(self, name: str = "") -> Tab:
-        """Open a browser with cookies of its own, and log in if there is a name."""
-        tab = Tab(self.browser.new_context(base_url=self.url).new_page())
+    def tab(self, name: str = "", at: str = "/") -> Tab:
+        """Open a browser with cookies of its own. With a name, log in and go to that address."""
+        tab = Tab(self._free_context().new_page())
         if name:
-            tab.log_in(name)
-            expect(tab.page.get_by_role("heading", name="My files")).to_be_visible()
+            form = {"name": name, "password": PASSWORD}
+            answer = tab.page.request.post("/login", form=form, headers=OURS, max_redirects=0)
+            assert answer.headers.get("location") == "/", answer.text()
+            assert tab.page.goto(at).ok
+            if at == "/":
+                expect(tab.page.get_by_role("heading", name="My files")).to_be_visible()
         return tab
+
+    def _free_context(self) -> BrowserContext:
+        """A context serves one tab after another, so that its cache has our scripts."""
+        for context in self.browser.contexts:
+            if context in self._contexts and not context.pages:
+                return context
+        self._contexts.append(self.browser.new_context(base_url=self.url))
+        return self._contexts[-1]
+
+    def close_tabs(self) -> None:
+        """Only the caches stay. A test that sets a page's clock has to close its context itself."""
+        for context in self.browser.contexts:
+            if context not in self._contexts:
+                context.close()
+            elif context.pages:
+                self._reset(context)
+
+    def _reset(self, context: BrowserContext) -> None:
+        for page in context.pages:
+            stored = {"origin": self.url, "storageTypes": "local_storage"}
+            context.new_cdp_session(page).send("Storage.clearDataForOrigin", stored)
+            page.close()
+        context.clear_cookies()
+        context.clear_permissions()
+        context.set_offline(False)
 
 
 class Tab:
@@ -138,10 +188,13 @@ class Tab:
         self._press_until(key, target, ":focus")
 
     def _press_until(self, key: str, target: Locator, selector: str) -> None:
-        for _ in range(PRESSES_MAX):
-            if target.evaluate("(element, selector) => element.matches(selector)", selector):
+        for _ in range(PRESSES_MAX):  # `count` costs half as much as `evaluate`, but does not wait
+            if target.locator(f":scope:not({selector})").count():
+                self.page.keyboard.press(key)
+            elif target.locator(f":scope{selector}").count():
                 return
-            self.page.keyboard.press(key)
+            else:
+                target.wait_for()
         raise AssertionError(f"{key} does not lead to {target}")
 
     def press(self, target: Locator | str, key: str = "Tab") -> None:
@@ -227,8 +280,7 @@ class Tab:
         assert self.page.locator("dialog").evaluate_all(fit), name
         if not self.page.evaluate("'axe' in window"):
             self.page.evaluate(AXE.read_text())
-        found = self.page.evaluate("axe.run({iframes: false, resultTypes: ['violations']})")
-        faults = [(one["id"], one["nodes"][0]["html"]) for one in found["violations"]]
+        faults = self.page.evaluate(FAULTS)
         assert not faults, f"{name}: {faults}"
 
     def judge_in_both_looks(self, name: str) -> None:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import expect, sync_playwright
 
+from tests.conftest import ExpectedLogs
 from tests.gateway.web.browser import CHROMIUM, PATIENCE_MS, Office
 from tests.local.driver import Local
 
@@ -28,7 +29,7 @@ def running_office(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Office]
 
 
 @pytest.fixture
-def office(running_office: Office) -> Iterator[Office]:
+def office(running_office: Office, expected_logs: ExpectedLogs) -> Iterator[Office]:
+    expected_logs("did not answer .* in time|session not kept alive")  # on a busy machine
     yield running_office
-    for context in running_office.browser.contexts:
-        context.close()
+    running_office.close_tabs()

@@ -193,7 +193,8 @@ def test_files_are_renamed_deleted_and_brought_back(office: Office, tmp_path: Pa
     tab.press(tab.page.locator(".note", has_text="Restored").get_by_text("Undo"))
     office.local.until(lambda: os.listdir(home) == [])
 
-    with watcher.page.expect_request(re.compile("/children")):  # rather than an hour of news
+    # It lists the folder again, rather than ask for an hour of news.
+    with watcher.page.context, watcher.page.expect_request(re.compile("/children")):
         watcher.page.clock.set_system_time(time.time() + 3600)
         watcher.page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
     assert tab.errors + watcher.errors == []

@@ -50,11 +50,11 @@ def test_colleagues_have_their_own_undo_and_cursors_through_a_rename(office: Off
     office.person("sue", "--full-name=<b>Süe 李")
     (file := home / "plan.txt").write_text("Monday\nTuesday")
     give(home, file)
-    ray, sue = office.tab("ray"), office.tab("sue")
+    ray = office.tab("ray")
     found = ray.page.request.get("/api/v1/files?path=/home/ray/plan.txt").json()
     terms = {"users": ["sue"], "permission": "edit"}
     ray.page.request.post(f"/api/v1/files/{found['file_id']}/share", data=terms, headers=OURS)
-    sue.page.goto("/#/shared")
+    sue = office.tab("sue", "/#/shared")
     for tab in (ray, sue):
         tab.edit(file.name)
     ray.keys("Control+End", "Shift+Home", "W")
@@ -235,12 +235,12 @@ def test_a_folder_of_1500_photos_is_a_grid_that_scrolls(office: Office) -> None:
     assert (len(fetched) < 200, tab.page.get_by_role("row").count() < 100) == (True, True)
 
 
-def furnish(office: Office, name: str) -> Path:
+def furnish(office: Office, name: str, photos: int = 0) -> Path:
     """Make an administrator with some files."""
     home, chance = office.person(name, "--role", "admin"), random.Random(1)
     for folder in ("Photos", "Offers"):
         (home / folder).mkdir()
-    for number in range(15):
+    for number in range(photos):
         (home / f"Photos/IMG_{2040 + number}.jpg").write_bytes(landscape(chance, 900))
     (home / "Minutes.md").write_text("# Minutes\n\nThe offer for the harbour goes out on Friday.\n")
     (home / "Offers/Harbour.docx").write_bytes(documents.word("Our offer for the new harbour."))
@@ -256,7 +256,7 @@ def furnish(office: Office, name: str) -> Path:
 def test_everyday_pages_suit_keys_phones_and_screen_readers(
     office: Office, tmp_path: Path, colours: Any, width: int
 ) -> None:
-    home = furnish(office, name := f"{colours}{width}")
+    home = furnish(office, name := f"{colours}{width}", photos=15)
     tab, guest = office.tab(name), office.tab()
     page = tab.page
     for one in (tab, guest):
@@ -359,7 +359,7 @@ def test_administrators_pages_suit_phones_and_screen_readers(
     office.dfs("user", "set", name, "--groups", team := f"team-{name}")
     office.dfs("user", "folder", f"/teams/{name}", "--group", team)
     office.dfs("snapshot", "create", name)
-    tab = office.tab(name)
+    tab = office.tab(name, "/admin")
     tab.page.emulate_media(color_scheme=colours)
     tab.page.set_viewport_size({"width": width, "height": 700})
     for path in (*TABS, f"people/{name}"):
@@ -415,9 +415,8 @@ def test_a_busy_tenant_is_found_and_revoked(
     office.dfs("credential", "create", "build", *rights, "--client-config=client.toml")
     office.dfs("credential", "create", "grafana", "--role=monitor")
     furnish(office, "quinn")
-    tab = office.tab("quinn")
+    tab = office.tab("quinn", "/admin/load")
     page = tab.page
-    page.goto("/admin/load")
     tab.press(page.get_by_role("link", name="Keep updating"))
     tab.reach(stop := page.get_by_role("link", name="Stop updating"))
     with writing(tmp_path / "client.toml"):
@@ -541,8 +540,7 @@ def test_names_stay_readable_beside_marks_and_in_shares(office: Office) -> None:
     assert tab.row(file.name).locator(".name").evaluate(is_whole)
 
     office.dfs("user", "hand-over", "vic", "--to", "wanda")
-    tab = office.tab("wanda")
-    tab.page.goto("/#/shared")
+    tab = office.tab("wanda", "/#/shared")
     expect(tab.row(file.name).first).to_contain_text("Suspended")
 
 
