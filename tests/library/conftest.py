@@ -35,7 +35,7 @@ class Site:
 def site(tmp_path_factory):
     local = Local(tmp_path_factory.mktemp("library"))
     try:
-        printed = local.ok("up", "--web", "--masters", 1)
+        printed = local.ok("up", "--web", "--masters", 1, "--chunkservers", 1)
         url, token = re.findall(r"^export DFS_WEB_(?:URL|TOKEN)=(\S+)$", printed, re.MULTILINE)
         yield Site(str(local.root / "client.toml"), url, token)
     finally:

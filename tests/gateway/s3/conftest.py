@@ -62,7 +62,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     local = Local(tmp_path_factory.mktemp("s3"))
     second: subprocess.Popen[str] | None = None
     try:
-        local.ok("up", "--masters", 1, "--s3", "--mount", local.mount)
+        local.ok("up", "--masters", 1, "--chunkservers", 1, "--s3", "--mount", local.mount)
         made = Site(local, [_first_endpoint(local)], {})
         for name, uid in USERS.items():
             told = json.loads(
