@@ -196,6 +196,7 @@ def test_old_records_go_and_the_rest_still_verifies(tmp_path: Path) -> None:
         await client.cluster_call(AuditSettings(False))
         await site.folder(ANN, "/2")
         assert (await client.cluster_call(GetAudit())).last == 4
+        assert (await reading.verify(client)).problems == []  # waits for the last record
 
     on_site(tmp_path, work)
 
