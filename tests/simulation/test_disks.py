@@ -32,7 +32,7 @@ def data_on(cluster: SimCluster, name: str) -> bytes:
 
 
 @pytest.mark.long_except("0", "1")
-@pytest.mark.seeds(0, 1, 3, 13)
+@pytest.mark.seeds(0, 1, 3, 13, 526791963)
 def test_what_a_failed_sync_lost_is_not_taken_for_durable_after_a_restart(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:

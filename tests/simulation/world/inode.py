@@ -165,8 +165,14 @@ class Inode:
         self._dirty.clear()
 
     def forget(self, offset: int, length_bytes: int) -> None:
-        """The pages that lie wholly in the range and are synced come from the platter again."""
-        first, stop = -(-offset // PAGE_BYTES), (offset + length_bytes) // PAGE_BYTES
+        """The pages that lie wholly in the range and are synced come from the platter again.
+
+        As on a real disk, a range up to the file's end includes its last, partial page.
+        """
+        end = offset + length_bytes
+        if end >= self.size:
+            end += -end % PAGE_BYTES
+        first, stop = -(-offset // PAGE_BYTES), end // PAGE_BYTES
         pages: Iterable[int] = range(first, stop)
         if stop - first > len(self._pages) + len(self._stable_pages):
             known = self._pages.keys() | self._stable_pages.keys()
