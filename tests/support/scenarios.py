@@ -27,7 +27,10 @@ def simulate(
     *,
     kind: type[SimCluster] | None = None,
 ) -> World:
-    """Run the scenario on a fresh cluster; the world, for its trace."""
+    """Run the scenario on a fresh cluster; the world, for its trace.
+
+    Without a `kind`, `SimCluster` is looked up at each call, since some tests replace it here.
+    """
     world = World(seed)
 
     async def main() -> None:
