@@ -15,7 +15,7 @@ from dfs.client.chunks.locations import ChunkLocations
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure
 from dfs.layout import CHUNK_BYTES
-from dfs.messages.chunks import CheckBlocks, ReadChunk
+from dfs.messages.chunks import CheckBlocks, ReadChunk, WriteChunk
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import SetAttributes, Unlink
 from tests.client.scene import MIB, Scene, create, damage, pattern, play
@@ -390,6 +390,41 @@ def test_full_servers_give_enospc_to_each_writer_and_once_to_its_fsync(tmp_path:
             await second.close()
             assert client.shared.dirty_budget.taken_bytes == 0
             assert await s.content(file) == b"kept again"
+
+    play(tmp_path, scene, knobs=CHUNKS)
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "reported"),
+    [
+        (errno.ENOSPC, Code.STALE_VERSION, errno.ENOSPC),
+        (errno.EIO, Code.STALE_VERSION, errno.EIO),
+        (errno.ENOSPC, Code.OVERLOADED, errno.EIO),
+    ],
+)
+def test_a_write_that_times_out_during_a_repair_reports_the_cause(
+    tmp_path: Path, first: int, last: Code, reported: int
+) -> None:
+    """Replacing a replica on a full disk raises the version, so the last attempt may be stale."""
+
+    async def scene(s: Scene) -> None:
+        async with s.command(limits=ClientLimits(retry_for_s=1)) as client:
+            file = await create(client)
+            await file.write(0, b"kept")
+            await file.sync()
+
+            def refuse(node, message):
+                if not isinstance(message, WriteChunk):
+                    return None
+                s.doors.refuse(Failure(last, "not now"), WriteChunk)
+                return Failure(Code.DISK, "the disk refuses", errno=first)
+
+            s.doors.fault = refuse
+            await file.write(4, b"lost")
+            with pytest.raises(Failure, match="could not be written for 1 s") as caught:
+                await file.sync()
+            assert caught.value.errno == reported
+            await file.close()
 
     play(tmp_path, scene, knobs=CHUNKS)
 

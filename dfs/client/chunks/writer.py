@@ -102,6 +102,7 @@ class _Request:
     stale_first: float | None = None  # when a replica first did not serve the version, any version
     stale_version: int = -1  # the version that was last not served, and since when
     stale_since: float = 0.0
+    disk_error: Failure | None = None  # the latest; the repair that follows raises the version
     full: dict[int, None] = field(default_factory=dict)  # servers that had no space for a copy
     # By server and version of the chunk: why it could not sync.
     unsynced: dict[tuple[int, int], Failure] = field(default_factory=dict)
@@ -474,6 +475,8 @@ class ChunkWriter:
         """As `_repair`, unless another request has repaired the location by now."""
         if failure.code is Code.NO_SESSION:  # no master may say so: a leader died while ending it
             self._shared.sessions.lose(self._session)
+        if failure.code is Code.DISK:
+            request.disk_error = failure
         if failure.code is Code.DISK and request.syncs:
             for server in _to_blame(location, failure):
                 request.unsynced[server, location.version] = failure
@@ -485,7 +488,7 @@ class ChunkWriter:
             and request.backoff.is_over
             and not is_new
         ):
-            raise self._gave_up(location, failure)
+            raise self._gave_up(location, failure, request)
         async with self._recovering:
             if not self._locations.is_current(location):
                 return True
@@ -605,12 +608,16 @@ class ChunkWriter:
             except Failure as failure:
                 log.debug("chunk %x is not resynced: %s", location.handle, failure.message)
 
-    def _gave_up(self, location: ChunkLocation, last: Failure) -> Failure:
+    def _gave_up(self, location: ChunkLocation, last: Failure, request: _Request) -> Failure:
+        """Return the request's error. A stale version after a disk error is only its effect."""
+        cause = last
+        if last.code is Code.STALE_VERSION and request.disk_error is not None:
+            cause = request.disk_error
         text = (
             f"inode {self._locations.inode}: chunk {location.index} could not be written for"
-            f" {self._shared.limits.retry_for_s:.0f} s: {last.message}"
+            f" {self._shared.limits.retry_for_s:.0f} s: {cause.message}"
         )
-        reason = errno.ENOSPC if last.errno == errno.ENOSPC else errno.EIO
+        reason = errno.ENOSPC if cause.errno == errno.ENOSPC else errno.EIO
         return Failure(last.code, text, errno=reason)
 
 
