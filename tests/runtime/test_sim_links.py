@@ -121,6 +121,21 @@ def test_a_narrow_link_lets_so_many_bytes_a_second_through() -> None:
     world.run(main)
 
 
+def test_a_blocked_node_sends_only_after_its_inline_calls() -> None:
+    world = World(1)
+    world.delay_blocked_senders()
+
+    async def main() -> None:
+        near, far = await joined(world)
+        for _ in range(3):
+            world.env("near").charge(1.0)
+        assert await transfer_s(world, far, near) < 0.1
+        assert await transfer_s(world, near, far) == pytest.approx(3.0, abs=0.1)
+        assert await transfer_s(world, near, far) < 0.1
+
+    world.run(main)
+
+
 def test_the_streams_of_a_narrow_link_share_it() -> None:
     world = World(1)
 

@@ -43,6 +43,7 @@ class Storm:
         self.count = 5 if seed % 4 == 3 else 3
         self.cluster = Cluster(seed, self.count, self._limits())
         self.world = self.cluster.world
+        self.world.delay_blocked_senders()
         self.faults = [f for f in FAULTS if self.chance.random() < 0.6] or ["crash"]
         self.acknowledged: Counter[bytes] = Counter()  # the newest value of each counter
         self.done: dict[int, int] = {}  # client -> numbers acknowledged
@@ -61,9 +62,7 @@ class Storm:
             overlay_bytes=chance.choice([4 << 10, 32 << 20]),
             apply_flush_s=chance.choice([0.0, 0.25, 5.0]),
             max_batches_in_flight=chance.choice([1, 2, 8]),
-            # Less than the slowest disk. Syncs in the event loop put a simulated clock ahead, and
-            # it then stands still until the world has caught up.
-            inline_flush_below_s=chance.choice([0.0, 0.1]),
+            inline_flush_below_s=chance.choice([0.0, 0.1]),  # less than the slowest disk
         )
 
     async def client(self, id: int) -> None:
@@ -206,7 +205,7 @@ class Storm:
                 assert made == b"1", f"addition {number} of client {client} made {made!r} times"
 
 
-@pytest.mark.seeds(0, weight=4)
+@pytest.mark.seeds(0, 698498424, weight=4)
 def test_nothing_acknowledged_is_lost_or_doubled(seed: int, expected_logs: ExpectedLogs) -> None:
     expected_logs("no snapshot")  # the source dies in the middle: the next attempt succeeds
     expected_logs("has gone silent|cannot be reached|it hands over")

@@ -26,7 +26,7 @@ import xxhash
 
 from dfs.runtime.network import Buffer, Stream
 from tests.simulation.world.env import SimEnv
-from tests.simulation.world.timeline import Park, Timeline
+from tests.simulation.world.timeline import NodeClock, Park, Timeline
 
 WINDOW_BYTES = 1 << 20
 BACKLOG = 512
@@ -78,6 +78,8 @@ class _Direction:
         timeline = self.fabric.timeline
         length_bytes = 0 if isinstance(segment, OSError) else len(segment)
         sent_s = self.fabric.transmit(self.source, self.target, length_bytes)
+        if self.fabric.delays_blocked_senders:
+            sent_s = max(sent_s, self.fabric.clocks[self.source].blocked_until_s)
         due_s = sent_s + self.latency_s + self.fabric.delay_s(self.source, self.target)
         due_s += self.fabric.retransmission_s(self.source, self.target)
         self._last_due_s = max(due_s, self._last_due_s)  # in order
@@ -280,6 +282,8 @@ class Fabric:
         self._next_port = 40_000
         self.small_frames: dict[str, None] = {}  # nodes whose ports drop larger ones
         self.losses: dict[str, float] = {}  # by node: the share of segments that are sent again
+        self.clocks: dict[str, NodeClock] = {}  # of each node's latest incarnation
+        self.delays_blocked_senders = False
 
     # -- faults
 
@@ -503,6 +507,7 @@ class SimNetwork:
     def __init__(self, fabric: Fabric, env: SimEnv) -> None:
         self._fabric = fabric
         self._env = env
+        fabric.clocks[env.name] = env.clock
 
     async def listen(self, address: str) -> SimListener:
         await trio.lowlevel.checkpoint()

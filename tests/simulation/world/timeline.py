@@ -143,6 +143,7 @@ class NodeClock:
         self._readings = 0
         self.wall_ahead_ns = 0
         self.thread_ahead_s = 0.0
+        self.blocked_until_s = 0.0  # the world's time at which the last inline call ends
 
     def set_rate(self, rate: float) -> None:
         """Run faster or slower from now on. What sleeps already wakes when it was due."""
@@ -174,6 +175,7 @@ class NodeClock:
     def charge(self, seconds: float) -> None:
         """An inline call took this long: readings run ahead until world time has caught up."""
         self._last_s = self.monotonic() + seconds
+        self.blocked_until_s = (self._last_s - self._offset_s) / self._rate
 
     def about(self, seconds: float) -> float:
         return seconds  # waking up costs nothing here

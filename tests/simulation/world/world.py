@@ -322,6 +322,14 @@ class World:
         self.tell("limit", a, b, bytes_per_s)
         self._fabric.set_rate(a, b, bytes_per_s)
 
+    def delay_blocked_senders(self) -> None:
+        """Send a node's messages only after the inline calls before them have taken their time.
+
+        Such a call puts the node's clock ahead. Without this, its next messages arrive before their
+        own time stamps, so a lease that counts from a stamp lasts too long.
+        """
+        self._fabric.delays_blocked_senders = True
+
     def delay_link(self, a: str, b: str, delay_s: float) -> None:
         """Make messages from a to b take that much longer."""
         self.tell("delay", a, b, delay_s)
