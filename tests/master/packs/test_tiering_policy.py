@@ -32,11 +32,19 @@ TWICE = Demand(Heat(0, 2))
 
 
 @pytest.mark.seeds(0)
-@pytest.mark.parametrize(("every_days", "takes_days"), [(0.25, 0.1), (1, 0.3), (7, 5), (30, 2)])
-def test_no_backup_returns_a_file_at_any_moment(seed, every_days, takes_days) -> None:
+@pytest.mark.parametrize(
+    ("every_days", "takes_days", "keeps_order"),
+    [(0.25, 0.1, False), (1, 0.3, False), (7, 1, False), (30, 2, False), (7, 5, True)],
+)
+def test_no_backup_returns_a_file_at_any_moment(seed, every_days, takes_days, keeps_order) -> None:
+    """A backup of five days has to keep its order. Otherwise a file that it read last several
+    times, and then first, is ahead of the others by more than the guard's margin."""
     rng, heats = random.Random(seed), dict[int, Heat]()
+    order = rng.sample(range(20), 20)
     for run in range(20):
-        for place, file in enumerate(rng.sample(range(20), 20)):
+        if not keeps_order:
+            rng.shuffle(order)
+        for place, file in enumerate(order):
             now_s = (run * every_days + place / 20 * takes_days) * DAY_S
             heats[file] = after_use(heats.get(file, Heat()), now_s, returning.GAP_MAX_S)
             round = Round(Returns(UNLIMITED), {0: 40}, now_s)
