@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from dfs.drive.nodes import Remote
+from dfs.drive.nodes import REMOTE, Remote
 from dfs.drive.seams import Random, StreamingTransport, Transport
 from dfs.drive.state import MADE, State
 from dfs.errors import Code, Failure, ignoring
@@ -92,10 +92,17 @@ class Api:
             raise Failure(Code.CONFIG, NOW_ENCRYPTED)
         self._note_away(entry.node for entry in found.entries)
         if found.made:
-            self._state.set_setting(MADE, found.made)
+            self._note_made(found.made)
         if known < 0:
             self._state.set_setting(REPAIRS, found.repairs)
         return found
+
+    def _note_made(self, ids: Iterable[int]) -> None:
+        """Keep those of earlier batches too, until their folders are paired or gone (D4)."""
+        state = self._state
+        present = (id for id in state.setting(MADE, list[int], []) if id in state.remote.folders)
+        unpaired = {id for id in present if id not in state.paired[REMOTE]}
+        state.set_setting(MADE, sorted(unpaired.union(ids)))
 
     async def wait(self, cursor: str) -> messages.Waited:
         return await self._call("wait", messages.Wait(self.top, cursor), messages.Waited)

@@ -71,7 +71,7 @@ COMMIT;
 # Older databases get the table when they are opened, and older clients ignore it.
 DEPARTED = "CREATE TABLE IF NOT EXISTS departed (inode, birth, mode, gid, UNIQUE (inode, birth))"
 DEPARTED_MAX = 100_000
-MADE = "made"  # a setting: the ids of the folders that the last unanswered batch has made
+MADE = "made"  # a setting: the ids of the folders that unanswered batches have made
 _NO_NOTE = Note()
 
 

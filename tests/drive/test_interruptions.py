@@ -126,6 +126,7 @@ SCENARIOS = {
     "2 mv a b, 2 sync, 1 dies, 1 write a new, 2 mv b c, 2 sync": "a=new c=old x/f=f",
     "1 write x/f 2, 1 dies, 1 mv x y, 1 write x/f 3, 1 rm y": "a=old x/f=3",
     "2 write x/f 2, 2 sync, 2 mv x y, 2 sync, 1 dies, 2 mv y z, 2 sync": "a=old z/f=2",
+    "1 write y/a 1, 1 dies, 1 rm y, 1 write z/a 2, 1 dies, 1 mv x y": "a=old y/f=f z/a=2",
     "1 chmod a, 1 dies, 1 chmod a": "a=old x/f=f",
     "2 chmod a, 2 sync, 1 dies, 2 chmod a, 2 sync": "a=old x/f=f",
     # A step that had no effect is repeated.
@@ -156,6 +157,7 @@ async def act(device: Device, verb: str, path: str = "", other: str | None = Non
 
 @pytest.mark.long_except(
     "1 chmod a, 1 fails",
+    "1 write y/a 1, 1 dies, 1 rm y, 1 write z/a 2, 1 dies, 1 mv x y",
     "1 mv a b, 1 write a new, 1 dies, 1 mv b c, 1 rm a",
     "2 mv a b, 2 sync, 1 dies, 2 rm b, 2 write a new, 2 sync",
     "1 rm a, 1 fails, 1 write a old, 1 sync, 2 rm a, 2 sync",
