@@ -14,6 +14,7 @@ from dfs.messages import operations as ops
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Numbered
 from dfs.messages.snapshots import Snapshot
+from dfs.messages.trash import How
 from dfs.namespace.records import Extent, Inode, decode_entry, key, key_number, range_of
 from dfs.namespace.tables import DENTRIES, EXTENTS, INODES, ROW_TABLES, Readable
 from master.check.past import starting_with
@@ -144,6 +145,13 @@ class History(Snapshotting):
         found = [at for at, row in rows if kind in (0, stat.S_IFMT(Inode.mode_of(row)))]
         return key_number(self.random.choice(found or [key(ROOT_INODE)]))
 
+    def _writable(self) -> int:
+        """Return a file, but not the trash's copy of truncated contents: nobody can open that."""
+        file = self._some(stat.S_IFREG)
+        lost = (trash.find(self.tables, at) for at in trash.ending(self.tables, 2**63 - 1, 10**6))
+        is_copy = any(one.inode == file and one.how == How.EMPTIED for one in lost)
+        return ROOT_INODE if is_copy else file
+
     def _place(self) -> tuple[int, bytes]:
         return self._some(stat.S_IFDIR), self.random.choice(NAMES)
 
@@ -179,7 +187,7 @@ class History(Snapshotting):
         self._one_of(*(ops.Rename(*self._entry(), *self._place(), how, ROOT) for how in (0, 2)))
 
     def _change(self) -> None:
-        inode, file, data = self._some(), self._some(stat.S_IFREG), self.random.randbytes(5)
+        inode, file, data = self._some(), self._writable(), self.random.randbytes(5)
         name = b"user." + self.random.choice(NAMES)
         size_bytes = self.random.choice((0, 3, CHUNK_BYTES, CHUNK_BYTES + 7))
         self._one_of(
@@ -188,11 +196,11 @@ class History(Snapshotting):
             ops.SetAttributes(inode, ROOT, mode=self.random.randrange(0o1000)),
             ops.SetAttributes(file, ROOT, size_bytes=size_bytes),
             ops.SetContents(file, data, len(data), checksum(data), ROOT),
-            ops.CloneChunks(file, self._some(stat.S_IFREG), 0, 0, 1, CHUNK_BYTES, ROOT),
+            ops.CloneChunks(file, self._writable(), 0, 0, 1, CHUNK_BYTES, ROOT),
         )
 
     def _write(self) -> None:
-        file, index = self._some(stat.S_IFREG), self.random.randrange(2)
+        file, index = self._writable(), self.random.randrange(2)
         self.perform(ops.AllocateChunks(file, index, 1, (), ((1, 2, 3),)))
         self.perform(ops.CommitWrite(file, (index + 1) * CHUNK_BYTES, ROOT, blocks=(index, 1, 0)))
 
