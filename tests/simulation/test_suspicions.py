@@ -133,11 +133,12 @@ def test_a_partition_of_one_server_from_the_master_does_not_delay_another_ones_l
     simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
-@pytest.mark.seeds(0)
+@pytest.mark.seeds(0, 66430489)
 def test_an_open_file_unlinked_by_another_survives_failovers(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs
 ) -> None:
-    expected_logs("heartbeat to .* refused")  # if it connects just as the leader crashes
+    # A chunkserver may be connecting just as the leader crashes.
+    expected_logs("heartbeat to .* failed|during the handshake")
 
     async def scenario(cluster: SimCluster) -> None:
         world = cluster.world
