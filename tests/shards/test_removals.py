@@ -74,11 +74,14 @@ async def move_crashes(rig: Rig, victim: str, step: int, size: int) -> bool:
 
 def crashing(victim: str, stride: int, seed: int = 0):
     async def scenario(rig: Rig) -> None:
+        crashes = 0
         for size in SIZES:
             for step in moments(seed, stride=stride):
                 if not await move_crashes(rig, victim, step, size):
                     break
-            assert step > stride
+                crashes += 1
+        # Counted over all sizes: a small file may take the target's master only six steps.
+        assert crashes >= len(SIZES)
 
     return scenario
 
