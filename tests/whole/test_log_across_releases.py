@@ -23,15 +23,24 @@ pytestmark = [
 def test_no_commit_is_lost_on_the_way_there_and_back(tmp_path: Path) -> None:
     cluster, earlier = Cluster(tmp_path), source_of(EARLIER, tmp_path / EARLIER)
     config = ("--config", cluster.root / "client.toml")
+    log_path = cluster.root / "master-1" / f"state.mdb{write_ahead_log.SUFFIX}"
+
+    def has_log_after_a_write() -> bool:
+        """The log begins with the first write after the new level has been flushed."""
+        assert cluster.dfs(*config, "mkdir", "/probe").returncode == 0
+        assert cluster.dfs(*config, "rm", "-r", "/probe").returncode == 0
+        return log_path.exists()
+
     try:
         cluster.source = earlier
         cluster.ok("up", "--masters", 1, "--chunkservers", 1, "--mount", cluster.mount)
         cluster.until(lambda: cluster.overview()["leader"]["level"] == 2)
+        cluster.until(has_log_after_a_write)
         for number, source in enumerate((None, earlier, None)):
             assert cluster.dfs(*config, "mkdir", f"/{number}").returncode == 0
             os.kill(cluster.pids()["master", 1], signal.SIGKILL)
             cluster.until(lambda: ("master", 1) not in cluster.pids())
-            log = (cluster.root / "master-1" / f"state.mdb{write_ahead_log.SUFFIX}").read_bytes()
+            log = log_path.read_bytes()
             assert (write_ahead_log.END_MAGIC if source else write_ahead_log.MAGIC) in log
             cluster.source = source
             cluster.ok("up")
