@@ -74,9 +74,13 @@ class Monitors:
         if entry is not None and value != formats.pack_entry(entry)[1]:
             raise Broken(f"{name} acknowledges {index} before it is on disk")
 
-    def _check_vote(self, name: str, term: int) -> None:
+    def _durable_vote(self, name: str) -> tuple[int, int | None]:
+        """Return the term on that node's disk, and its vote in it."""
         value = self.durable(name, META, b"term")
-        stored, vote = formats.unpack_vote(value) if value else (0, None)
+        return formats.unpack_vote(value) if value else (0, None)
+
+    def _check_vote(self, name: str, term: int) -> None:
+        stored, vote = self._durable_vote(name)
         if stored < term or (stored == term and vote is None):
             raise Broken(f"{name} votes in {term}, on disk are {stored}, {vote}")
         if stored == term and vote is not None:
@@ -103,6 +107,8 @@ class Monitors:
             entry = core.journal.entry(core.match_index(id))
             if id == core.id or id in self.wiped or entry is None:
                 continue
+            if self._durable_vote(name_of(id))[0] > core.raftCurrentTerm:
+                continue  # a later leader may have replaced it; then this one gets no majority
             key, value = formats.pack_entry(entry)
             durable = self.durable(name_of(id), JOURNAL, key)
             applied = self.durable(name_of(id), META, b"applied") or bytes(8)
