@@ -31,6 +31,7 @@ from dfs.messages.identities import AssignIdentity
 from dfs.messages.operations import Keep, SetXattr
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Extent, Inode, key_number
+from dfs.namespace.saves import GAP_NS
 from master.erasure.names import prefixed
 from master.raft import RaftNode
 from master.state import trash
@@ -64,6 +65,7 @@ class History:
         self.contents = defaultdict(set)  # by inode: the markers that it has had
         self.children = defaultdict(set)  # by directory: the inodes that it has had; by file, too
         self.names = defaultdict(set)  # by directory
+        self.removals = defaultdict(list)  # by directory and name: the inodes, each with the time
         self.tops = set()  # the inodes that have had the path's last name
         self.snapshots: list[bytes] = []
         self.removed: list[bytes] = []
@@ -81,8 +83,22 @@ class History:
                 folder, _, name = path.rpartition(b"/")
                 self.children[tree[folder][0]].add(inode)
                 self.names[tree[folder][0]].add(name)
+                self.children[inode] |= self.just_removed(inode, (tree[folder][0], name))
                 if name == b"case":
                     self.tops.add(inode)
+
+    def just_removed(self, inode: int, place: tuple[int, bytes]) -> set[int]:
+        """Return what was removed there when this inode was created: a save, as git does it."""
+        born_ns = find_inode(self.s.tables, inode).btime_ns
+        return {one for one, at_ns in self.removals[place] if abs(born_ns - at_ns) <= GAP_NS}
+
+    async def remove(self, path: bytes, *, to_trash: bool) -> None:
+        await self.s.remove(path, to_trash=to_trash)
+        self.removed.append(path)
+        if not to_trash and not is_directory(self.tree[path]):
+            folder, _, name = path.rpartition(b"/")
+            removal = self.tree[path][0], self.s.clock.wall_ns()
+            self.removals[self.tree[folder][0], name].append(removal)
 
     def pick(self, *, directory: bool | None = None) -> bytes:
         kinds = (True, False) if directory is None else (directory,)
@@ -137,8 +153,7 @@ class History:
                 await self.clone(self.pick(directory=False), self.new_path())
             case "remove" if top := self.spared(self.pick(directory=chance.random() < 0.2)):
                 for path in sorted((one for one in self.tree if is_below(one, top)), reverse=True):
-                    await s.remove(path, to_trash=bool(keep))
-                    self.removed.append(path)
+                    await self.remove(path, to_trash=bool(keep))
             case "restore" if self.removed:
                 can = TrashCan(s.client, ROOT)
                 for found in (await can.versions(chance.choice(self.removed)))[:1]:
