@@ -109,16 +109,20 @@ class Monitors:
                 continue
             if self._durable_vote(name_of(id))[0] > core.raftCurrentTerm:
                 continue  # a later leader may have replaced it; then this one gets no majority
-            key, value = formats.pack_entry(entry)
-            durable = self.durable(name_of(id), JOURNAL, key)
-            applied = self.durable(name_of(id), META, b"applied") or bytes(8)
-            if durable != value and formats.unpack_u64(applied) < entry[1]:
+            if not self._has_on_disk(id, entry):
                 raise Broken(f"{core.id} counts {entry[1]} of master {id}, which lacks it")
 
-    def _check_majority(self, core: Core, entry: LogEntry) -> None:
+    def _has_on_disk(self, id: int, entry: LogEntry) -> bool:
+        """In its log, or in its state: an applied entry may have been compacted away."""
         key, value = formats.pack_entry(entry)
+        if self.durable(name_of(id), JOURNAL, key) == value:
+            return True
+        applied = self.durable(name_of(id), META, b"applied") or bytes(8)
+        return formats.unpack_u64(applied) >= entry[1]
+
+    def _check_majority(self, core: Core, entry: LogEntry) -> None:
         members = core.membership.present
-        have = sum(self.durable(name_of(id), JOURNAL, key) == value for id in members)
+        have = sum(self._has_on_disk(id, entry) for id in members)
         if len(members) > 1 and 2 * have <= len(members):
             raise Broken(f"{core.id} applies {entry[1]}, on disk at {have} of {len(members)}")
 
