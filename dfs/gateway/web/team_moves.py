@@ -5,6 +5,7 @@ right for mounts and the library, which follow POSIX. In the pages, in WebDAV an
 people cannot change groups, and moving a file there means giving it to the team. That does not
 include what a folder had lost before, which is closed to others.
 
+A move within a team's tree changes nothing, even into a team folder of that group further down.
 Only files that the mover owns, or may read and write, are changed: he could have copied those.
 """
 
@@ -38,7 +39,8 @@ async def adopt(
     )
     if left and not entered:
         await _take_out(call, teams, teams[str(left[-1])], target, name)
-    if not entered or entered[-1] in left:
+    groups_above_both = {teams[str(folder)] for folder in entered if folder in left}
+    if not entered or teams[str(entered[-1])] in groups_above_both:
         return
     files = call.files(ROOT)
     default_acl = await attribute_of(files.client, target.inode, acls.DEFAULT, ROOT)

@@ -77,6 +77,20 @@ def test_a_team_gets_neither_files_with_a_name_outside_nor_other_teams(tmp_path:
     on_site(tmp_path, work, masters=1)
 
 
+def test_a_private_file_stays_private_within_its_teams_tree(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, jobs, folders = await site.user(ANN), Jobs(site), {}
+        for path in ("/team", "/team/inner", "/beside"):
+            async for _, made in make_team_folder(registry_of(site), path, TEAM):
+                folders[path] = str(made.inode)
+        file = await site.put(ANN, "/team/diary", mode=0o600)
+        for path, mode in (("/team/inner", 0o600), ("/team", 0o600), ("/beside", 0o660)):
+            assert await jobs.codes(ann, "move", file, to=folders[path]) == []
+            assert (await site.mount.attributes(int(file))).mode & 0o777 == mode, path
+
+    on_site(tmp_path, work, masters=1)
+
+
 def test_a_newcomer_does_not_get_the_home_of_his_namesake(tmp_path: Path) -> None:
     async def work(site: Site) -> None:
         registry, second = registry_of(site), replace(BOB, uid=1005, gid=1005)
