@@ -197,14 +197,16 @@ class Applying:
             self._note(node, node.target, inode)
 
     async def _take_from_trash(self, node: Node, directory: int, name: bytes) -> bool:
-        """Returns False if the trash has lost the file, and the snapshot's is to be copied.
+        """Returns False if the trash does not give the file, and the snapshot's is to be copied.
 
-        The rewind's own removals may have thinned out the versions of its name.
+        The rewind's own removals may have thinned out the versions of its name. Or it was removed
+        from another folder, which is read-only by now.
         """
         try:
             await self._bring_back(node, directory, name)
         except Failure as failure:
-            if not (is_errno(failure, errno.ENOENT) and self._may_copy_instead(node)):
+            is_withheld = is_errno(failure, errno.ENOENT, errno.EACCES)
+            if not (is_withheld and self._may_copy_instead(node)):
                 raise
             node.present = node.trashed = None
             node.contents = node.attributes = node.permissions = False

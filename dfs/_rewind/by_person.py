@@ -27,6 +27,7 @@ from dfs.messages.common import ROOT, Attributes
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import ListLost, LostNames
 from dfs.namespace._rewinding import can_list
+from dfs.namespace.permissions import EXECUTE, WRITE, may
 from dfs.namespace.snapshot_inodes import present_of
 
 CLOCKS_DIFFER_NS = 10**9  # the trash has a client's time, and the trail the leader's
@@ -205,6 +206,8 @@ class _Planning:
         written_ns = since.get(Aspect.CONTENTS)
         if written_ns and await self._plan_version(story, node, written_ns):
             del since[Aspect.CONTENTS]
+        if not since and self._was_in_read_only_folder(story):  # it may have to be copied
+            since[Aspect.PLACE] = story.suspect_since[Aspect.PLACE]
         if not since:
             return
         frozen = node.frozen = await self._frozen(story, min(since.values()))
@@ -217,6 +220,14 @@ class _Planning:
         node.permissions &= Aspect.PERMISSIONS in since
         if node.contents and node.known.nlink > 1 and node.known.inode == present_of(frozen.inode):
             node.leave(Reason.HARD_LINKS)
+
+    def _was_in_read_only_folder(self, story: Story) -> bool:
+        """Whether it was removed from such a one. Only the folder that it returns to is opened."""
+        last, target = story.last_spot, story.target
+        if story.spot is not None or last is None or target is None or last.parent is target.parent:
+            return False
+        folder = self._nodes[last.parent].present
+        return folder is not None and not may(folder, self._caller, WRITE | EXECUTE)
 
     async def _plan_version(self, story: Story, node: Node, changed_ns: int) -> bool:
         """Take what the suspect's first change has replaced or emptied, if no snapshot has that."""

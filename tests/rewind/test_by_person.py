@@ -135,3 +135,24 @@ async def test_the_move_of_a_volume_is_not_undone(rig):
     assert "moved to another shard" in await refusal(root.preview("good", "0"))
     assert changes(await root.rewind("good")) == {}
     assert (await root.contents())["0/a"] == b"1"
+
+
+@case()
+async def test_what_was_removed_from_a_folder_that_became_read_only_comes_back(rig: Rig):
+    ann = Desk(rig.client, ANN, "/ours/top")
+    await turn_on(rig.client)
+    await ann.mkdir("/ours/top", "folder")
+    for path in ("moved", "changed", "folder/inner"):
+        await ann.write(path, b"old")
+    await take(rig.client, b"good")
+    good = await ann.contents()
+    for by in (ANN, None):
+        await ann.mkdir("bin")
+        await ann.write("changed", b"bad")
+        for path in ("moved", "changed", "folder"):
+            await ann.move(path, f"bin/{path}")
+        await ann.remove("bin/moved", "bin/changed", "bin/folder/inner", "bin/folder")
+        await ann.change("bin", mode=0o555)
+        await ann.remove("bin")
+        assert skips(await ann.rewind("good", by=by)) == {}
+        assert await ann.contents() == good
