@@ -63,6 +63,10 @@ def letters(office):
     return files_below(office.on_mount(f"{TEAM}/letters"))
 
 
+def until_alerts(office):
+    return until(lambda: json.loads(office.dfs("snapshot", "alerts", "--json")))
+
+
 @pytest.mark.parametrize("kind", [Device, Mount, Dav, S3])
 def test_a_member_gets_everything_back_and_laptops_follow(office, kind):
     """Ann's laptop has taken the damage, and Bob's holds it."""
@@ -79,7 +83,7 @@ def test_a_member_gets_everything_back_and_laptops_follow(office, kind):
     assert files_below(hers.folder / "letters") == letters(office)
     assert not letters(office).keys() & good.keys()
 
-    (alert,) = until(lambda: json.loads(office.dfs("snapshot", "alerts", "--json")))
+    (alert,) = until_alerts(office)
     named = alert["path"], alert["uid"], alert["snapshot"]
     assert named == (f"{TEAM}/letters", office.ann.uid, kind.__name__)
 
@@ -100,6 +104,7 @@ def test_three_clicks_rewind_a_folder_in_the_browser(office, local):
     office.dfs("snapshot", "create", "browser")
     ransom(Dav(office, office.ann))
     Dav(office, office.ann).write(f"{TEAM}/letters/! <b>pay.txt", b"now")
+    until_alerts(office)  # after the other tests' damage, the number of changes is not unusual
     expect.set_options(timeout=browser.PATIENCE_MS)
     with sync_playwright() as playwright:
         chromium = playwright.chromium.launch(executable_path=browser.CHROMIUM)
