@@ -48,7 +48,7 @@ def failure(outcome: Outcome) -> list[str]:
         f" {plan.seconds:g} s, {plan.knobs}, {plan.packing}; strikes: {strikes or 'none'}"
     )
     again = f"scripts/simulate --profile {plan.profile} --seed {plan.seed} --log"
-    again += f" --seconds {plan.seconds:g} --mirror" * plan.mirror
+    again += f" --seconds {plan.seconds:g}" + " --mirror" * plan.mirror
     shown.append(f"again: {again}" + " --no-packs" * (plan.packing is None))
     return shown
 
