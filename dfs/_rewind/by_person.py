@@ -202,12 +202,13 @@ class _Planning:
             await self._plan_state(story, node)
 
     async def _plan_state(self, story: Story, node: Node) -> None:
-        since = {one: at for one, at in story.suspect_since.items() if one is not Aspect.PLACE}
+        since = dict(story.suspect_since)
+        moved_ns = since.pop(Aspect.PLACE, 0)
         written_ns = since.get(Aspect.CONTENTS)
         if written_ns and await self._plan_version(story, node, written_ns):
             del since[Aspect.CONTENTS]
         if not since and self._was_in_read_only_folder(story):  # it may have to be copied
-            since[Aspect.PLACE] = story.suspect_since[Aspect.PLACE]
+            since[Aspect.PLACE] = moved_ns
         if not since:
             return
         frozen = node.frozen = await self._frozen(story, min(since.values()))
