@@ -88,6 +88,7 @@ def test_a_chunkserver_dies_in_the_middle_of_a_stream(
     tmp_path: Path, victim: int, seed: int, expected_logs: ExpectedLogs
 ) -> None:
     expected_logs("chunkserver-")
+    expected_logs(r"has version \d+ here")  # a write is retried while the chunk is resynced
 
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client() as client:
