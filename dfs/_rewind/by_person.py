@@ -207,6 +207,8 @@ class _Planning:
         written_ns = since.get(Aspect.CONTENTS)
         if written_ns and await self._plan_version(story, node, written_ns):
             del since[Aspect.CONTENTS]
+        if await self._undoes_permissions_of_save(story):
+            since.setdefault(Aspect.PERMISSIONS, story.chmod_by_save_ns)
         if not since and self._was_in_read_only_folder(story):  # it may have to be copied
             since[Aspect.PLACE] = moved_ns
         if not since:
@@ -221,6 +223,13 @@ class _Planning:
         node.permissions &= Aspect.PERMISSIONS in since
         if node.contents and node.known.nlink > 1 and node.known.inode == present_of(frozen.inode):
             node.leave(Reason.HARD_LINKS)
+
+    async def _undoes_permissions_of_save(self, story: Story) -> bool:
+        """An editor sets them too, to those of the old file. So a colleague's change stays."""
+        snapshot = self._before(story.chmod_by_save_ns)
+        if snapshot is None or story.colleague_ns > snapshot.taken_ns:
+            return False
+        return await self._frozen(story, story.chmod_by_save_ns) is not None
 
     def _was_in_read_only_folder(self, story: Story) -> bool:
         """Whether it was removed from such a one. Only the folder that it returns to is opened."""

@@ -45,6 +45,8 @@ class Story:
     suspect_since: dict[Aspect, int] = field(default_factory=dict)
     home: Spot | None = None  # its place before the suspect's changes
     written_ns: int = 0  # by others, last
+    colleague_ns: int = 0  # when somebody else last changed its contents or permissions
+    chmod_by_save_ns: int = 0  # when the suspect first saved a file with set permissions over it
     maker: int | None = None  # the uid that has made it, while nobody else has changed it
     left_version: bool = False  # the suspect's first change has replaced or emptied the file
     is_back: bool = False  # a rewind has undone its removal
@@ -146,8 +148,7 @@ class Stories:
             is_fresh = story.maker == record.uid and story.spots[1][0] > record.time_ns - NEW_NS
             is_own = bool(story.suspect_since) == self._is_suspect(record)
             if is_fresh and is_own:  # a save by way of a temporary file
-                self._move(record, story, None)
-                self._change(record, self._story_at(to), Aspect.CONTENTS)
+                self._save(record, story, over=self._story_at(to))
                 return
             self._move(record, self._story_at(to), None)
         self._move(record, story, to)
@@ -155,6 +156,12 @@ class Stories:
             story.written_ns = record.time_ns
         has_crossed = story.has_crossed or None in (spot, to)
         story.has_crossed = has_crossed and Aspect.PLACE in story.suspect_since
+
+    def _save(self, record: Record, temporary: Story, *, over: Story) -> None:
+        if Aspect.PERMISSIONS in temporary.suspect_since or temporary.chmod_by_save_ns:
+            over.chmod_by_save_ns = over.chmod_by_save_ns or record.time_ns
+        self._move(record, temporary, None)
+        self._change(record, over, Aspect.CONTENTS)
 
     def _move(self, record: Record, story: Story, to: Spot | None) -> None:
         if not record.is_rewind:
@@ -181,5 +188,7 @@ class Stories:
         story.suspect_since.pop(aspect, None)
         if aspect is Aspect.CONTENTS:
             story.written_ns = record.time_ns
+        if aspect is not Aspect.PLACE and not record.is_rewind:
+            story.colleague_ns = record.time_ns
         if story.maker != record.uid:
             story.maker = None

@@ -156,3 +156,24 @@ async def test_what_was_removed_from_a_folder_that_became_read_only_comes_back(r
         await ann.remove("bin")
         assert skips(await ann.rewind("good", by=by)) == {}
         assert await ann.contents() == good
+
+
+@case()
+async def test_permissions_that_came_with_a_save_are_undone(rig: Rig):
+    ann, bob = Desk(rig.client, ANN), Desk(rig.client, BOB)
+    await turn_on(rig.client)
+    paths = "plain", "closed before", "closed after"
+    for path in paths:
+        await bob.write(path, b"old")
+    await take(rig.client, b"good")
+    await bob.change("closed before", mode=0o660)
+    await pause(rig)
+    for path in paths:
+        await ann.write("new", b"bad")
+        await ann.change("new", mode=0o660)
+        await pause(rig)
+        await ann.move("new", path)
+    await bob.of(ROOT).change("closed after", mode=0o640)
+    assert skips(await bob.of(ROOT).rewind("good", by=ANN)) == {}
+    assert await bob.contents() == dict.fromkeys(paths, b"old")
+    assert [(await bob.find(path)).mode & 0o777 for path in paths] == [0o664, 0o660, 0o640]

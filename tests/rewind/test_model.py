@@ -181,7 +181,7 @@ def test_so_it_does_with_volumes_in_three_shards(tmp_path, seed):
     of_shards.play(tmp_path, scenario)
 
 
-@pytest.mark.seeds(0, 405770996, weight=2)
+@pytest.mark.seeds(0, 405770996, 782911931, weight=2)
 def test_undoing_the_only_person_at_work_equals_the_snapshot(tmp_path, seed):
     async def scenario(rig):
         desk, random = await desk_of(rig, ANN), Random(seed)
