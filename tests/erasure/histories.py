@@ -29,6 +29,7 @@ from dfs.messages.erasure import Outcome, Place, Reason
 from dfs.messages.feed import Changed, GetChanges
 from dfs.messages.identities import AssignIdentity
 from dfs.messages.operations import Keep, SetXattr
+from dfs.messages.trash import How
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import Extent, Inode, key_number
 from dfs.namespace.saves import GAP_NS
@@ -155,9 +156,7 @@ class History:
                 for path in sorted((one for one in self.tree if is_below(one, top)), reverse=True):
                     await self.remove(path, to_trash=bool(keep))
             case "restore" if self.removed:
-                can = TrashCan(s.client, ROOT)
-                for found in (await can.versions(chance.choice(self.removed)))[:1]:
-                    await can.bring_back(found)
+                await self.restore(chance.choice(self.removed))
             case "label" if path := self.pick():
                 await s.client.perform(
                     SetXattr(await s.inode(path), b"user.a", b"%d" % self.count, 0, ROOT)
@@ -175,6 +174,15 @@ class History:
                 await s.drop_snapshot(self.snapshots.pop(chance.randrange(len(self.snapshots))))
             case "wait":
                 await s.clock.sleep(chance.choice((0.5, 3, 6)))
+
+    async def restore(self, path: bytes) -> None:
+        """The earlier contents of an emptied file may come back as a file of their own."""
+        can = TrashCan(self.s.client, ROOT)
+        for found in (await can.versions(path))[:1]:
+            await can.bring_back(found)
+            row = find_inode(self.s.tables, found.lost.inode)
+            if found.lost.how == How.EMPTIED and row is not None and row.nlink:
+                self.contents[row.number].update(self.contents[found.directory])
 
     async def clone(self, old: bytes, new: bytes) -> None:
         inode = await self.s.inode(old)

@@ -30,7 +30,7 @@ def test_only_the_erased_files_leave_a_random_history(seed, tmp_path, expected_l
 
 
 @pytest.mark.long(covered_by="test_mirror.py")
-@pytest.mark.seeds(0, weight=2)
+@pytest.mark.seeds(0, 253327372, weight=2)
 @pytest.mark.timeout(300)
 def test_they_leave_a_mirrors_history_too(seed, tmp_path, expected_logs):
     expected_logs("")
