@@ -77,8 +77,10 @@ async def cold_files(p: Packs, returns: Returns | None, **blocks: int) -> int:
     """Write files of so many blocks, and let them get idle. Returns the cold class."""
     cold = (await p.create("cold")).number
     await p.change(then=cold, idle_s=IDLE_DAYS * DAY_S, returns=returns)
-    for seed, (name, count) in enumerate(blocks.items()):
-        await p.write(name.encode(), text(seed, count * BLOCK_BYTES), sync=True)
+    # The writer's report of use may take a minute. After the jump it would count as a new use.
+    with file_use.uncounted():
+        for seed, (name, count) in enumerate(blocks.items()):
+            await p.write(name.encode(), text(seed, count * BLOCK_BYTES), sync=True)
     to_noon = 0.5 - p.client.now_ns() / usage.DAY_NS % 1
     await later(p, IDLE_DAYS + 2 + to_noon)
     assert await hot(p) == []
@@ -311,7 +313,7 @@ async def test_only_root_gives_a_home_and_a_tenant_returns_its_files_by_use(rig:
     assert (await tenant.attributes(file)).storage_class == 0
 
 
-@pytest.mark.seeds(1)
+@pytest.mark.seeds(1, 582908668)
 def test_kills_neither_exceed_the_budget_nor_lose_a_return(run, seed, expected_logs) -> None:
     expected_logs(".")
     rng, budget_bytes = random.Random(seed), 3 * BLOCK_BYTES
