@@ -16,17 +16,22 @@ from master.state import queries
 from master.tables import Tables
 
 
+def _damaged_blocks(chunkservers: Chunkservers) -> dict[int, dict[int, int]]:
+    """Return the damaged blocks that live servers have named, by handle and server."""
+    damage: dict[int, dict[int, int]] = {}
+    for live in chunkservers.alive():
+        for handle, blocks in (replica for disk in live.disks for replica in disk.damaged):
+            damage.setdefault(handle, {})[live.id] = bitmaps.decode(blocks)
+    return damage
+
+
 def count_damaged(tables: Tables, chunkservers: Chunkservers) -> int:
     """Count the chunks with a block that is damaged in every live copy.
 
     Each disk names only some of its damaged replicas, so there may be more.
     """
-    damage: dict[int, dict[int, int]] = {}  # blocks, by handle and server
-    for live in chunkservers.alive():
-        for handle, blocks in (replica for disk in live.disks for replica in disk.damaged):
-            damage.setdefault(handle, {})[live.id] = bitmaps.decode(blocks)
     count = 0
-    for handle, by_server in damage.items():
+    for handle, by_server in _damaged_blocks(chunkservers).items():
         chunk = queries.readable_chunk(tables, handle)
         if chunk is None or is_piece(handle):
             continue

@@ -20,19 +20,20 @@ import heapq
 import logging
 import math
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
 from msgspec.structs import replace
 
-from dfs.chunk import item_sets
+from dfs.chunk import bitmaps, item_sets
 from dfs.chunk.handles import is_piece
 from dfs.errors import Code, Failure
 from dfs.messages.classes import StorageClass
 from dfs.messages.packs import Body, NewBody, RewritePack, VerifyBodies
 from master.chunks._durability import PackKind
 from master.chunks.fleet import Fleet
+from master.chunks.margins import _damaged_blocks
 from master.chunks.missing_replicas import Lacks
 from master.chunks.repair import Repair
 from master.chunks.servers import Chunkservers
@@ -41,7 +42,7 @@ from master.connections import required
 from master.packs.jobs import Jobs
 from master.packs.layouts import Form
 from master.packs.readability import Readability, Storages
-from master.packs.rebuilding import REBUILD, Rebuilding, judge
+from master.packs.rebuilding import REBUILD, Piece, Rebuilding, judge
 from master.packs.walks import PAGE, Repeated, interval_s, used_items, walk
 from master.periodic import polling
 from master.shared import Shared
@@ -95,6 +96,7 @@ class Survey:
     is_early: bool = False  # servers were still registering with a new leader
     spare_pieces: int | None = None
     coded: Counter[PackKind] = field(default_factory=Counter)
+    damage: dict[int, dict[int, int]] = field(default_factory=dict)  # blocks, by handle and server
 
 
 class Upkeep:
@@ -193,6 +195,7 @@ class Upkeep:
         survey = Survey(rules, self._repair.views(), is_short, classes)
         survey.storages = self._jobs.placing.storages()
         survey.is_early = self._chunkservers.gathering()
+        survey.damage = _damaged_blocks(self._chunkservers)
         await walk(self._env, partial(packs.after, self._tables), partial(self._visit, survey))
         await self._commit_counts(survey)
         for number, tally in classes.items():
@@ -266,8 +269,9 @@ class Upkeep:
         name = survey.rules[pack.storage_class].name
         survey.coded[PackKind(name, body.k, body.m, verdict.sound)] += 1
         survey.lacking += verdict.sound < len(pieces)
-        survey.endangered += verdict.sound <= body.k <= verdict.readable
-        survey.unreadable += verdict.readable < body.k
+        is_unreadable = verdict.readable - _most_damaged(survey, body, pieces) < body.k
+        survey.endangered += verdict.sound <= body.k and not is_unreadable
+        survey.unreadable += is_unreadable
         if survey.spare_pieces is None or verdict.sound - body.k < survey.spare_pieces:
             survey.spare_pieces = max(0, verdict.sound - body.k)
         if not verdict.work:
@@ -373,3 +377,13 @@ class Upkeep:
         self.surveys.wake()
         if lengths[1] < lengths[0]:
             self.on_freed()
+
+
+def _most_damaged(survey: Survey, body: Body, pieces: Sequence[Piece]) -> int:
+    """Return the most readable pieces in which the same block is damaged."""
+    counts = Counter[int]()
+    for handle, piece in zip(body.handles, pieces, strict=True):
+        if handle in survey.damage and piece.view and piece.is_readable:
+            for first, stop in bitmaps.runs(survey.damage[handle].get(piece.view.id, 0)):
+                counts.update(range(first, stop))
+    return max(counts.values(), default=0)

@@ -94,6 +94,31 @@ def test_damage_in_every_piece_is_survived_if_it_is_scattered(tmp_path, expected
     simulate(tmp_path, 6, scenario)
 
 
+@short_retries
+def test_status_counts_a_pack_as_unreadable_if_too_few_pieces_have_a_block(
+    tmp_path, expected_logs
+) -> None:
+    expected_logs(NOISE + "|damaged|not rebuilt")
+
+    async def scenario(p: Packs) -> None:
+        pack = await one_pack(p, k=2, m=2, size=200_000)
+        damaged, _, *away = p.servers(pack)
+        p.damage(damaged, pack.body.handles[0], 9)
+        for server in away:
+            p.world.crash(f"chunkserver-{server}")
+        with pytest.raises(Failure):
+            await p.check()
+        await p.world.clock.sleep(5)
+        status = await p.status()
+        assert (status.unreadable, status.endangered) == (1, 0)
+        p.world.restart(f"chunkserver-{away[0]}")
+        await p.check()
+        await p.world.clock.sleep(5)
+        assert (await p.status()).unreadable == 0
+
+    simulate(tmp_path, 4, scenario)
+
+
 def test_a_drain_moves_pieces_and_is_refused_if_the_code_would_not_fit(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         first, second, *_ = p.servers(await one_pack(p))
