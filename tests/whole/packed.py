@@ -98,6 +98,15 @@ class PackedCluster(Cluster):
         self.run("class", "compact")
         self.until(lambda: not self.replicas())
 
+    def check_after_churning(self) -> None:
+        """Run a deep fsck, once the chunkservers have deleted copies that no file has got.
+
+        The masters reject a writer's copy if packing has changed its source meanwhile. Its replicas
+        stay for `rest_after_s` and `unknown_grace_s`.
+        """
+        self.until(lambda: "unknown-replica" not in self.attempt("fsck").stdout)
+        self.run("fsck", "--deep")
+
     @contextmanager
     def churning(self) -> Iterator[list[int]]:
         """Take snapshots, pack and compact all the time. Yields the numbers of finished rounds."""

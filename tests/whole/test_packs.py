@@ -196,7 +196,7 @@ def test_sqlite_survives_snapshots_packing_and_compaction(cluster) -> None:
         assert db.execute("pragma integrity_check").fetchall() == [("ok",)]
         assert dict(db.execute("select * from t")) == rows
     assert len(rounds) >= 5
-    cluster.run("fsck", "--deep")
+    cluster.check_after_churning()
 
 
 @pytest.mark.long(covered_by=("master/packs/test_packing.py", "simulation/test_overlays.py"))
@@ -230,7 +230,7 @@ def test_ext4_on_a_loop_device_survives_snapshots_packing_and_compaction(cluster
     finally:
         subprocess.run(["umount", inside], check=True)
     assert len(rounds) >= 5
-    cluster.run("fsck", "--deep")
+    cluster.check_after_churning()
 
 
 @pytest.mark.long(covered_by="master/packs/test_keys_and_buckets.py")
