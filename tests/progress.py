@@ -1,4 +1,8 @@
-"""Lets a long run be stopped and continued. The file has a line for each test that has passed."""
+"""Lets a long run be stopped and continued. The file has a line for each test that has passed.
+
+The file `failures` beside it gets each failure at once. pytest reports them only at the end of a
+round, and an interrupted round may be killed before that.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,12 @@ class Progress:
         items[:] = [item for item in items if item.nodeid not in self._passed]
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if self._is_worker or not report.passed:
+        if self._is_worker:
+            return
+        if report.failed:
+            with self._path.with_name("failures").open("a") as file:
+                print(f"FAILED {report.nodeid}\n{report.longreprtext}\n", file=file)
+        if not report.passed:
             return
         if report.when == "call":
             self._called.add(report.nodeid)

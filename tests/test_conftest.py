@@ -84,6 +84,7 @@ def test_a_run_fails_on_what_is_hidden_and_continues_with_what_has_not_passed(tm
         assert "2 errors" in done.stdout
     noted = (tmp_path / "passed").read_text().split()
     assert noted == [f"test_sample.py::test_chosen[{case}]" for case in (1, 3)]
+    assert (tmp_path / "failures").read_text().count("FAILED test_sample.py::") == 2 * 3
 
 
 SHARING = """
