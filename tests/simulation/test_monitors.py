@@ -154,3 +154,12 @@ def test_a_sound_run_shows_the_monitors_what_they_watch(
     seen |= {"write_ack", "sync_ack", "chunk_read", "deletion", "durable_replica"}
     seen |= {"state_hash", "bounds", "orderly_stop"}
     assert not {name for name in seen if not outcome.reach[f"saw.{name}"]}
+
+
+def test_a_sync_may_be_answered_after_its_replicas_were_deleted(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    """The first link's disk hangs for half a minute, and the chunk moves on without it."""
+    expected_logs("")
+    outcome = run(draw("sick-chunkservers", 71169011, seconds=12.0), tmp_path)
+    assert outcome.failure is None, outcome.failure

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
@@ -57,6 +57,7 @@ class _Change:
     links: tuple[str, ...]  # nodes, the first one first
     lives: tuple[object, ...]  # their incarnations when it came
     acknowledged: bool = False
+    deleted_on: set[str] = field(default_factory=set)  # links, since it was acknowledged
 
     def overlaps(self, other: _Change) -> bool:
         if self.data is None or other.data is None:
@@ -267,6 +268,8 @@ class ChunkMonitor:
         if id(self._stage.world.disk(name)) in self._harmed or change.data is None:
             return
         inode = self._file(name, handle)
+        if inode is None and name in change.deleted_on:
+            return  # a slow link answers late, and `_remove` has judged the deletion
         if inode is not None and self._version_on_disk(inode) > change.version:
             return  # it has been settled with others since
         self._stage.reach["saw.durable_replica" if synced else "saw.applied_replica"] += 1
@@ -335,6 +338,9 @@ class ChunkMonitor:
             original(directory, handle)
             return
         self._versions.pop((name, handle), None)
+        for change in self._changes.get(handle, ()):
+            if change.acknowledged:
+                change.deleted_on.add(name)
         if leader and directory._env is self._life(name):
             tables = self._stage.cluster.running[leader].tables
             is_fence = self._is_fence(tables, name, handle)
