@@ -314,6 +314,7 @@ class Transfer:
     async def _stage(self, rows: Sequence[Row]) -> None:
         """Stage rows of the source. Extents come last, since they need their inodes."""
         extents, batch, size_bytes = list[tuple[bytes, bytes]](), list[Row](), 0
+        most_bytes = min(STAGED_BYTES, self._shared.limits.submit_bytes)
         for at, value in rows:
             if value and site_rows.table_of(at) == EXTENTS:
                 extents.append((at, value))
@@ -322,7 +323,7 @@ class Transfer:
                 await self._note_loss()
             batch.append((at, value and self._classes.own(at, value)))
             size_bytes += len(at) + len(value or b"")
-            if size_bytes >= STAGED_BYTES:
+            if size_bytes >= most_bytes:
                 await self._shared.leader.call(StageRows(self._round.number, tuple(batch)), Done)
                 batch, size_bytes = [], 0
         if batch:

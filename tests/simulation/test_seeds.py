@@ -46,7 +46,7 @@ def test_the_monitors_accept_a_run_without_strikes(
     _hold(Job("shards", number, seconds=6.0))
 
 
-@pytest.mark.seeds(1, weight=10)
+@pytest.mark.seeds(1, 1021411263, weight=10)
 def test_a_seed_holds_with_a_second_site(seed: int, expected_logs: ExpectedLogs) -> None:
     """The fixed seed is a short run of `packs`; fresh seeds take the profiles in turn."""
     expected_logs("")
