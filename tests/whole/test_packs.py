@@ -282,6 +282,8 @@ def test_a_cluster_of_0_3_0_upgrades_node_by_node_and_packs_only_when_asked(
 ) -> None:
     cluster.source = source_of("07e69c4f", tmp_path / "earlier")
     cluster.ok("up", "--mount", cluster.mount)
+    # A cluster that is only minutes old and still has level 0 counts as new, and would pack.
+    cluster.until(lambda: cluster.overview()["leader"]["level"] > 0)
     nodes = [(role, id) for role in ("master", "chunkserver") for id in (1, 2, 3)]
     for n, node in enumerate([*nodes, ("mount", 1)]):
         cluster.write(f"f{n}", n, MIB)
