@@ -48,7 +48,7 @@ def test_the_monitors_accept_a_run_without_strikes(
 
 @pytest.mark.seeds(1, 1021411263, weight=10)
 def test_a_seed_holds_with_a_second_site(seed: int, expected_logs: ExpectedLogs) -> None:
-    """The fixed seed is a short run of `packs`; fresh seeds take the profiles in turn."""
+    """Seed 1 is a short run of `packs`; other seeds take the profiles in turn."""
     expected_logs("")
     profiles = sorted(PROFILES.keys() - {"shards"})
     profile, seconds = ("packs", 5.0) if seed == 1 else (profiles[seed % len(profiles)], SECONDS)
