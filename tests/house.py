@@ -74,6 +74,18 @@ LAYERS = {
         ),
     ),
 }
+# The parts of master, from the bottom up. Each may import only those that stand before it.
+MASTER_LAYERS = (
+    *("tables", "store", "connections", "refusals", "meter"),
+    *("state", "raft", "backup", "store_rewriting"),
+    *("shared", "periodic", "own_client"),
+    *("chunks", "_health", "leases", "clients", "locks", "history", "packs"),
+    *("usage", "access", "credentials", "search", "shards", "mirror", "erasure", "check"),
+    *("gateway_keys", "timekeeping", "upgrade", "operators"),
+    *("leadership", "metrics", "server", "command"),
+)
+# The state machine runs these, so a change of their results needs a level (C7).
+PART_OF_THE_STATE = ("master.history.snapshots.view",)
 CYCLE_MODULES = 3  # no more may import each other in a circle
 
 SEAM = "dfs/runtime/"
@@ -237,6 +249,10 @@ class Module:
     def is_test(self) -> bool:
         return self.path.startswith("tests/")
 
+    @property
+    def name(self) -> str:
+        return self.path.removesuffix(".py").replace("/", ".").removesuffix(".__init__")
+
     @cached_property
     def tree(self) -> ast.Module:
         return ast.parse(self.source)
@@ -321,6 +337,31 @@ def _layer(name: str) -> str:
     return next((layer for layer in LAYERS if f"{name}.".startswith(f"dfs.{layer}.")), "")
 
 
+def upward_imports(modules: Iterable[Module]) -> dict[str, Violation]:
+    """The imports against `MASTER_LAYERS`, each under its line in the list of exceptions."""
+    found = {}
+    for module in (module for module in modules if module.name.startswith("master.")):
+        home = master_layer(module.name)
+        for node in module.nodes(*_IMPORTS):
+            for name in (name for name in _imported_names(node) if name.startswith("master.")):
+                layer = master_layer(name)
+                if MASTER_LAYERS.index(layer) > MASTER_LAYERS.index(home):
+                    text = f"imports {name}, but master.{layer} stands above master.{home}"
+                    found[f"{module.path} {name}"] = module.at(node, text)
+    return found
+
+
+def master_layer(name: str) -> str:
+    if any(f"{name}.".startswith(f"{module}.") for module in PART_OF_THE_STATE):
+        return "state"
+    layer = name.split(".")[1]
+    assert layer in MASTER_LAYERS, (
+        f"master.{layer} has no layer. Add it to MASTER_LAYERS in tests/house.py, after all that "
+        "it imports, and to the table of master's layers in ARCHITECTURE.md."
+    )
+    return layer
+
+
 def old_names(module: Module) -> Iterator[Violation]:
     """The aliases are for other people's programs."""
     for node in module.nodes(*_IMPORTS):
@@ -332,9 +373,7 @@ def old_names(module: Module) -> Iterator[Violation]:
 def import_cycles(modules: Iterable[Module]) -> list[list[str]]:
     """The groups of more than `CYCLE_MODULES` that import each other, for types alone, too."""
     imports = {
-        module.path[:-3].replace("/", ".").removesuffix(".__init__"): [
-            name for node in module.nodes(*_IMPORTS) for name in _imported_names(node)
-        ]
+        module.name: [name for node in module.nodes(*_IMPORTS) for name in _imported_names(node)]
         for module in modules
     }
     graph = {

@@ -5,11 +5,9 @@ from __future__ import annotations
 import ast
 import importlib
 import inspect
-import io
 import re
 import subprocess
 import sys
-import tarfile
 from functools import cache, partial
 from pathlib import Path
 
@@ -23,13 +21,16 @@ from dfs.messages.operations import Create
 from tests.files.access_methods import session_of
 from tests.gateway.web.site import ANN, on_site
 from tests.house import PACKAGES, ROOT, tree_modules
+from tests.names import (
+    FUNCTIONS,
+    RELEASES,
+    attributes_in,
+    public_module,
+    public_names,
+    released_files,
+)
 
 RELEASE = "07e69c4f"  # the first of which all names and signatures are kept
-FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
-# The commits of all releases, the latest first.
-RELEASES = re.findall(
-    r"(?m)^[\d-]+, commit `(\w+)`", (ROOT / "docs/reference/release-notes.md").read_text()
-)
 # Classes whose old fields do not suffice for today's work.
 REBUILT = {
     "dfs.s3.objects:New": "it is a `NewFile`, which needs the `Files` of its writer",
@@ -52,25 +53,11 @@ def _forget_the_trees():
         cached.cache_clear()
 
 
-def public_module(path):
-    """The name of the module in that file; None for a private one, and for other files."""
-    if path.endswith(".py") and not re.search(r"/_[a-z]", path):
-        return path.removesuffix(".py").replace("/", ".").removesuffix(".__init__")
-    return None
-
-
 @cache
 def released_sources(release):
     """The text of each public module."""
-    archive = subprocess.run(["git", "archive", release, *PACKAGES], cwd=ROOT, capture_output=True)
-    if archive.returncode:
-        pytest.skip(f"needs the history of this repository, with {release}")
-    sources = {}
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as tar:
-        for file in tar:
-            if module := public_module(file.name):
-                sources[module] = tar.extractfile(file).read()
-    return sources
+    files = released_files(release).items()
+    return {module: source for path, source in files if (module := public_module(path))}
 
 
 @cache
@@ -85,24 +72,6 @@ def parsed(source):
                 if not re.search(rb"self\.[^_]", text):
                     node.body = []
     return tree
-
-
-def public_names(tree):
-    """Yield the dotted names that a module defines or exports, each with its node."""
-    for node in tree.body:
-        if isinstance(node, ast.ImportFrom):
-            yield from ((name.name, node) for name in node.names if name.asname == name.name)
-        for target in getattr(node, "targets", [getattr(node, "target", None)]):
-            if isinstance(target, ast.Name) and target.id == "__all__":
-                yield from ((name, node) for name in ast.literal_eval(node.value))
-            for name in getattr(target, "elts", [target]):
-                if isinstance(name, ast.Name) and name.id[0] != "_" and name.id != "log":
-                    yield name.id, node
-        if isinstance(node, (*FUNCTIONS, ast.ClassDef)) and node.name[0] != "_":
-            yield node.name, node
-            for member in node.body if isinstance(node, ast.ClassDef) else ():
-                if isinstance(member, FUNCTIONS) and member.name[0] != "_":
-                    yield f"{node.name}.{member.name}", member
 
 
 def find(module, dotted):
@@ -137,7 +106,10 @@ def test_a_new_module_is_private_unless_it_is_listed():
     """Once it is released, all of its names have to stay."""
     present = {public_module(module.path) for module in tree_modules(*PACKAGES)} - {None}
     new = present - released_sources(RELEASES[0]).keys()
-    assert new == set(NEW_PUBLIC_MODULES), "begin its name with an underscore, or list it"
+    assert new == set(NEW_PUBLIC_MODULES), (
+        "Begin a new module's name with an underscore. If it is meant for other people's programs, "
+        "add it to NEW_PUBLIC_MODULES in tests/test_aliases.py. Remove entries that are not new."
+    )
 
 
 def test_no_old_module_hides_a_present_one():
@@ -148,7 +120,7 @@ def test_no_old_module_hides_a_present_one():
 @cache
 def compared_modules():
     """Those of the releases whose signatures are compared."""
-    versions = (item for one in (RELEASE, *RELEASES[:2]) for item in released_sources(one).items())
+    versions = (item for one in (RELEASE, *RELEASES[:3]) for item in released_sources(one).items())
     return [(module, parsed(source)) for module, source in dict.fromkeys(versions)]
 
 
@@ -275,21 +247,6 @@ def test_constructors_take_the_calls_that_they_took():
             if not takes_the_calls(old, new if inspect.isfunction(new) else with_self(cls)):
                 changed.append(path)
     assert not changed, "\n".join(changed)
-
-
-def attributes_in(node):
-    """Return the fields, members and attributes that a class's body or its methods assign."""
-    names = {
-        name.id
-        for member in node.body
-        for target in getattr(member, "targets", [getattr(member, "target", None)])
-        for name in getattr(target, "elts", [target])
-        if isinstance(name, ast.Name)
-    }
-    for each in ast.walk(node):
-        if isinstance(each, ast.Attribute) and isinstance(each.ctx, ast.Store):
-            names |= {each.attr} if getattr(each.value, "id", "") == "self" else set()
-    return {name for name in names if name[0] != "_"}
 
 
 @cache

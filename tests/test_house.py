@@ -11,8 +11,9 @@ from collections import defaultdict
 
 import pytest
 
-from tests import house
+from tests import house, names
 from tests.house import CODE_RULES, PACKAGES, REPLAY_RULES, ROOT, TEST_RULES, Module, Rule
+from tests.listed import added_entries, listed
 
 CODE = "dfs/example.py"
 TEST = "tests/test_example.py"
@@ -244,3 +245,190 @@ def test_documents_name_files_that_exist() -> None:
         if not (ROOT / path).exists()
     ]
     assert not missing, missing
+
+
+# -- public names, private names, and the layers of master
+
+NEW_NAMES = "tests/lists/new_public_names.txt"
+PRIVATE_NAMES = "tests/lists/shared_private_names.txt"
+UPWARD_IMPORTS = "tests/lists/upward_imports.txt"
+
+UNLISTED = f"""\
+These public names are new. Once they are released, they have to stay for ever. For each, either
+- begin it with an underscore, if only its own module uses it; or
+- move it, with its plain name, to a private module (`_name.py`, or one in a `_package`); or
+- if it must be public, such as a method that other modules call, add its line to {NEW_NAMES}:"""
+SHARED = f"""\
+An underscore on a name means "only this module". Do not add to {PRIVATE_NAMES}. Either
+- give what is shared a plain name in a private module (`_name.py`), as a function or an object; or
+- if it must be a member of a public class, drop the underscore and list it in {NEW_NAMES}."""
+UPWARD = f"""\
+A part of master imports only those before it in MASTER_LAYERS (tests/house.py), even for types.
+Do not add to {UPWARD_IMPORTS}. Move what both need to the lower part, or give the lower
+part a callback (`master.connections.required`) or a Protocol that master/leadership.py fills."""
+
+
+def require_none(found, advice):
+    if found:
+        pytest.fail("\n".join([advice, *sorted(map(str, found))]), pytrace=False)
+
+
+def check_new_names(modules, released, entries):
+    new = names.new_public_names(modules, released)
+    require_none(new - entries, UNLISTED)
+    require_none(entries - new, f"These are not new public names. Remove them from {NEW_NAMES}:")
+
+
+def check_exceptions(found, exceptions, path, advice):
+    require_none([found[entry] for entry in found.keys() - exceptions], advice)
+    require_none(exceptions - found.keys(), f"These exceptions are gone. Remove them from {path}:")
+
+
+def check_private_names(modules, exceptions):
+    check_exceptions(names.foreign_private_names(modules), exceptions, PRIVATE_NAMES, SHARED)
+
+
+def check_layers(modules, exceptions):
+    check_exceptions(house.upward_imports(modules), exceptions, UPWARD_IMPORTS, UPWARD)
+
+
+def test_new_public_names_are_listed(code):
+    check_new_names(code, names.released_files(names.RELEASES[0]), listed(NEW_NAMES))
+
+
+def test_underscore_names_stay_in_their_module(code):
+    check_private_names(code, listed(PRIVATE_NAMES))
+
+
+def test_master_keeps_its_layers(code):
+    check_layers(code, listed(UPWARD_IMPORTS))
+
+
+def test_the_architecture_has_the_layers_of_master_in_their_order():
+    text = (ROOT / "ARCHITECTURE.md").read_text()
+    table = text.partition("| layer of `master` |")[2].partition("\n\n")[0]
+    assert tuple(re.findall(r"`(\w+)`", table)) == house.MASTER_LAYERS
+
+
+@pytest.mark.parametrize(
+    ("path", "advice"),
+    [(PRIVATE_NAMES, SHARED), (UPWARD_IMPORTS, UPWARD)],
+    ids=["names", "imports"],
+)
+def test_a_list_of_exceptions_only_shrinks(path, advice):
+    require_none(added_entries(path), f"{advice}\nRemove these lines from {path} again:")
+
+
+OLD = "LIMIT = 1\nclass Box:\n    size: int\n    def open(self):\n        self.lid = 1\n"
+RELEASED = {"dfs/box.py": OLD.encode()}
+
+
+def modules_of(sources):
+    return [Module(path, source) for path, source in sources.items()]
+
+
+@pytest.mark.parametrize(
+    ("sources", "name"),
+    [
+        ({"dfs/box.py": OLD + "def pack(): ..."}, "dfs.box:pack"),
+        ({"dfs/box.py": OLD + "DEPTH: int = 2"}, "dfs.box:DEPTH"),
+        ({"dfs/box.py": OLD + "class Lid: ..."}, "dfs.box:Lid"),
+        ({"dfs/box.py": OLD + "    async def shut(self): ..."}, "dfs.box:Box.shut"),
+        ({"dfs/box.py": OLD + "    weight: int = 0"}, "dfs.box:Box.weight"),
+        ({"dfs/box.py": OLD + "        self.hinge = 2"}, "dfs.box:Box.hinge"),
+        ({"dfs/box.py": OLD + "from dfs._x import y as y"}, "dfs.box:y"),
+        ({"dfs/bag.py": "SIZE = 1"}, "dfs.bag:SIZE"),
+        (
+            {"dfs/box.py": "from dfs._box import Box as Box", "dfs/_box.py": OLD + "    tag = 1"},
+            "dfs.box:Box.tag",
+        ),
+    ],
+)
+def test_a_new_public_name_fails_until_it_is_listed(sources, name):
+    with pytest.raises(pytest.fail.Exception, match=f"add its line to {NEW_NAMES}:\n{name}$"):
+        check_new_names(modules_of(sources), RELEASED, set())
+    check_new_names(modules_of(sources), RELEASED, {name})
+
+
+def test_private_names_messages_and_levels_need_no_entry():
+    modules = modules_of(
+        {
+            "dfs/box.py": OLD + "    def _shut(self): ...\nclass Ask(Message, tag=9):\n    n: int",
+            "dfs/_bag.py": "def pack(): ...",
+            "dfs/_bags/big.py": "def pack(): ...",
+            "dfs/messages/boxes.py": "class Answer: ...",
+            "dfs/upgrade/levels.py": "BOXES = 99",
+        }
+    )
+    check_new_names(modules, RELEASED, set())
+    with pytest.raises(pytest.fail.Exception, match=r"Remove them .*\ndfs.box:LIMIT"):
+        check_new_names(modules, RELEASED, {"dfs.box:LIMIT"})
+
+
+OWNER = Module(
+    "dfs/box.py",
+    "_LIMIT = 1\nclass Box:\n    def _shut(self, other):\n        self._lid = other._lid",
+)
+
+
+@pytest.mark.parametrize(
+    ("source", "name"),
+    [
+        ("from dfs.box import _LIMIT", "_LIMIT"),
+        ("from dfs import box\nbox._LIMIT", "_LIMIT"),
+        ("def f(box):\n    box._shut()", "_shut"),
+        ("def f(box):\n    box._lid = 2", "_lid"),
+        ("class Crate(Box):\n    def f(self):\n        self._shut()", "_shut"),
+    ],
+)
+def test_an_underscore_name_of_another_module_fails(source, name):
+    modules = [OWNER, Module("dfs/user.py", source)]
+    with pytest.raises(pytest.fail.Exception, match=rf"dfs/user.py:\d: uses {name} of another"):
+        check_private_names(modules, set())
+    check_private_names(modules, {f"dfs/user.py {name}"})
+
+
+def test_private_modules_and_the_underscores_of_libraries_may_be_used():
+    source = "from dfs import _bag\nfrom dfs._bag import pack\nrow._replace(a=1).__class__"
+    modules = [OWNER, Module("dfs/_bag.py", "def pack(): ..."), Module("dfs/user.py", source)]
+    check_private_names(modules, set())
+    with pytest.raises(pytest.fail.Exception, match="exceptions are gone"):
+        check_private_names(modules, {"dfs/user.py _shut"})
+
+
+@pytest.mark.parametrize(
+    ("path", "source"),
+    [
+        ("master/state/x.py", "from master.leases.gate import Gate"),
+        ("master/state/x.py", "from master.history.snapshots import taking"),
+        ("master/history/snapshots/view.py", "from master.shared import Shared"),
+        ("master/chunks/x.py", "if TYPE_CHECKING:\n    from master import packs"),
+        ("master/store.py", "import master.server"),
+    ],
+)
+def test_an_import_against_the_layers_of_master_fails(path, source):
+    with pytest.raises(pytest.fail.Exception, match=rf"{path}:\d: imports .* stands above"):
+        check_layers([Module(path, source)], set())
+
+
+def test_imports_down_the_layers_pass_and_a_new_part_needs_a_layer():
+    sources = {
+        "master/packs/x.py": "from master.chunks import servers\nimport master.packs.y",
+        "master/state/x.py": "from master.history.snapshots.view import View",
+    }
+    check_layers(modules_of(sources), set())
+    with pytest.raises(AssertionError, match="Add it to MASTER_LAYERS"):
+        check_layers([Module("master/_new.py", "")], set())
+
+
+def test_a_list_that_grows_is_noticed_even_after_a_commit(tmp_path):
+    def commit():
+        author = ["-c", "user.name=test", "-c", "user.email=test@example.com"]
+        for arguments in (["init"], ["add", "."], [*author, "commit", "-m", "Change"]):
+            subprocess.run(["git", *arguments], cwd=tmp_path, check=True, capture_output=True)
+
+    for text, added in [("a\nb\n", set()), ("a\n", set()), ("a\nb\nc\n", {"b", "c"})]:
+        (tmp_path / "list").write_text(text)
+        assert added_entries("list", tmp_path) == added
+        commit()
+        assert added_entries("list", tmp_path) == added
