@@ -1,8 +1,8 @@
 """The old names of what has moved or was renamed, so that older programs keep working.
 
 An old module is the same object as its new one. Nothing in this project uses an old name.
-Whoever moves or renames a public name, parameter or attribute adds it here; `tests/test_aliases.py`
-names what lacks. In both tables an indented line continues its row.
+Add no further renames: each is patched in at import. `tests/test_aliases.py` checks the old names.
+In both tables an indented line continues its row.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Public names that dfs no longer uses. `dfs.aliases` leads older programs to them.
 
-Nothing else imports this module.
+Nothing else imports this module. These names are unused too, but stay in their own modules:
+`check_links`, `page_after`, `Feed.wait_past`, `OpenId.claims_after`, `name_parts`, `GROUP_MIN`,
+`AVOID_S` and `FIRST_PIN`.
 """
 
 from __future__ import annotations

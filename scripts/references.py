@@ -174,7 +174,7 @@ def library(*paths: str) -> Iterator[str]:
         module = importlib.import_module(path.removesuffix(".*"))
         if path.endswith(".*"):
             found = pkgutil.iter_modules(module.__path__, f"{module.__name__}.")
-            yield from library(*(inner.name for inner in found))
+            yield from library(*(inner.name for inner in found if "._" not in inner.name))
             continue
         yield from (f"## {path}", inspect.getdoc(module) or "")
         exported = getattr(module, "__all__", None)

@@ -209,20 +209,20 @@ def test_mypy_catches_a_bad_module(tmp_path: object) -> None:
     assert "no-untyped-def" in result.stdout
 
 
-# The modules of gateways that tell shards apart. New code leaves that to dfs/client/shards.
-KNOW_SHARDS = """
-common/history s3/store/buckets s3/store/objects s3/store/sections search/exclusions
-search/finding web/admin/storage web/api/shares web/api/sync web/api/trash web/call
-web/dav/single_shares web/editing/calls web/editing/log web/editing/saver web/feed_reader
-web/job_steps web/share_rights web/staged_backups web/sync/_crossings web/sync/batches
-web/sync/following web/sync/originals web/sync/scope web/sync/stamps web/sync/waits web/uploads
-"""
+KNOW_SHARDS = "tests/lists/users_of_shard_of.txt"
+SHARDS = f"""\
+Only dfs/client/shards tells shards apart. Use a function from there instead of `shard_of`, or
+add one there. Do not add to {KNOW_SHARDS}."""
 
 
-def test_no_further_module_of_a_gateway_tells_shards_apart() -> None:
-    top = ROOT / "dfs/gateway"
-    using = (path for path in top.rglob("*.py") if re.search(r"\bshard_of\b", path.read_text()))
-    assert {str(path.relative_to(top).with_suffix("")) for path in using} <= {*KNOW_SHARDS.split()}
+def test_no_further_module_tells_shards_apart(code: list[Module]) -> None:
+    found = {
+        module.path: module.path
+        for module in code
+        if not module.path.startswith("dfs/client/shards/")
+        and re.search(r"\bshard_of\b", module.source)
+    }
+    check_exceptions(found, listed(KNOW_SHARDS), KNOW_SHARDS, SHARDS)
 
 
 def test_no_gateway_takes_the_state_of_shard_0_for_that_of_all() -> None:
@@ -312,8 +312,8 @@ def test_the_architecture_has_the_layers_of_master_in_their_order():
 
 @pytest.mark.parametrize(
     ("path", "advice"),
-    [(PRIVATE_NAMES, SHARED), (UPWARD_IMPORTS, UPWARD)],
-    ids=["names", "imports"],
+    [(PRIVATE_NAMES, SHARED), (UPWARD_IMPORTS, UPWARD), (KNOW_SHARDS, SHARDS)],
+    ids=["names", "imports", "shards"],
 )
 def test_a_list_of_exceptions_only_shrinks(path, advice):
     require_none(added_entries(path), f"{advice}\nRemove these lines from {path} again:")

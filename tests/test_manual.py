@@ -49,6 +49,9 @@ def test_the_library_reference_has_signatures(site):
     page = (site / "reference/library.html").read_text()
     for call in ("connect", "FileSystem.scandir", "async FileSystem.scandir", "open_client"):
         assert f"<code>{call}(" in page
+    modules = re.findall(r"<h2 [^>]*>(dfs[\w.]*)", page)
+    assert "dfs.messages.cluster" in modules
+    assert [module for module in modules if "._" in module] == []
 
 
 def test_the_table_of_mutants_has_the_whole_catalogue(site):

@@ -257,7 +257,7 @@ class WebBackend:
         except Failure as failure:
             if failure.detail != "not_found" or await find_or_none(self, path) is None:
                 raise
-            text = f"{self.rest.url} has no exact search: upgrade it to release 0.17.0 or newer"
+            text = f"{self.rest.url} has no exact search: upgrade it to release 0.19.0 or newer"
             raise Failure(Code.CONFIG, text, errno=errno.ENOTSUP) from None
         paths = map(unquote_to_bytes, page["paths"])
         entries = [

@@ -11,7 +11,7 @@ import enum
 from dfs.messages.common import Attributes, Credentials
 from dfs.rpc.codec import Message
 
-TOO_EARLY = "rewinding needs dfs 0.16.0 on all masters and chunkservers; see `dfs status`"
+TOO_EARLY = "rewinding needs dfs 0.19.0 on all masters and chunkservers; see `dfs status`"
 FILES_MAX = 256  # in one request
 
 

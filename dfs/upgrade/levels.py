@@ -17,7 +17,7 @@ all nodes know it (`master.upgrade`). The rules:
 **To add something that an older release does not know:**
 
 - Take the last level of `LEVELS` if it is not on the main branch yet, from which clusters may run.
-  Otherwise append one with the next release. If the feature concerns clients (a row that they
+  Otherwise append one with the unreleased version. If the feature concerns clients (a row that they
   cache, a message that they get), set `clients` to that level. Then the leader waits for them, too,
   and older clients cannot begin a session. Otherwise `clients` is that of the level before.
 - In masters, use the feature only where `level_at_least(tables, N)` is true. This works in the
@@ -61,11 +61,11 @@ LEVELS = (
     Level("0.11.0", 4),
     Level("0.12.0", 4),
     Level("0.13.0", 4),
-    Level("0.14.0", 4),
-    Level("0.15.0", 4),
-    Level("0.16.0", 4),
-    Level("0.17.0", 4),
-    Level("0.18.0", 4),
+    Level("0.19.0", 4),
+    Level("0.19.0", 4),
+    Level("0.19.0", 4),
+    Level("0.19.0", 4),
+    Level("0.19.0", 4),
     Level("0.19.0", 4),
 )
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes

@@ -42,7 +42,7 @@ def test_an_older_release_neither_accepts_a_limited_key_nor_drops_its_limits(clu
     cluster.run("user", "create", "zoe", "--uid", UID)
     plain = create()
     cluster.source = None
-    assert "need dfs 0.17.0" in cluster.refusal("s3", "key", "create", "--read-only")
+    assert "need dfs 0.19.0" in cluster.refusal("s3", "key", "create", "--read-only")
 
     for role in ("chunkserver", "master"):
         cluster.replace(role, 1, None)

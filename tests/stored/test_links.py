@@ -27,7 +27,7 @@ def test_an_older_gateway_neither_evades_nor_drops_a_limit(tmp_path, request):
     def download():
         return urllib3.request("GET", f"{link['url']}?download")
 
-    assert "needs dfs 0.17.0" in cluster.attempt(*limit).stderr
+    assert "needs dfs 0.19.0" in cluster.attempt(*limit).stderr
     for role in ("chunkserver", "master"):
         cluster.replace(role, 1, None)
     cluster.until(lambda: cluster.overview()["leader"]["level"] >= GATEWAY_LIMITS)

@@ -37,7 +37,7 @@ def test_a_stored_snapshot_is_reached_once_the_servers_are_upgraded(cluster, tmp
     cluster.source, command = None, ("rewind", "/", "--to", SNAPSHOTS[0], "--yes")
     shutil.rmtree(mount / "d")
     (mount / "small").write_text("noise")
-    assert "needs dfs 0.16.0" in cluster.attempt(*command).stderr
+    assert "needs dfs 0.19.0" in cluster.attempt(*command).stderr
 
     for role in ("chunkserver", "master"):
         cluster.replace(role, 1, None)

@@ -42,7 +42,7 @@ def test_an_old_mount_changes_a_cold_file_and_brings_it_back(cluster, tmp_path):
     (folder / "before").write_bytes(DATA)
     cluster.source = None
     cluster.until(lambda: place_of("before") == ("slow", None))
-    assert "dfs 0.17.0" in cluster.attempt("class", "change", "fast", "--return").stderr
+    assert "dfs 0.19.0" in cluster.attempt("class", "change", "fast", "--return").stderr
 
     for role in ("chunkserver", "master"):
         cluster.replace(role, 1, None)

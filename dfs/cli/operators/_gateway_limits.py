@@ -68,7 +68,7 @@ def _given(options: dict[str, int | None]) -> dict[str, int]:
 
 async def _must_have_level(session: CommandSession) -> None:
     if not await has_level(session.client, GATEWAY_LIMITS):
-        raise refusal("this needs dfs 0.17.0 on all masters and chunkservers; see `dfs status`")
+        raise refusal("this needs dfs 0.19.0 on all masters and chunkservers; see `dfs status`")
 
 
 def _text(rates: Rates) -> str:

@@ -165,7 +165,7 @@ class ExactSearcher(Searcher):
         if self._client.rights is not None:
             cause = f"{need} the index, which a volume's credential cannot use"
             return QueryError(cause, remedy, errno=errno.ENOTSUP)
-        cause = f"{need} a search process of release 0.17.0 or newer, and none answers in time"
+        cause = f"{need} a search process of release 0.19.0 or newer, and none answers in time"
         if not self._may_use_index():
             cause = f"{need} the index, which has to wait for the end of the cluster's upgrade"
         return _unavailable(cause, f"{remedy}, or see `dfs search status`")

@@ -115,7 +115,7 @@ class KeyRing:
 
     def require_level(self) -> None:
         if self._client.level < LIMITED_KEYS:
-            text = "limited and temporary keys need dfs 0.17.0 on all masters and chunkservers"
+            text = "limited and temporary keys need dfs 0.19.0 on all masters and chunkservers"
             raise S3Error("NotImplemented", f"{text}: see `dfs status`")
 
     # -- stored keys

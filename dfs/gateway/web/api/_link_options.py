@@ -46,6 +46,6 @@ def changes_of(call: Call, link: Share, old: Terms, wanted: LinkOptions) -> dict
         given["cache_s"] = 0
     changes = {name: value for name, value in given.items() if value != getattr(old, name)}
     if changes and call.parts.client.level < GATEWAY_LIMITS:
-        text = "Limits and caching of links need dfs 0.17.0 on all servers."
+        text = "Limits and caching of links need dfs 0.19.0 on all servers."
         raise WebError(409, "too_early", text, "Ask the administrator to finish the upgrade.")
     return changes
