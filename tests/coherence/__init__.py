@@ -1,0 +1,1 @@
+"""Many mounts are one file system: programs share files, and their recorded calls are checked."""
