@@ -6,12 +6,14 @@
 The mark lists the fixed seeds: one or a few, and those that once found a bug. `--seed` replaces
 them. `--seed-minutes` runs only marked tests, each with fresh seeds for an equal share of the time;
 `weight=N` in the mark gives a test N shares. Each test runs at least once, and no run is cut short.
+With `--failed-seeds`, a seed that fails is kept in a file. Its test begins with it until it passes.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import itertools
+import json
 import random
 import secrets
 import shlex
@@ -33,6 +35,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
     parser.addoption(
         "--seed-minutes", type=float, help="run only seeded tests, with fresh seeds, for so long"
+    )
+    parser.addoption(
+        "--failed-seeds",
+        type=Path,
+        metavar="FILE",
+        help="keep fresh seeds that fail, and repeat them",
     )
 
 
@@ -66,6 +74,33 @@ class SeedParameter:
             metafunc.parametrize("seed", self._replacement or mark.args)
 
 
+class FailedSeeds:
+    """For each test, the case and seed that have failed. Only xdist's controller writes them."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        path = config.option.failed_seeds
+        self._kept = json.loads(path.read_text()) if path and path.exists() else {}
+        self._path = None if hasattr(config, "workerinput") else path
+
+    def of(self, test: str) -> tuple[str | None, int | None]:
+        return tuple(self._kept.get(test, (None, None)))
+
+    def keep(self, test: str, case: str, seed: int) -> None:
+        self._kept[test] = case, seed
+        self._write()
+
+    def forget(self, test: str) -> None:
+        if self._kept.pop(test, None):
+            self._write()
+
+    def _write(self) -> None:
+        """At once, since an interrupted round may be killed."""
+        if self._path:
+            new = self._path.with_suffix(".new")
+            new.write_text(json.dumps(self._kept, indent=2))
+            new.replace(self._path)
+
+
 class SeedBudget:
     """A plugin. One item stands for all cases of a test, so xdist deals out whole shares."""
 
@@ -76,6 +111,7 @@ class SeedBudget:
         self._cases: dict[pytest.Item, list[pytest.Function]] = {}
         self._tried: dict[str, list[int]] = defaultdict(list)
         self._failed: dict[str, str] = {}  # for each test, the command that repeats its failure
+        self._kept = FailedSeeds(config)
         self._commit = _commit(config)
 
     def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
@@ -101,9 +137,12 @@ class SeedBudget:
     def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None):
         if item not in self._cases:
             return None
-        first = secrets.randbelow(FIRST_SEED_MAX)
+        failed_case, first = self._kept.of(item.nodeid)
+        if first is None:
+            first = secrets.randbelow(FIRST_SEED_MAX)
         cases = self._cases[item]
         random.Random(first).shuffle(cases)  # the share may be too short for all of them
+        cases.sort(key=lambda case: case.callspec.id != failed_case)
         deadline = time.monotonic() + min(self._share_s * _weight(item), self._budget_s)
         for seed, case in enumerate(itertools.cycle(cases), start=first):
             began = time.monotonic()
@@ -123,6 +162,10 @@ class SeedBudget:
             self._tried[report.nodeid].append(properties["seed"])
         if report.failed:
             self._failed[report.nodeid] = properties["repeat"]
+            self._kept.keep(report.nodeid, properties["case"], properties["seed"])
+        has_run = properties["seed"] in self._tried[report.nodeid][-1:]
+        if report.when == "teardown" and has_run and report.nodeid not in self._failed:
+            self._kept.forget(report.nodeid)
 
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         terminalreporter.section(f"fresh seeds at commit {self._commit}")
@@ -144,7 +187,7 @@ def _with_seed(case: pytest.Function, seed: int | str) -> pytest.Function:
     )
     id = f"{copy.nodeid}[{case.callspec.id.removesuffix(FRESH)}{seed}]"
     repeat = shlex.join(["scripts/test", id, "--seed", str(seed)])
-    copy.user_properties += [("seed", seed), ("repeat", repeat)]
+    copy.user_properties += [("case", case.callspec.id), ("seed", seed), ("repeat", repeat)]
     return copy
 
 

@@ -57,6 +57,30 @@ def test_fresh_seeds_run_until_a_failure_which_can_be_repeated(tmp_path: Path) -
     assert f"test_seeded[{kind}-{seed}] PASSED" in run_pytest(tmp_path, "-v", *arguments)
 
 
+FAULTY = """
+import pathlib, pytest
+
+@pytest.mark.seeds(1)
+@pytest.mark.parametrize("kind", range(50))
+def test_seeded(kind, seed):
+    with open("runs", "a") as file:
+        print(kind, seed, file=file)
+    assert pathlib.Path("fixed").exists()
+"""
+
+
+def test_a_failed_seed_is_repeated_until_it_passes(tmp_path: Path) -> None:
+    (tmp_path / "test_sample.py").write_text(FAULTY)
+    options = ["--seed-minutes=0", "--failed-seeds=kept.json"]
+    assert " 1 failed" in run_pytest(tmp_path, "-n", "1", *options)
+    assert " 1 failed" in run_pytest(tmp_path, *options)
+    (tmp_path / "fixed").touch()
+    assert " 1 passed" in run_pytest(tmp_path, *options)
+    first, *repeated = (tmp_path / "runs").read_text().splitlines()
+    assert repeated == [first, first]
+    assert (tmp_path / "kept.json").read_text() == "{}"
+
+
 def test_without_time_each_seeded_test_runs_once(tmp_path: Path) -> None:
     (tmp_path / "test_sample.py").write_text(SAMPLE)
     assert " 1 passed, 1 skipped" in run_pytest(tmp_path, "--seed-minutes", "0")
