@@ -42,6 +42,7 @@ LEADS = "leads"  # as `detail`: the peer is the leader, so do not ask other mast
 LANDING = "landing"  # as `detail`: a mirror applies a round, which may take minutes but ends
 REPORT_AGAIN = "report again"  # as `detail`: a new leader takes the next report of leases
 THROTTLED = "throttled"  # as `detail`: a rate limit has refused it, so repeat it
+QUEUED = "queued"  # as `detail`: the request keeps its place in a queue, so repeat it at once
 OTHER_SHARD = "other shard"  # as `detail`: the peer belongs to another shard or region
 IS_JUNCTION = "junction"  # as `detail`: the name leads to a volume of another shard
 NO_SNAPSHOT = "no snapshot"  # as `detail`: the volume's shard does not have that snapshot of it

@@ -23,6 +23,10 @@ class Wanted(Message, tag=90):
     begins after `after_name`. `along`: the client would like these rows, but no lease of another
     client is recalled only for them; a listing then comes only with a lease. `location`: return the
     chunk of a file of up to `LOCATED_MAX_BYTES`, or of those that `names` lead to (level 10).
+
+    `waits`, alone or with `own`: the rows of this open file are of no use without a lease, so the
+    request waits in the file's queue. It gets one also without a name, and above `max_leases`. An
+    answer without a lease means that there is none to be had, or comes from an older leader.
     """
 
     inode: int
@@ -37,13 +41,18 @@ class Wanted(Message, tag=90):
     after_name: bytes = b""
     along: bool = False
     location: bool = False
+    waits: bool = False
 
 
 class GetRows(Message, tag=91):
-    """Get rows, all from one moment. Answers `Rows`. `session` 0 gets no leases."""
+    """Get rows, all from one moment. Answers `Rows`. `session` 0 gets no leases.
+
+    `waited_ms`: for how long the client has been waiting in the file's queue, at any leader.
+    """
 
     session: int
     wanted: tuple[Wanted, ...]
+    waited_ms: int = 0
 
 
 class InodeRows(Message, tag=92):

@@ -229,14 +229,14 @@ _classify(sizes.AnnounceSize, session=SESSION, size=_NEW_SIZE)
 
 _WANTED = _classify(
     rows.Wanted,
-    "xattrs neighbours own contents by_name along location",
+    "xattrs neighbours own contents by_name along location waits",
     inode=INODE,
     names=_many(NAME, 64),
     listing=SMALL,
     after_cookie=NUMBER,
     after_name=NAME,
 )
-_classify(rows.GetRows, session=SESSION, wanted=_many(_WANTED, 4096))
+_classify(rows.GetRows, session=SESSION, wanted=_many(_WANTED, 4096), waited_ms=NUMBER)
 _classify(metadata.GetChunks, "skips_hole", inode=INODE, first_index=NUMBER, count=NUMBER)
 _classify(metadata.StatFs, inode=INODE)
 _classify(PinVersion, session=SESSION, inode=INODE)

@@ -29,6 +29,7 @@ from dfs.rpc import Request
 from master.access.scope import Scope
 from master.history.snapshots.scans import Scans
 from master.leases import row_replies
+from master.leases._queues import queued_part
 from master.leases.grants import LeaseGranter, LeaseSource
 from master.state import credentials
 
@@ -80,7 +81,9 @@ class LimitedGranter(LeaseGranter):
         super().__init__(leases, request.message.session, request.connection, missed)
         self._scope = scope
         self._may_hold = self._may and may_own
-        self._may_cache = self._may and may_cache
+        queued = queued_part(request.message)
+        waits = queued is not None and queued.waits  # an open file needs its lease
+        self._may_cache = self._may_hold if waits else self._may and may_cache
 
     def miss(self, inode: int) -> None:
         """Only another session of the same volume is asked for an inode that is not committed."""

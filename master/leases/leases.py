@@ -18,12 +18,13 @@ from bisect import bisect_right
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from functools import partial
 from sys import byteorder
 from typing import Any, NoReturn
 
 import trio
 
-from dfs.errors import Code, Failure, first_failure
+from dfs.errors import QUEUED, Code, Failure, first_failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
 from dfs.messages.credentials import Credential
@@ -40,6 +41,8 @@ from master.connections import required
 from master.history.snapshots.scans import Scans, Unfinished
 from master.history.snapshots.view import showing
 from master.leases import row_replies
+from master.leases._queued_requests import QueuedRequests
+from master.leases._queues import LeaseQueues
 from master.leases.contention import Contention
 from master.leases.grants import UNTOLD, LeaseGranter, Wants
 from master.leases.holders import LeaseHolders
@@ -48,7 +51,6 @@ from master.leases.overdue import OverdueRecalls
 from master.leases.postponed import Postponed, RequestRecalls
 from master.leases.size_recovery import RECOVERY_SESSION, SizeRecovery
 from master.leases.table import LeaseTable
-from master.leases.writer_queues import WriterQueues
 from master.raft.proposals import Waiter
 from master.shared import Shared
 from master.state import queries, volume_holds, volumes
@@ -96,7 +98,9 @@ class Leases:
         self.pausing_first: dict[int, None] = {}  # slow sessions, which must not write before that
         self._withholds = False  # all inodes of the present are busy
         self._postponed = Postponed()
-        self._writer_queues = WriterQueues()
+        self.queues = LeaseQueues()
+        self._queued = QueuedRequests(shared, self)
+        self.size_recovery.recall_open = self._recall_open
         self.contention = Contention(self._limits.fought_over_s)
         self.overdue = OverdueRecalls(2 * self._limits.lease_ttl_s)
         # Set, and replaced, whenever a session begins or ends to hold leases.
@@ -133,11 +137,14 @@ class Leases:
 
     def _get_rows(self, request: Request) -> Any:
         scans = Scans()
+        if self._queued.has_to_join(request):
+            return self._reply_in_steps(request, scans)
         try:
             rows, granter = self._reply(request, {}, scans)
         except Unfinished:
             return self._reply_in_steps(request, scans)
-        return self._reply_in_steps(request, scans) if granter.conflicts else rows
+        waits = granter.conflicts or self._queued.is_withheld(request, rows)
+        return self._reply_in_steps(request, scans) if waits else rows
 
     def _reply(
         self, request: Request, missed: dict[int, None], scans: Scans
@@ -182,12 +189,17 @@ class Leases:
 
         Raises OVERLOADED if that takes too long.
         """
-        with self._env.clock.move_on_after(self._limits.recall_wait_s):
-            async with self._writer_queues.turn(request.message):
+        is_queued = self._queued.may_join(request)
+        if is_queued:
+            build = partial(self._reply, request, {}, scans)
+            if (rows := await self._queued.reply(request, build)) is not None:
+                return rows
+        else:
+            with self._env.clock.move_on_after(self._limits.recall_wait_s):
                 return await self._reply_when_free(request, scans)
         text = "another client has changes here that it cannot write out, or it does not answer"
         text += "; see `dfs status` and `dfs session list`"
-        raise Failure(Code.OVERLOADED, text)
+        raise Failure(Code.OVERLOADED, text, detail=QUEUED if is_queued else "")
 
     async def _reply_when_free(self, request: Request, scans: Scans) -> Rows:
         missed, asking = (
@@ -263,8 +275,11 @@ class Leases:
                 or self.closed_slots[snapshot_inodes.slot_of(inode)] > 0
                 or self.closed_slots[ALL_SLOTS] > 0
             )
-        is_busy = self._withholds or inode in self._busy
-        return is_busy or self._postponed.is_busy(inode, session, self._now())
+        if self._withholds or inode in self._busy:
+            return True
+        now = self._now()
+        is_promised = self._postponed.is_busy(inode, session, now)
+        return is_promised or self.queues.is_reserved(inode, session, now)
 
     @property
     def busy_count(self) -> int:
@@ -283,6 +298,7 @@ class Leases:
             self._busy[inode] -= 1
             if not self._busy[inode]:
                 del self._busy[inode]
+                self.queues.wake_due(inode)
 
     def keep_busy(self, busy: set[int], awaited: Collection[int]) -> None:
         """Release the inodes in `busy` that are not in `awaited`, and remove them from `busy`."""
@@ -522,6 +538,7 @@ class Leases:
     def note_silent(self) -> None:
         """Note silent sessions in the replicated state, so that the next leader does not wait for
         them."""
+        self.queues.drop_abandoned(self._now())
         for session in self.holders.silent(self._now()):
             if self._has_reported_all(session):
                 self._lapse(session)
@@ -592,6 +609,13 @@ class Leases:
             if not wants:
                 return
             await self.recall_all(wants)
+
+    async def _recall_open(self, inode: int) -> None:
+        """Recall the file from all sessions that have it open, with or without a lease."""
+        lives = ((session, self._sessions.find(session)) for session in self.holders.sessions())
+        sessions = [session for session, live in lives if live and inode in live.opens]
+        if sessions:
+            await self.recall_all({one: {inode: Changing(inode, wholly=True)} for one in sessions})
 
     def begin_asking(self, session: int, request: Hashable) -> RequestRecalls:
         """Begin the recalls for a request. A postponed one continues where it stopped."""

@@ -163,7 +163,8 @@ class _ReplyBuilder:
         """Add an inode's own rows. Returns whether they come with a lease.
 
         There is no lease on an inode without a name. So clients ask for it each time, and the
-        leader knows who has it open. The exception is a client that wants to change the inode:
+        leader knows who has it open. The exceptions are a client that `waits` for the lease of a
+        file that it has open, and one that wants to change the inode:
         `dfs.client.rows.local_changes` knows when it may.
         """
         inode = record.number
@@ -171,6 +172,8 @@ class _ReplyBuilder:
         leased, owned = False, False
         if along:
             leased, owned = self._granter.grant_along(inode, own=own)
+        elif wanted is not None and wanted.waits:  # like a directory, it is not limited
+            leased, owned = self._granter.grant(inode, own=own, directory=True)
         elif record.nlink or own or self._granter.owned_by_others(inode):
             directory = stat.S_ISDIR(record.mode)
             leased, owned = self._granter.grant(inode, own=own, directory=directory)

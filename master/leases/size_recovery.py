@@ -11,7 +11,8 @@ on one of them gets it back. The others are recovered once all sessions have rep
 
 While the chunk cannot be resynced, the file is kept here, and requests for it are postponed. After
 a while its committed row is returned without a lease, so that directories can be listed. Nobody
-opens or changes the file before its size is known.
+opens or changes the file before its size is known. Clients that have it open may cache its data
+meanwhile, so they get a recall before the size is committed.
 """
 
 from __future__ import annotations
@@ -63,6 +64,12 @@ class _Kept:
     handle: int = 0
     after: int = 0
     answer: Settled | None = None
+    is_inherited: bool = False  # an earlier leader may have found it stuck
+    is_closing: bool = False  # its size is known, and about to be committed
+
+
+async def _nothing(_inode: int) -> None:
+    pass
 
 
 class SizeRecovery:
@@ -75,8 +82,11 @@ class SizeRecovery:
         self._waiting: list[int] = []  # those whose recovery has not begun
         self._begun = trio.Event()
         self._changed = Broadcast()  # a file is free, or a chunk is resynced
+        # Returns when the clients that have the file open cache nothing of it.
+        self.recall_open: Callable[[int], Awaitable[None]] = _nothing
         for inode in deferred_sizes.noted(self._tables):
             self._keep(inode)
+            self._kept[inode].is_inherited = True
 
     def __contains__(self, inode: int) -> bool:
         return inode in self._kept
@@ -94,6 +104,10 @@ class SizeRecovery:
         """Whether the file's size cannot be recovered for now."""
         kept = self._kept.get(inode)
         return kept is not None and self._env.clock.boottime() - kept.since > STUCK_S
+
+    def is_frozen(self, inode: int) -> bool:
+        """Whether the file is stuck, and will not change before `recall_open` is called."""
+        return self.is_stuck(inode) and not self._kept[inode].is_closing
 
     def stuck_chunks(self) -> Iterator[int]:
         """Yield the handles of the chunks in which these files end."""
@@ -163,9 +177,14 @@ class SizeRecovery:
         while kept is not None and self._kept.get(inode) is kept:
             try:
                 async with slots:
-                    await self._raft.propose(await self._closing(inode, kept, resyncer))
+                    command = await self._closing(inode, kept, resyncer)
+                    kept.is_closing = True
+                    if kept.is_inherited or self.is_stuck(inode):
+                        await self.recall_open(inode)
+                    await self._raft.propose(command)
                 self.give_back(inode)
             except Failure as failure:
+                kept.is_closing = False
                 text = "%s: the size of inode %d is not known yet: %s"
                 log.info(text, self._env.name, inode, failure.message)
                 await self._env.clock.sleep(AGAIN_S)

@@ -10,6 +10,7 @@ import errno
 from collections.abc import Callable
 
 from dfs.client._lanes.settled_file import SettledFile
+from dfs.client.file._lease import FileLease
 from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.reader import ReadAhead
 from dfs.client.file.runs import Run
@@ -56,6 +57,11 @@ class OpenFile:
     def size_bytes(self) -> int:
         """How long it was when it was opened."""
         return self.attributes.size_bytes
+
+    @property
+    def lease(self) -> FileLease:
+        """For a cache of the file's data outside of this client. All handles have the same."""
+        return self._state.lease
 
     @property
     def is_unsynced(self) -> bool:

@@ -11,12 +11,13 @@ import errno
 import math
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, AsyncExitStack
-from functools import partial
+from functools import cached_property, partial
 
 import trio
 
 from dfs.client._lanes.settled_file import SettledFile
 from dfs.client.chunks.holes import chunks_with_data, seek, seek_in_chunks
+from dfs.client.file._lease import FileLease
 from dfs.client.file.data_versions import History
 from dfs.client.file.inline_data import Fallocate
 from dfs.client.file.modification import ChangingFile
@@ -57,6 +58,10 @@ class FileState(ChangingFile):
         self._write_handles = 0
         self.first_read: FirstRead | None = None
         self._read_bytes = 0
+
+    @cached_property
+    def lease(self) -> FileLease:
+        return FileLease(self._shared, self, self._own)
 
     def note_closed(self) -> None:
         """A program has closed a descriptor through which it could write."""
@@ -315,6 +320,7 @@ class FileState(ChangingFile):
             return
         if not self.handles:
             self._shared.leases.granted.revoke(self.inode)
+            self._shared.leases.note_closed(self.inode)
             self._reader.leave()
             self._writes.leave()
             if self.first_read:
@@ -328,5 +334,6 @@ class FileState(ChangingFile):
         self.lost = Failure(Code.NO_SESSION, text, errno=errno.ESTALE)
         self.history.version, self.history.others_synced = None, False
         self._reader.invalidate()
+        self._shared.leases.note_closed(self.inode)
         text = f"inode {self.inode}: the session has expired, what was written last is lost"
         self._writes.abandon(Failure(Code.NO_SESSION, text, errno=errno.EIO))

@@ -24,7 +24,7 @@ import trio
 
 from dfs.client.meter import ClientMeter
 from dfs.config import Client
-from dfs.errors import LANDING, LEADS, THROTTLED, Code, Failure
+from dfs.errors import LANDING, LEADS, QUEUED, THROTTLED, Code, Failure
 from dfs.messages.cluster import GetMasters, Masters
 from dfs.rpc import Connection, Pool
 from dfs.rpc.admission import CROWDED, REVOKED
@@ -193,6 +193,8 @@ class Leader:
                 backoff.extend()
             if backoff.is_over:
                 raise _gave_up(patience_s, failure, self._of_shard) from failure
+            if failure.detail == QUEUED:
+                return
             # One redirection is followed at once; two masters naming each other are not.
             was_redirected = attempts.redirected
             attempts.redirected = self._follow(attempts.address, failure) and not was_redirected

@@ -220,6 +220,7 @@ class Known:
     xattrs_bytes: int = 0
     location: ChunkLocation | None = None  # of a small file's chunk (`dfs.client.prefetch`)
     directory: int = 0  # in which the leader has last shown it; only a hint
+    is_recalled: bool = False  # a recall has invalidated it, and no lease has come since
 
     def learn(self, row: bytes | Inode | None) -> None:
         """Replace the row."""
@@ -268,6 +269,7 @@ class HeldRows:
         if known is None:
             known = self._inodes[rows.inode] = Known()
         known.learn(rows.row)
+        known.is_recalled = False
         if self.most_bytes:
             self._weigh(known, rows.names, rows.xattrs)
         known.target = rows.target or known.target
@@ -291,6 +293,18 @@ class HeldRows:
         for inode in inodes_of(rows.entries) if rows.entries else ():
             if child := self._inodes.get(inode):
                 child.directory = rows.inode
+
+    def note_lease(self, inode: int) -> None:
+        """A lease has come, with rows that cannot be used."""
+        self._inodes.setdefault(inode, Known()).is_recalled = False
+
+    def note_recall(self, inode: int) -> None:
+        self._inodes[inode].is_recalled = True
+
+    def has_lease(self, inode: int) -> bool:
+        """Whether others have to recall the inode before they change it. The row may be missing."""
+        known = self._inodes.get(inode)
+        return known is not None and not known.is_recalled
 
     def learn_names(self, rows: InodeRows) -> None:
         """Learn names of a directory that this client owns, if nothing is known of them yet.

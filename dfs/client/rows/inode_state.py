@@ -67,6 +67,8 @@ class InodeState:
     # While OWNED: from the leader. An inode that this client has made has none.
     grant: Grant | None = None
     proof: bytes = b""  # of its ownership, if a new leader needs one: see `Rows`
+    # Those of the requests that return the lease. One that arrives meanwhile does not count.
+    returns: int = 0
 
     @property
     def is_over(self) -> bool:

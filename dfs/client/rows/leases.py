@@ -10,6 +10,7 @@ each inode lies in `inode_state`. Invariants:
 - Rows from the leader never replace changes that are made here and not committed.
 - The client answers a recall once neither its rows nor the kernel's caches hold what the recall
   names, and all changes of it that were made here are committed.
+- While its session lasts, the client gives up no file that a program is in the middle of a call to.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ import trio
 from dfs.client.masters.session import ClientSession
 from dfs.client.meter import ClientMeter
 from dfs.client.rights import ClientRights
+from dfs.client.rows._file_users import FileUser, LeaseWaits
 from dfs.client.rows.cache import HeldRows
 from dfs.client.rows.dependent_caches import Caches, NoCaches
 from dfs.client.rows.inode_state import (
@@ -88,6 +90,13 @@ class Leases:
         self._contents = SmallFiles(self.held, limits.small_files_bytes, self.is_dirty)
         self.caches: Caches = NoCaches()
         self._states = InodeStates()
+        self.waits = LeaseWaits()
+        self._users: dict[int, FileUser] = {}  # of open files
+        # Open files that were read without a lease -> whether that is allowed at present.
+        self._waivers: dict[int, bool] = {}
+        # Files that are wanted elsewhere, and wait for a call -> set when their release begins.
+        self._yielding: dict[int, trio.Event] = {}
+        self._finishing: dict[int, None] = {}  # files whose call goes on while writes are held
         self._written = Broadcast()  # the last write to a file has ended
         self._writes = 0  # that have begun and not ended, of all files
         self.writes_are_held = False  # for a snapshot: `dfs.client.snapshot_pause`
@@ -124,6 +133,32 @@ class Leases:
         """Whether this client may answer from the inode's row."""
         return self.held.knows_row(inode) and self.valid()
 
+    def covers(self, inode: int) -> bool:
+        """Whether caches may keep the file's data: they will be invalidated before it changes."""
+        is_leased = self.held.has_lease(inode) or self.is_owner(inode)
+        return (is_leased or self._waivers.get(inode, False)) and self.valid()
+
+    def waive(self, inode: int) -> None:
+        """The leader has no lease for this open file. Cover it until a recall or a heartbeat."""
+        self._waivers[inode] = True
+
+    def _end_waivers(self) -> None:
+        waived = [inode for inode, is_allowed in self._waivers.items() if is_allowed]
+        self._waivers.update(dict.fromkeys(waived, False))
+        if waived:
+            self._nursery.start_soon(self.caches.invalidate, [Changing(i) for i in waived])
+
+    def set_user(self, inode: int, user: FileUser | None) -> None:
+        if user is None:
+            self._users.pop(inode, None)
+        else:
+            self._users[inode] = user
+
+    def note_closed(self, inode: int) -> None:
+        """The file's last handle is closed, or lost."""
+        self._users.pop(inode, None)
+        self._waivers.pop(inode, None)
+
     def inode_at(self, directory: int, name: bytes) -> int | None:
         """The inode that the name leads to, 0 for none; None if only the leader knows."""
         return self.held.lead(directory, name) if self.valid() else None
@@ -154,11 +189,23 @@ class Leases:
             elif self.owns(inode):
                 self.held.learn_names(sent)
                 state.last_used = self._boottime()
+            elif sent.leased and not state.returns and inode in self.session.opens:
+                self.held.note_lease(inode)
             if sent.owned and state.ownership is NONE and not state.requests:
                 now = self._boottime()
                 self._states.own(inode, now + self._limits.turn_s, now)
                 self._states[inode].grant = Grant(inode in rows.only_user)
                 self._states[inode].proof = rows.proofs.get(inode, b"")
+            if sent.leased and (self.waits or self._waivers):
+                self._end_waits(inode)
+
+    def _end_waits(self, inode: int) -> None:
+        if self.held.has_lease(inode):
+            self.waits.note_granted(inode, own=False)
+            if self._waivers.pop(inode, False):
+                self._nursery.start_soon(self.caches.invalidate, [Changing(inode)])
+        if self._states.ownership(inode) is OWNED:
+            self.waits.note_granted(inode, own=True)
 
     async def return_some(self, connection: Connection) -> bool:
         """Give leases back if there are too many, least recently used first.
@@ -190,10 +237,13 @@ class Leases:
             self._drop(inode)
             self._others_may_write(inode)
             self._states.add(inode).requests += 1
+            self._states[inode].returns += 1
         try:
             message = ReturnLeases(self.session.number, tuple(unused))
             await connection.call(message, timeout_s=self._limits.metadata_timeout_s)
         finally:
+            for inode in unused:
+                self._states[inode].returns -= 1
             self._end_requests(unused)
 
     def _is_in_use(self, inode: int) -> bool:
@@ -233,6 +283,10 @@ class Leases:
         """Whether no other client can see the inode before it is recalled from this one."""
         return self._states.get(inode, NO_STATE).ownership is OWNED and self.valid()
 
+    def is_owner(self, inode: int) -> bool:
+        """Like `is_ours`, but also while the leases have run out."""
+        return self._states.ownership(inode) is OWNED
+
     def begin_write(self, inode: int) -> bool:
         """Begin to write data if this client owns the file. It owns the file until `end_write`.
 
@@ -243,7 +297,7 @@ class Leases:
         if (
             state.ownership is not OWNED
             or state.truncations
-            or self.writes_are_held
+            or (self.writes_are_held and inode not in self._finishing)
             or not self.valid()
         ):
             return False
@@ -267,18 +321,33 @@ class Leases:
             self._written.notify_all()
 
     def hold_writes(self, holds: bool) -> None:
-        """Let no write begin, or let them begin again."""
+        """Let no write begin, or let them begin again. Calls that have begun are finished."""
+        if holds and not self.writes_are_held:
+            for inode in self._users:
+                if self._is_in_call(inode) and inode not in self._finishing:
+                    self._finishing[inode] = None
+                    self._nursery.start_soon(self._finish_call, inode)
         self.writes_are_held = holds
         self._written.notify_all()
 
+    async def _finish_call(self, inode: int) -> None:
+        while self.writes_are_held and self._is_in_call(inode):
+            await self._users[inode].until_call_ends()
+        del self._finishing[inode]
+        self._written.notify_all()
+
+    def _is_in_call(self, inode: int) -> bool:
+        user = self._users.get(inode)
+        return user is not None and self.is_owner(inode) and user.is_in_call()
+
     async def until_writes_end(self) -> None:
-        """Return when no write is in progress."""
-        while self._writes:
+        """Return when no write is in progress, and no call that is being finished."""
+        while self._writes or self._finishing:
             await self._written.wait()
 
-    async def until_writes_may_begin(self) -> None:
-        """Return when writes are not held."""
-        while self.writes_are_held:
+    async def until_writes_may_begin(self, inode: int = 0) -> None:
+        """Return when writes are not held, or not those to this file."""
+        while self.writes_are_held and inode not in self._finishing:
             await self._written.wait()
 
     def changed(self, inodes: Iterable[int]) -> None:
@@ -413,9 +482,15 @@ class Leases:
         self._meter.recalls += 1
         self._check_session(message)
         ahead = self._ahead(rows.inode for rows in message.changing)
-        if ahead or self._may_truncate(message):
+        if ahead or self._may_truncate(message) or self._readers(message):
             return self._committed(message, ahead)
         return self._invalidate(message)
+
+    def _readers(self, message: Recall) -> list[FileUser]:
+        """Those who are reading a file that the recall will invalidate. They get a turn first."""
+        inodes = (rows.inode for rows in message.changing if not rows.read)
+        users = (self._users[i] for i in inodes if i in self._users and self.held.has_lease(i))
+        return [user for user in users if user.is_reading()]
 
     def _check_session(self, message: Recall) -> None:
         """Raise NO_SESSION if the session is lost: chunkservers have to hear of its end first."""
@@ -447,9 +522,15 @@ class Leases:
             self._send(ahead)
         while (wait_s := self._turn_left_s(ahead, pause_s)) > 0:
             await self._env.clock.sleep(wait_s)
-        ahead = self._ahead(ahead)  # other recalls may have ended
+        if readers := self._readers(message):
+            async with trio.open_nursery() as nursery:
+                for user in readers:
+                    nursery.start_soon(user.until_read)
+        ahead = self._ahead(rows.inode for rows in message.changing)  # other recalls may have ended
         self._release(ahead)
         for inode in ahead:
+            while inode in self._yielding:
+                await self._yielding[inode].wait()
             await self.until_released(inode)
         while self._may_truncate(message):
             await self._truncation_ended.wait()
@@ -482,9 +563,17 @@ class Leases:
         One release serves all recalls of an inode, and goes on when a recall is cancelled. The
         client that wants the inode asks again after a while, and would never get an inode that was
         changed again meanwhile. Each open file is released by itself: it may have much data to
-        write, and the other inodes do not wait for that.
+        write, and the other inodes do not wait for that. Nor do they wait for its call to end.
         """
-        new = [inode for inode in wanted if self._states.ownership(inode) is not RELEASING]
+        new = []
+        for inode in wanted:
+            if self._states.ownership(inode) is RELEASING or inode in self._yielding:
+                continue
+            if self._is_in_call(inode) or self._has_unserved_writers(inode):
+                self._yielding[inode] = trio.Event()
+                self._nursery.start_soon(self._release_after_call, inode)
+            else:
+                new.append(inode)
         opens = self.session.opens
         for inodes in (*([i] for i in new if i in opens), [i for i in new if i not in opens]):
             released = trio.Event()
@@ -493,6 +582,18 @@ class Leases:
             if inodes:
                 self._nursery.start_soon(self._commit_released, inodes, released)
         self._resumed.notify_all()  # see `until_resumed`
+
+    def _has_unserved_writers(self, inode: int) -> bool:
+        """Whether the file has just come, and the tasks that waited for it have not run yet."""
+        return self.waits.has_writers(inode) and self.is_owner(inode)
+
+    async def _release_after_call(self, inode: int) -> None:
+        while self._has_unserved_writers(inode):
+            await self.waits.left.wait()
+        while self._is_in_call(inode):
+            await self._users[inode].until_call_ends()
+        self._yielding.pop(inode).set()
+        self._release(self._ahead((inode,)))
 
     async def until_released(self, inode: int) -> None:
         """Return when the inode is not being released. The client may ask for it again then."""
@@ -517,22 +618,28 @@ class Leases:
             inode = rows.inode
             if self.held.knows_row(inode) and not rows.wholly:
                 self.held.invalidate(inode, rows.names)
+                self.held.note_recall(inode)
             else:
                 self._drop(inode)  # all of it is recalled, or it was not used since the last recall
             if rows.wholly:
                 self._others_may_write(inode)
+            self.waits.note_recalled(inode)
+            if inode in self._waivers:
+                self._waivers[inode] = False
         cached = [rows for rows in changing if self.caches.holds(rows.inode)]
         return self._invalidate_caches(changing, cached) if cached else self._recalled(changing)
 
     async def _invalidate_caches(
         self, changing: list[Changing], cached: list[Changing]
     ) -> Recalled:
-        for rows in cached:
+        # A file that had only a waiver must not be reported as leased.
+        leased = [rows for rows in cached if rows.inode not in self._waivers]
+        for rows in leased:
             self._states.add(rows.inode).invalidating += 1
         try:
             await self.caches.invalidate(cached)
         finally:
-            for rows in cached:
+            for rows in leased:
                 self._states[rows.inode].invalidating -= 1
                 self._states.tidy(rows.inode)
         return self._recalled(changing)
@@ -584,6 +691,7 @@ class Leases:
 
     def confirmed(self, registered: Registered, sent_at: float) -> None:
         """The leader has answered the heartbeat that was sent at `sent_at` (boottime)."""
+        self._end_waivers()
         if not registered.holds:
             self._invalidate_all()
         elif sent_at >= self._valid_until:
@@ -613,12 +721,15 @@ class Leases:
         The client owns its inodes until its session ends, so it keeps them.
         """
         own = self._states.ownership
-        self._invalidate_rows([inode for inode in self.held if own(inode) is not OWNED])
+        shared = [inode for inode in self.held if own(inode) is not OWNED]
+        if shared:
+            self._invalidate_rows(shared)
 
     def lose(self) -> None:
         """The session is lost: invalidate all rows, and take none that are in flight."""
         self._connection = None
         self._invalidate_all()
+        self.waits.end_all()
 
     def _invalidate_all(self) -> None:
         """Invalidate all rows, and own nothing."""
@@ -631,8 +742,7 @@ class Leases:
         for inode in inodes:
             self.held.drop(inode)
             self._others_may_write(inode)
-        if inodes:
-            self.caches.invalidate_all()
+        self.caches.invalidate_all()
 
 
 def _truncated_by(operation: Operation) -> Collection[int]:

@@ -18,6 +18,7 @@ import msgspec
 
 from dfs.client.masters.leader import Leader
 from dfs.client.meter import ClientMeter
+from dfs.client.rows._file_users import LeaseWait
 from dfs.client.rows.cache import HeldRows, Missing
 from dfs.client.rows.leases import Leases
 from dfs.config import Rpc
@@ -26,6 +27,7 @@ from dfs.messages.rows import GetRows, Rows, Wanted
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.queries import inode_record
 from dfs.rpc import Connection
+from dfs.rpc.calls import copy_of
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
 
@@ -33,6 +35,7 @@ A = TypeVar("A")
 
 ROUNDS = 16  # of asking for rows that a question turns out to need, until it fails
 REST_S = 0.1  # the first pause of changes, while the leader answers
+_LEASE_TRIES = 3  # an older leader gives no lease while the file is busy, but does not say so
 
 
 class RowReader:
@@ -124,18 +127,73 @@ class RowReader:
 
     async def begin_write(self, inode: int) -> None:
         """Return once this client may write to the file, until `Leases.end_write`."""
+        leases = self._leases
         for attempt in count():
-            await self._leases.until_writes_may_begin()
-            if self._leases.begin_write(inode):
+            await leases.until_writes_may_begin(inode)
+            if leases.begin_write(inode):
                 return
             if attempt > 1:  # another client is changing it, for a moment only
                 await Backoff(self._env, self._rpc).wait()
-            await self._leases.until_released(inode)
-            rows = await self.fetch((Wanted(inode, own=True),))
-            if any(fetched.inode == inode and not fetched.row for fetched in rows.inodes):
-                raise os_failure(errno.ENOENT, f"inode {inode}")
-            if self._leases.rights is not None:
-                self._leases.rights.check_write(inode, inode_record(_rows_of(rows), inode))
+            await leases.until_released(inode)
+            if leases.begin_write(inode):
+                return
+            if leases.is_owner(inode):  # it must not queue behind those that wait for it
+                self._check_write(inode, await self.fetch((Wanted(inode, own=True),)))
+                continue
+            with leases.waits.waiting(inode, own=True, now=self._env.clock.monotonic()) as wait:
+                self._check_write(inode, await self._ask_in_queue(inode, wait, own=True))
+
+    def _check_write(self, inode: int, rows: Rows) -> None:
+        _must_exist(inode, rows)
+        if self._leases.rights is not None:
+            self._leases.rights.check_write(inode, inode_record(_rows_of(rows), inode))
+
+    async def ask_for_lease(self, inode: int) -> bool:
+        """Wait in the queue of an open file. Returns whether to pause before the next attempt.
+
+        The caller has to look whether the file is covered now. Raises ENOENT.
+        """
+        leases = self._leases
+        with leases.waits.waiting(inode, own=False, now=self._env.clock.monotonic()) as wait:
+            if leases.is_owner(inode) and not leases.valid():
+                await self.fetch((Wanted(inode),))  # raises if there is no leader
+                return not leases.covers(inode)
+            for attempt in range(_LEASE_TRIES):
+                if attempt:
+                    await Backoff(self._env, self._rpc).wait()
+                rows = await self._ask_in_queue(inode, wait, own=False)
+                if leases.covers(inode):
+                    return False
+                _must_exist(inode, rows)
+                if not leases.valid() or any(one.leased for one in rows.inodes):
+                    return True
+            if not wait.is_recalled:
+                leases.waive(inode)
+                leases.waits.note_granted(inode, own=False)
+        return False
+
+    async def _ask_in_queue(self, inode: int, wait: LeaseWait, *, own: bool) -> Rows:
+        """Ask once no other task does. Raises the Failure of that task's request, too."""
+        while wait.is_asking:
+            await wait.asked.wait()
+            if wait.failure is not None:
+                raise copy_of(wait.failure)
+        wanted = (Wanted(inode, own=own, waits=True),)
+
+        def make() -> GetRows:
+            wait.is_recalled = False
+            waited_ms = int(1000 * (self._env.clock.monotonic() - wait.since))
+            return GetRows(self._leases.session.number, wanted, waited_ms)
+
+        wait.is_asking, wait.failure = True, None
+        try:
+            return await self._leader.ask(make, Rows, arrived=self._leases.arrived)
+        except Failure as failure:
+            wait.failure = failure
+            raise
+        finally:
+            wait.is_asking = False
+            wait.asked.notify_all()
 
     async def fetch(self, wanted: Iterable[Wanted]) -> Rows:
         """The leader's rows, with all changes that were made here. Leased ones are held, too.
@@ -191,6 +249,11 @@ async def by_halves(limit: int, ask: Callable[[int], Awaitable[A]]) -> A:
             if failure.code is not Code.TOO_LARGE or limit == 1:
                 raise
         limit = -(-limit // 2)
+
+
+def _must_exist(inode: int, answer: Rows) -> None:
+    if any(rows.inode == inode and not rows.row for rows in answer.inodes):
+        raise os_failure(errno.ENOENT, f"inode {inode}")
 
 
 def _rows_of(answer: Rows) -> HeldRows:

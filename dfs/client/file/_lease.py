@@ -1,0 +1,95 @@
+"""The lease on one open file, for a cache of its data outside of this client: a kernel's pages.
+
+Data that is read while the lease `is_held` stays right until `Caches.invalidate` or
+`Caches.invalidate_all` is called, or `valid_s` is over.
+
+A leader may have no lease to give: the file's size cannot be recovered, a credential has used up
+its share, or the leader is of an older release. The file stays readable all the same, under a
+*waiver* (`Leases.waive`), which ends with the next recall or heartbeat.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Awaitable, Callable
+
+from dfs.client.file.data_cache import KnownFile
+from dfs.client.rows._file_users import FileUser
+from dfs.client.shared import Shared
+from dfs.errors import Code, Failure
+from dfs.namespace import snapshot_inodes
+
+
+class FileLease:
+    """One for all handles of an inode. `begin_write` returns when a write may begin."""
+
+    def __init__(
+        self, shared: Shared, file: KnownFile, begin_write: Callable[[], Awaitable[None]]
+    ) -> None:
+        self._shared = shared
+        self._leases = shared.leases
+        self._file = file
+        self._begin_write = begin_write
+        self._user: FileUser | None = None
+        is_history = snapshot_inodes.is_history(file.inode)
+        self._needs_none = is_history and not snapshot_inodes.is_leased(file.inode)
+
+    @property
+    def is_held(self) -> bool:
+        """Whether nobody else can change the data before this client has answered a recall.
+
+        False from the moment in which a recall begins to invalidate the file.
+        """
+        if self._file.lost is not None:
+            return False
+        return self._needs_none or self._leases.covers(self._file.inode)
+
+    def valid_s(self) -> float:
+        """Seconds until the session's leases run out here; 0 if it is lost."""
+        return self._leases.left_s() if self._file.lost is None else 0.0
+
+    async def until_held(self) -> None:
+        """Return in a step in which `is_held` is true. Raises as a read does."""
+        if self.is_held:
+            return
+        backoff = self._shared.backoff()
+        while not self.is_held:
+            self._file.must_not_be_lost()
+            if backoff.is_over:
+                text = f"inode {self._file.inode}: the leader has confirmed no lease in time"
+                raise Failure(Code.UNAVAILABLE, text, errno=errno.EIO)
+            try:
+                is_in_vain = await self._shared.rows.ask_for_lease(self._file.inode)
+            except Failure as failure:
+                if failure.errno == errno.ENOENT:
+                    await self._file.size()  # raises ESTALE, with the reason
+                raise
+            if is_in_vain:
+                await backoff.wait()
+
+    @property
+    def is_owned(self) -> bool:
+        return self._file.lost is None and self._file.is_ours
+
+    async def own(self) -> None:
+        """Get ownership, and count as a use of the turn. Raises as a write does."""
+        self._file.must_not_be_lost()
+        await self._shared.patiently(self._begin_write, clients=False)
+        self._leases.end_write(self._file.inode)
+        self._file.must_not_be_lost()
+
+    async def size(self) -> int:
+        """The file's size as a reader here sees it."""
+        self._file.must_not_be_lost()
+        return await self._file.size()
+
+    @property
+    def user(self) -> FileUser | None:
+        """Recalls and snapshots wait for it. It is forgotten when the file is closed or lost."""
+        return self._user
+
+    @user.setter
+    def user(self, user: FileUser | None) -> None:
+        self._user = user
+        if self._file.lost is None:  # otherwise the inode may be open anew
+            self._leases.set_user(self._file.inode, user)

@@ -1,0 +1,81 @@
+"""Simulated clients that have one file open, with stand-ins for their kernels and programs."""
+
+from __future__ import annotations
+
+from contextlib import AsyncExitStack, contextmanager
+
+from dfs.client.rows.dependent_caches import NoCaches, every
+from dfs.messages.common import ROOT
+from dfs.runtime.broadcast import Broadcast
+from tests.support.scenarios import simulate, write_file
+
+
+class Programs:
+    """A `FileUser` whose calls a test opens and ends."""
+
+    def __init__(self):
+        self._calls = 0
+        self._ended = Broadcast()
+
+    @contextmanager
+    def call(self):
+        self._calls += 1
+        try:
+            yield
+        finally:
+            self._calls -= 1
+            self._ended.notify_all()
+
+    def is_in_call(self):
+        return self._calls > 0
+
+    async def until_call_ends(self):
+        await self._ended.wait()
+
+    def is_reading(self):
+        return False
+
+    async def until_read(self):
+        pass
+
+
+class Node(NoCaches):
+    """A client with the file open. It counts how often its caches are invalidated."""
+
+    def __init__(self, name, client, file):
+        self.name, self.client, self.file, self.lease = name, client, file, file.lease
+        self.invalidations = self.total_invalidations = 0
+        client.shared.leases.caches = self
+
+    def holds(self, inode):
+        return self.client.is_open(inode)
+
+    async def invalidate(self, changing):
+        self.invalidations += any(rows.inode == self.file.inode for rows in changing)
+
+    def invalidate_all(self, chosen=every):
+        self.total_invalidations += 1
+
+
+class Scene:
+    def __init__(self, cluster):
+        self.cluster, self.nodes, self.inode = cluster, [], 0
+        self.clock = cluster.world.clock
+
+
+def play(tmp_path, story, *, nodes, **how):
+    """Run the story with so many nodes, which have the file `f` of four bytes open."""
+
+    async def scenario(cluster):
+        scene = Scene(cluster)
+        async with AsyncExitStack() as stack:
+            for name in (f"node{number}" for number in range(nodes)):
+                client = await stack.enter_async_context(cluster.client(name, sync=False))
+                if not scene.inode:
+                    await cluster.until_registered(client, 3)
+                    scene.inode = await write_file(client, b"f", b"data", sync=True)
+                file = await client.open_file(scene.inode, ROOT, write=True)
+                scene.nodes.append(Node(name, client, file))
+            await story(scene)
+
+    simulate(tmp_path, scenario, **how)
