@@ -10,7 +10,6 @@ been killed. Then they serve nobody, and the others are preferred as the source 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 
@@ -18,6 +17,7 @@ import trio
 
 from chunkserver.disk.store import Store
 from chunkserver.fence import Fence
+from dfs._parallel import for_each
 from dfs.errors import Failure
 from dfs.messages.snapshots import Frozen, SyncFrozen
 from dfs.rpc import Request
@@ -41,19 +41,16 @@ async def _sync_all(store: Store, request: Request) -> list[int]:
     """Returns the replicas in use on stuck disks. A resync takes these out of their chunks."""
     stuck = list(filter(store.is_stuck, (*store.in_use(), *store.turns.handles())))
     frozen = (handle for handle in store.in_use() if handle < request.message.frontier)
-    due = iter([handle for handle in frozen if not store.is_stuck(handle)])
-    async with trio.open_nursery() as nursery:
-        for _ in range(AT_ONCE):
-            nursery.start_soon(_sync_some, store, due, request)
-    return stuck
+    due = [handle for handle in frozen if not store.is_stuck(handle)]
 
-
-async def _sync_some(store: Store, due: Iterator[int], request: Request) -> None:
-    for handle in due:
+    async def sync(handle: int) -> None:
         with suppress(Failure):
             await store.sync(handle, clean=True)
         request.is_at_work()
         await trio.lowlevel.checkpoint()  # a fast disk's syncs do not yield
+
+    await for_each(due, sync, at_once=AT_ONCE)
+    return stuck
 
 
 async def fence_while_away(env: Env, store: Store, fence: Fence) -> None:

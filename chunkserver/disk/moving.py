@@ -42,6 +42,7 @@ from chunkserver.disk.format import block_bits, block_count
 from chunkserver.disk.incoming import IncomingReplicas
 from chunkserver.disk.replica import Replica
 from chunkserver.disk.store import ReplicaEntry, Store
+from dfs._parallel import for_each
 from dfs.config import ChunkserverLimits
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES, runs_in
@@ -114,16 +115,13 @@ class ReplicaMover:
 
     async def relieve(self, handles: Collection[int]) -> None:
         """Move those of these replicas to sound disks that are on suspect ones."""
-        waiting = iter(handles)
-        async with trio.open_nursery() as nursery:
-            for _ in range(_AT_ONCE):
-                nursery.start_soon(self._relieve_some, waiting)
+        await for_each(filter(self._store.has, handles), self._relieve_one, at_once=_AT_ONCE)
 
-    async def _relieve_some(self, waiting: Iterator[int]) -> None:
-        for entry in map(self._store.find, filter(self._store.has, waiting)):
-            target = self._target(entry)
-            if entry.directory.health.is_suspect and target and not target.health.is_suspect:
-                await self._try_move(entry, entry.directory, target)
+    async def _relieve_one(self, handle: int) -> None:
+        entry = self._store.find(handle)
+        target = self._target(entry)
+        if entry.directory.health.is_suspect and target and not target.health.is_suspect:
+            await self._try_move(entry, entry.directory, target)
 
     async def _even_out(self) -> None:
         """Move replicas off each disk that is much fuller than another, the fullest first."""

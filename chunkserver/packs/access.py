@@ -12,20 +12,21 @@ Errors: CORRUPT if too much is damaged or missing; UNAVAILABLE if servers may co
 from __future__ import annotations
 
 import logging
+import operator
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import TypeVar
 
-import trio
 import xxhash
 from msgspec.structs import replace
 
 from chunkserver.packs.storage import LABEL, PackStorage
+from dfs._parallel import for_each
 from dfs.chunk import bodies, codes
 from dfs.chunk.checksums import checksum, piece_checksums
 from dfs.config import Chunkserver
-from dfs.errors import Code, Failure, first_failure
+from dfs.errors import Code, Failure
 from dfs.layout import block_pieces
 from dfs.messages.metadata import Replica
 from dfs.messages.packs import Place, ReadBody, WriteBody
@@ -278,18 +279,10 @@ class BodyAccess:
 async def together(calls: Iterable[Callable[[], Awaitable[None]]]) -> None:
     """Make the calls at the same time. Raises the first Failure."""
     first, *others = calls
-    if not others:
-        await first()
-        return
-    try:
-        async with trio.open_nursery() as nursery:
-            for call in (first, *others):
-                nursery.start_soon(call)
-    except* Failure as group:
-        failure = first_failure(group)
+    if others:
+        await for_each((first, *others), operator.call)
     else:
-        return
-    raise failure
+        await first()
 
 
 def _unreadable(place: Place, failures: Sequence[Failure], spare: int) -> Failure:

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import TypeVar
 
-import trio
-
+from dfs._parallel import for_each
 from dfs.client import Client
 from dfs.errors import Failure, Refusal
 from dfs.files.trees import StoppedError
@@ -23,22 +22,8 @@ def batches(items: Sequence[T], size: int = FILES_MAX) -> Iterator[tuple[T, ...]
 
 async def in_parallel(items: Sequence[T], work: Callable[[T], Awaitable[None]]) -> None:
     """After an error no more items are begun. Those in progress are finished, not cancelled."""
-    following, errors = iter(items), list[Exception]()
-
-    async def run() -> None:
-        try:
-            for item in following:
-                if errors:
-                    return
-                await work(item)
-        except (Failure, Refusal, StoppedError) as error:
-            errors.append(error)
-
-    async with trio.open_nursery() as nursery:
-        for _ in range(min(AT_ONCE, len(items))):
-            nursery.start_soon(run)
-    if errors:
-        raise errors[0]
+    expected = Failure, Refusal, StoppedError
+    await for_each(items, work, at_once=AT_ONCE, on_failure="finish", expected=expected)
 
 
 async def compare(client: Client, pairs: Sequence[tuple[int, int]]) -> list[Comparison]:

@@ -22,13 +22,14 @@ from typing import TypeVar
 import trio
 from msgspec.structs import replace
 
+from dfs import _parallel
 from dfs.chunk import bitmaps
 from dfs.chunk.checksums import piece_checksums, unpack_checksums
 from dfs.client.chunks.copy_on_write import Copies
 from dfs.client.chunks.tables import BlockTable
 from dfs.client.file.budget import ByteBudget
 from dfs.client.shared import Shared
-from dfs.errors import KEY_WITHHELD, Code, Failure, first_failure, ignoring
+from dfs.errors import KEY_WITHHELD, Code, Failure, ignoring
 from dfs.layout import BLOCK_BYTES, BLOCKS_PER_CHUNK, CHUNK_BYTES
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkLocation
@@ -62,21 +63,7 @@ UNREADABLE_S, AGAIN_S = 600.0, 10.0  # until a chunk that the source cannot read
 
 async def for_each(items: Iterable[T], work: Callable[[T], Awaitable[None]], at_once: int) -> None:
     """Do the work for all items, several at a time. Raises the first Failure."""
-    following = iter(items)
-
-    async def go_on() -> None:
-        for item in following:
-            await work(item)
-
-    try:
-        async with trio.open_nursery() as nursery:
-            for _ in range(at_once):
-                nursery.start_soon(go_on)
-    except* Failure as group:
-        failure = first_failure(group)
-    else:
-        return
-    raise failure
+    await _parallel.for_each(items, work, at_once=at_once)
 
 
 class Extents:
@@ -111,7 +98,7 @@ class Extents:
                 await self._stage(at, value)
             self.pending_bytes -= _size_of(same)
 
-        await for_each(by_chunk.values(), stage_all, min(len(by_chunk), CHUNKS_AT_ONCE))
+        await for_each(by_chunk.values(), stage_all, CHUNKS_AT_ONCE)
 
     async def _stage(self, at: bytes, value: bytes) -> None:
         since = math.inf  # it has been unreadable
@@ -211,7 +198,7 @@ class Extents:
             fetched[piece[0]] = data
 
         pieces = bitmaps.pieces(blocks, BLOCKS_AT_ONCE * BLOCK_BYTES)
-        await for_each(pieces, fetch, min(len(pieces), PIECES_AT_ONCE))
+        await for_each(pieces, fetch, PIECES_AT_ONCE)
         return fetched
 
 

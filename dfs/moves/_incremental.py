@@ -14,16 +14,17 @@ in memory, a few hundred bytes for each name.
 from __future__ import annotations
 
 import errno
+import operator
 import stat
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
 import msgspec
-import trio
 import xxhash
 from msgspec.structs import replace
 
+from dfs._parallel import for_each
 from dfs.errors import Code, Failure, ignoring
 from dfs.files.tree_copies import AT_ONCE, link
 from dfs.files.trees import Item, entries
@@ -32,7 +33,7 @@ from dfs.messages.operations import RemoveDirectory, SetAttributes, SetBirthTime
 from dfs.messages.trash import SetKeep
 from dfs.moves import comparing
 from dfs.moves.comparing import Pair, Successor
-from dfs.moves.copying import ShardCopier, days_of, one_failure
+from dfs.moves.copying import ShardCopier, days_of
 from dfs.namespace import flags
 from dfs.namespace.paths import join
 from dfs.upgrade.levels import BIRTH_TIMES
@@ -107,7 +108,7 @@ class IncrementalCopy:
         await self._files.commit()
         copied = progress.files
         progress.begin(checking)
-        await _concurrently(self._comparisons())
+        await for_each(self._comparisons(), operator.call, at_once=AT_ONCE)
         await self._set_birth_times()
         return copied
 
@@ -208,7 +209,9 @@ class IncrementalCopy:
                 inside[item.name] = await self._link_or_copy(parent, item, copy)
             else:
                 files.append(item)
-        await _concurrently(partial(self._copy, parent, one, inside[one.name]) for one in files)
+        await for_each(
+            files, lambda one: self._copy(parent, one, inside[one.name]), at_once=AT_ONCE
+        )
 
     async def _link_or_copy(self, parent: int, item: Item, new: _Copy) -> _Copy:
         known = self._hard_linked.get(new.original)
@@ -249,7 +252,7 @@ class IncrementalCopy:
         async def read(directory: _Copy) -> None:
             days[directory] = await days_of(self._files, directory.original)
 
-        await _concurrently(partial(read, one) for _, one, _ in self._directories())
+        await for_each((one for _, one, _ in self._directories()), read, at_once=AT_ONCE)
         await self._client.cluster_call(SetKeep(self._top.inode, AS_ABOVE, ROOT))
         for _, above, inside in self._directories():
             for one in inside.values():
@@ -292,18 +295,3 @@ class IncrementalCopy:
             for start in range(0, len(times), BIRTH_TIMES_AT_ONCE):
                 some = tuple(times[start : start + BIRTH_TIMES_AT_ONCE])
                 await self._files.perform(SetBirthTimes(self._top.inode, some))
-
-
-async def _concurrently(works: Iterable[Work]) -> None:
-    """Do up to `AT_ONCE` at a time. Raises the first Failure."""
-    remaining = iter(works)
-
-    async def worker(first: Work) -> None:
-        await first()
-        for work in remaining:
-            await work()
-
-    with one_failure():
-        async with trio.open_nursery() as nursery:
-            for _, work in zip(range(AT_ONCE), remaining, strict=False):
-                nursery.start_soon(worker, work)

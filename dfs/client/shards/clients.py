@@ -15,6 +15,7 @@ from typing import TypeVar
 
 import trio
 
+from dfs._parallel import for_each
 from dfs.client.client import SILENCE_S, Client, no_shard
 from dfs.errors import Code, Failure
 from dfs.messages.shards import Shard, Shards
@@ -140,19 +141,7 @@ class ShardClients:
 
 async def with_each(shards: Iterable[T], work: Callable[[T], Awaitable[object]]) -> None:
     """Do the work for all shards at once. Raises the first Failure when all have ended."""
-    failures: list[Failure] = []
-
-    async def attempt(shard: T) -> None:
-        try:
-            await work(shard)
-        except Failure as failure:
-            failures.append(failure)
-
-    async with trio.open_nursery() as nursery:
-        for shard in shards:
-            nursery.start_soon(attempt, shard)
-    if failures:
-        raise failures[0]
+    await for_each(shards, work, on_failure="finish")
 
 
 async def _greet(client: Client) -> bool:

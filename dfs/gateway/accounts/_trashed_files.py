@@ -6,12 +6,12 @@ import errno
 import stat
 from functools import partial
 
-import trio
 from msgspec.structs import replace
 
+from dfs._parallel import for_each
 from dfs.client import Client
 from dfs.client.paging import Pages
-from dfs.errors import Failure, first_failure, ignoring, os_failure
+from dfs.errors import ignoring, os_failure
 from dfs.gateway.accounts._team_trees import Change
 from dfs.messages.common import ROOT
 from dfs.messages.trash import ListEmptied, ListLost, LostNames, ShowLost
@@ -50,17 +50,11 @@ def _pages(client: Client, first: _Listing) -> Pages[_Listing, LostNames]:
 
 
 async def _change_all(client: Client, shown: dict[int, ShowLost], change: Change) -> None:
-    async def work() -> None:
-        while shown:
-            with ignoring(errno.ENOENT, errno.EPERM):  # expired meanwhile, or immutable
-                await _change_one(client, *shown.popitem(), change)
+    async def work(inode: int) -> None:
+        with ignoring(errno.ENOENT, errno.EPERM):  # expired meanwhile, or immutable
+            await _change_one(client, inode, shown[inode], change)
 
-    try:
-        async with trio.open_nursery() as nursery:
-            for _ in range(min(AT_ONCE, len(shown))):
-                nursery.start_soon(work)
-    except* Failure as group:
-        raise first_failure(group) from None
+    await for_each(reversed(shown), work, at_once=AT_ONCE)
 
 
 async def _change_one(client: Client, inode: int, show: ShowLost, change: Change) -> None:

@@ -16,12 +16,11 @@ import bisect
 import errno
 import logging
 import stat
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import aclosing
 from typing import NamedTuple
 
-import trio
-
+from dfs._parallel import for_each
 from dfs._search_query import PAGE_MAX, QueryError, SearchQuery
 from dfs.client import Client, _services
 from dfs.client.shards.isolation import has_missed, unless_away
@@ -241,21 +240,14 @@ class ExactSearcher(Searcher):
         hits = {hit.inode: hit for hit in candidates.by_name} | in_text
         ordered = [hits[inode] for inode in sorted(hits)]
 
-        async def check(pending: Iterable[Hit]) -> None:
-            for hit in pending:
-                await self._check(hit, in_text=hit.inode in in_text)
+        async def check(hit: Hit) -> None:
+            await self._check(hit, in_text=hit.inode in in_text)
 
         for start in range(0, len(ordered), CHECKED_AT_ONCE):
             some = ordered[start : start + CHECKED_AT_ONCE]
             places = [(hit.folder, hit.name) for hit in some if hit.inode not in self._tops]
             await _services.prefetch_names(self._client, self._shard, places)
-            pending = iter(some)
-            try:
-                async with trio.open_nursery() as nursery:
-                    for _ in range(AT_ONCE):
-                        nursery.start_soon(check, pending)
-            except* Failure as group:
-                raise group.exceptions[0] from None
+            await for_each(some, check, at_once=AT_ONCE)
             self._searched_to = some[-1].inode
         if candidates.scanned_to is None:
             self._end_shard()

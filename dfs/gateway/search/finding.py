@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 import trio
 
+from dfs._parallel import for_each
 from dfs._search_query import KINDS as KINDS
 from dfs._search_query import QUESTION_MAX as QUESTION_MAX
 from dfs.client import Client, _services
@@ -133,12 +134,7 @@ class Searcher:
         async def search(part: Searcher) -> None:
             await unless_away(self._client, next(iter(part._tops)), part._find_in_shard, None)
 
-        try:
-            async with trio.open_nursery() as nursery:
-                for part in parts:
-                    nursery.start_soon(search, part)
-        except* Failure as group:
-            raise group.exceptions[0] from None
+        await for_each(parts, search)
         return [named, *(part._found for part in parts)]
 
     def _for_shard(self, shard: int, tops: Sequence[Node]) -> Searcher:
@@ -247,7 +243,8 @@ class Searcher:
     async def _checked(self, hits: Sequence[Hit], in_text: bool) -> list[Node | None]:
         nodes: list[Node | None] = [None] * len(hits)
 
-        async def check(at: int, hit: Hit) -> None:
+        async def check(at: int) -> None:
+            hit = hits[at]
             self._ancestries.remember(hit.inode, hit.folder, hit.name)
             async with aclosing(self._finder.all_by_id(hit.inode)) as names:
                 async for node in names:
@@ -255,13 +252,8 @@ class Searcher:
                         nodes[at] = node
                         return
 
-        try:
-            async with trio.open_nursery() as nursery:
-                for at, hit in enumerate(hits):
-                    if hit.inode not in self._found.files:
-                        nursery.start_soon(check, at, hit)
-        except* Failure as group:
-            raise group.exceptions[0] from None
+        unknown = (at for at, hit in enumerate(hits) if hit.inode not in self._found.files)
+        await for_each(unknown, check)
         return nodes
 
     def _is_listed(self, node: Node) -> bool:

@@ -27,7 +27,7 @@ import msgspec
 import trio
 
 from dfs.client import Client, _services
-from dfs.errors import ChangedError, Code, Failure, ignoring
+from dfs.errors import ChangedError, Code, Failure, first_failure, ignoring
 from dfs.files.documents import Documents
 from dfs.files.user_files import HIDDEN
 from dfs.gateway.common.encrypted_folders import is_marked
@@ -270,7 +270,7 @@ class Indexer:
                 for _ in range(AT_ONCE if order else 0):
                     nursery.start_soon(self._index_files, files, until_s)
         except* Failure as group:
-            raise group.exceptions[0] from None
+            raise first_failure(group) from None
         return bool(order)
 
     async def _index_files(self, inodes: Iterator[int], until_s: float) -> None:

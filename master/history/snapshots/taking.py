@@ -34,13 +34,14 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any
 
 import trio
 
-from dfs.errors import Code, Failure, first_failure
+from dfs._parallel import for_each
+from dfs.errors import Code, Failure
 from dfs.messages.common import Refused
 from dfs.messages.snapshots import Frozen, HandOver, Resume, Snapshot, SyncFrozen
 from dfs.rpc import Connection
@@ -148,12 +149,12 @@ class Taking:
         self.step = "clients hand over what they have written"
         left = dict.fromkeys(self._leases.holders.sessions())
         with self._env.clock.move_on_after(patience_s):
-            await _for_each(partial(self._ask_patiently, left), left)
+            await for_each(left, partial(self._ask_patiently, left))
         self._slow.update(left)
         names = {session: self._name(session) for session in left}
         self.step = "waiting for " + (", ".join(names.values()) or "the files of dead clients")
         with self._env.clock.move_on_after(self._limits.hand_over_s) as scope:
-            await _for_each(partial(self._ask_or_end, left, pauses=False), left)
+            await for_each(left, partial(self._ask_or_end, left, pauses=False))
             await self._leases.until_reported()
         if scope.cancelled_caught and not await self._outwait(left, pauses=False):
             raise busy(self._lacking(left))
@@ -167,7 +168,7 @@ class Taking:
         if not left or not all(credentials.of_session(self._tables, one) for one in left):
             return False
         with self._env.clock.move_on_after(STALL_S + self._limits.hand_over_s):
-            await _for_each(partial(self._ask_or_end, left, pauses=pauses), left)
+            await for_each(left, partial(self._ask_or_end, left, pauses=pauses))
         return not left
 
     def _slow_down_volumes(self) -> None:
@@ -249,7 +250,7 @@ class Taking:
         self.step = "waiting for " + ", ".join(map(self._name, left))
         self._leases.pausing_first = dict(left)
         with self._env.clock.move_on_after(self._limits.hand_over_s):
-            await _for_each(partial(self._ask_or_end, left, pauses=True), left)
+            await for_each(left, partial(self._ask_or_end, left, pauses=True))
         if left and not await self._outwait(left, pauses=True):
             raise busy(self._lacking(left))
 
@@ -262,7 +263,7 @@ class Taking:
                 return
             asked.update(left)
             if left:
-                await _for_each(partial(self._ask_or_end, left, pauses=True), left)
+                await for_each(left, partial(self._ask_or_end, left, pauses=True))
             else:
                 await self._env.clock.sleep(AGAIN_S)
 
@@ -312,8 +313,8 @@ class Taking:
         away = tuple(id for id in self._all_servers() if id not in servers)
         order = SyncFrozen(record.frontier, away)
         try:
-            await _for_each(self._resync.retire_version, self._leases.size_recovery.stuck_chunks())
-            await _for_each(partial(self._sync, order, doubtful), servers)
+            await for_each(self._leases.size_recovery.stuck_chunks(), self._resync.retire_version)
+            await for_each(servers, partial(self._sync, order, doubtful))
         except Failure as failure:
             self._leases.check_leading()
             return f"a chunkserver has not synced its data: {failure.message}"
@@ -336,16 +337,3 @@ class Taking:
     async def _until(self, condition: Callable[[], bool]) -> None:
         while not condition():
             await self._env.clock.sleep(AGAIN_S)
-
-
-async def _for_each(work: Callable[[int], Awaitable[None]], numbers: Iterable[int]) -> None:
-    """Do the work for all numbers at once. Raises the first Failure."""
-    try:
-        async with trio.open_nursery() as nursery:
-            for number in tuple(numbers):
-                nursery.start_soon(work, number)
-    except* Failure as group:
-        failure = first_failure(group)
-    else:
-        return
-    raise failure

@@ -69,7 +69,7 @@ def forget_outages(taps: Taps) -> None:
 @directed("written_chunks_move_to_the_servers_other_disk")
 def keep_written_chunks_on_a_slow_disk(taps: Taps) -> None:
     """A server does not use its sound disks for chunks that are being written."""
-    taps.edit(ReplicaMover.relieve, "iter(handles)", "iter(())")
+    taps.edit(ReplicaMover.relieve, "has, handles", "has, ()")
 
 
 @directed("a_slow_server_keeps_copies_that_have_no_other_place")

@@ -9,6 +9,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from dfs._parallel import for_each
 from dfs.client.chunks.preallocation import ChunkPreallocator
 from dfs.client.file.data_cache import KnownFile
 from dfs.client.rows.leases import Leases
@@ -16,7 +17,6 @@ from dfs.client.snapshot_pause import Pause
 from dfs.errors import Failure
 from dfs.namespace.tables import EXTENTS
 from master.clients.requests import Clients
-from master.history.snapshots import taking
 from master.history.snapshots.taking import Taking
 from master.state import chunkmap
 from master.state.past import Past
@@ -61,7 +61,7 @@ def let_late_sessions_write(taps: Taps) -> None:
     async def pause_all(self: Taking, left: dict[int, None]) -> None:
         left.update(dict.fromkeys(self._leases.holders.sessions()))
         asked.update(left)
-        await taking._for_each(partial(self._ask_or_end, left, pauses=True), left)
+        await for_each(left, partial(self._ask_or_end, left, pauses=True))
         await self._until(self._ends_are_known)
 
     async def register(original: Any, clients: Clients, request: Any) -> Any:

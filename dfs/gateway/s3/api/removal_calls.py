@@ -6,8 +6,7 @@ import errno
 import os
 from typing import Any
 
-import trio
-
+from dfs._parallel import for_each
 from dfs.client import origin
 from dfs.errors import Failure, ignoring
 from dfs.gateway.s3 import xml
@@ -169,15 +168,11 @@ async def delete_objects(call: Call) -> Response:
         # Checked before any object is deleted.
         raise S3Error("MalformedXML", "each Object has a Key")
     results: list[tuple[str, dict[str, Any]]] = [("", {})] * len(wanted)
-    following = iter(enumerate(wanted))
 
-    async def delete_some() -> None:
-        for place, one in following:
-            results[place] = await _delete_one(call, one)
+    async def delete(place: int) -> None:
+        results[place] = await _delete_one(call, wanted[place])
 
-    async with trio.open_nursery() as nursery:
-        for _ in range(min(AT_A_TIME, len(wanted))):
-            nursery.start_soon(delete_some)
+    await for_each(range(len(wanted)), delete, at_once=AT_A_TIME)
     is_quiet = body.get("Quiet") == "true"
     answer = {
         "Deleted": [] if is_quiet else [entry for kind, entry in results if kind == "Deleted"],
