@@ -207,7 +207,7 @@ def test_wrong_tokens_and_requests_get_the_errors_of_the_protocol(tmp_path):
 
 def test_a_key_without_its_own_limits_does_not_work(tmp_path):
     async def scene(s: Inside) -> None:
-        with pytest.raises(S3Error, match=r"need dfs 0\.17\.0"):
+        with pytest.raises(S3Error, match=r"need dfs 0\.19\.0"):
             await s.parts._key_ring.create(Key("", 0, 0), Limits(read_only=True))
         key = await new_key(s.gateway, ALICE, read_only=True)
         document = LIMITED + key.access_key
