@@ -351,7 +351,7 @@ def test_kills_neither_exceed_the_budget_nor_lose_a_return(run, seed, expected_l
 def test_returning_is_refused_until_the_upgrade_is_finished(run, monkeypatch):
     async def scenario(p: Packs) -> None:
         await cold_files(p, None, before=2)
-        with pytest.raises(Failure, match=r"when all nodes run dfs 0\.17\.0"):
+        with pytest.raises(Failure, match=r"when all nodes run dfs 0\.19\.0"):
             await p.change(returns=AT_ONCE)
         monkeypatch.setattr(upgrade, "HIGHEST", TWO_WAY_TIERS)
         await p.cluster.leadership().upgrade.run()
