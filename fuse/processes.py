@@ -133,6 +133,8 @@ def _is_zombie(pidfd: int) -> bool:
 
 
 def _watch_one_of(pids: Iterable[int], wanted: Identity) -> int | None:
+    import dfs.runtime  # noqa: F401  (adds `os.pidfd_open`; `dfs sync` need not wait for it)
+
     for pid in pids:
         try:
             if identity_of(pid) != wanted:

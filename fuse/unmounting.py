@@ -55,6 +55,7 @@ def umount(directory: str, lazy: bool, force: bool) -> None:
 
 def _end_at_once(mounted: Mounted) -> None:
     """Abort the mount, and signal its process not to write what it still has."""
+    import dfs.runtime  # noqa: F401  (adds `signal.pidfd_send_signal`)
     from dfs.daemon.process import AGAIN_S
 
     about = _describe_quickly(mounted.mountpoint)

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NoReturn
 
+import dfs.runtime  # noqa: F401  (adds `os.memfd_create`)
 from dfs.config import text_file
 from dfs.errors import Code, Failure
 

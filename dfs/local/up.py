@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from dfs import config
 from dfs.errors import Code, Failure
-from dfs.local import configure, gateway, mounts, processes, readiness, state
+from dfs.local import _owner, configure, gateway, mounts, processes, readiness, state
 from dfs.local.launcher import Launcher
 from dfs.local.layout import CHUNKSERVER, Member, Root
 from dfs.local.state import HOST, State
@@ -25,6 +25,7 @@ _PORTS_FROM, _PORTS_TO, _PORTS_STEP = 20_000, 32_000, state.PORTS
 _PORT_TRIES = 40
 _ANSWER_S = 5.0  # a mount that needs longer for statfs counts as hung
 _END_S = 10.0
+_FUSE_DEVICE = "/dev/fuse"  # fusermount3 opens it with the rights of its caller
 
 Report = Callable[[str], None]
 
@@ -69,6 +70,7 @@ async def up(env: Env, root: Root, options: UpOptions, report: Report) -> State:
         await _set_tiers(env, root, options)
         with Launcher() as launcher:
             await start_servers(env, root, wanted, launcher, options.timeout_s, report)
+            await _owner.give_to_user(env, root)
             for shard in range(1, wanted.shards):
                 await _start_shard(env, root, wanted, shard, launcher, options, report)
             for mount in wanted.mount_members():
@@ -216,6 +218,9 @@ def _check_mount_points(root: Root, wanted: State, member: Member | None) -> Non
     """Check the requested mount point before anything is written or started."""
     if member is None or processes.running(root, member):
         return
+    if os.path.exists(_FUSE_DEVICE) and not os.access(_FUSE_DEVICE, os.R_OK | os.W_OK):
+        remedy = f"`sudo chmod 666 {_FUSE_DEVICE}` gives it its usual mode"
+        raise Failure(Code.CONFIG, f"cannot mount, since you may not open {_FUSE_DEVICE}: {remedy}")
     directory = wanted.mounts[member.id]
     found = mounts.mounted_at(directory)
     if found is None:

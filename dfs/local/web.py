@@ -96,8 +96,7 @@ async def _make_login(env: Env, client: Client, machine: Machine) -> Login:
         account = await _draft(registry, machine, uid, gid)
         if in_s3 := await keys.users.read(str(account.uid)):
             account = await _as_in_s3(registry, account, in_s3)
-        owns_all = (await client.attributes(client.root_inode)).uid == account.uid
-        await registry.add(replace(account, home="/" if owns_all else f"/home/{account.name}"))
+        await registry.add(replace(account, home=f"/home/{account.name}"))
     await follow(keys, accounts, account.uid)
     password = "" if account.password else env.random.token(PASSWORD_BYTES).hex()
     if password:

@@ -30,6 +30,7 @@ class Local:
         self.root, self.mount = base / "root", base / "mnt"
         self.source: Path | None = None  # the code of another release, if that should run
         self.base_port = base_port()
+        self.uid: int | None = None  # that commands have, in a user namespace of their own
 
     def dfs(self, *arguments: object) -> subprocess.CompletedProcess[str]:
         """Run `dfs` with these arguments, once the processes that were killed have ended."""
@@ -37,6 +38,8 @@ class Local:
             for pid_file in self.root.glob(pattern):
                 _wait_if_ending(pid_file)
         words = [sys.executable, "-m", "dfs.cli.main", *(str(word) for word in arguments)]
+        if self.uid is not None:
+            words = ["unshare", f"--map-user={self.uid}", f"--map-group={self.uid}", *words]
         environment = {**os.environ, "PYTHONPATH": str(self.source)} if self.source else None
         return subprocess.run(
             words,

@@ -14,8 +14,13 @@ from pathlib import Path
 import pytest
 import trio
 
+import dfs
+from dfs import config
+from dfs.client import open_client
 from dfs.local import mounts, processes
 from dfs.local.layout import MASTER, Member, Root
+from dfs.messages.common import ROOT
+from dfs.messages.operations import SetAttributes
 from dfs.runtime.real import RealEnv
 from dfs.upgrade.levels import HIGHEST
 from tests.local.driver import Local
@@ -262,3 +267,30 @@ def test_down_ends_an_idle_mount_whose_master_cannot_start(local: Local) -> None
     done = local("down")
     assert (done.returncode, "not valid TOML" in done.stderr) == (0, True), done.stderr
     assert mounts.mounted_at(str(local.mount)) is None
+
+
+def test_a_user_gets_the_root_directory_once(local: Local) -> None:
+    settings = local.root / "client.toml"
+
+    def owner_after_up_by(uid: int) -> int:
+        local.uid = uid
+        local.ok("up", "--masters", 1, "--chunkservers", 1)
+        with dfs.connect(settings) as fs:
+            return fs.stat("/").uid
+
+    async def chown(uid: int) -> None:
+        async with open_client(RealEnv("test"), config.load(config.Client, str(settings)), "") as c:
+            await c.set_attributes(SetAttributes(c.root_inode, ROOT, uid=uid, gid=0))
+            await c.commit()
+
+    assert owner_after_up_by(0) == 0  # as every cluster of an earlier release
+    assert owner_after_up_by(1234) == 1234
+    assert local.dfs("put", __file__, "/", "--config", settings).returncode == 0
+    assert local.dfs("class", "create", "own", "--config", settings).returncode == 0
+    trio.run(chown, 0)
+    assert owner_after_up_by(1234) == 0
+    (local.root / "owner-is-set").unlink()
+    trio.run(chown, 77)
+    assert owner_after_up_by(1234) == 77
+    assert "only root" in local.dfs("class", "create", "other", "--config", settings).stderr
+    local.uid = None

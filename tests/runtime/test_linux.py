@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -13,6 +14,7 @@ import pytest
 from dfs.rpc.tls_contexts import Encryption
 from dfs.runtime import linux
 from dfs.runtime.real import RealDisk
+from tests import house
 
 LEFT_OUT = (
     (os, "memfd_create"),
@@ -85,5 +87,26 @@ def test_importing_the_runtime_adds_the_calls() -> None:
     program = (
         "import os; vars(os).pop('pidfd_open', None); import dfs.runtime; "
         "os.close(os.pidfd_open(os.getpid()))"
+    )
+    assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0
+
+
+def test_whoever_needs_such_a_call_imports_the_runtime() -> None:
+    lacking = [*(name for _, name in LEFT_OUT), "copy_file_range", r"RWF_\w+", r"MFD_\w+"]
+    use = re.compile(rf"\b(?:os|signal)\.({'|'.join(lacking)})\b")
+    users = 0
+    for module in house.tree_modules(*house.PACKAGES):
+        used = set(use.findall(module.source))
+        if used and not module.path.startswith(house.SEAM):
+            users += 1
+            assert used <= {"memfd_create", "pidfd_open", "pidfd_send_signal"}, module.path
+            assert re.search(r"(from|import) dfs\.runtime\b", module.source), module.path
+    assert users
+
+
+def test_unmounting_watches_a_process_without_these_calls() -> None:
+    program = (
+        "import os; vars(os).pop('pidfd_open', None); from fuse import unmounting, processes; "
+        "assert processes.watch(processes.own_identity().as_dict())"
     )
     assert subprocess.run([sys.executable, "-c", program], check=False).returncode == 0

@@ -30,7 +30,7 @@ from dfs.client.shards.clients import naming_shard
 from dfs.config import units
 from dfs.errors import Code, Failure
 from dfs.messages.classes import NEVER, SECONDS_MAX, STANDARD_AFTER_S, Classes, StorageClass
-from dfs.messages.common import Attributes
+from dfs.messages.common import ROOT, Attributes
 from dfs.runtime.real import RealEnv
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -127,7 +127,7 @@ def _definition(function: F) -> F:
 @shard_filter
 @_definition
 async def create_command(session: CommandSession, /, name: str, force: bool, **given: Any) -> None:
-    """Make a class. Only root may. `dfs class set` gives it to files."""
+    """Make a class, as root or the owner of /. `dfs class set` gives it to files."""
     await _define(session, name, given, creates=True, force=force)
 
 
@@ -163,12 +163,14 @@ async def _define(
     session: CommandSession, name: str, given: dict[str, Any], *, creates: bool, force: bool
 ) -> None:
     """Shard 0 is the last, so that its files get no class that another shard has refused."""
+    owns_all = session.caller.uid == (await session.tree.find(b"/")).uid
+    caller = ROOT if owns_all else session.caller
     for shard in reversed(await session.client.clients()):
         with naming_shard(shard):
             known = await classes.available(shard)
             old = StorageClass(0, name, STANDARD_AFTER_S) if creates else named(known.classes, name)
             one = _with(old, given, known)
-            made = await classes.define(shard, one, session.caller, creates=creates, force=force)
+            made = await classes.define(shard, one, caller, creates=creates, force=force)
     for warning in made.warnings:
         output.remark(f"warning: {warning}")
     output.line(f"class {one.name} {storage_classes.in_words(made.storage_class, known.classes)}")
