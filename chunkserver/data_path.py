@@ -71,7 +71,7 @@ class DataPath:
     def __init__(
         self, env: Env, config: Chunkserver, store: Store, pool: Pool, address: str
     ) -> None:
-        self.fence = Fence(env, config.limits.unconfirmed_s)
+        self.fence = Fence(env, config.limits.unconfirmed_s, config.id)
         self._env, self._limits, self._rpc = env, config.limits, config.rpc
         self._store, self._pool, self._address = store, pool, address
         # Evidence for the leader.
@@ -160,6 +160,10 @@ class DataPath:
         self.waiting.begin(turn, request)
         try:
             return await change
+        except Failure:
+            message = request.message
+            self.fence.note_failure(message.session, message.handle, message.version)
+            raise
         finally:
             self.waiting.end(turn)
             self.fence.leave(request.message.session)

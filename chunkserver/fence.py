@@ -7,6 +7,9 @@ are refused only where they enter a chain, never between its links, or replicas 
 a snapshot shuts out a link that counts as dead: its late packets would change frozen chunks. A
 write that fans out enters at every replica, and its client has them resynced if one refuses it.
 
+The answer names the chunks in which a change of that session has failed, since only some links may
+have it. The leader raises their versions before others get the file.
+
 The answer does not wait for a packet that is stuck at a hung disk. It has either reached the other
 links, and keeps its chunk's turn here until it is applied, or it will be refused (`data_path`).
 
@@ -28,7 +31,9 @@ import math
 from collections.abc import Callable, Collection
 
 from dfs.errors import Code, Failure
+from dfs.lru import LruCache
 from dfs.messages.chunks import FenceSession
+from dfs.messages.cluster import ReportSuspicions, Suspicion
 from dfs.messages.common import Done
 from dfs.rpc import Connection, Handlers, Identity, Request
 from dfs.runtime import Env
@@ -36,6 +41,7 @@ from dfs.runtime.broadcast import Broadcast
 
 _STUCK_LOOK_S = 0.5
 SESSIONS_REMEMBERED = 65_536
+_FAILURES_REMEMBERED = 16_384  # chunks
 LIMITED_REMEMBERED = 4096  # sessions of one credential
 
 
@@ -45,7 +51,8 @@ class Fence:
     `confirmed_at`: when a leader last took a heartbeat (boottime).
     """
 
-    def __init__(self, env: Env, patience_s: float) -> None:
+    def __init__(self, env: Env, patience_s: float, server: int = 0) -> None:
+        self._server = server
         self._env, self._patience_s = env, patience_s
         self.confirmed_at: Callable[[], float] = env.clock.boottime
         # End of the last time without confirmation.
@@ -57,6 +64,8 @@ class Fence:
         self._newest_limited: dict[str, dict[int | Identity, float]] = {}
         self._shut_out: dict[int, float] = {}  # server -> its connections until then do not count
         self._admitted: dict[int, int] = {}  # session -> number of its changes in progress
+        # By handle: the session and the chunk's version of the last change that has failed.
+        self._failed = LruCache[int, tuple[int, int]](most_entries=_FAILURES_REMEMBERED)
         self._drained = Broadcast()  # a session has no more changes in progress
 
     def handlers(self) -> Handlers:
@@ -121,11 +130,21 @@ class Fence:
             del self._admitted[session]
             self._drained.notify_all()
 
-    async def _fence(self, request: Request) -> Done:
+    def note_failure(self, session: int, handle: int, version: int) -> None:
+        """A change that has entered here may have reached only some replicas."""
+        if session:
+            self._failed.put(handle, (session, version))
+
+    async def _fence(self, request: Request) -> Done | ReportSuspicions:
         message: FenceSession = request.message
         self._ended[message.session] = None
         if len(self._ended) > SESSIONS_REMEMBERED:
             del self._ended[next(iter(self._ended))]
         while self._admitted.get(message.session, 0) > self.count_stuck(message.session):
             await self._env.clock.wait(self._drained.next(), _STUCK_LOOK_S)
-        return Done()
+        failed = tuple(
+            Suspicion(handle, version)
+            for handle, (session, version) in self._failed.newest_first()
+            if session == message.session
+        )
+        return ReportSuspicions(self._server, failed) if failed else Done()

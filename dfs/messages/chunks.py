@@ -146,7 +146,8 @@ class CutChunk(Message, tag=112):
 class FenceSession(Message, tag=126):
     """From the leader: accept no more changes from that session.
 
-    Answers Done once none is in progress.
+    Answers once none is in progress: `ReportSuspicions` with the chunks in which one has failed, or
+    Done if there are none.
     """
 
     session: int

@@ -245,7 +245,8 @@ class ChunkLocation(Message, tag=85):
 
     `fresh`: no `CommitWrite` has reported a write to this chunk, so its replicas may not exist. A
     writer creates missing replicas, and a reader treats a missing replica as zeros. If the chunk is
-    not fresh, a missing replica is a loss and never means zeros.
+    not fresh, a missing replica is a loss and never means zeros. The replicas of a fresh chunk may
+    have a dead writer's bytes, so the next writer replaces it.
 
     `losses` rises whenever acknowledged data that was not synced may be lost, because all replicas
     lost power. A client that wrote while the number was lower has to report an error at its next

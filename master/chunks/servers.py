@@ -16,7 +16,7 @@ import logging
 import math
 from array import array
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -42,9 +42,11 @@ from dfs.messages.cluster import (
     Refusal,
     Registered,
     RegisterServer,
+    ReportSuspicions,
     ServerMode,
     ServerStatus,
     Setup,
+    Suspicion,
     TellEpochs,
 )
 from dfs.messages.common import Done
@@ -181,6 +183,10 @@ class LiveServer:
         return self.release.level < EMPTIES_DISKS or disk.emptying == Emptying.ELSEWHERE
 
 
+async def _nothing(_: int) -> None:
+    return None
+
+
 class Chunkservers:
     """All chunkservers, as the leader sees them."""
 
@@ -201,6 +207,8 @@ class Chunkservers:
         self.on_heartbeat: Callable[[int, int], None] = required(lambda *_: None)
         # Called when a server that was silent sends heartbeats again without registering.
         self.on_returned: Callable[[int], None] = required(lambda _: None)
+        # Raises a chunk's version, so that it is not read before its resync.
+        self.retire_version: Callable[[int], Awaitable[None]] = required(_nothing)
 
     def handlers(self) -> Handlers:
         return {
@@ -392,22 +400,36 @@ class Chunkservers:
         scope.cancel()
 
     async def fence(self, session: int) -> None:
-        """Return when no server takes writes from that session any more."""
+        """Return when no server takes writes from that session any more. Raises Failure.
+
+        Where a write has reached only some replicas, none serves a reader until they are equal.
+        """
+        failed: list[Suspicion] = []
+
+        async def fence_one(server: int) -> None:
+            answer = await self.fence_at(server, FenceSession(session))
+            if isinstance(answer, ReportSuspicions):
+                failed.extend(answer.suspicions)
+
         async with trio.open_nursery() as nursery:
             for server, _, _ in queries.servers(self._tables):
-                nursery.start_soon(self.fence_at, server, FenceSession(session))
+                nursery.start_soon(fence_one, server)
+        for one in failed:
+            chunk = queries.chunk_by_handle(self._tables, one.handle)
+            if chunk is not None and chunk.version == one.version:
+                await self.retire_version(one.handle)
 
-    async def fence_at(self, server: int, order: Message) -> None:
-        """Return when the server has confirmed this, or has been silent for so long that it refuses
+    async def fence_at(self, server: int, order: Message) -> object:
+        """Return the server's answer, or None when it has been silent for so long that it refuses
         all writes."""
         while not self.dead_for_s(server):
             try:
                 if self.connected(server) is not None:
-                    await self.order(server, order, timeout_s=CALLBACK_TIMEOUT_S)
-                    return
+                    return await self.order(server, order, timeout_s=CALLBACK_TIMEOUT_S)
             except Failure as error:
                 log.info("chunkserver %d has not fenced a writer yet: %s", server, error.message)
             await self._env.clock.sleep(FENCE_AGAIN_S)
+        return None
 
     async def delete_replicas(
         self, server: int, replicas: tuple[tuple[int, int], ...]

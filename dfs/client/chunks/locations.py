@@ -8,6 +8,10 @@ map that the masters send is corrected by those, since it may be older.
 
 As long as a chunk is fresh, nothing of it was acknowledged, and a write makes the replicas that are
 missing. No other replica is ever made by a write: it would hide lost data behind zeros.
+
+A fresh chunk reads as zeros, but its replicas may have what a dead or failed writer has left. The
+first commit would show that. So only the writer that has made the chunk changes it, and only until
+it fails (`may_have_leftovers`). Any other replaces it first, like a shared one.
 """
 
 from __future__ import annotations
@@ -67,6 +71,7 @@ class ChunkLocations:
         self._reported_blocks: dict[
             int, int
         ] = {}  # allocated blocks, while only we change the file
+        self._made: dict[int, int] = {}  # by index: a new chunk, during its first changes
         self._filled: set[int] = set()  # no longer fresh
         self._owned: dict[int, int] = {}  # blocks that are no longer borrowed
         self.changes = 0  # raised whenever this client begins or has made a change of a chunk
@@ -91,6 +96,14 @@ class ChunkLocations:
         is_reported = location.handle in self._filled  # the location may be from before
         is_written = self._written.get(location.index) == location.handle
         return location.fresh and not is_reported and not is_written
+
+    def may_have_leftovers(self, location: ChunkLocation) -> bool:
+        """Whether the replicas of a fresh chunk may have bytes that must never be read."""
+        return self.is_fresh(location) and self._made.get(location.index) != location.handle
+
+    def disown(self, index: int) -> None:
+        """No change of the chunk is in progress. If it is still fresh, it may have leftovers."""
+        self._made.pop(index, None)
 
     def invalidate(self) -> None:
         """The file has changed elsewhere: ask again."""
@@ -253,6 +266,7 @@ class ChunkLocations:
             answer = await self._shared.sessions.perform(operation, session=session)
             self.changes += 1
             self._take(answer, operation.index, 1)
+            self._made[operation.index] = operation.handle
 
     async def _fetch(self, index: int, count: int) -> None:
         invalidations = -1
@@ -264,14 +278,23 @@ class ChunkLocations:
 
     async def _allocate(self, index: int) -> ChunkLocation:
         avoid = self._shared.servers.to_avoid()
-        location = await self._allocate_here(index, avoid)
-        if location is None:
-            operation = AllocateChunks(self.inode, index, 1, avoid)
-            self._take(await self._shared.sessions.perform(operation), index, 1)
-            location = self._known[index]
+        if location := await self._allocate_here(index, avoid):
+            return location
+        if not self._knows_all():  # the answer does not say whether the chunk is new
+            await self._fetch(index, 1)
+            if location := self._known[index]:
+                return location
+        operation = AllocateChunks(self.inode, index, 1, avoid)
+        self._take(await self._shared.sessions.perform(operation), index, 1)
+        location = self._known[index]
         if location is None:
             raise Failure(Code.BAD_MESSAGE, f"inode {self.inode}: chunk {index} was not allocated")
+        self._made[index] = location.handle
         return location
+
+    def _knows_all(self) -> bool:
+        leases = self._shared.leases
+        return leases.owns(self.inode) and leases.count_extents(self.inode) == self._count()
 
     async def _allocate_here(self, index: int, avoid: tuple[int, ...]) -> ChunkLocation | None:
         """Use a preallocated chunk, without asking. None where the masters have to do it:
@@ -290,6 +313,7 @@ class ChunkLocations:
             index, reserved.handle, 1, 0, reserved.replicas, fresh=True, token=reserved.token
         )
         self._known[index] = location
+        self._made[index] = location.handle
         return location
 
     def _take(self, answer: object, first: int, count: int) -> None:
@@ -377,6 +401,13 @@ class ChunkLocations:
         if self._taken:
             self._taken.clear()
             self.invalidate()
+
+    def forget_written(self) -> None:
+        """Their commit has failed for good. The chunks are fresh again, as for other clients."""
+        for index in self._written:
+            self._counts.pop(index, None)
+            self.disown(index)
+        self._written.clear()
 
     @property
     def needs_commit(self) -> bool:

@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import errno
 import logging
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass, field
@@ -128,6 +129,7 @@ class ChunkWriter:
         self._copies = partial(Copies, shared, locations, self._session, on_copied)
         self._stopped: Failure | None = None
         self._attempts: dict[trio.CancelScope, ChunkLocation] = {}
+        self._changing = Counter[int]()  # by chunk: the changes in progress
         self._hopeless: dict[int, float] = {}  # by chunk: until when the masters cannot help
 
     @cached_property
@@ -237,6 +239,7 @@ class ChunkWriter:
 
     async def _carry_out(self, request: _Request) -> ChunkLocation | None:
         """Return the location that took the request; None for a hole, where nothing was sent."""
+        self._changing[request.index] += request.changes
         try:
             location = await retry(partial(self._try, request), partial(self._recover, request))
             if location is not None:
@@ -245,11 +248,20 @@ class ChunkWriter:
                     self._locations.took(location, request.taken)
             return location
         finally:
+            self._end_change(request)
             request.send = _nothing  # they refer to each other, which would keep the data alive
             self._shared.stalls.over(request)
             self._hopeless.pop(request.index, None)
             if request.change is not None:
                 self._first_writes.release(request.change)
+
+    def _end_change(self, request: _Request) -> None:
+        """If the chunk is still fresh after its last change, they have all failed."""
+        self._changing[request.index] -= request.changes
+        if not self._changing[request.index]:
+            del self._changing[request.index]
+            if request.changes:
+                self._locations.disown(request.index)
 
     async def _try(self, request: _Request) -> ChunkLocation | None:
         while True:
@@ -283,7 +295,10 @@ class ChunkWriter:
                     raise os_failure(errno.EACCES, f"inode {self._locations.inode}")
             if location is None or not request.changes:
                 return location
-            if not location.shared:
+            has_leftovers = self._locations.may_have_leftovers(location)
+            if has_leftovers and not (request.allocates or location.bases):
+                return None  # it is a hole already, and a new chunk would need free space
+            if not (location.shared or has_leftovers):
                 if self._locations.truncations_done and self._report_truncations is not None:
                     await self._report_truncations()
                 return location
@@ -296,7 +311,7 @@ class ChunkWriter:
                 return request.carried_to
 
     async def _copy(self, location: ChunkLocation, request: _Request) -> bool:
-        """Try once to replace a shared chunk; whether that succeeded."""
+        """Try once to replace a chunk by a copy; whether that succeeded."""
         # The chain may work where a server refuses this client.
         copies = self._copies(may_fan_out=not request.has_tried_copy)
         request.has_tried_copy = True

@@ -673,6 +673,8 @@ class WriteBack:
                     self._uncommitted.put_back(end)
                 else:
                     self._locations.forget_taken()
+                    if not (self._dirty or self._uncommitted):  # else another commit follows
+                        self._locations.forget_written()
                 self._failed(failure)
             except BaseException:
                 self._uncommitted.put_back(end)
