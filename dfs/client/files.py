@@ -63,6 +63,8 @@ class Files:
         self._remembered: OrderedDict[int, History] = OrderedDict()
         self._leaving: dict[int, History] = {}  # files that are synced before they are evicted
         self._leaving_slots = trio.CapacityLimiter(config.limits.max_in_flight)
+        # Those of both kinds that were closed without a sync, by their size and inode.
+        self._unsynced: dict[int, dict[int, History]] = {}
         self._evicted = History()  # has the unreported errors of all evicted files
         self.gives_up = False  # the client ends without writing out what is left
         self.loss_level = logging.ERROR  # lower for a client whose unfinished work is done again
@@ -101,6 +103,7 @@ class Files:
         if file is None:
             leaving = self._leaving.get(row.inode)
             history = self._remembered.pop(row.inode, None) or leaving or History()
+            self._unlist(row.inode, history)
             if created:
                 history.version, history.others_synced = row.data_version, True
             file = FileState(self.shared, row, history, self._released, created=created)
@@ -124,14 +127,25 @@ class Files:
         self.use.closed(file.inode)
         if not self.shared.leases.knows(file.inode):  # changes will go unreported
             file.history.version = None
-        self._remembered[file.inode] = file.history
+        self._remember(file)
         while len(self._remembered) > self.shared.limits.remembered_files:
             inode, history = self._remembered.popitem(last=False)
             if history.unsynced:
                 self._leaving[inode] = history
                 self.shared.nursery.start_soon(self._sync_leaving, inode, history)
             else:
-                self._evict(history)
+                self._evict(inode, history)
+
+    def _remember(self, file: FileState) -> None:
+        history = self._remembered[file.inode] = file.history
+        if history.unsynced and history.closed_at is not None:
+            history.listed_bytes = file.known_size_bytes
+            self._unsynced.setdefault(history.listed_bytes, {})[file.inode] = history
+
+    def _unlist(self, inode: int, history: History) -> None:
+        same_size = self._unsynced.get(history.listed_bytes, {})
+        if same_size.pop(inode, None) and not same_size:
+            del self._unsynced[history.listed_bytes]
 
     async def _sync_leaving(self, inode: int, history: History) -> None:
         try:
@@ -140,7 +154,7 @@ class Files:
         finally:
             if self._leaving.get(inode) is history:
                 del self._leaving[inode]
-                self._evict(history)
+                self._evict(inode, history)
 
     async def _until_few_leave(self) -> None:
         """Wait if files are written faster than they can be synced, or there would be ever more."""
@@ -148,8 +162,12 @@ class Files:
             async with self._leaving_slots:
                 pass
 
-    def _evict(self, history: History) -> None:
+    def _evict(self, inode: int, history: History) -> None:
         """Evict a file, but keep its unreported errors: `sync_all` reports them."""
+        if inode not in self._files and inode not in self._remembered:
+            self._unlist(inode, history)
+            if history.unsynced and history.closed_at is not None:
+                self.shared.note_lost()  # its last sync has failed
         if history.errors.reported < history.errors.count:
             self._evicted.errors.add(history.errors.newest())
 
@@ -170,7 +188,7 @@ class Files:
         for inode, file in lost.items():
             file.lose()
             self.use.closed(inode)
-            self._remembered[inode] = file.history
+            self._remember(file)
         for inode in changed:
             text = f"inode {inode}: the session has expired, what was changed last is lost"
             history = self._remembered.setdefault(inode, History())
@@ -239,6 +257,32 @@ class Files:
         await self.commit_inodes(
             [inode for inode, at in closed_at if at is not None and at >= since]
         )
+
+    async def sync_copies(self, since: float, size_bytes: int) -> bool:
+        """Sync the files of that size that were closed since that time. Whether that succeeded."""
+        found = self._unsynced.get(size_bytes, {}) | {
+            inode: file.history
+            for inode, file in self._files.items()
+            if file.known_size_bytes == size_bytes
+        }
+        copies = [
+            (inode, history, history.errors.count)
+            for inode, history in found.items()
+            if history.unsynced and history.closed_at is not None and history.closed_at >= since
+        ]
+        following = iter(copies)
+
+        async def sync_some() -> None:
+            for inode, history, _ in following:
+                file = self._files.get(inode)
+                await (self._sync_closed(inode, history) if file is None else file.sync_own())
+                if not history.unsynced:
+                    self._unlist(inode, history)
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(min(len(copies), self.shared.limits.max_in_flight)):
+                nursery.start_soon(sync_some)
+        return all(history.errors.count == errors for _, history, errors in copies)
 
     async def flush_all(self) -> None:
         """Return when nothing is left to be written, or cannot be."""

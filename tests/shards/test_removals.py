@@ -4,6 +4,7 @@ import pytest
 import trio
 
 from dfs.client import Client
+from dfs.client.files import Files
 from dfs.client.shards.removals import RemovalOrder
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Unlink
@@ -131,3 +132,49 @@ async def test_a_lost_copy_keeps_its_source_once(rig: Rig):
     assert await names(rig.client, b"/v/2/to") == [b"own"]
     assert await get(rig.client, b"/v/1/file") == b"x"
     await mount.perform(Unlink(source, b"file", ROOT))
+
+
+LARGE = content(1, 700_000)  # too large for a batch, which would sync it
+
+
+def power_cut(rig: Rig) -> list[str]:
+    servers = [name for name in rig.shards[2].storing if rig.world.is_alive(name)]
+    for name in servers:
+        rig.world.crash(name, power_loss=True)
+    return servers
+
+
+async def copied(rig: Rig, *other_files: bytes) -> Client:
+    """Return a mount that has read the other files, and then copied one to shard 2."""
+    mount, (_, source, target) = await rig.mount(), rig.roots
+    await put(rig.client, source, b"file", LARGE)
+    for name in other_files:
+        await put(rig.client, source, name, LARGE[1:])
+        await get(mount, b"/v/1/" + name)
+    await copy(mount, source, target, b"file")
+    await mount.flush_all()
+    return mount
+
+
+@case((RemovalOrder._until_durable, "not size_bytes or", "True or"), logs=".")
+async def test_a_moved_file_survives_a_power_cut_of_its_new_servers(rig: Rig):
+    mount = await copied(rig)
+    await mount.perform(Unlink(rig.roots[1], b"file", ROOT))
+    for name in power_cut(rig):
+        rig.world.restart(name)
+    assert await get(rig.client, b"/v/2/file") == LARGE
+
+
+@short_retries
+@case((Files.sync_copies, "self._unsynced.get(size_bytes, {})", "{}"), logs=".")
+async def test_a_copy_that_cannot_be_synced_keeps_only_its_source(rig: Rig):
+    mount, source = await copied(rig, b"read before"), rig.roots[1]
+    servers, began_at = power_cut(rig), rig.clock.monotonic()
+    await mount.perform(Unlink(source, b"read before", ROOT))
+    assert rig.clock.monotonic() - began_at < 0.1
+    assert "perhaps its copy" in await refusal(mount.perform(Unlink(source, b"file", ROOT)))
+    for name in servers:
+        rig.world.restart(name)
+    await rig.clock.sleep(15)
+    assert "has lost changes" in await refusal(mount.perform(Unlink(source, b"file", ROOT)))
+    assert await get(rig.client, b"/v/1/file") == LARGE

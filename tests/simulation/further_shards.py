@@ -1,8 +1,7 @@
 """Further shards beside the cluster of a run, with their own users and faults.
 
 Shard 0 has its workloads, faults and monitors as ever. The monitors do not see the nodes here,
-whose names begin with `s-` or `sN-`. `workloads.crossing` has their work and its rules. No fault
-here destroys data of a chunkserver, since a move does not sync.
+whose names begin with `s-` or `sN-`. `workloads.crossing` has their work and its rules.
 """
 
 from __future__ import annotations

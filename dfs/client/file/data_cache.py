@@ -141,6 +141,11 @@ class KnownFile:
         text = f"inode {self.inode}: its snapshot has been removed"
         return Failure(Code.ERRNO, text, errno=errno.ESTALE)
 
+    @property
+    def known_size_bytes(self) -> int:
+        """The size that the file had when this client last looked at it or changed it."""
+        return max(self._locations.committed_bytes, self._writes.end)
+
     async def size(self) -> int:
         """Return the file's size as a reader here sees it."""
         return max((await self._look()).size_bytes, self._writes.end)

@@ -85,3 +85,4 @@ class History:
     unsynced: Unsynced = field(default_factory=Unsynced)
     errors: WriteErrors = field(default_factory=WriteErrors)
     closed_at: float | None = None  # when a writer last closed it (monotonic)
+    listed_bytes: int = -1  # the size under which `Files` has listed it as closed without a sync

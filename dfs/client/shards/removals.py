@@ -7,6 +7,9 @@ A copy is made after its source was read. So a removal waits for what other shar
 this client since the file was first read here. Other removals wait for nothing, and a shard that is
 away does not hold them up. If something has been lost there since, the removal fails once, with
 EIO. So a move keeps its source, and a person can still remove the file.
+
+A power cut could still take the copy's data. So those of the files that have the size of the
+removed one are synced, too. Syncing all of them would make a removal wait for unrelated data.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from __future__ import annotations
 import errno
 import logging
 import math
+import stat
 
 from dfs.client.client import Client
 from dfs.client.shards.clients import ShardClients
@@ -25,6 +29,14 @@ log = logging.getLogger(__name__)
 
 def _has_made(client: Client) -> bool:
     return client.shared.made_at > -math.inf
+
+
+async def _size_of(client: Client, inode: int) -> int:
+    """Return the size of a regular file; 0 for anything else."""
+    with ignoring(Code.ERRNO):  # the removal itself says what is wrong
+        found = await client.attributes(inode)
+        return found.size_bytes if stat.S_ISREG(found.mode) else 0
+    return 0
 
 
 class RemovalOrder:
@@ -53,17 +65,23 @@ class RemovalOrder:
         read_at = self._read_at.get(inode) if inode else None
         if not inode or read_at is None:
             return
+        size_bytes = 0
         for other in others:
             if other.shared.made_at >= read_at:
-                await self._until_committed(other, read_at, name)
+                size_bytes = size_bytes or await _size_of(client, inode)
+                await self._until_durable(other, read_at, size_bytes, name)
                 if other.shared.lost_at >= read_at:
                     self._read_at.pop(inode)
                     raise self._refusal(other, name, "has lost changes of this client")
 
-    async def _until_committed(self, other: Client, since: float, name: bytes) -> None:
+    async def _until_durable(
+        self, other: Client, since: float, size_bytes: int, name: bytes
+    ) -> None:
         with self._env.clock.move_on_after(self._limits.retry_for_s):
             await other.commit_closed(since)
-            return
+            is_synced = not size_bytes or await other.sync_copies(since, size_bytes)
+            if is_synced or other.shared.lost_at >= since:
+                return
         raise self._refusal(other, name, "does not take changes of this client")
 
     def _refusal(self, other: Client, name: bytes, what: str) -> Failure:

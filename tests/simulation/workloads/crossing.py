@@ -19,7 +19,7 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Unlink
 from dfs.messages.snapshots import Snapshot
 from tests.simulation.stage import Stage
-from tests.simulation.workloads.common import loses_power, make_directory, pace
+from tests.simulation.workloads.common import make_directory, pace
 from tests.support.scenarios import content
 from tests.support.sim_shards import Root
 
@@ -113,8 +113,7 @@ class Crossing:
             name = self._chance.choice(list(places))
             target = self._chance.choice([one for one in own if one != places[name]])
             data = await _read(client, places[name], name)
-            # S7 commits the copy. Only a sync saves it if all of its chunkservers lose power.
-            await _write(client, target, name, data, sync=loses_power(self._stage))
+            await _write(client, target, name, data, sync=False)
             await client.perform(Unlink(places[name], name, ROOT))
             places[name] = target
             self._stage.reach["shards.moves"] += 1
