@@ -116,9 +116,14 @@ class InheritLocks(Message, tag=690):
 
 
 class GetLocks(Message, tag=107):
-    """Answers `LockOverview`, with at most `limit` files."""
+    """Answers `LockOverview`, with at most `limit` files.
+
+    With a `volume`, these are only its files, and every session that keeps their locks has reported
+    them. Leaders before 0.20.0 ignore that field.
+    """
 
     limit: int
+    volume: int = 0
 
 
 class SessionLock(Message, tag=89):

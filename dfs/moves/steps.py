@@ -36,7 +36,7 @@ from dfs.messages.operations import QuotaState
 from dfs.messages.shards import Hold
 from dfs.messages.trash import SetKeep
 from dfs.messages.volumes import RETAINED_PER_QUOTA, SetVolume, VolumeStep
-from dfs.moves import buckets, checks, comparing, credentials, leftovers, switching
+from dfs.moves import _locks, buckets, checks, comparing, credentials, leftovers, switching
 from dfs.moves._incremental import IncrementalCopy
 from dfs.moves._preview import Review, open_files, preview
 from dfs.moves.buckets import BucketMover
@@ -53,6 +53,7 @@ from dfs.namespace.shard_inodes import shard_of
 _PASSES_MAX = 4  # while the volume is writable
 SHORT_PASS_S = 1.0  # after such a one, too little has changed for another
 EDITOR_LOOKS, EDITOR_LOOK_S = 120, 5.0
+_UNLOCK_S = 3.0  # for transactions that had begun when the volume became read-only
 
 
 async def move(
@@ -62,8 +63,13 @@ async def move(
     progress: Progress | None = None,
     keep_secret: KeepSecret | None = None,
     review: Review | None = None,
+    *,
+    force: bool = False,
 ) -> Move:
-    """Move the volume at that path, or finish its move. Raises Failure."""
+    """Move the volume at that path, or finish its move. Raises Failure.
+
+    With `force` it also moves while programs hold locks on its files.
+    """
     router, root = session.client, await checks.root_at(session, path)
     await shards.must_have_level(router)
     known = await checks.record_about(router, root)
@@ -79,6 +85,9 @@ async def move(
         raise crossings.unusable(root, MOVED)
     mover = await Mover.of(router, await checks.next_attempt(router, root, shard, before), progress)
     await mover.check(keep_secret)
+    mover.ignores_locks = force
+    if not force:
+        await _locks.must_have_none(router, root)
     if review is not None:
         await review(await preview(router, mover.record))
     if before is not None:
@@ -151,6 +160,7 @@ class Mover:
         self._copier, self._files, self._progress = copier, copier.files, copier.progress
         self._buckets = BucketMover(router, source, target, copier)
         self._clock = router.env.clock
+        self.ignores_locks = False
         # Only a run that has made the copy knows these.
         self._successors: Successors | None = None
         self._held_at: float | None = None
@@ -219,12 +229,20 @@ class Mover:
             self._successors = await comparing.with_identities(self._router, copy.successors())
             await self._buckets.copy(record, self._successors)
         await target.hold(record.target, record.attempt, Hold.READ_ONLY)
-        self._progress.left_open = tuple(await open_files(self._router, record.source))
+        locked = await self._locks_left()
+        self._progress.left_open = (*locked, *await open_files(self._router, record.source))
         await checks.must_be_movable(self._router, source, record.source)
         await self._must_have_same_buckets()
         await source.hold(record.source, record.attempt, Hold.READ_ONLY, confirms=True)
         await target.hold(record.target, record.attempt, Hold.READ_ONLY, confirms=True)
         await target.mark(record.target, COMPARED)
+
+    async def _locks_left(self) -> list[str]:
+        """Return lines about the locks that stay in the old copy. Raises Failure unless forced."""
+        if self.ignores_locks:
+            return await _locks.holders(self._router, self.record.source)
+        await _locks.must_have_none(self._router, self.record.source, patience_s=_UNLOCK_S)
+        return []
 
     async def _copy_ahead(self, copy: IncrementalCopy) -> None:
         """Make passes while they get much shorter. An open editor would abort the move later."""

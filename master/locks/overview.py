@@ -7,7 +7,9 @@ from itertools import islice
 
 from dfs.messages.locks import GetLocks, Lock, LockedFile, LockOverview, SessionLock
 from dfs.rpc import Handlers, Request
+from dfs.rpc.service import at_work
 from master.leases.overview import paths_found_soon
+from master.locks import _volumes
 from master.locks.service import LockService
 from master.locks.table import LockTable
 from master.shared import Shared
@@ -29,9 +31,17 @@ class LocksOverview:
     async def _list(self, request: Request) -> LockOverview:
         message: GetLocks = request.message
         limit = max(0, min(message.limit, FILES_MAX))
-        with self._env.clock.move_on_after(ASKING_S):
-            await self._service.ask_delegates(limit)
-        files = {inode: file for inode, file in self._table.files.items() if file.held or file.line}
+        if message.volume:
+            await at_work(self._env.clock, request, self._service.learn_volume(message.volume))
+        else:
+            with self._env.clock.move_on_after(ASKING_S):
+                await self._service.ask_delegates(limit)
+        files = {
+            inode: file
+            for inode, file in self._table.files.items()
+            if file.held or file.line
+            if not message.volume or _volumes.is_in(self._tables, message.volume, inode)
+        }
         order = sorted(files, key=lambda inode: (not files[inode].line, inode))
         chosen = list(islice(order, limit))
         paths = paths_found_soon(self._tables, chosen)

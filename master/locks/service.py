@@ -34,6 +34,7 @@ from dfs.rpc import Connection, Handlers, Request
 from master.clients.sessions import LiveSessions
 from master.leases.contention import Contention
 from master.leases.leases import Leases
+from master.locks import _volumes
 from master.locks.table import LockedFile, LockTable
 from master.shared import Shared
 
@@ -51,6 +52,7 @@ class LockService:
     ) -> None:
         self._env, self._raft, self._limits = shared.env, shared.raft, shared.limits
         self._sessions, self._leases, self._table = sessions, leases, table
+        self._tables = shared.tables
         # How often sessions take from each other the right to keep locks.
         self._fights = Contention(shared.limits.fought_over_s)
         # Returns what counts of the answer of a session with a credential.
@@ -149,6 +151,10 @@ class LockService:
         message: ChangeLocks = request.message
         session, wanted = message.session, message.wanted
         held, in_line = file.held.get(session, ()), _in_line(message)
+        is_closed = _volumes.is_closed(self._tables, message.inode)
+        if is_closed and wanted is not None and not message.asks:
+            file.update(session, held, message.waiting)
+            raise _volumes.refusal(message.inode)
         blocker = None if wanted is None else file.first_conflict(session, wanted, self._now())
         if wanted is not None and blocker is None and not message.asks:
             file.update(session, with_lock(held, wanted), message.waiting)
@@ -160,7 +166,7 @@ class LockService:
         self._notify_next(message.inode, file)
         if blocker is not None:
             self._leases.lapse_if_silent(blocker[0])
-        kept = message.keeps and blocker is None and self._may_keep(message, file)
+        kept = message.keeps and blocker is None and not is_closed and self._may_keep(message, file)
         if kept:
             file.delegate, file.newest[session] = session, message.number + 1
         return LocksChanged(None if blocker is None else blocker[1], kept)
@@ -219,6 +225,14 @@ class LockService:
         async with trio.open_nursery() as nursery:
             for inode, file in kept[:limit]:
                 nursery.start_soon(self._ask, inode, file, file.delegate)
+
+    async def learn_volume(self, volume: int) -> None:
+        """Return when all locks in the volume are known here."""
+        await self._leases.until_reported()
+        async with trio.open_nursery() as nursery:
+            for inode, file in list(self._table.files.items()):
+                if file.delegate and _volumes.is_in(self._tables, volume, inode):
+                    nursery.start_soon(self._ask, inode, file, file.delegate)
 
     # -- clients that come and go
 

@@ -38,6 +38,7 @@ LOOK_S, REPORT_S = 0.5, 10.0
     help="Write a new NAME.key here for each of its credentials. The old ones are revoked.",
 )
 @click.option("--abort", is_flag=True, help="Give up an unfinished move, and allow changes again.")
+@click.option("--force", is_flag=True, help="Move it although programs hold locks on its files.")
 @yes_option
 async def move_command(
     session: CommandSession,
@@ -46,10 +47,12 @@ async def move_command(
     keys: str | None,
     abort: bool,
     yes: bool = False,
+    force: bool = False,
 ) -> None:
     """Move a volume to another shard. It is read-only only for the last changes.
 
     It first names open files, and what the move cannot keep. On a terminal it then asks.
+    It refuses while a program holds a lock there, since others could take that in the new copy.
 
     If this command is interrupted, repeat it, or add --abort. The old copy stays, with its trash,
     until `dfs volume discard`.
@@ -65,14 +68,20 @@ async def move_command(
         source = shard_of((await leftovers.abort(session, volume)).source)
         output.line(f"the move is aborted: {output.shown(volume)} is writable in shard {source}")
         return
-    done = await move(session, volume, shard, keys, yes=yes)
+    done = await move(session, volume, shard, keys, yes=yes, force=force)
     output.line(f"volume {output.shown(volume)} is in shard {shard}")
     old = f"shard {shard_of(done.source)} keeps the old copy and its trash"
     output.line(f"{old} until you run `dfs volume discard {done.source}`")
 
 
 async def move(
-    session: CommandSession, volume: bytes, shard: int, keys: str | None, *, yes: bool = True
+    session: CommandSession,
+    volume: bytes,
+    shard: int,
+    keys: str | None,
+    *,
+    yes: bool = True,
+    force: bool = False,
 ) -> Move:
     """Move a volume and report the progress. If that is interrupted, say how to go on."""
     from dfs.moves import steps
@@ -88,7 +97,7 @@ async def move(
         with one_failure():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(_report, session, progress)
-                done = await steps.move(session, volume, shard, progress, keep, review)
+                done = await steps.move(session, volume, shard, progress, keep, review, force=force)
                 nursery.cancel_scope.cancel()
     except BaseException as error:
         if progress.step and not isinstance(error, Failure):  # a failure has its own remedy
