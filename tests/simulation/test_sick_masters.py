@@ -100,8 +100,8 @@ def test_a_server_that_counts_as_dead_takes_no_writes(
                 await load.clock.sleep(0.05)
             assert fences["chunkserver-1"].confirmed_for_s() < 0
 
-    def note_fence(original, fence: Fence, env, patience_s: float) -> None:
-        original(fence, env, patience_s)
+    def note_fence(original, fence: Fence, env, *more) -> None:
+        original(fence, env, *more)
         fences[env.name] = fence
 
     fences: dict[str, Fence] = {}

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from dfs.client import Client
+from dfs.client.chunks.locations import ChunkLocations
 from dfs.errors import Code, Failure
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT, Attributes
@@ -304,10 +305,12 @@ def test_servers_to_be_avoided_are_used_when_there_are_no_others(tmp_path: Path)
 
 
 def test_a_replica_made_by_a_packet_that_came_late_is_deleted(
-    tmp_path: Path, expected_logs: ExpectedLogs
+    tmp_path: Path, expected_logs: ExpectedLogs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its chunk was gone by then, and the master had been told that nothing is there."""
     expected_logs("chain broken|did not answer|no replica|does not know")
+    # The test allocates the chunk, to know its chain. Its writer would replace it otherwise.
+    monkeypatch.setattr(ChunkLocations, "may_have_leftovers", lambda *_: False)
 
     async def scenario(cluster: SimCluster) -> None:
         world = cluster.world
