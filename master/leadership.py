@@ -204,7 +204,6 @@ class Leadership:
         self._handlers = self._shards.guarding(self.upgrade.guarding(self._made_handlers(shared)))
         self.chunkservers.on_heartbeat = self._heard
         self.chunkservers.on_returned = self._returned
-        self.chunkservers.retire_version = self.resync.retire_version
         self.jobs = (
             self.feed.job,
             self.audit.job,

@@ -88,6 +88,7 @@ class Resync:
     ) -> None:
         self._env, self._raft, self._tables = shared.env, shared.raft, shared.tables
         self._chunkservers, self._notes = chunkservers, chunkservers.notes
+        chunkservers.retire_version = self.retire_version
         self._limits = shared.limits
         self._patience = Patience(self._limits.settle_wait_s, self._limits.lost_wait_s)
         self._entries: dict[int, PendingResync] = {}
