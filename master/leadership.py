@@ -337,6 +337,7 @@ class Leadership:
                 ):  # a damaged record must not end a leader
                     self.credentials.end_revoked()
                 nursery.start_soon(self.leases.run)
+                nursery.start_soon(self.locks.run)
                 size_recovery = self.leases.size_recovery
                 nursery.start_soon(size_recovery.run, self.resync, self.leases.until_reported)
                 nursery.start_soon(self.reaper.run)

@@ -21,6 +21,7 @@ from typing import TypeVar
 import trio
 
 from dfs.client.masters.leader import Leader
+from dfs.client.rows._idle_ownership import IDLE_S
 from dfs.client.rows.leases import Leases
 from dfs.config import ClientLimits
 from dfs.errors import Code, Failure, os_failure
@@ -56,6 +57,8 @@ class _File:
     inode: int
     held: Locks = ()
     waiting: list[Lock] = field(default_factory=list)
+    since: dict[Lock, float] = field(default_factory=dict)  # monotonic, for those in `waiting`
+    is_used: bool = True  # since `return_idle` last looked
     kept: bool = False  # this client decides on them alone
     lost: bool = False  # with the session
     reported: bool = False  # the leader knows of `waiting`
@@ -87,6 +90,7 @@ class FileLocking:
         self.up_to_date: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
         self._spare = 0  # how many more locks there may be before they are counted again
         self._number = 0
+        self._looked_at = env.clock.monotonic()  # for idle files
         self._connection: Connection | None = None  # on which the leader knows what is held
 
     # -- what programs want
@@ -101,6 +105,7 @@ class FileLocking:
         if first_conflict(lock, held) is not None:
             return False
         file.held = with_lock(held, lock)
+        file.is_used = True
         self._files.move_to_end(inode)
         return True
 
@@ -132,6 +137,7 @@ class FileLocking:
 
     async def _wait_for(self, file: _File, lock: Lock) -> None:
         had = is_reported = False
+        file.since.setdefault(lock, self._env.clock.monotonic())
         try:
             while not had:
                 free = file.free.next()
@@ -140,6 +146,7 @@ class FileLocking:
                     came = await self._env.clock.wait(free, self._limits.lock_retry_s)
                     is_reported = came and file.reported
         finally:
+            file.since.pop(lock, None)
             if not had and lock in file.waiting:
                 file.waiting.remove(lock)
                 # The leader hears of it before this program goes on. Otherwise it might see a
@@ -262,6 +269,8 @@ class FileLocking:
             self._number += 2
             file.number = self._number
             waiting = tuple(lock for lock in file.waiting if not waits or lock != wanted)
+            now = self._env.clock.monotonic()
+            since = file.since.get(wanted, now) if wanted else now
             return ChangeLocks(
                 session=self._leases.session.number,
                 inode=file.inode,
@@ -272,6 +281,7 @@ class FileLocking:
                 waits=waits,
                 asks=asks,
                 keeps=keeps,
+                waited_ms=int(1000 * (now - since)),
             )
 
         def arrived(connection: Connection, answer: LocksChanged) -> None:
@@ -350,6 +360,20 @@ class FileLocking:
         if message.inode in self._files:
             self._files[message.inode].free.notify_all()
 
+    def return_idle(self) -> None:
+        """Stop keeping the locks of files that no program has locked for a while.
+
+        A silent session that keeps any is ended when another client has to wait for it.
+        """
+        now = self._env.clock.monotonic()
+        if now - self._looked_at < IDLE_S:
+            return
+        self._looked_at = now
+        for file in self._files.values():
+            if file.kept and not (file.is_used or file.users or file.held):
+                self._report_later(file, keeps=False)
+            file.is_used = bool(file.held)
+
     # -- sessions
 
     def held(self, inode: int) -> Locks:
@@ -396,6 +420,7 @@ class FileLocking:
         if file is None:
             file = self._files[inode] = _File(inode, number=self._number + 1)
         file.users += 1
+        file.is_used = True
         try:
             yield file
         finally:

@@ -114,7 +114,7 @@ class Shared:
         handlers.update(self.locking.handlers())
         self.sizes = SizeAnnouncer(leader, sessions, self.leases)
         handlers.update(self.sizes.handlers())
-        self.rows = RowReader(env, rpc, leader, self.leases, meter)
+        self.rows = RowReader(env, rpc, leader, self.leases, meter, nursery)
         self.quotas = QuotaReservations(env, limits, self.leases, sessions, nursery)
         self.listings = Listings(self.rows, self.leases, nursery)
         numbers = Numbers(leader, limits, nursery, sessions)

@@ -41,7 +41,8 @@ class ChangeLocks(Message, tag=101):
 
     `waits`: the leader notifies the client when the wanted lock becomes free. With `asks` the lock
     is only tested, not taken. `keeps`: the session would like to decide about this file's locks by
-    itself from now on. Answers `LocksChanged`, or EDEADLK.
+    itself from now on. `waited_ms`: for how long the program has been waiting, at any leader.
+    Answers `LocksChanged`, or EDEADLK.
     """
 
     session: int
@@ -53,6 +54,7 @@ class ChangeLocks(Message, tag=101):
     waits: bool = False
     asks: bool = False
     keeps: bool = True
+    waited_ms: int = 0
 
 
 class LocksChanged(Message, tag=102):

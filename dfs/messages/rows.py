@@ -137,8 +137,11 @@ class Recalled(Message, tag=96):
 class ReturnLeases(Message, tag=97):
     """The client gives these leases back.
 
-    Answers Done; rows sent before that are no longer leased.
+    Answers Done; rows sent before that are no longer leased. The client keeps its leases on the
+    inodes in `disowned`, but does not own them any more. With `owns_nothing` that holds for all.
     """
 
     session: int
     inodes: tuple[int, ...]
+    disowned: tuple[int, ...] = ()
+    owns_nothing: bool = False

@@ -198,6 +198,7 @@ _classify(
     held=_many(_LOCK),
     waiting=_many(_LOCK, 4096),
     wanted=_LOCK | None,
+    waited_ms=NUMBER,
 )
 _classify(locks.InheritLocks, session=SESSION, predecessor=SESSION, locks=_FILE_LOCKS)
 _classify(GetMasters, zone=str)
@@ -219,7 +220,9 @@ _classify(
 )
 _classify(metadata.OpenInode, session=SESSION, inode=INODE)
 _classify(metadata.CloseInode, session=SESSION, inode=INODE)
-_classify(rows.ReturnLeases, session=SESSION, inodes=_many(INODE))
+_classify(
+    rows.ReturnLeases, "owns_nothing", session=SESSION, inodes=_many(INODE), disowned=_many(INODE)
+)
 _classify(metadata.ReportAccess, session=SESSION, accesses=_many(SIGNED))  # every third is an inode
 _classify(ReportUse, session=SESSION, inodes=_many(INODE))
 _NEW_SIZE = _classify(sizes.NewSize, "truncated", inode=INODE, size_bytes=NUMBER)

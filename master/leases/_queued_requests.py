@@ -7,6 +7,8 @@ Only the first request of a queue recalls the inode. Invariants:
   request of an owner is answered at once.
 - A request for a file leaves the queue with a lease, unless there is none to be had. One for a
   directory does not wait for changes in progress: its client turns to the gate instead.
+- An operation at the gate does not queue: it follows the present turn. But while the first request
+  waits only for such operations, new ones wait for it. So neither side starves the other.
 """
 
 from __future__ import annotations
@@ -17,13 +19,15 @@ from collections.abc import Callable
 from typing import Protocol
 
 from dfs.errors import Code, Failure
-from dfs.messages.rows import Rows, Wanted
+from dfs.messages.rows import Changing, Rows, Wanted
 from dfs.namespace.records import Inode
 from dfs.rpc import Request
+from dfs.runtime.broadcast import Broadcast
 from master.leases._queues import LeaseQueues, Place, queued_part
 from master.leases.grants import UNTOLD, LeaseGranter, LeaseSource, Wants
 from master.leases.holders import LeaseHolders
 from master.leases.lease_clock import LeaseClock
+from master.leases.postponed import Postponed
 from master.shared import Shared
 
 LOOK_S = 0.02  # between two looks at what ends without a notice, such as a reservation
@@ -55,13 +59,23 @@ class Recaller(LeaseSource, Protocol):
 class QueuedRequests:
     """The waiting requests of one leadership."""
 
-    def __init__(self, shared: Shared, leases: Recaller) -> None:
+    def __init__(
+        self,
+        shared: Shared,
+        leases: Recaller,
+        postponed: Postponed,
+        has_open: Callable[[int, int], bool],
+    ) -> None:
         self._clock = shared.env.clock
         self._limits = shared.limits
         self._raft = shared.raft
         self._leases = leases
         self._queues = leases.queues
         self._now = leases.lease_clock.now
+        self._has_open = has_open  # of a session and an inode
+        self._postponed = postponed
+        self.looked = Broadcast()  # a request that waited for changes has looked again
+        leases.size_recovery.recall_open = self._recall_open
 
     def may_join(self, request: Request) -> bool:
         """Whether the request gets a place if it has to wait."""
@@ -151,6 +165,26 @@ class QueuedRequests:
             await self._clock.wait(place.moved.next(), LOOK_S)
         finally:
             place.is_due = False
+            self.looked.notify_all()
+
+    def goes_first(self, inode: int, session: int) -> bool:
+        """Whether a request has to get the inode before a new operation of the session.
+
+        An operation that was postponed is not new: the inode is reserved for it.
+        """
+        now = self._now()
+        first = self._queues.first(inode, now)
+        if first is None or not first.is_due or self._leases.owns(session, inode):
+            return False
+        is_reserved = self._postponed.is_busy(inode, UNTOLD, now)
+        return not is_reserved or self._postponed.is_busy(inode, session, now)
+
+    async def _recall_open(self, inode: int) -> None:
+        """Recall a frozen file from all sessions that have it open. They have no lease on it."""
+        sessions = [one for one in self._leases.holders.sessions() if self._has_open(one, inode)]
+        if sessions:
+            changing = Changing(inode, wholly=True)
+            await self._leases.recall_all({session: {inode: changing} for session in sessions})
 
     def _needs_no_turn(self, session: int, wanted: Wanted) -> bool:
         if not wanted.waits:

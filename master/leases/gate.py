@@ -8,6 +8,9 @@ From the first run on the operation's inodes are busy: nobody gets a lease on th
 is applied. A waiting operation does not delay others. One that waits for too long is refused for
 now (OVERLOADED), and its client sends it again under the same number.
 
+A stream of operations would keep a file busy for ever. So a new one lets a client go first that
+waits in the file's queue (`master.leases._queued_requests`).
+
 The speculative state cannot tell whether a rename between quotas will fit. So operations that read
 its inodes wait until it is applied. Other such renames wait too, since each may take a while.
 """
@@ -49,6 +52,8 @@ from master.state.commands import ApplyOperations
 log = logging.getLogger(__name__)
 
 TOGETHER_S = 0.2  # seconds that operations of one request wait for recalls, if there are several
+# Seconds that an operation lets others go first. Bounded, since a recall may be waiting for it.
+_YIELD_S = 0.5
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +70,8 @@ class _Change:
     """One operation that waits to enter the log."""
 
     numbered: Numbered
+    yields_until: float = 0.0  # monotonic
+    is_yielding: bool = False  # to a client in the queue of one of its inodes
     number: int = 0  # the inode number, if the operation creates one
     changes: Changes = field(default_factory=dict)
     touched: Touched = field(default_factory=dict)
@@ -107,7 +114,8 @@ class Gate:
 
         Raises Failure when the session or the leadership is over.
         """
-        asked = [_Change(numbered) for numbered in operations]
+        yields_until = self._env.clock.monotonic() + _YIELD_S
+        asked = [_Change(numbered, yields_until) for numbered in operations]
         waiting = list(asked)
         sent: list[tuple[list[_Change], Waiter]] = []
         asking: RequestRecalls | None = None
@@ -123,6 +131,8 @@ class Gate:
                     self._send_free(sender, waiting, sent)
                     if any(map(self._is_held_back, waiting)):
                         await self._reassigned.wait()
+                    elif waiting and all(change.is_yielding for change in waiting):
+                        await self._leases.queued.looked.wait()
                     elif waiting:
                         asking = asking or self._begin_asking(sender, waiting[0])
                         await self._recall_conflicts(sender, waiting, asking)
@@ -239,7 +249,7 @@ class Gate:
             for change in waiting:
                 if not self._is_held_back(change):
                     self._speculate(sender, change)
-                if self._is_held_back(change):
+                if self._is_held_back(change) or change.is_yielding:
                     continue
                 if change.refused is None and not self._conflicts(sender, change):
                     expected.append(self._speculative_state.expect(change.changes))
@@ -298,6 +308,7 @@ class Gate:
     def _speculate(self, sender: Sender, change: _Change) -> None:
         """Find out which rows the operation would change now, and mark their inodes as busy."""
         sequence, operation = change.numbered.sequence, change.numbered.operation
+        change.is_yielding = False
         if self.is_repeated(sender.session, sequence):
             # A repeated operation will not be carried out again.
             change.changes, change.touched, change.looked_at = {}, {}, ()
@@ -322,12 +333,20 @@ class Gate:
             return
         change.touched = touched(operation, change.changes)
         new = change.touched.keys() - change.busy
+        if self._has_to_yield(sender, change, new):
+            self._leases.keep_busy(change.busy, ())  # or two queues could wait for each other
+            change.is_yielding, change.touched, change.looked_at = True, {}, ()
+            return
         self._leases.occupy(new)
         change.busy |= new
         # The inode was not busy, so its rows may have been sent again.
         for forgotten in change.forgotten.values():
             for inode in new & forgotten.keys():
                 del forgotten[inode]
+
+    def _has_to_yield(self, sender: Sender, change: _Change, inodes: Iterable[int]) -> bool:
+        is_awaited = any(self._leases.queued.goes_first(i, sender.session) for i in inodes)
+        return is_awaited and self._env.clock.monotonic() < change.yields_until
 
     def _refuse(self, change: _Change, refused: Refused) -> None:
         change.refused = refused

@@ -99,8 +99,7 @@ class Leases:
         self._withholds = False  # all inodes of the present are busy
         self._postponed = Postponed()
         self.queues = LeaseQueues()
-        self._queued = QueuedRequests(shared, self)
-        self.size_recovery.recall_open = self._recall_open
+        self.queued = QueuedRequests(shared, self, self._postponed, self._has_open)
         self.contention = Contention(self._limits.fought_over_s)
         self.overdue = OverdueRecalls(2 * self._limits.lease_ttl_s)
         # Set, and replaced, whenever a session begins or ends to hold leases.
@@ -137,13 +136,13 @@ class Leases:
 
     def _get_rows(self, request: Request) -> Any:
         scans = Scans()
-        if self._queued.has_to_join(request):
+        if self.queued.has_to_join(request):
             return self._reply_in_steps(request, scans)
         try:
             rows, granter = self._reply(request, {}, scans)
         except Unfinished:
             return self._reply_in_steps(request, scans)
-        waits = granter.conflicts or self._queued.is_withheld(request, rows)
+        waits = granter.conflicts or self.queued.is_withheld(request, rows)
         return self._reply_in_steps(request, scans) if waits else rows
 
     def _reply(
@@ -172,7 +171,7 @@ class Leases:
 
     def _used_only_by(self, message: GetRows) -> tuple[int, ...]:
         """The inodes that the sender has asked to own and owns, and no other mount has open."""
-        session, asked = message.session, (w.inode for w in message.wanted if w.own and not w.along)
+        session, asked = message.session, (w.inode for w in message.wanted if w.own)
         owned = (inode for inode in asked if session and self.owns(session, inode))
         return tuple(inode for inode in owned if not self._sessions.following(inode, session))
 
@@ -189,10 +188,10 @@ class Leases:
 
         Raises OVERLOADED if that takes too long.
         """
-        is_queued = self._queued.may_join(request)
+        is_queued = self.queued.may_join(request)
         if is_queued:
             build = partial(self._reply, request, {}, scans)
-            if (rows := await self._queued.reply(request, build)) is not None:
+            if (rows := await self.queued.reply(request, build)) is not None:
                 return rows
         else:
             with self._env.clock.move_on_after(self._limits.recall_wait_s):
@@ -610,13 +609,6 @@ class Leases:
                 return
             await self.recall_all(wants)
 
-    async def _recall_open(self, inode: int) -> None:
-        """Recall the file from all sessions that have it open, with or without a lease."""
-        lives = ((session, self._sessions.find(session)) for session in self.holders.sessions())
-        sessions = [session for session, live in lives if live and inode in live.opens]
-        if sessions:
-            await self.recall_all({one: {inode: Changing(inode, wholly=True)} for one in sessions})
-
     def begin_asking(self, session: int, request: Hashable) -> RequestRecalls:
         """Begin the recalls for a request. A postponed one continues where it stopped."""
         return self._postponed.begin(session, request, self._now())
@@ -791,7 +783,13 @@ class Leases:
         message: ReturnLeases = request.message
         if self.holders.connection(message.session) is request.connection:
             self.table.take_back(message.session, message.inodes)
+            held = self.table.held_by(message.session)
+            self.table.disown(message.session, held if message.owns_nothing else message.disowned)
         return Done()
+
+    def _has_open(self, session: int, inode: int) -> bool:
+        live = self._sessions.find(session)
+        return live is not None and inode in live.opens
 
     def _now(self) -> float:
         return self.lease_clock.now()

@@ -6,6 +6,7 @@ to a new leader (`FileLocks`), and it grants none before all have done so. Invar
   session decides on the file's locks.
 - A session that holds a lock, or keeps a file's locks, is ended by `leases` before another session
   gets them.
+- Waiters get a lock in the order in which they began to wait, except those that do not answer.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ from dfs.messages.locks import (
 )
 from dfs.namespace.locks import Locks, exclude, with_lock
 from dfs.rpc import Connection, Handlers, Request
+from dfs.runtime.broadcast import Broadcast
 from master.clients.sessions import LiveSessions
 from master.leases.contention import Contention
 from master.leases.leases import Leases
@@ -40,7 +42,8 @@ from master.shared import Shared
 
 log = logging.getLogger(__name__)
 
-PROMISE_S = 0.25  # seconds that the next in line has before others can get ahead of it
+PROMISE_S = 1.0  # seconds that the next in line has before others can get ahead of it
+_LOOK_S = 0.1  # between two looks at the files that programs wait for
 RETURN_S = 0.3  # seconds for a client to report its locks, before it is asked again
 
 
@@ -55,6 +58,8 @@ class LockService:
         self._tables = shared.tables
         # How often sessions take from each other the right to keep locks.
         self._fights = Contention(shared.limits.fought_over_s)
+        self._awaited: dict[int, None] = {}  # files that have a line, or had one lately
+        self._line_begun = Broadcast()
         # Returns what counts of the answer of a session with a credential.
         self.limited_locks: Callable[[Credential, int, LocksReturned], LocksReturned]
         leases.has_locks = table.has_any
@@ -62,6 +67,29 @@ class LockService:
 
     def handlers(self) -> Handlers:
         return {ChangeLocks: self._change, InheritLocks: self._inherit}
+
+    async def run(self) -> None:
+        """Keep the lines moving past clients that are dead or stand still, until cancelled."""
+        while True:
+            if not self._awaited:
+                await self._line_begun.wait()
+            await self._env.clock.sleep(_LOOK_S)
+            for inode in list(self._awaited):
+                file = self._table.files.get(inode)
+                if file is None or not file.line:
+                    del self._awaited[inode]
+                else:
+                    self._pass_over_silent(inode, file)
+
+    def _pass_over_silent(self, inode: int, file: LockedFile) -> None:
+        now = self._now()
+        for holder, locks in file.held.items():
+            if self._leases.holders.is_silent(holder, now) and _is_in_the_way(holder, locks, file):
+                self._leases.lapse_if_silent(holder)
+        if any(
+            now >= until or not self._is_reachable(at[0]) for at, until in file.promised.items()
+        ):
+            self._notify_next(inode, file)
 
     def _change(self, request: Request) -> LocksChanged | Awaitable[LocksChanged]:
         message: ChangeLocks = request.message
@@ -89,6 +117,11 @@ class LockService:
         if self._leases.holders.connection(session) is request.connection:
             file.delegate = 0 if file.delegate == session else file.delegate
             file.update(session, message.held, (*message.waiting, *_in_line(message)))
+            for lock in _in_line(message):
+                file.place(session, lock, self._now() - message.waited_ms / 1000)
+            if file.line:
+                self._awaited[message.inode] = None
+                self._line_begun.notify_all()
 
     async def _change_later(self, request: Request, file: LockedFile) -> LocksChanged:
         """Decide once all locks are known. Raises OVERLOADED if that takes too long."""
@@ -155,6 +188,7 @@ class LockService:
         if is_closed and wanted is not None and not message.asks:
             file.update(session, held, message.waiting)
             raise _volumes.refusal(message.inode)
+        self._promise_next(file)  # this very message may have released a lock
         blocker = None if wanted is None else file.first_conflict(session, wanted, self._now())
         if wanted is not None and blocker is None and not message.asks:
             file.update(session, with_lock(held, wanted), message.waiting)
@@ -177,13 +211,21 @@ class LockService:
 
     def _notify_next(self, inode: int, file: LockedFile) -> None:
         """Notify the sessions that would get a lock now, so that they ask again."""
-        if not file.line:
-            return
-        for session in file.promise_next(self._now() + PROMISE_S):
+        for session in self._promise_next(file):
             connection = self._leases.holders.connection(session)
             if connection is not None:
                 # Otherwise they ask again by themselves after a while.
                 connection.notify(LockFree(inode))
+
+    def _promise_next(self, file: LockedFile) -> list[int]:
+        if not file.line or file.delegate or not self._leases.holders.all_reported():
+            return []
+        now = self._now()
+        return file.promise_next(now + PROMISE_S, now, self._is_reachable)
+
+    def _is_reachable(self, session: int) -> bool:
+        connection = self._leases.holders.connection(session)
+        return connection is not None and not connection.closed.is_set()
 
     # -- sessions that keep a file's locks
 
@@ -284,6 +326,11 @@ class LockService:
 
     def _now(self) -> float:
         return self._leases.lease_clock.now()
+
+
+def _is_in_the_way(holder: int, locks: Locks, file: LockedFile) -> bool:
+    awaited = (wanted for session, wanted in file.line if session != holder)
+    return any(exclude(lock, wanted) for wanted in awaited for lock in locks)
 
 
 def _in_line(message: ChangeLocks) -> Locks:

@@ -3,11 +3,15 @@
 A session that keeps a file's locks (the *delegate*) decides on them by itself. This is pure
 bookkeeping of one leadership. A session always reports all that it holds and wants of a file. A
 waiting program keeps its place in the line as long as its session reports that it waits.
+
+A lock that has become free is promised to the first in the line that can have it, and to all
+others that can have theirs beside it. As in Linux, a waiter that is still blocked holds nobody up.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import math
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from dfs.messages.locks import Lock, LockKind
@@ -24,15 +28,16 @@ class LockedFile:
     held: dict[int, Locks] = field(default_factory=dict)
     # (session, lock) that wait, in order.
     line: dict[tuple[int, Lock], None] = field(default_factory=dict)
-    # The session that was notified that it may have the lock now, the lock, and until when no other
-    # session can get ahead of it.
-    promised: tuple[int, Lock, float] | None = None
+    # Those in the line whose turn it is -> until when nobody can get ahead of them.
+    promised: dict[tuple[int, Lock], float] = field(default_factory=dict)
     delegate: int = (
         0  # the session that decides on these locks by itself; `held` has its last report
     )
     # session -> number of its latest message, plus one if that message got it something
     newest: dict[int, int] = field(default_factory=dict)
     asking: int = 0  # number of requests that are being answered
+    _since: dict[tuple[int, Lock], float] = field(default_factory=dict)  # of those in the line
+    _absent: dict[int, None] = field(default_factory=dict)  # sessions that missed their turn
 
     @property
     def is_over(self) -> bool:
@@ -42,11 +47,11 @@ class LockedFile:
     def first_conflict(self, session: int, wanted: Lock, now: float) -> tuple[int, Lock] | None:
         """The lock that the wanted one has to wait for, with its session; None if it is free.
 
-        A lock that is promised to another session conflicts, too.
+        A lock that is promised to another program conflicts, too.
         """
-        if self.promised is not None:
-            other, lock, until = self.promised
-            if other != session and now < until and exclude(lock, wanted):
+        for (other, lock), until in self.promised.items():
+            is_own = (other, lock.owner) == (session, wanted.owner)
+            if not is_own and now < until and exclude(lock, wanted):
                 return other, lock
         return self._held_conflict(session, wanted)
 
@@ -62,8 +67,7 @@ class LockedFile:
 
     def update(self, session: int, held: Locks, waiting: Locks) -> None:
         """Record all that the session holds and wants of the file."""
-        if self.promised is not None and self.promised[0] == session:
-            self.promised = None
+        self._absent.pop(session, None)
         if held:
             self.held[session] = held
         else:
@@ -72,27 +76,39 @@ class LockedFile:
             gone = [at for at in self.line if at[0] == session and at[1] not in waiting]
             for at in gone:
                 del self.line[at]
+                self.promised.pop(at, None)
+                self._since.pop(at, None)
             self.line.update(dict.fromkeys((session, lock) for lock in waiting))
 
-    def promise_next(self, until: float) -> list[int]:
+    def place(self, session: int, lock: Lock, since: float) -> None:
+        """Move a waiter to its place, given when it began to wait, perhaps at another leader."""
+        at = session, lock
+        if at in self.line and at not in self._since:
+            self._since[at] = since
+            self.line = dict.fromkeys(sorted(self.line, key=lambda i: self._since.get(i, math.inf)))
+
+    def promise_next(
+        self,
+        until: float,
+        now: float = -math.inf,
+        is_reachable: Callable[[int], bool] = lambda _: True,
+    ) -> list[int]:
         """The sessions that would get a lock if they asked again now.
 
-        The first one in the line is promised its lock until then, so that no other can get ahead of
-        it.
+        They are promised their locks until then. One that misses this keeps its place, but is
+        passed over until it is heard again.
         """
-        before, ahead = self.promised, list[Lock]()
-        found: dict[int, None] = {}
-        for session, wanted in self.line:
-            if self._held_conflict(session, wanted) is not None:
+        for (session, _), promised_until in self.promised.items():
+            if now >= promised_until:
+                self._absent[session] = None
+        before, self.promised = self.promised, {}
+        for at in self.line:
+            session, wanted = at
+            if session in self._absent or not is_reachable(session):
                 continue
-            if any(exclude(lock, wanted) for lock in ahead):
-                continue
-            if not ahead:
-                is_same = before is not None and before[:2] == (session, wanted)
-                self.promised = before if is_same else (session, wanted, until)
-            ahead.append(wanted)
-            found[session] = None
-        return list(found)
+            if self.first_conflict(session, wanted, now) is None:
+                self.promised[at] = before.get(at, until)
+        return list(dict.fromkeys(session for session, _ in self.promised))
 
     def is_used_by_others(self, session: int) -> bool:
         """Whether other sessions hold locks of the file, or any session waits for one."""

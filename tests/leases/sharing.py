@@ -7,6 +7,8 @@ from contextlib import AsyncExitStack, contextmanager
 from dfs.client.rows.dependent_caches import NoCaches, every
 from dfs.messages.common import ROOT
 from dfs.runtime.broadcast import Broadcast
+from dfs.upgrade.levels import HIGHEST
+from master.state.level import level_of
 from tests.support.scenarios import simulate, write_file
 
 
@@ -44,6 +46,7 @@ class Node(NoCaches):
 
     def __init__(self, name, client, file):
         self.name, self.client, self.file, self.lease = name, client, file, file.lease
+        self.locks = client.shared.locking
         self.invalidations = self.total_invalidations = 0
         client.shared.leases.caches = self
 
@@ -62,6 +65,39 @@ class Scene:
         self.cluster, self.nodes, self.inode = cluster, [], 0
         self.clock = cluster.world.clock
 
+    async def until(self, holds, within_s=30.0):
+        deadline = self.clock.monotonic() + within_s
+        while not holds():
+            assert self.clock.monotonic() < deadline, "it has not happened in time"
+            await self.clock.sleep(0.01)
+
+    def owner(self, inode=0):
+        """The session that the leader takes for the owner."""
+        return self.cluster.leadership().leases.table.owner(inode or self.inode)
+
+    def slow_down(self, node, seconds):
+        """Each release of the node takes so long, as with slow disks."""
+        leases = node.client.shared.leases
+        commit = leases.commit
+
+        async def commit_late(inodes):
+            await self.clock.sleep(seconds)
+            await commit(inodes)
+
+        leases.commit = commit_late
+
+    def cut_off(self, node, *, is_noticed):
+        """As if its process were killed, which ends its connections, or its machine."""
+        self.cluster.world.isolate(node.name)
+        node.client.give_up()
+        if is_noticed:
+            self.cluster.world.reset_links(node.name, self.cluster.leader())
+
+    async def change_leader(self):
+        old = self.cluster.leader()
+        self.cluster.world.crash(old)
+        await self.cluster.until_leader()
+
 
 def play(tmp_path, story, *, nodes, **how):
     """Run the story with so many nodes, which have the file `f` of four bytes open."""
@@ -73,6 +109,10 @@ def play(tmp_path, story, *, nodes, **how):
                 client = await stack.enter_async_context(cluster.client(name, sync=False))
                 if not scene.inode:
                     await cluster.until_registered(client, 3)
+                    await scene.until(
+                        lambda: level_of(cluster.leadership().leases._tables) == HIGHEST
+                    )
+                    await client.shared.sessions.refresh()
                     scene.inode = await write_file(client, b"f", b"data", sync=True)
                 file = await client.open_file(scene.inode, ROOT, write=True)
                 scene.nodes.append(Node(name, client, file))

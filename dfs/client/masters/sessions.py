@@ -596,6 +596,8 @@ class Sessions:
         registered = await self._register(connection)
         while await self._leases.return_some(connection):
             pass  # a listing gets more leases in a second than one request returns
+        self.locking.return_idle()
+        await self._leases.return_idle(connection)
         return registered
 
 

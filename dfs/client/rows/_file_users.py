@@ -52,7 +52,7 @@ class LeaseWaits:
 
     def __init__(self) -> None:
         self._waits: dict[tuple[int, bool], LeaseWait] = {}
-        self.left = Broadcast()  # the last task has left a wait
+        self.left = Broadcast()  # a task has left a wait
 
     def __bool__(self) -> bool:
         return bool(self._waits)
@@ -69,10 +69,12 @@ class LeaseWaits:
                 del wait.scopes[scope]
                 if not wait.scopes:
                     del self._waits[inode, own]
-                    self.left.notify_all()
+                self.left.notify_all()
 
-    def has_writers(self, inode: int) -> bool:
-        return (inode, True) in self._waits
+    def is_granted(self, inode: int, *, own: bool) -> bool:
+        """Whether the lease has just come, and tasks that waited for it have not run yet."""
+        wait = self._waits.get((inode, own))
+        return wait is not None and any(scope.cancel_called for scope in wait.scopes)
 
     def note_granted(self, inode: int, *, own: bool) -> None:
         if wait := self._waits.get((inode, own)):

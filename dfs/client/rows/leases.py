@@ -29,6 +29,7 @@ from dfs.client.masters.session import ClientSession
 from dfs.client.meter import ClientMeter
 from dfs.client.rights import ClientRights
 from dfs.client.rows._file_users import FileUser, LeaseWaits
+from dfs.client.rows._idle_ownership import IdleOwnership
 from dfs.client.rows.cache import HeldRows
 from dfs.client.rows.dependent_caches import Caches, NoCaches
 from dfs.client.rows.inode_state import (
@@ -90,12 +91,15 @@ class Leases:
         self._contents = SmallFiles(self.held, limits.small_files_bytes, self.is_dirty)
         self.caches: Caches = NoCaches()
         self._states = InodeStates()
+        self.idle = IdleOwnership(self._states, self._release)
         self.waits = LeaseWaits()
         self._users: dict[int, FileUser] = {}  # of open files
         # Open files that were read without a lease -> whether that is allowed at present.
         self._waivers: dict[int, bool] = {}
         # Files that are wanted elsewhere, and wait for a call -> set when their release begins.
         self._yielding: dict[int, trio.Event] = {}
+        # Open files whose recall was withdrawn before caches had dropped them: still leased.
+        self._undropped: dict[int, None] = {}
         self._finishing: dict[int, None] = {}  # files whose call goes on while writes are held
         self._written = Broadcast()  # the last write to a file has ended
         self._writes = 0  # that have begun and not ended, of all files
@@ -158,6 +162,7 @@ class Leases:
         """The file's last handle is closed, or lost."""
         self._users.pop(inode, None)
         self._waivers.pop(inode, None)
+        self._undropped.pop(inode, None)
 
     def inode_at(self, directory: int, name: bytes) -> int | None:
         """The inode that the name leads to, 0 for none; None if only the leader knows."""
@@ -191,7 +196,8 @@ class Leases:
                 state.last_used = self._boottime()
             elif sent.leased and not state.returns and inode in self.session.opens:
                 self.held.note_lease(inode)
-            if sent.owned and state.ownership is NONE and not state.requests:
+            is_new = sent.owned and state.ownership is NONE and not state.requests
+            if is_new and self.idle.accepts_grant(inode):
                 now = self._boottime()
                 self._states.own(inode, now + self._limits.turn_s, now)
                 self._states[inode].grant = Grant(inode in rows.only_user)
@@ -222,6 +228,19 @@ class Leases:
         unused = [i for i in oldest if not (self._is_in_use(i) or self.caches.holds(i))]
         await self._return(connection, unused)
         return len(unused) > RETURNED_AT_ONCE // 2
+
+    async def return_idle(self, connection: Connection) -> None:
+        """Give back the ownership of inodes that are no longer changed."""
+        if connection is not self._connection:
+            return
+        self.idle.give_up_idle(self._boottime(), self.session.opens)
+        message = self.idle.next_message(self.session.number, expects_grants=bool(self.waits))
+        if message is not None:
+            await connection.call(
+                message,
+                timeout_s=self._limits.metadata_timeout_s,
+                arrived=lambda _: self.idle.answered(message),
+            )
 
     async def return_all(self, connection: Connection) -> None:
         """For a client that leaves its session to a successor, and uses no cache any more."""
@@ -268,6 +287,7 @@ class Leases:
     def created(self, inode: int) -> None:
         """This client creates the inode, and so owns it."""
         self._states.own(inode, 0.0, 0.0)
+        self.idle.may_own = True
 
     def grant(self, inode: int) -> Grant | None:
         """The period of ownership that the leader has granted; None if there is none now."""
@@ -482,9 +502,16 @@ class Leases:
         self._meter.recalls += 1
         self._check_session(message)
         ahead = self._ahead(rows.inode for rows in message.changing)
-        if ahead or self._may_truncate(message) or self._readers(message):
+        if ahead or self._may_truncate(message) or self._is_being_read(message):
             return self._committed(message, ahead)
         return self._invalidate(message)
+
+    def _is_being_read(self, message: Recall) -> bool:
+        return self._has_unserved_readers(message) or bool(self._readers(message))
+
+    def _has_unserved_readers(self, message: Recall) -> bool:
+        inodes = (rows.inode for rows in message.changing)
+        return any(self.waits.is_granted(inode, own=False) for inode in inodes)
 
     def _readers(self, message: Recall) -> list[FileUser]:
         """Those who are reading a file that the recall will invalidate. They get a turn first."""
@@ -522,6 +549,8 @@ class Leases:
             self._send(ahead)
         while (wait_s := self._turn_left_s(ahead, pause_s)) > 0:
             await self._env.clock.sleep(wait_s)
+        while self._has_unserved_readers(message):
+            await self.waits.left.wait()
         if readers := self._readers(message):
             async with trio.open_nursery() as nursery:
                 for user in readers:
@@ -569,7 +598,7 @@ class Leases:
         for inode in wanted:
             if self._states.ownership(inode) is RELEASING or inode in self._yielding:
                 continue
-            if self._is_in_call(inode) or self._has_unserved_writers(inode):
+            if self._is_in_call(inode) or self.waits.is_granted(inode, own=True):
                 self._yielding[inode] = trio.Event()
                 self._nursery.start_soon(self._release_after_call, inode)
             else:
@@ -583,12 +612,8 @@ class Leases:
                 self._nursery.start_soon(self._commit_released, inodes, released)
         self._resumed.notify_all()  # see `until_resumed`
 
-    def _has_unserved_writers(self, inode: int) -> bool:
-        """Whether the file has just come, and the tasks that waited for it have not run yet."""
-        return self.waits.has_writers(inode) and self.is_owner(inode)
-
     async def _release_after_call(self, inode: int) -> None:
-        while self._has_unserved_writers(inode):
+        while self.waits.is_granted(inode, own=True):
             await self.waits.left.wait()
         while self._is_in_call(inode):
             await self._users[inode].until_call_ends()
@@ -636,8 +661,12 @@ class Leases:
         leased = [rows for rows in cached if rows.inode not in self._waivers]
         for rows in leased:
             self._states.add(rows.inode).invalidating += 1
+            if rows.inode in self.session.opens:
+                self._undropped[rows.inode] = None
         try:
             await self.caches.invalidate(cached)
+            for rows in cached:
+                self._undropped.pop(rows.inode, None)
         finally:
             for rows in leased:
                 self._states[rows.inode].invalidating -= 1
@@ -653,6 +682,7 @@ class Leases:
         )
         for inode in returned:
             self._drop(inode)
+            self._undropped.pop(inode, None)
             self._others_may_write(inode)  # the leader will not report it
         return Recalled(returned, opens)
 
@@ -665,11 +695,13 @@ class Leases:
         client takes no rows until the leader has the report.
         """
         self._connection = None
+        self.idle.answered()
         if not self.valid():
             self._invalidate_shared()
         invalidating = (inode for inode, state in self._states.items() if state.invalidating)
         ahead = tuple(self._states.ahead())
-        known = dict.fromkeys((*ahead, *self.held, *self.caches.inodes(), *invalidating))
+        cached = (*self.caches.inodes(), *invalidating, *self._undropped)
+        known = dict.fromkeys((*ahead, *self.held, *cached))
         inodes = array("Q", known)
         if sys.byteorder == "little":
             inodes.byteswap()
@@ -722,7 +754,7 @@ class Leases:
         """
         own = self._states.ownership
         shared = [inode for inode in self.held if own(inode) is not OWNED]
-        if shared:
+        if shared or self._undropped:
             self._invalidate_rows(shared)
 
     def lose(self) -> None:
@@ -730,6 +762,7 @@ class Leases:
         self._connection = None
         self._invalidate_all()
         self.waits.end_all()
+        self.idle.answered()
 
     def _invalidate_all(self) -> None:
         """Invalidate all rows, and own nothing."""
@@ -742,6 +775,7 @@ class Leases:
         for inode in inodes:
             self.held.drop(inode)
             self._others_may_write(inode)
+        self._undropped.clear()
         self.caches.invalidate_all()
 
 

@@ -15,6 +15,7 @@ from itertools import count
 from typing import TypeVar
 
 import msgspec
+import trio
 
 from dfs.client.masters.leader import Leader
 from dfs.client.meter import ClientMeter
@@ -48,7 +49,9 @@ class RowReader:
         leader: Leader,
         leases: Leases,
         meter: ClientMeter,
+        nursery: trio.Nursery | None = None,
     ) -> None:
+        self._nursery = nursery  # without one, idle inodes are regained one by one
         self._env, self._rpc = env, rpc
         self._leader, self._leases, self._meter = leader, leases, meter
 
@@ -107,11 +110,28 @@ class RowReader:
 
         Otherwise the leader's rows are returned. They are true of one moment.
         """
+        for one in wanted:
+            if one.own and not one.along:
+                self._regain_next(one.inode)
         more = [one for one in wanted if not await self._learn_names(one)]
         answer = await self.fetch(more) if more else Rows(())
         if all(self._leases.owns(one.inode) for one in wanted if one.own and not one.along):
             return None
         return _rows_of(answer)
+
+    def _regain_next(self, inode: int) -> None:
+        """If a program returns to idle inodes one after the other, ask for the next ones."""
+        idle, now = self._leases.idle, self._env.clock.boottime()
+        wanted = idle.likely_next(inode, now, self._leases.held.knows_row)
+
+        async def regain() -> None:
+            with suppress(Failure):
+                await self.fetch_along(wanted)
+            idle.may_own, idle.is_regaining = True, False
+
+        if wanted and self._nursery is not None:
+            idle.is_regaining = True
+            self._nursery.start_soon(regain)
 
     async def _learn_names(self, wanted: Wanted) -> bool:
         """Ask for names of a directory that this client owns. Returns whether they are known now.
@@ -140,6 +160,7 @@ class RowReader:
             if leases.is_owner(inode):  # it must not queue behind those that wait for it
                 self._check_write(inode, await self.fetch((Wanted(inode, own=True),)))
                 continue
+            self._regain_next(inode)
             with leases.waits.waiting(inode, own=True, now=self._env.clock.monotonic()) as wait:
                 self._check_write(inode, await self._ask_in_queue(inode, wait, own=True))
 
@@ -192,6 +213,7 @@ class RowReader:
             wait.failure = failure
             raise
         finally:
+            self._leases.idle.may_own |= own  # also if the answer was missed
             wait.is_asking = False
             wait.asked.notify_all()
 
@@ -233,9 +255,15 @@ class RowReader:
         may_last = any(
             snapshot_inodes.is_history(one.inode) for one in wanted
         )  # `master.history.snapshots.scans`
-        rows = await self._leader.ask(
-            lambda: GetRows(leases.session.number, wanted), Rows, arrived=arrived, may_last=may_last
-        )
+        try:
+            rows = await self._leader.ask(
+                lambda: GetRows(leases.session.number, wanted),
+                Rows,
+                arrived=arrived,
+                may_last=may_last,
+            )
+        finally:
+            leases.idle.may_own |= any(one.own for one in wanted)  # also if the answer was missed
         overtaken = not all(map(leases.is_changing, changing))
         return None if overtaken or any(leases.is_dirty(r.inode) for r in rows.inodes) else rows
 
