@@ -1,0 +1,203 @@
+"""The scenes: which programs run on which mounts. Each passes on a local directory.
+
+A scene is a function of its places, one for each mount and at least two.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field, replace
+
+from tests.coherence import database, ends, programs, tables
+from tests.coherence.access import PAGE
+from tests.coherence.ends import MIB, Log
+from tests.coherence.history import Act, Call
+from tests.coherence.programs import Follower, Job, Limits, Place, shared_numbers
+from tests.coherence.tables import Table
+
+Places = Sequence[Place]
+
+
+@dataclass
+class Scene:
+    before: list[Job]  # make its files
+    during: list[Job] = field(default_factory=list)
+    # These look at the result. They get places anew, since a mount may have been replaced.
+    after: Callable[[Places], list[Job]] = lambda places: []
+
+
+def play(
+    scene: Scene,
+    limits: Limits,
+    places_after: Callable[[], Places],
+    *,
+    meanwhile: Callable[[], None] = lambda: None,
+    on_stuck: Callable[[dict[str, int]], None] = lambda pids: None,
+) -> list[Call]:
+    """Run the scene's three parts, as far as that makes sense."""
+    calls = programs.run(scene.before, limits, on_stuck=on_stuck)
+    if any(call.act in (Act.ERROR, Act.STUCK) for call in calls):
+        return calls
+    calls += programs.run(scene.during, limits, meanwhile=meanwhile, on_stuck=on_stuck)
+    if any(call.act is Act.STUCK for call in calls):
+        return calls
+    last = programs.run(scene.after(places_after()), limits, on_stuck=on_stuck)
+    # No fault excuses these: every mount works again. So they get numbers that no fault names.
+    return calls + [replace(call, mount=-1 - call.mount) for call in last]
+
+
+def on_table(places: Places, table: Table, writers: Sequence[str], readers: Sequence[str]) -> Scene:
+    """Each mount has these writers, each with records of its own, and these readers."""
+    writing = [(place, how) for place in places for how in writers]
+    jobs = [
+        Job(tables.writes, place, table=table, how=how, records=table.share(number, len(writing)))
+        for number, (place, how) in enumerate(writing)
+    ]
+    jobs += [Follower(tables.reads, p, table=table, how=how) for p in places for how in readers]
+
+    def after(places: Places) -> list[Job]:
+        reading = [Job(tables.reads_all, place, table=table) for place in places]
+        return [*reading, Job(tables.counts_all, places[-1], table=table)]
+
+    return Scene([Job(tables.lays_out, places[0], table=table)], jobs, after)
+
+
+def on_log(places: Places, appenders: Sequence[dict], readers: Sequence[str] = ()) -> Scene:
+    """Each mount has these appenders, given by arguments of `ends.appends`, and these readers."""
+    appending = [(place, arguments) for place in places for arguments in appenders]
+    log = Log(len(appending))
+    jobs = [
+        Job(ends.appends, place, log=log, number=number, **arguments)
+        for number, (place, arguments) in enumerate(appending)
+    ]
+    jobs += [Follower(ends.follows, p, log=log, how=how) for p in places for how in readers]
+    return Scene(
+        [Job(ends.creates, places[0])], jobs, lambda places: [Job(ends.finds_runs, places[-1])]
+    )
+
+
+EVERY_READER = ("pread", "pread", "pread-rw", "mmap", "sendfile", "reopen")
+
+
+def records(places: Places) -> Scene:
+    """Records that fill pages, share them or cross them are written and read in every way."""
+    table = Table([PAGE, 2 * PAGE] * 4 + [1000, 200, 9000, 1000, 520] * 7)
+    return on_table(places, table, ["pwrite-rw", "pwrite"], EVERY_READER)
+
+
+def small(places: Places) -> Scene:
+    """The same in a file that is stored at the masters."""
+    return on_table(places, Table([200] * 48), ["pwrite-rw", "pwrite"], EVERY_READER)
+
+
+def watchers(places: Places) -> Scene:
+    """One mount writes. The others use only mappings or sendfile, which ask for no attributes."""
+    table = Table([PAGE] * 32)
+    scene = on_table(places[:1], table, ["pwrite"], [])
+    for number, place in enumerate(places[1:]):
+        readers = ("sendfile", "sendfile-rw") if number % 2 else ("mmap", "mmap-rw")
+        scene.during += [Follower(tables.reads, place, table=table, how=how) for how in readers]
+    return scene
+
+
+def unlinked(places: Places) -> Scene:
+    """The same in a file that loses its name."""
+    scene = watchers(places)
+    return Scene(scene.before, [*scene.during, Job(tables.unlinks, places[0])])
+
+
+def stores(places: Places, table: Table | None = None) -> Scene:
+    """Some pages are changed through mappings, and their neighbours by pwrite."""
+    table = table or Table([PAGE] * 32)
+    return on_table(places, table, ["store", "pwrite-rw"], ["pread", "pread-rw", "mmap"])
+
+
+def truncates(places: Places) -> Scene:
+    """The same, while every mount moves the file's end, behind the records."""
+    table = Table([PAGE] * 32)
+    scene = stores(places, table)
+    scene.during += [Job(tables.moves_the_end, place, table=table) for place in places]
+    return scene
+
+
+def direct(places: Places) -> Scene:
+    """Descriptors with O_DIRECT work beside cached ones."""
+    table = Table([PAGE, PAGE, 3 * PAGE] * 16)
+    return on_table(places, table, ["direct", "pwrite-rw"], ["direct", "pread", "mmap"])
+
+
+def flood(places: Places) -> Scene:
+    """The file changes its owner while hundreds of reads ahead are unanswered."""
+    table = Table([PAGE] * 1024)
+    scene = on_table(places, table, [], ["mmap"])
+    for number, place in enumerate(places):
+        writing = {"how": "pwrite-rw", "records": table.share(number, len(places))}
+        scene.during.append(Job(tables.writes, place, table=table, pause_s=0.02, **writing))
+        scene.during.append(Follower(tables.advises, place, table=table))
+    return scene
+
+
+def settled(places: Places) -> Scene:
+    """Large records are written so rarely that lanes and disk caches serve reads in between."""
+    table = Table([128 << 10] * 48)
+    scene = on_table(places, table, [], [])
+    for number, place in enumerate(places):
+        writing = {"how": ("pwrite", "pwrite-rw")[number % 2], "pause_s": 0.15 * len(places)}
+        writing["records"] = table.share(number, len(places))
+        scene.during.append(Job(tables.writes, place, table=table, weight=5, **writing))
+        scene.during += [
+            Follower(tables.reads, place, table=table, how=how, pause_s=0.01, latest_share=0.3)
+            for how in ("pread", "mmap", "direct")
+        ]
+    return scene
+
+
+def locks(places: Places) -> Scene:
+    """Counters are raised under fcntl locks, while the rest of the file is written without."""
+    table = Table([PAGE] * 3 + [1000] * 64, counters=3)
+    scene = on_table(places, table, ["pwrite-rw"], [])
+    for place in places:
+        for how in ("pwrite-rw", "pwrite-rw", "store"):
+            scene.during.append(Job(tables.counts, place, table=table, how=how))
+        scene.during.append(Follower(tables.displays, place, table=table))
+    return scene
+
+
+def appends(places: Places) -> Scene:
+    """Records that the kernel divides are appended, while others follow the file's end."""
+    appenders = [
+        {"how": "write", "sizes": range(MIB, 3 * MIB), "pause_s": 0.1 * len(places), "weight": 10},
+        {"how": "writev", "sizes": range(700, 6000), "pause_s": 0.01},
+        {"how": "fcntl", "sizes": range(700, 6000), "pause_s": 0.01},
+    ]
+    scene = on_log(places, appenders, ["pread", "sendfile"])
+    scene.during += [Follower(ends.measures, place) for place in places]
+    return scene
+
+
+def shrinks(places: Places) -> Scene:
+    """Two files shrink and grow. No mount may show zeros or old bytes beyond their ends."""
+    scene = Scene([])
+    for key, (owner, how) in enumerate([(places[0], "pwrite"), (places[-1], "pwrite-rw")]):
+        scene.before.append(Job(ends.fills, owner, key=key))
+        scene.during.append(Job(ends.resizes, owner, key=key, how=how))
+        for place in places:
+            scene.during.append(Follower(ends.maps_to_the_end, place, key=key))
+            scene.during.append(Follower(ends.reads_to_the_end, place, key=key, how="sendfile"))
+    # Only one file gets these, since a pread has the kernel ask for the size.
+    scene.during += [Follower(ends.reads_to_the_end, p, key=1, how="pread") for p in places]
+    return scene
+
+
+def sqlite(places: Places) -> Scene:
+    """Four programs on each mount commit to one database."""
+    commits = shared_numbers(1)
+    return Scene(
+        [Job(database.creates, places[0])],
+        [Job(database.transacts, place, commits=commits) for place in places for _ in range(4)],
+        lambda places: [Job(database.checks, places[-1])],
+    )
+
+
+_ON_TABLES = (records, small, watchers, unlinked, stores, truncates, direct, flood, settled, locks)
+SCENES = {scene.__name__: scene for scene in (*_ON_TABLES, appends, shrinks, sqlite)}
