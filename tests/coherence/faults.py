@@ -30,7 +30,7 @@ FAULTS = (
     "kill-leader",
 )
 BETWEEN_S = 1.0
-PAUSES_S = (0.5, 2.0, 4.0, 7.0)  # the last outlasts a lease
+PAUSES_S = (0.5, 3.0, 6.0, 8.0)  # a lease lasts 5 s
 DEAD_S = 2.0  # until a killed server is started again
 WAKING_S = 1.0  # for a mount whose process runs again to drop its pages
 KEPT_SNAPSHOTS = 2
@@ -72,14 +72,14 @@ class Faults:
         self._cluster.command("class", "apply", "/")
 
     def _victim(self) -> Mount:
-        """At most half of the mounts are struck in a scene, so that the others stay strict."""
-        mounts = self._cluster.mounts
-        struck = sorted({stop.mount for stop in self._history.stops})
-        is_enough = len(struck) >= len(mounts) // 2
-        return mounts[random.choice(struck)] if is_enough else random.choice(mounts)
+        """At most half of the mounts are killed in a scene, so that programs remain."""
+        mounts, killed = self._cluster.mounts, list(self._history.losses)
+        is_enough = len(killed) >= len(mounts) // 2
+        return mounts[random.choice(killed)] if is_enough else random.choice(mounts)
 
     def _pause_mount(self) -> None:
-        mount, began = self._victim(), monotonic()
+        in_use = [m for m in self._cluster.mounts if m.number not in self._history.losses]
+        mount, began = random.choice(in_use), monotonic()
         _pause(mount.signal)
         self._history.stops.append(Stop(mount.number, began, monotonic() + WAKING_S))
 

@@ -134,7 +134,9 @@ class Program:
             self._job.work(self, **self._job.arguments)
         except BaseException as error:  # noqa: BLE001 -- nothing may return into the parent's code
             line = traceback.extract_tb(error.__traceback__)[-1].line
-            self.record(Act.ERROR, monotonic(), monotonic(), note=f"{error!r} in `{line}`")
+            code = getattr(error, "sqlite_errorname", "")  # its text is the same for many causes
+            note = f"{error!r} in `{line}` {code}".rstrip()
+            self.record(Act.ERROR, monotonic(), monotonic(), note=note)
         finally:
             os._exit(0)
 
