@@ -97,6 +97,7 @@ nav:
       - internals/gateways.md
       - internals/invariants.md
       - internals/leases.md
+      - internals/pages.md
       - internals/locks.md
       - internals/quotas.md
       - internals/resuming.md

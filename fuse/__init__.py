@@ -2,7 +2,8 @@
 
 `command` and `unmounting` have the commands, and `mounting` the lifecycle of one mount. `waiter`
 fetches the kernel's requests, `operations` handles them, and `calls` those that pyfuse3 does not
-pass on. `kernel_cache` decides what the kernel may cache, and `invalidation` revokes that.
+pass on. `kernel_cache` decides what the kernel may cache, and `invalidation` revokes that;
+`_coherence` does both for the pages and sizes of open files.
 Everything uses `dfs.client` through `backend`. What programs can count on is in
 `docs/reference/posix.md`.
 """

@@ -264,6 +264,9 @@ static void on_init(void *data, struct fuse_conn_info *info)
     if (theirs.init)
         theirs.init(data, info);
     info->want = (info->want | (flags.want & info->capable)) & ~flags.spurn;
+    /* A request that the kernel holds back keeps pages locked of which the mount does not know. */
+    info->max_background = UINT16_MAX;
+    info->congestion_threshold = 9; /* the kernel's default, which limits read-ahead */
     connection = *info;
     agreed = info;
 }
@@ -640,7 +643,7 @@ static PyMethodDef methods[] = {
     {NULL, NULL, 0, NULL},
 };
 
-#define FORM 8 /* of what is answered: calls.py, _runs.c and _lanes/module.c have the same; all rise together */
+#define FORM 9 /* of what is answered: calls.py, _runs.c and _lanes/module.c have the same; all rise together */
 
 static struct PyModuleDef module = {PyModuleDef_HEAD_INIT, "_calls", NULL, -1, methods,
                                     NULL,                  NULL,     NULL, NULL};

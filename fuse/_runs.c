@@ -18,7 +18,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#define FORM 8 /* see `_calls.c` */
+#define FORM 9 /* see `_calls.c` */
 
 enum {
     SMALL_BYTES = 1 << 16, /* writes in a run are shorter */

@@ -41,6 +41,8 @@ DONT_MASK = 1 << 6  # FUSE_CAP_*: the masters apply the umask, since a default A
 PARALLEL_DIROPS = 1 << 18  # several look-ups in a directory at once
 # Turned off: a pipe for each request costs small ones more than it saves large writes.
 SPLICE_READ = 1 << 9
+# Turned off: the kernel would set the size to 0 after the open, even if others have appended since.
+_ATOMIC_O_TRUNC = 1 << 3
 ATIME_NOW, MTIME_NOW = 1 << 7, 1 << 8  # FATTR_*
 READ, WRITE = 15, 16  # FUSE_READ, FUSE_WRITE
 READ_PAST_CACHE = 1 << 1  # FUSE_READ_LOCKOWNER: set only for reads that do not fill the page cache
@@ -49,7 +51,7 @@ STEP = 2  # FUSE_REQ_ID_STEP: distance between the kernel's request numbers
 RESENT = 1 << 63  # FUSE_UNIQUE_RESEND
 MAX_WAITING = 8192  # requests that may wait at a time; others fail with ENOLCK
 
-FORM = 8  # version of the interface to `_calls`, `_runs` and `_lanes`, which have the same number
+FORM = 9  # version of the interface to `_calls`, `_runs` and `_lanes`, which have the same number
 
 
 def fitting(compiled: ModuleType, *others: ModuleType) -> tuple[ModuleType | None, str]:
@@ -89,7 +91,7 @@ class Calls:
         for name, handler in self._handlers.items():
             _calls.set_handler(name, partial(self._begin, name, handler))
         _calls.set_handler("interrupt", self._interrupt)
-        _calls.set_flags(DONT_MASK | PARALLEL_DIROPS, SPLICE_READ)
+        _calls.set_flags(DONT_MASK | PARALLEL_DIROPS, SPLICE_READ | _ATOMIC_O_TRUNC)
 
     def lacking(self) -> str:
         """Why some of these requests do not arrive here; "" if all do.

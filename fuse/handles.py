@@ -57,8 +57,8 @@ def passes_page_cache(flags: int) -> bool:
 
     This is faster. A write of 128 KiB or more takes a third of the time, because nothing is copied
     page by page. One of 4 KiB takes half the time, because the kernel asks for
-    `security.capability` before every write through its cache. `fuse.pages` keeps such writes
-    coherent with cached readers and mappings of the same mount.
+    `security.capability` before every write through its cache. `fuse._coherence` keeps such
+    writes coherent with cached readers and mappings of the same mount.
 
     It applies to O_WRONLY only, since a direct file could not be mapped shared. It does not apply
     to O_SYNC and O_DSYNC, because the kernel asks for the sync after each write only on the other

@@ -1,11 +1,11 @@
-"""Invalidates the kernel's cached names, attributes and pages, and notifies it of new sizes.
+"""Invalidates the kernel's cached names and attributes, and writes all notices to the kernel.
 
 The kernel carries out such a notice while it is being sent. For a name it takes the lock of the
 directory, which a request in progress may hold. If a handler sent the notice, or if the event loop
 did while a handler of that directory waits, it would block for ever, and SIGKILL would not help.
 
 So notices wait in a bounded queue. A thread sends them in order, in batches. A handler must never
-wait for one.
+wait for one. Notices about the pages and sizes of open files go their own way (`fuse._coherence`).
 
 The kernel answers ENOENT for a name or inode that it does not know. That is as good as success.
 """
@@ -179,7 +179,7 @@ class Invalidation:
     def __init__(self, env: Env, limit: int, kernel: Kernel) -> None:
         self._env, self.clock = env, env.clock
         self._limit = limit
-        self._kernel = kernel
+        self.kernel = kernel
         self._queue: deque[tuple[Notice, trio.Event]] = deque()
         self._wake = trio.Event()
         self._stopped = False
@@ -251,18 +251,18 @@ class Invalidation:
     def _send_one(self, notice: Notice) -> None:
         match notice:
             case InvalidateInode(inode, attributes_only):
-                self._kernel.invalidate_inode(inode, attributes_only)
+                self.kernel.invalidate_inode(inode, attributes_only)
             case InvalidatePages(inode, offset, length_bytes):
-                self._kernel.invalidate_pages(inode, offset, length_bytes)
+                self.kernel.invalidate_pages(inode, offset, length_bytes)
             case Grow(inode, size_bytes):
                 # The page with the old end has zeros behind it, so it has to go first.
-                self._kernel.invalidate_inode(inode, False)
-                self._kernel.grow(inode, size_bytes)
+                self.kernel.invalidate_inode(inode, False)
+                self.kernel.grow(inode, size_bytes)
                 # That leaves an unread page. Read-ahead would skip it, and read what follows first.
-                self._kernel.invalidate_pages(inode, max(0, size_bytes - 1), 1)
+                self.kernel.invalidate_pages(inode, max(0, size_bytes - 1), 1)
             case AskSize(inode):
-                self._kernel.ask_size(inode)
+                self.kernel.ask_size(inode)
             case InvalidateName(parent, name, look_again=True):
-                self._kernel.expire_entry(parent, name)
+                self.kernel.expire_entry(parent, name)
             case InvalidateName(parent, name):
-                self._kernel.invalidate_entry(parent, name)
+                self.kernel.invalidate_entry(parent, name)

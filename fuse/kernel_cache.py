@@ -11,9 +11,7 @@ hold that lock while it waits for the cluster. Such an operation is restarted
 have changed names in a directory, the kernel may cache none of its names for a while. It asks the
 mount each time, and there is nothing to invalidate.
 
-Pages: before the kernel invalidates pages, it writes out those that were changed through a mapping.
-That may need the very file that another client waits for, so the mount may wait only a moment.
-Each read asks for attributes first, and drops the pages if these have changed.
+Pages: a recall waits until the kernel shows none of them (`fuse._coherence`).
 
 Attributes are invalidated at once. The exception is an answer that is still in flight: the kernel
 does not know the inode yet, so the notice is repeated until it does.
@@ -36,10 +34,13 @@ from dfs.client.rows.dependent_caches import Chosen, every
 from dfs.config import Mount
 from dfs.errors import Code, Failure
 from dfs.messages.common import Attributes
-from dfs.messages.operations import Operation
+from dfs.messages.operations import Operation, SetAttributes
 from dfs.messages.rows import Changing
 from dfs.messages.sizes import NewSize
 from dfs.runtime import Env
+from fuse._coherence.files import CachedFile, CachedFiles
+from fuse._coherence.notices import Notices, Sender
+from fuse._coherence.threads import NoticeThreads
 from fuse.backend import Backend
 from fuse.entries import entry_of
 from fuse.generations import Generations
@@ -49,7 +50,7 @@ from fuse.syscall_restarts import Attempt, Restarts
 
 MARGIN_S = 0.5  # the kernel may begin to count so many seconds later than the mount
 MOVED_S = 0.1  # seconds to wait until the old name of a moved directory is invalidated
-WRITTEN_BACK_S = 10.0  # seconds to wait for changed pages, which arrive in other requests
+WRITTEN_BACK_S = 10.0  # not used any more
 # Seconds without cached names in a directory in which other clients have just changed names.
 CONTESTED_S = 5.0
 IN_FLIGHT_S = 0.05  # seconds within which the kernel may not have read an answer yet
@@ -60,11 +61,21 @@ EXPIRED_MAX = 4096  # inodes whose attributes have expired that may always stay 
 class KernelCache:
     """The kernel's caches of one mount. Implements `dfs.client.rows.dependent_caches.Caches`."""
 
-    def __init__(self, env: Env, config: Mount, backend: Backend, kernel: Kernel) -> None:
+    def __init__(
+        self,
+        env: Env,
+        config: Mount,
+        backend: Backend,
+        kernel: Kernel,
+        sender: Sender | None = None,
+    ) -> None:
+        """`sender` sends the notices about open files; by default in threads, through `kernel`."""
         self._clock, self._config, self._backend, self._kernel = env.clock, config, backend, kernel
         self.names = Invalidation(env, config.invalidation_queue, kernel)
-        self.pages = Invalidation(env, config.invalidation_queue, kernel)
-        self.asks = Invalidation(env, config.invalidation_queue, kernel)
+        self.pages = Invalidation(env, config.invalidation_queue, kernel)  # now only attributes
+        self.asks = Invalidation(env, config.invalidation_queue, kernel)  # not used any more
+        self.files = CachedFiles(Notices(env.clock, sender or NoticeThreads(kernel)))
+        self._known_sizes = self.files.sizes
         # directory -> name -> when it expires (monotonic)
         self._names: dict[int, dict[bytes, float]] = {}
         self._in_turn: deque[tuple[float, int, bytes]] = deque()
@@ -87,7 +98,7 @@ class KernelCache:
         self._at: dict[tuple[int, bytes], int] = {}
         self._were: dict[int, Attributes] = {}  # directory -> its attributes in the last answer
         self.generations = Generations()
-        self.sizes = Sizes(env.clock, backend, self.pages, self.asks)
+        self.sizes = Sizes(env.clock, backend, self.pages, self.asks, self.files)
         self.restarts = Restarts(
             env.clock, self._at, self._invalidate_attributes, self._invalidate_names_of
         )
@@ -115,7 +126,11 @@ class KernelCache:
         self, now: float, attributes: Attributes, trust_s: float
     ) -> pyfuse3.EntryAttributes:
         entry, inode = entry_of(attributes), attributes.inode
-        self.sizes.sent[inode] = attributes.size_bytes
+        size_bytes = attributes.size_bytes
+        if inode in self._known_sizes.before_append:
+            size_bytes = entry.st_size = min(size_bytes, self._known_sizes.before_append[inode])
+            trust_s = 0.0
+        self._known_sizes.note(inode, size_bytes)
         if inode in self.generations.numbers:
             entry.generation = self.generations.numbers[inode]
         if inode in self.restarts.returning or _loses_set_id_bits(attributes.mode):
@@ -219,7 +234,7 @@ class KernelCache:
                 self._take_away(inode)
                 self._were.pop(inode, None)
                 self.generations.forgotten(inode)
-                self.sizes.sent.pop(inode, None)
+                self.files.forget(inode)
                 self._attributes.pop(inode, None)
 
     def removed(self, inode: int, failure: Failure) -> Attributes | None:
@@ -353,9 +368,7 @@ class KernelCache:
                     nursery.start_soon(self._invalidate_when_known, rows.inode, until)
                 if self._backend.is_open(rows.inode):
                     self._invalidate_attributes(rows.inode)
-                    with suppress(Failure):  # the mount is ending, or the queue is full
-                        done = self.pages.submit(InvalidateInode(rows.inode))
-                        nursery.start_soon(self.sizes.until_done, done)
+                    nursery.start_soon(self.files.drop, rows.inode)
 
     async def _invalidate_names_of(self, directories: Collection[int]) -> None:
         """Return when the kernel has invalidated all names in these directories."""
@@ -368,8 +381,11 @@ class KernelCache:
                         for name, until in names.get(rows.inode, ()):
                             nursery.start_soon(self._invalidate_name, rows, name, until)
 
-    def attempt(self, operation: Operation) -> Attempt | None:
+    def attempt(self, operation: Operation) -> Attempt | CachedFile | None:
         """How an operation that holds a lock of the kernel can be restarted; None if it cannot."""
+        if type(operation) is SetAttributes and operation.size_bytes is not None:
+            file = self.files.get(operation.inode)
+            return file if file and file.cached_writers and not operation.grow_only else None
         return self.restarts.attempt(operation)
 
     def _contest(self, changing: Collection[Changing]) -> None:
@@ -417,7 +433,10 @@ class KernelCache:
 
     async def until_written_back(self, inode: int) -> None:
         """Return when the kernel has handed over what programs have changed through mappings."""
-        await self._clock.wait(self.pages.submit(InvalidateInode(inode)), WRITTEN_BACK_S)
+        if file := self.files.get(inode):
+            with file.pages.closed():
+                await file.pages.drop()
+            await file.write_backs.settle()
 
     def changed(self, inode: int) -> None:
         """A call has changed the inode's times without the kernel noticing: have it ask again."""
@@ -453,10 +472,13 @@ class KernelCache:
             InvalidateName(*place, look_again=place in self._of_directories) for place in names
         )
         self.pages.submit_all(
-            InvalidateInode(inode)
+            InvalidateInode(inode, attributes_only=True)
             for inode in filter(chosen, self._lookups)
             if self._attributes.get(inode, now) > now or self._backend.is_open(inode)
         )
+        for inode in filter(self._backend.is_open, filter(chosen, self._lookups)):
+            self.files.note_changed(inode)
+        self.files.drop_soon(chosen)
         for place in names:
             self._drop_name(*place)
         self._attributes = {i: until for i, until in self._attributes.items() if not chosen(i)}

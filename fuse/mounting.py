@@ -42,6 +42,9 @@ from dfs.metrics.rpc import Rpc
 from dfs.namespace import snapshot_inodes
 from dfs.runtime import Env
 from fuse import mountpoints, systemd, waiter
+from fuse._coherence.guard import Guard
+from fuse._coherence.inodes import may_use_handles
+from fuse._coherence.threads import NoticeThreads
 from fuse._lanes.kernel_reads import NOT_BUILT, KernelReads, why_no_lanes
 from fuse.backend import Backend
 from fuse.calls import Calls, never_block, set_root
@@ -127,6 +130,8 @@ async def run(
         mounting = Mounting(env, client, config.mount, place, hurry, operations)
         client.use_caches(mounting.kernel_cache)
         mounting.want_lanes(client)
+        for of_shard in client.open_clients():
+            of_shard.shared.sessions.lacks_root = not may_use_handles()
         async with trio.open_nursery() as nursery:
             await nursery.start(_monitor(env, config, client, mounting).run)
             known = None if client.shared.sessions.id else client.known
@@ -209,10 +214,9 @@ class Mounting:
         if place.credential:
             about["credential"] = place.credential
             about["credential_read_only"] = place.is_credential_read_only
-        self._kernel = MountedKernel(
-            partial(mountpoints.look_at_inode, place.mountpoint), place.root
-        )
-        self.kernel_cache = KernelCache(env, config, backend, self._kernel)
+        self._kernel = MountedKernel(root=place.root)
+        self._threads, self._guard = NoticeThreads(self._kernel, place.mountpoint), Guard()
+        self.kernel_cache = KernelCache(env, config, backend, self._kernel, self._threads)
         self.operations = make_operations(
             backend,
             about,
@@ -281,7 +285,7 @@ class Mounting:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self.kernel_cache.names.run)
                 nursery.start_soon(self.kernel_cache.pages.run)
-                nursery.start_soon(self.kernel_cache.asks.run)
+                nursery.start_soon(self.kernel_cache.files.run)
                 nursery.start_soon(self.kernel_cache.sizes.run)
                 await nursery.start(self._calls.run)  # a request may be waiting already
                 nursery.start_soon(self.operations.waiting.run, self._env.clock)
@@ -304,6 +308,7 @@ class Mounting:
 
     def _use(self, fast: waiter.Waiter) -> None:
         self._backend.locking.up_to_date = fast.until_read
+        fast.use_notices(self.kernel_cache.files.notices)
 
     def _begin_lanes(self, descriptor: int, fast: waiter.Waiter) -> KernelReads:
         pages = self.operations.pages
@@ -366,6 +371,7 @@ class Mounting:
 
         Returns the descriptor of /dev/fuse, which pyfuse3 does not show; None if not found.
         """
+        self._threads.before_start = lambda: self._guard.start(self._device)
         before = _fuse_descriptors()
         self._begin_session(self._place.mountpoint)
         new = [d for d in _fuse_descriptors() if d not in before]
@@ -396,7 +402,7 @@ class Mounting:
         mountpoint = self._place.mountpoint
         mounted = mountpoints.mounted_at(mountpoint)
         if mounted is not None:
-            self._device = mounted.device
+            self._device = self._threads.device = mounted.device
             self._raise_read_ahead()
             await self._env.run_blocking(partial(systemd.mark_as_network, mounted), LANE)
         if known is not None:
@@ -463,6 +469,7 @@ class Mounting:
     async def _sync_all(self) -> None:
         """Do what `dfs sync` asks for, after the kernel was asked to write its dirty pages."""
         await self._until_handed_over()
+        await self.kernel_cache.files.settle_all()
         await self._backend.sync_all()
 
     async def _until_handed_over(self) -> None:
@@ -497,7 +504,8 @@ class Mounting:
         thread is then in the middle of its write to /dev/fuse, and keeps the connection alive. Only
         aborting the connection ends this.
         """
-        notices = (self.kernel_cache.names, self.kernel_cache.pages, self.kernel_cache.asks)
+        cache = self.kernel_cache
+        notices = (cache.names, cache.pages, cache.files.notices)
         for queue in notices:
             queue.stop()
         seconds = self._config.stop_timeout_s
@@ -509,6 +517,7 @@ class Mounting:
                     await queue.idle.wait()
         self._kernel.descriptor = None  # another file may soon get its number
         pyfuse3.close()
+        self._guard.stop()
         self.kernel_cache.mount_is_over()
 
     def _abort(self) -> None:

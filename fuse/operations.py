@@ -5,8 +5,8 @@ kernel's form. Decisions are made by the client and the masters. Invariants:
 - A handler raises nothing but `FUSEError` (`fuse.errors.handler`).
 - The attributes in an answer are never older than its request, and include what this mount has
   written and not yet flushed. The kernel trusts them, and truncates its pages to that size.
-- A handler never invalidates the kernel's caches, since that would deadlock.
-  `fuse.kernel_cache` does it.
+- A handler never waits in the kernel, since that would deadlock. `fuse.kernel_cache` and
+  `fuse._coherence` invalidate its caches.
 - With `default_permissions` the kernel has checked the mode bits before it asks.
 
 An inode that is gone (removed elsewhere, not open here) is answered with ESTALE if the kernel asks
@@ -20,6 +20,7 @@ import logging
 import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import NoReturn, TypeVar
 
 import pyfuse3
@@ -47,12 +48,17 @@ from dfs.messages.operations import (
 )
 from dfs.namespace import acls, read_only
 from dfs.namespace.flags import check_open
-from dfs.namespace.permissions import EXECUTE, READ, may, owns
+from dfs.namespace.permissions import EXECUTE, READ, may
 from dfs.runtime import Buffer
 from fuse import callers
+from fuse._coherence.files import CachedFile
+from fuse._coherence.notices import BARRIER_NAME
+from fuse._coherence.pages import Pages
 from fuse._decrypting_mounts import before_umask
+from fuse._refused_attributes import SET_ID_BITS as SET_ID_BITS
+from fuse._refused_attributes import as_the_kernel_checked
 from fuse.backend import Backend, BackendFile
-from fuse.calls import fills_pages, inode_of_request, owner_of_locks, times_are_now
+from fuse.calls import fills_pages, inode_of_request, owner_of_locks, pid_of_caller, times_are_now
 from fuse.directories import Directory
 from fuse.entries import changes_of, entry_of, statvfs_of, statx_of
 from fuse.errors import handler, refusal
@@ -62,7 +68,6 @@ from fuse.kernel_cache import KernelCache
 from fuse.killed_callers import Waiting, killable
 from fuse.locks import MountLocks
 from fuse.own_keys import OwnKeys
-from fuse.pages import Pages
 from fuse.removals import Removals
 from fuse.root import Root
 from fuse.set_id_credentials import SetIdCredentials
@@ -76,7 +81,6 @@ log = logging.getLogger(__name__)
 Ctx = pyfuse3.RequestContext
 C = TypeVar("C", bound=callers.Change)
 STACKTRACE_NAME = b"fuse_stacktrace"
-SET_ID_BITS = stat.S_ISUID | stat.S_ISGID
 NAMELESS = b"/"  # the name in the kernel's request for open(O_TMPFILE): see `_calls.c`
 CREATE_ATTEMPTS = 8  # a name may appear and vanish between two requests, but not for ever
 
@@ -107,8 +111,9 @@ class Operations(pyfuse3.Operations):
         self._backend, self._kernel_cache, self._times = backend, kernel_cache, backend.access_times
         self.root = Root(backend, kernel_cache, root)
         self._xattrs = Xattrs(backend, self.root, about, kernel_cache.without_capability)
-        self._handles = Handles(self._xattrs.invalidate_capability)
-        self._pages = Pages(self._handles, kernel_cache.pages)
+        self._handles = Handles(self._last_writer_left)
+        self._files = kernel_cache.files
+        self._pages = Pages(self._handles, kernel_cache.pages, files=self._files)
         self.handles, self.pages = self._handles, self._pages  # for lanes
         self._sizes = kernel_cache.sizes
         self._sizes.only_appends = self._handles.only_appends
@@ -129,6 +134,11 @@ class Operations(pyfuse3.Operations):
             self._pages, self._sizes, self._xattrs, self._credentials, self.waiting, sync=sync
         )
 
+    def _last_writer_left(self, inode: int) -> None:
+        self._xattrs.invalidate_capability(inode)
+        if file := self._files.get(inode):
+            file.calls.note_no_writers()
+
     @property
     def writes_begun(self) -> int:
         return self.writes.begun
@@ -143,6 +153,7 @@ class Operations(pyfuse3.Operations):
 
     async def close(self) -> None:
         """Close the files that the kernel has not released. To be called after the last request."""
+        await self._files.finish()
         await self._handles.close_all()
 
     # -- names
@@ -248,6 +259,7 @@ class Operations(pyfuse3.Operations):
     @killable
     async def unlink(self, parent_inode: InodeT, name: FileNameT, ctx: Ctx) -> None:
         self._removals.removing(ctx.pid)
+        await self._files.note_locked_at(self._backend, parent_inode, name)
         await self._own_keys.vacating((parent_inode, name))
         caller = await callers.displacer_of(ctx, self._backend, (parent_inode, name))
         await self._perform(Unlink(parent_inode, name, caller), ctx)
@@ -281,6 +293,8 @@ class Operations(pyfuse3.Operations):
             await self._must_be_real(parent_inode_old, name_old)
             await self._must_be_real(parent_inode_new, name_new)
         old, new = (parent_inode_old, name_old), (parent_inode_new, name_new)
+        for place in (old, new):
+            await self._files.note_locked_at(self._backend, *place)
         caller = await callers.displacer_of(ctx, self._backend, old, new)
         operation = Rename(parent_inode_old, name_old, parent_inode_new, name_new, flags, caller)
         replaced = None
@@ -337,7 +351,11 @@ class Operations(pyfuse3.Operations):
                 groups = () if operation.gid is None else (operation.gid,)
                 caller = await callers.permitted_caller_of(ctx, self._backend, inode, *groups)
                 operation = replace(operation, caller=caller)
-            return self._kernel_cache.attributes(await self._set_attributes(operation, ctx))
+            change = partial(self._set_attributes, operation, ctx)
+            if file := self._files.get(inode):
+                truncates = operation.size_bytes is not None
+                change = partial(self._sizes.set_attributes, file, change, ctx.pid, truncates)
+            return self._kernel_cache.attributes(await change())
         except Failure as failure:
             _raise_stale(failure)
 
@@ -363,12 +381,20 @@ class Operations(pyfuse3.Operations):
 
     @handler
     async def getxattr(self, inode: InodeT, name: XAttrNameT, ctx: Ctx) -> bytes:
-        if name == CAPABILITY and self._xattrs.lacks_capability(inode):
-            raise refusal(errno.ENODATA)  # the kernel asks before each write through its cache
+        if name == CAPABILITY:  # the kernel asks before each write through its cache
+            file = self._files.get(inode)
+            if file and file.cached_writers and not self._pages.begin_call_at_once(file, ctx.pid):
+                return await self._getxattr(inode, name, ctx, file)
+            if self._xattrs.lacks_capability(inode):
+                raise refusal(errno.ENODATA)
         return await self._getxattr(inode, name, ctx)
 
     @killable
-    async def _getxattr(self, inode: InodeT, name: XAttrNameT, ctx: Ctx) -> bytes:
+    async def _getxattr(
+        self, inode: InodeT, name: XAttrNameT, ctx: Ctx, calling: CachedFile | None = None
+    ) -> bytes:
+        if calling is not None:
+            await self._pages.begin_call(calling, ctx.pid)
         if name == SYNC_NAME:
             await self._sync_all()
             return b""
@@ -395,6 +421,9 @@ class Operations(pyfuse3.Operations):
     @handler
     @killable
     async def removexattr(self, inode: InodeT, name: XAttrNameT, ctx: Ctx) -> None:
+        if name == BARRIER_NAME:
+            self._files.note_locked(inode)
+            raise refusal(errno.ENODATA)
         # The kernel itself removes capabilities, on behalf of anybody who may write to the file.
         caller = ROOT if name == CAPABILITY else callers.caller_of(ctx)
         await self._change_xattr(RemoveXattr(inode, name, caller), ctx)
@@ -451,9 +480,11 @@ class Operations(pyfuse3.Operations):
             file = await self._open(inode, flags, ctx)
         except Failure as failure:
             _raise_stale(failure)
+        info = self._opened(file, flags)
+        self._files.of(self._handles.get(info.fh)).calls.user = ctx.pid
         if not flags & os.O_TRUNC:
             await self._sizes.opened(file)
-        return self._opened(file, flags)
+        return info
 
     @handler
     async def read(self, fh: FileHandleT, off: int, size: int) -> bytes:
@@ -462,16 +493,14 @@ class Operations(pyfuse3.Operations):
             data = handle.file.read_at_once(off, size)
         if data is None:
             data = await self._read(handle, off, size)
+        elif fills_pages():
+            self._pages.note_filled(handle, off, off + size)
         handle.note_read(self._times)
         return data  # type: ignore[return-value]  # any buffer will do; it is copied at once
 
     @killable
     async def _read(self, handle: Handle, off: int, size: int) -> Buffer:
-        self._sizes.reads += 1
-        try:
-            return await self._pages.read(handle, off, size, fills_pages=fills_pages())
-        finally:
-            self._sizes.reads -= 1
+        return await self._pages.read(handle, off, size, fills_pages=fills_pages())
 
     @handler
     async def write(self, fh: FileHandleT, off: int, buf: bytes) -> int:
@@ -486,25 +515,35 @@ class Operations(pyfuse3.Operations):
 
     @killable
     async def _flush(self, handle: Handle) -> None:
-        owner = owner_of_locks()
+        owner, file = owner_of_locks(), self._files.of(handle)
         try:
             if handle.writes:
+                file.calls.note_closing(pid_of_caller())
+                await file.write_backs.settle()
                 await handle.file.leave()
+                file.write_backs.raise_loss()
         finally:
             await self.locks.flushed(handle.file.inode, owner)
 
     @handler
     async def release(self, fh: FileHandleT) -> None:
-        inode = self._handles.get(fh).file.inode
+        handle = self._handles.get(fh)
+        await self._files.settle(handle.file.inode)
         try:
-            await self.locks.released(inode, fh)
+            await self.locks.released(handle.file.inode, fh)
         finally:
+            self._files.close(handle)
             await self._handles.close(fh)
 
     @handler
     @killable
     async def fsync(self, fh: FileHandleT, datasync: bool) -> None:
-        await self._handles.get(fh).file.sync(only_data=datasync)
+        handle = self._handles.get(fh)
+        file = self._files.of(handle)
+        file.calls.note_locked()
+        await file.write_backs.settle()
+        await handle.file.sync(only_data=datasync)
+        file.write_backs.raise_loss()
 
     # -- directories
 
@@ -641,38 +680,10 @@ class Operations(pyfuse3.Operations):
         except Failure as failure:
             if not callers.is_refusal(failure):
                 raise
-            again = await self._as_the_kernel_checked(operation, ctx)
+            again = await as_the_kernel_checked(self._backend, operation, ctx)
             if again == operation:
                 raise
         return await self._backend.set_attributes(again)
-
-    async def _as_the_kernel_checked(self, operation: SetAttributes, ctx: Ctx) -> SetAttributes:
-        """The operation as the kernel meant it, for a caller whom the master has refused.
-
-        The kernel has checked permissions already, and knew more than pyfuse3 passes on. If the
-        caller is not the owner, the times therefore mean "now": every user with write permission
-        may set that, and append-only files allow it. A mode that lacks nothing but set-id bits
-        comes from the kernel itself, because of a write.
-        """
-        caller = await callers.permitted_caller_of(ctx, self._backend, operation.inode)
-        current = await self._backend.attributes(operation.inode)
-        sets_times = owns(current, caller) and not self._times.is_now(
-            operation.atime_ns, operation.mtime_ns
-        )
-        if operation.mode is not None:
-            mode = stat.S_IMODE(current.mode)
-            if operation.mode in (mode & ~SET_ID_BITS, mode & ~stat.S_ISUID):
-                caller = ROOT
-        if sets_times:
-            return replace(operation, caller=caller)
-        return replace(
-            operation,
-            caller=caller,
-            atime_ns=None,
-            mtime_ns=None,
-            atime_now=operation.atime_now or operation.atime_ns is not None,
-            mtime_now=operation.mtime_now or operation.mtime_ns is not None,
-        )
 
     async def _create_or_none(self, operation: Create, flags: int, ctx: Ctx) -> BackendFile | None:
         """Create and open a file. None if the name exists, and the caller can use that file."""
@@ -731,10 +742,13 @@ class Operations(pyfuse3.Operations):
         caller = callers.caller_of(ctx)
         changer = self._credentials.whole(inode, caller, ctx.pid) if flags & os.O_TRUNC else None
         file = await self._backend.open_file(inode, caller, write=write)
+        if not file.unchanged:
+            self._files.note_changed(inode)
         truncates, appends = bool(flags & os.O_TRUNC), bool(flags & os.O_APPEND)
         try:
             check_open(file.attributes, inode, write=write, append=appends, cut=truncates)
             if truncates:
+                await self._files.settle(inode)
                 change = SetAttributes(inode, changer or caller, size_bytes=0, through_handle=True)
                 await self._backend.set_attributes(change)
         except BaseException:
@@ -743,10 +757,12 @@ class Operations(pyfuse3.Operations):
         return file
 
     def _opened(self, file: BackendFile, flags: int) -> pyfuse3.FileInfo:
+        number = self._handles.add(file, flags)
+        cached = self._files.open(self._handles.get(number))
         return pyfuse3.FileInfo(
-            fh=FileHandleT(self._handles.add(file, flags)),
+            fh=FileHandleT(number),
             direct_io=passes_page_cache(flags),
-            keep_cache=file.unchanged and not flags & os.O_TRUNC,
+            keep_cache=not (cached.has_old_pages or flags & os.O_TRUNC),
         )
 
     def _directory(self, number: int) -> Directory:

@@ -4,56 +4,63 @@ The kernel asks for the size before stat(2), read(2) and lseek(2). Everything el
 that it saw last: page faults, copy_file_range(2), sendfile(2), splice(2), and the position of an
 append. So other clients announce each new size, and wait for the answer (`dfs.client.file.sizes`).
 
-Invariant: the kernel's size of an open file is at least the true one.
-- Growth is pushed into the kernel (`fuse.invalidation.Grow`). The same is done for what this mount
-  could not hear of: growth before the open, and while it was cut off from the leader.
-- There is no notice that makes a file shorter. A mount of root has the kernel ask for the size.
-  Otherwise the kernel learns it from the first read that ends early (`fuse.pages`).
-
-The kernel is only ever given sizes that the file has had. With a larger one it would return zeros
-that nobody wrote.
+Invariants:
+- The kernel's size of an open file is at least the true one. Growth is pushed into the kernel. So
+  is what this mount could not hear of: growth before the open, and while it was cut off.
+- Taking growth never waits for the cluster, since its announcer keeps the file meanwhile.
+- No fill is answered while the kernel's size may be too large (`CachedFile.check_size`).
+- The kernel is only ever given sizes that the file has had.
 """
 
 from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import nullcontext, suppress
 
 import trio
+from msgspec.structs import replace
 
 from dfs.errors import Failure
+from dfs.messages.common import Attributes
 from dfs.messages.sizes import NewSize
 from dfs.namespace.shard_inodes import shard_of
 from dfs.runtime import Clock
+from fuse._coherence.files import CachedFile, CachedFiles, files_for
+from fuse._coherence.leases import lease_of
 from fuse.backend import Backend, BackendFile
-from fuse.invalidation import AskSize, Grow, Invalidation, Notice
+from fuse.invalidation import Invalidation
 
 log = logging.getLogger(__name__)
 
-# Seconds to wait for a notice about pages while reads or writes are in progress. These keep pages
-# locked, and may wait for the very client that waits for the notice.
-BUSY_S = 0.1
-IDLE_S = 0.8  # the same otherwise; less than the leader's `recall_wait_s`
+_Change = Callable[[], Awaitable[Attributes]]
+IDLE_S = 0.8  # until a size is fetched again that could not be
+BUSY_S = 0.1  # not used any more
 
 
 class Sizes:
-    """The sizes that one mount's kernel knows.
-
-    `pages` is the queue of notices about pages. `asks` is the one for `AskSize`, which waits for
-    the cluster.
-    """
+    """The sizes that one mount's kernel knows. `pages` and `asks` count only without `files`."""
 
     def __init__(
-        self, clock: Clock, backend: Backend, pages: Invalidation, asks: Invalidation
+        self,
+        clock: Clock,
+        backend: Backend,
+        pages: Invalidation,
+        asks: Invalidation,
+        files: CachedFiles | None = None,
     ) -> None:
-        self._clock, self._backend, self._pages, self._asks = clock, backend, pages, asks
-        self.sent: dict[int, int] = {}  # inode -> its size in the last answer to the kernel
-        self.reads = 0  # requests in progress
+        self._clock, self._backend = clock, backend
+        self._files = files or files_for(pages)
+        self._known = self._files.sizes
+        self.sent = self._known.sent
+        self.reads = 0  # not used any more
         self._writes = Counter[int]()  # inode -> requests in progress
         # Whether programs can do nothing with the file but append to it.
         self.only_appends: Callable[[int], bool] = lambda _: False
+        self._behind: set[int] = set()  # files that are being opened after a change by others
+        # Files with a SETATTR in progress -> the greatest size that was announced meanwhile
+        self._setting: dict[int, int | None] = {}
         self._doubted: dict[int, None] = {}  # open files whose announcements may have been missed
         self._fetching: dict[int, dict[int, None]] = {}  # those that wait for its task, by shard
         self._wake = trio.Event()
@@ -67,36 +74,75 @@ class Sizes:
             del self._writes[inode]
 
     async def opened(self, file: BackendFile) -> None:
-        """The file may have grown between the kernel's last question and its open."""
-        size_bytes = file.attributes.size_bytes
-        if not file.unchanged and size_bytes > self.sent.get(file.inode, 0):
-            self.sent[file.inode] = size_bytes
+        """The file may have changed between the kernel's last question and its open."""
+        inode, size_bytes = file.inode, file.attributes.size_bytes
+        if file.unchanged and inode not in self._behind:
+            return
+        cached = self._files.get(inode)
+        is_first = cached is not None and cached.handles == 1 and lease_of(file).is_held
+        if cached is not None and is_first and not cached.may_be_longer_than(size_bytes):
+            cached.doubts = 0
+        if self._known.bounds(inode)[0] < size_bytes:
+            self._behind.add(inode)  # for the client, it is unchanged at the next open
             with trio.CancelScope(shield=True):  # the wait is short, and the file is open
-                await self.until_done(_submit(self._pages, Grow(file.inode, size_bytes)))
+                await self._raise(inode, size_bytes)
+            self._behind.discard(inode)
 
     async def take(self, size: NewSize) -> bool:
         """Give an announced size to the kernel. Returns whether the next one is needed, too."""
         inode = size.inode
         if not self._backend.is_open(inode):
             return False
-        is_written = inode in self._writes
-        if is_written and self.only_appends(inode):
+        if inode in self._writes and self.only_appends(inode):
             # The append has its position already, and later ones wait for it. It will learn the
             # size when it gets the file. So mounts that append all the time announce little.
             return False
-        grown = _submit(self._pages, Grow(inode, size.size_bytes))
-        if is_written:  # that write may hold a page, and wait for its own announcement
-            return True
-        await self.until_done(grown)
-        if size.truncated:  # only now: the kernel ignores an answer that a notice has overtaken
-            await self.until_done(_submit(self._asks, AskSize(inode)))
+        await self._raise(inode, size.size_bytes)
+        file = self._files.get(inode)
+        if size.truncated and file is not None and file.may_be_longer_than(size.size_bytes):
+            file.doubts += 1
+            await self._known.lower_to(inode, size.size_bytes, file.calls.users)
         return True
 
+    async def _raise(self, inode: int, size_bytes: int) -> None:
+        if inode in self._setting:
+            self._setting[inode] = max(self._setting[inode] or 0, size_bytes)
+        if file := self._files.get(inode):
+            await file.calls.until_attributes_are_set()
+        await self._known.raise_to(inode, size_bytes)
+
+    async def set_attributes(
+        self, file: CachedFile, change: _Change, pid: int, truncates: bool
+    ) -> Attributes:
+        """Carry out the SETATTR of an open file. The caller answers in the same step.
+
+        No fill is answered during a truncation, so no further page can be changed. The kernel would
+        not write it back, and a recall could not drop it.
+        """
+        with file.pages.closed() if truncates else nullcontext():
+            await _settle(file, pid, truncates=truncates)
+            found = await self._newest(file.inode, change)
+        file.calls.note_attributes_set(pid)
+        return found
+
+    async def _newest(self, inode: int, change: _Change) -> Attributes:
+        """The kernel takes this answer's size, even if it has got a newer one meanwhile."""
+        self._setting[inode] = None
+        try:
+            found = await change()
+            if self._setting.get(inode) is None:
+                return found
+            self._setting[inode] = None
+            with suppress(Failure):  # the change has been made
+                found = await self._backend.attributes(inode)
+            size_bytes = max(found.size_bytes, self._setting.get(inode) or 0)
+            return self._backend.known_attributes(inode) or replace(found, size_bytes=size_bytes)
+        finally:
+            self._setting.pop(inode, None)
+
     async def until_done(self, done: trio.Event) -> None:
-        """Wait for a notice about pages, unless that may be a deadlock."""
-        with self._clock.move_on_after(IDLE_S):
-            while not await self._clock.wait(done, BUSY_S) and not (self.reads or self._writes):
-                pass
+        """Wait a moment for the event. Not used any more."""
+        await self._clock.wait(done, IDLE_S)
 
     def doubt(self, inodes: Iterable[int]) -> None:
         """Announcements about these open files may have been missed: fetch their sizes."""
@@ -134,13 +180,17 @@ class Sizes:
                     return
                 await self._clock.sleep(IDLE_S)
             else:
-                await self.until_done(_submit(self._pages, Grow(inode, found.size_bytes)))
+                await self._raise(inode, found.size_bytes)
                 return
 
 
-def _submit(queue: Invalidation, notice: Notice) -> trio.Event:
-    with suppress(Failure):  # the mount is ending, or the queue is full
-        return queue.submit(notice)
-    done = trio.Event()
-    done.set()
-    return done
+async def _settle(file: CachedFile, pid: int, *, truncates: bool) -> None:
+    """Write what was written back before a SETATTR, while the question's turn lasts."""
+    with file.calls.request():
+        file.calls.note_locked(pid)
+        if not file.write_backs.waiting:
+            return
+        with file.watched() if truncates else nullcontext():
+            await file.write_backs.settle()
+            return
+    raise file.begin_again()

@@ -11,7 +11,7 @@ from dfs.errors import os_failure
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.chunks import Clearing
 from dfs.messages.common import Credentials
-from fuse.calls import caller_of_request
+from fuse.calls import caller_of_request, pid_of_caller
 from fuse.handles import Handles
 from fuse.kernel_cache import KernelCache
 from fuse.set_id_credentials import SetIdCredentials
@@ -45,7 +45,7 @@ class MountSpace:
         sync: bool = False,
     ) -> None:
         self._handles, self._kernel_cache, self._sync = handles, kernel_cache, sync
-        self._credentials = credentials
+        self._credentials, self._files = credentials, kernel_cache.files
 
     def fallocate(
         self, inode: int, handle: int, mode: int, offset: int, length_bytes: int
@@ -55,6 +55,7 @@ class MountSpace:
         Modes that would move data (FALLOC_FL_COLLAPSE_RANGE and others) fail with EOPNOTSUPP.
         """
         caller = self._credentials.whole(inode, caller_of_request())
+        self._files.note_locked(inode, pid_of_caller())
         return self._fallocate(inode, handle, mode, offset, length_bytes, caller)
 
     async def _fallocate(
@@ -70,7 +71,9 @@ class MountSpace:
             raise os_failure(errno.EOPNOTSUPP, f"inode {inode}: fallocate with mode {mode:#x}")
         opened = self._handles.get(handle)
         grows = not mode & KEEP_SIZE
+        await self._files.settle(inode)
         await opened.file.clear(offset, length_bytes, MODES[mode], caller, grows=grows)
+        self._note_size(inode, offset + length_bytes if grows else 0)
         if self._sync or opened.flags & os.O_DSYNC:  # the kernel asks for a sync only after writes
             await opened.file.sync()
 
@@ -91,16 +94,24 @@ class MountSpace:
         """
         place = source_offset, offset, min(length_bytes, COPIED_AT_ONCE)
         caller = self._credentials.whole(inode, caller_of_request())
+        self._files.note_locked(inode, pid_of_caller())
         return self._copy(source, handle, place, caller)
 
     async def _copy(
         self, source: int, handle: int, place: tuple[int, int, int], caller: Credentials | None
     ) -> int:
         from_file, file = self._handles.get(source).file, self._handles.get(handle).file
+        await self._files.settle(from_file.inode)
+        await self._files.settle(file.inode)
         done = await file.clone(from_file, *place, caller, least_bytes=SHARED_FROM_BYTES)
         if done is None:
             raise os_failure(errno.EOPNOTSUPP, f"inode {file.inode}: its data has to be copied")
+        self._note_size(file.inode, place[1] + done)
         return done
+
+    def _note_size(self, inode: int, size_bytes: int) -> None:
+        if file := self._files.get(inode):
+            file.written_end = max(file.written_end, size_bytes)
 
     async def lseek(self, inode: int, handle: int, offset: int, whence: int) -> int:
         """Find data or a hole: SEEK_DATA and SEEK_HOLE.

@@ -18,6 +18,8 @@ must hold:
 3. A task that keeps finding requests yields now and then, so that other tasks run.
 4. Requests go to as few tasks as possible. pyfuse3 asks for another task with each request, up to
    `max_tasks`. The waiter starts one of these only when rule 2 finds no parked task.
+   While a notice about an open file is in flight, there is no such limit: any unread request may
+   hold a lock that the notice waits for (`fuse._coherence`).
 5. When the connection has ended (error condition on the descriptor, an aborted read, `end`, or
    pyfuse3 closing it), all tasks return. Otherwise pyfuse3's main would never return, or would
    raise before the mount has made its data durable.
@@ -44,7 +46,9 @@ import trio
 
 from dfs.runtime.real.scheduler import InPlace
 from fuse import calls
+from fuse._coherence.notices import Notices
 from fuse._lanes.kernel_reads import KernelReads
+from fuse.killed_callers import OF_PYFUSE3
 from fuse.runs import Runs
 
 log = logging.getLogger(__name__)
@@ -81,16 +85,24 @@ class Waiter:
         self._looks_on = 0  # looks left since the last request
         self._lanes: KernelReads | None = None
         self._is_asleep = False  # a task is in wait_readable, and `_wake` has not ended that
+        self._notices: Notices | None = None
+        self._another: Loop | None = None  # starts a task beyond pyfuse3's limit
+        self._tasks = self._tasks_max = 0
 
     def use_lanes(self, lanes: KernelReads) -> None:
         self._lanes = lanes
         lanes.on_taken = self._stop_looking
         lanes.on_returned = self._wake
 
+    def use_notices(self, notices: Notices) -> None:
+        self._notices = notices
+        notices.on_sent = self._hand_over
+
     async def run_task(self, loop: Loop, nursery: trio.Nursery | Waiter, *limits: int) -> None:
         """Run the loop of one of pyfuse3's tasks, with this waiter as its nursery."""
         if isinstance(nursery, trio.Nursery):
-            self._nursery = nursery
+            self._nursery, self._tasks, self._tasks_max = nursery, 1, max(limits, default=0)
+            self._another = partial(self.run_task, loop, self, *limits)
         self._watched = False  # this task was to watch; `wait` decides anew
         try:
             await loop(self, *limits)
@@ -186,14 +198,23 @@ class Waiter:
 
     def _hand_over(self) -> None:
         """Have another task watch the descriptor while the current one is busy."""
-        if self._watched:
+        if self._watched or self._ended:
+            return
+        is_full = 0 < self._tasks_max <= self._tasks - len(self._parked)
+        if is_full and not (self._notices and self._notices.in_flight):
             return
         if self._parked:
             self._watched = True
             trio.lowlevel.reschedule(self._parked.pop())
-        elif self._unstarted and self._nursery is not None:
+        elif self._unstarted:
+            self._start(*self._unstarted.popleft())
+        elif is_full and self._another is not None:
+            self._start(self._another, f"{OF_PYFUSE3}{self._tasks + 1}")
+
+    def _start(self, loop: Loop, name: str) -> None:
+        if self._nursery is not None:
             self._watched = True
-            loop, name = self._unstarted.popleft()
+            self._tasks += 1
             self._nursery.start_soon(loop, name=name)
 
     async def _watch(self) -> None:

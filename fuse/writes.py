@@ -1,22 +1,24 @@
 """Chooses the way of each write from the kernel to the client.
 
 A plain write is passed on at once, and many small ones in a row are left to `fuse.runs`. All others
-may wait: for the client, for the kernel's pages (`fuse.pages`), or for a sync.
+may wait: for the client, for the kernel's pages (`fuse._coherence`), or for a sync.
 """
 
 from __future__ import annotations
 
 import os
+from functools import partial
 
 import pyfuse3
 
 from dfs.errors import Failure
 from dfs.messages.common import ROOT, Credentials
 from dfs.namespace.flags import APPEND
-from fuse.calls import how_written, writes_back
+from fuse._coherence.pages import Pages
+from fuse._coherence.ranges import ALL, Range
+from fuse.calls import how_written, pid_of_caller
 from fuse.handles import Handle
 from fuse.killed_callers import Waiting, killable
-from fuse.pages import Pages
 from fuse.runs import SMALL_BYTES, Runs
 from fuse.set_id_credentials import SetIdCredentials
 from fuse.sizes import Sizes
@@ -44,55 +46,72 @@ class Writes:
     async def write(self, number: int, handle: Handle, off: int, buf: bytes) -> int:
         """Write to the handle with that number. Call it in the first step of the handler."""
         flags, writer = how_written(handle.flags)
+        if writer is ROOT:
+            await self._write_back(handle, off, buf)
+            return len(buf)
         if handle.file.attributes.flags & APPEND:
             flags |= os.O_APPEND  # append-only files: fcntl(2) cannot have cleared this flag
-        if len(buf) < SMALL_BYTES and writer is not None and writer is not ROOT:
+        if len(buf) < SMALL_BYTES and writer is not None:
             self.runs.note(number, handle, flags, writer)
         writer = self._credentials.whole(handle.file.inode, writer)
-        from_mapping = None
+        pid, stop = pid_of_caller(), off + len(buf)
         try:
-            if self._is_plain(handle, flags) and handle.file.write_at_once(off, buf, writer):
+            is_plain = self._is_plain(handle, flags, (off, stop))
+            if is_plain and handle.file.write_at_once(off, buf, writer):
+                self._pages.note_written(handle, off, stop, pid)
                 self.begun += 1
                 self.ended += 1
             else:
-                from_mapping = writes_back()  # only a handler's first step can ask
-                await self._write(handle, off, buf, flags, writer)
+                await self._write(handle, off, buf, flags, writer, pid)
         except (Failure, pyfuse3.FUSEError):
-            if not (handle.is_direct or (writes_back() if from_mapping is None else from_mapping)):
+            if not handle.is_direct:
                 await self._pages.refused(handle.file.inode, off, len(buf))
             raise
         return len(buf)
 
-    def _is_plain(self, handle: Handle, flags: int) -> bool:
+    def _is_plain(self, handle: Handle, flags: int, span: Range = ALL) -> bool:
         """Whether a write needs nothing but to be passed to the client."""
         if self._sync or flags & (os.O_APPEND | os.O_DSYNC):
             return False
         if handle.is_direct and not self._xattrs.lacks_capability(handle.file.inode):
             return False
-        return self._pages.may_be_ignored(handle)
+        return self._pages.may_write_at_once(handle, span)
 
     def _permits_run(self, handle: Handle, flags: int) -> bool:
-        return self._is_plain(handle, flags) and self._xattrs.lacks_capability(handle.file.inode)
+        if not (self._is_plain(handle, flags) and self._xattrs.lacks_capability(handle.file.inode)):
+            return False
+        self._pages.note_run(handle)
+        return True
 
     @killable
     async def _write(
-        self, handle: Handle, off: int, buf: bytes, flags: int, writer: Credentials | None
+        self, handle: Handle, off: int, buf: bytes, flags: int, writer: Credentials | None, pid: int
     ) -> None:
-        from_mapping = writes_back()
+        inode = handle.file.inode
         self.begun += 1
-        self._sizes.begin_write(handle.file.inode)
+        self._sizes.begin_write(inode)
         try:
-            if handle.is_direct:
-                await self._xattrs.lose_capability(handle.file.inode)
-            if from_mapping:
-                await self._pages.write_back(handle, off, buf, writer)
-            else:
-                appends = bool(flags & os.O_APPEND)
-                await self._pages.write(handle, off, buf, writer, appends=appends)
+            await self._pages.write(
+                handle,
+                off,
+                buf,
+                writer,
+                appends=bool(flags & os.O_APPEND),
+                pid=pid,
+                prepare=partial(self._xattrs.lose_capability, inode),
+            )
             if self._must_sync(handle, flags):
                 await handle.file.sync()
         finally:
-            self._sizes.end_write(handle.file.inode)
+            self._sizes.end_write(inode)
+            self.ended += 1
+
+    async def _write_back(self, handle: Handle, off: int, buf: bytes) -> None:
+        """Write pages that were changed through a mapping. No program waits for this request."""
+        self.begun += 1
+        try:
+            await self._pages.write_back(handle, off, buf, ROOT, sync=self._sync)
+        finally:
             self.ended += 1
 
     def _must_sync(self, handle: Handle, flags: int) -> bool:

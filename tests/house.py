@@ -175,6 +175,12 @@ ALLOWED: dict[tuple[str, str], str] = {
     ("chunkserver/command.py", "sys.exit"): "the process's exit code",
     ("fuse/resuming/", ""): "a mount's state on the local disk, and its connection to the kernel",
     ("fuse/csi/", ""): "gRPC's threads, mount(2), descriptors and the processes of mounts",
+    ("fuse/_coherence/guard.py", ""): "a process that aborts the kernel's connection",
+    ("fuse/_coherence/inodes.py", ""): "opens files of the mount through the kernel",
+    (
+        "fuse/_coherence/threads.py",
+        "",
+    ): "the state of its threads, in /proc",
     ("fuse/supervisor.py", ""): "replaces the mount's own process: fork, signals, rests",
     ("fuse/command.py", ""): "makes the mount's own process: fork, log file, exit code",
     ("fuse/unmounting.py", ""): "waits for the mount's process: signals, umount(8), exit code",

@@ -26,6 +26,7 @@ from dfs.client.file.open_file import OpenFile
 from dfs.client.files import Files
 from dfs.client.masters.session import ClientSession, ShardSteps, Steps, cut_off, expired
 from dfs.client.rights import ClientRights
+from dfs.client.rows._expiry import invalidate_on_expiry
 from dfs.client.rows.dependent_caches import Caches
 from dfs.client.rows.reader import by_halves
 from dfs.client.snapshot_names import link_target
@@ -168,6 +169,7 @@ class Client(Files):
         shared.leader.waits_for_landings = other.leader.waits_for_landings
         shared.sessions.follows_sizes = other.sessions.follows_sizes
         shared.sessions.lacks_lanes = other.sessions.lacks_lanes
+        shared.sessions.lacks_root = other.sessions.lacks_root
         shared.sessions.patience_s = other.sessions.patience_s
         shared.leases.held.most_bytes = other.leases.held.most_bytes
         shared.leases.held.most_shown = other.leases.held.most_shown
@@ -189,6 +191,8 @@ class Client(Files):
             self.use.run,
         ):
             shared.nursery.start_soon(work)
+        if shared.kernel_caches:
+            shared.nursery.start_soon(invalidate_on_expiry, shared.env.clock, shared.leases)
         if shared.hard and shared.disk_cache:  # a mount reports a wrong directory at its start
             shared.disk_cache.updater.start()
 

@@ -73,6 +73,7 @@ class RegisterOpens(Message, tag=64):
     shards_version: int = 0  # of the `Shards` that the client knows
     unreached: tuple[int, ...] = ()  # chunkservers that do not answer this client
     lacks_lanes: bool = False  # it is a mount, and Python carries all its reads
+    lacks_root: bool = False  # it is a mount that cannot reach all open files by their inodes
 
 
 class Registered(Message, tag=62):

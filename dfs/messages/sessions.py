@@ -49,6 +49,7 @@ class SessionStatus(Message, tag=250):
     owes_s: float  # for how long others have waited for one of its leases; 0: nobody waits
     version: str = ""  # of dfs; "" while a new leader has not heard from it
     lacks_lanes: bool = False  # see `RegisterOpens`
+    lacks_root: bool = False  # likewise
 
 
 class Sessions(Message, tag=251):

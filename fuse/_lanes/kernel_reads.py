@@ -34,10 +34,10 @@ from dfs.runtime import Buffer, Env
 from dfs.runtime.real._lane import open_compiled
 from dfs.runtime.real.scheduler import InPlace
 from fuse import calls
+from fuse._coherence.pages import Pages
 from fuse.backend import AccessTimes
 from fuse.errors import handler
 from fuse.handles import Handles
-from fuse.pages import Pages
 
 try:
     from dfs.runtime.real import _tls  # noqa: F401 -- a lane can use no other TLS
@@ -231,5 +231,9 @@ class KernelReads:
         )
         if not self._granter.offer(file, read):
             return None
+        if read.permits_runs:  # a run may fill any page
+            self._pages.note_filled(handle)
+        elif not flags & calls.READ_PAST_CACHE:
+            self._pages.note_filled(handle, read.start, read.stop)
         handle.note_read(self._times)
         return read

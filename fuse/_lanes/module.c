@@ -9,7 +9,7 @@
 #include <netinet/in.h>
 #include <poll.h>
 
-#define FORM 8 /* see `fuse/_calls.c` */
+#define FORM 9 /* see `fuse/_calls.c` */
 
 static PyTypeObject carrier_type;
 

@@ -120,6 +120,7 @@ class ResumableOperations(Operations):
     def restore(self, number: int, file: OpenFile, flags: int) -> None:
         """Serve a handle of the last process again."""
         self._handles.add(JournaledFile(file, self._journal), flags, number)
+        self.pages.files.inherit(self._handles.get(number))
         self._kernel_cache.known(file.inode)
         if flags & os.O_TMPFILE == os.O_TMPFILE and not file.attributes.nlink:
             self._nameless.add(file.inode)

@@ -131,6 +131,7 @@ class Resumed(Mounting):
     def _use(self, fast: waiter.Waiter) -> None:
         super()._use(fast)
         self._waiter, fast.has_request = fast, True
+        self.kernel_cache.invalidate_all()
 
     def _resend(self) -> bool:
         """Have the kernel repeat the requests that are not answered. False if it cannot."""

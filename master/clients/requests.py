@@ -153,7 +153,7 @@ class Clients:
             self._sessions.register(session, message.inodes, self._now(), message.release)
             live.follows_sizes, live.cleaned = message.follows_sizes, message.cleaned
             live.shards_version = message.shards_version
-            live.lacks_lanes = message.lacks_lanes
+            live.lacks_lanes, live.lacks_root = message.lacks_lanes, message.lacks_root
         introduced, holds = True, True
         if message.introduces:
             holds = await self._leases.introduce(message, connection, request.payload)

@@ -42,6 +42,7 @@ class LiveSession:
     cleaned: int = 0  # the cleaning of erasures for which its disk cache has been emptied
     shards_version: int = 0  # of the `Shards` that its client knows
     lacks_lanes: bool = False
+    lacks_root: bool = False
 
     def may_be_using(self, inode: int) -> bool:
         if not self.registered:

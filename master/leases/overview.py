@@ -86,6 +86,7 @@ class Overview:
                     owed.get(number, 0.0),
                     "" if live.release is None else live.release.version,
                     lacks_lanes=live.lacks_lanes,
+                    lacks_root=live.lacks_root,
                 )
             )
         return Sessions(tuple(listed), len(known) < PAGE_SESSIONS)

@@ -23,14 +23,15 @@ from dfs.messages.operations import Create
 from dfs.metrics.instruments import Timings
 from dfs.runtime.real import RealClock, RealEnv, scheduler
 from fuse import calls
+from fuse._coherence.pages import Pages
 from fuse._lanes.kernel_reads import ANSWER, STREAK, KernelReads, why_no_lanes
 from fuse.handles import Handles
-from fuse.pages import Pages
 from fuse.waiter import Waiter
 from tests.client.loopback import LoopbackCluster
 from tests.credentials.tenant import fails_with
 from tests.fuse.memory import MemoryClient
 from tests.simulation.mount_lanes import LAYOUT, READ, parse
+from tests.support.kernel_cache import pages_of
 from tests.support.scenarios import content, write_file
 
 PAGE, HEADER_BYTES = 4096, 16
@@ -54,7 +55,7 @@ class Session:
             Mount(),
             device.fileno(),
             handles=self.handles,
-            pages=Pages(self.handles, None, kernel_drops=True),
+            pages=pages_of(self.handles),
             times=client.access_times,
             meter=self.meter,
         )
@@ -153,7 +154,7 @@ class Busy:
 
     def __init__(self, kernel, device):
         self._kernel, self.handles = kernel, Handles(lambda inode: None)
-        self.pages = Pages(self.handles, None, kernel_drops=True)
+        self.pages = pages_of(self.handles)
         parts = {"handles": self.handles, "pages": self.pages, "meter": LaneMeter(Timings())}
         self.lanes = KernelReads(RealEnv("mount"), Mount(), device.fileno(), times=None, **parts)
         self.carrier = self.lanes._carrier = self.lanes._granter._carrier = Carrier()
@@ -195,8 +196,8 @@ def play(scene):
 
 
 @fails_with(
-    (Pages._until_answered_below, "self.revoke_grants(inode)", "pass"),
-    (Pages._until_answered_below, "if self.answer_returned_below:", "if False:"),
+    (Pages._read_for_cache, "self.revoke_grants(file.inode)", "pass"),
+    (Pages._read_for_cache, "if self.answer_returned_below:", "if False:"),
 )
 def test_a_read_behind_the_end_answers_the_earlier_ones_of_its_file():
     async def scene(at):

@@ -1,213 +1,402 @@
 """How reads and writes are kept in order with the kernel's pages, without a kernel."""
 
-from __future__ import annotations
-
+import errno
 import os
-from collections.abc import Awaitable, Callable
-from typing import cast
+import random
+from functools import partial
 
 import pytest
 import trio
+from pyfuse3 import FUSEError
 from trio.testing import wait_all_tasks_blocked
 
+from dfs.errors import os_failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
-from dfs.runtime.real import RealClock, RealEnv
-from fuse.handles import Handle, Handles
-from fuse.invalidation import InvalidateInode, Invalidation
-from fuse.invalidation import Kernel as AnyKernel
-from fuse.pages import WAITING_MAX, Pages, without
+from fuse._coherence.notices import Barrier, DropPages
+from fuse._coherence.page_cache import PageCache
+from fuse._coherence.ranges import END, RANGES_MAX, Ranges, around, without
+from fuse._coherence.write_calls import PAUSE_S, QUESTION_S, STALLED_PAUSES
+from fuse.handles import Handles
 from tests.credentials.tenant import fails_with
 from tests.fuse.memory import MemoryClient
-from tests.support.kernel_cache import Kernel
+from tests.support import kernel_cache
 
-PAGE, NOTICES_MAX = 4096, 1000
+PAGE, WRITER = 4096, 7
 OLD = b"o" * PAGE
 
 
-class Dropping(Kernel):
-    """Notes which bytes it is to drop."""
+class Lease:
+    """Ownership and the lease come back when the test sets `granted`."""
 
-    def __init__(self) -> None:
-        self.dropped: list[tuple[int, int]] = []
+    def __init__(self, client, inode):
+        self._client, self._inode = client, inode
+        self.granted = trio.Event()
+        self.granted.set()
 
-    def invalidate_pages(self, inode: int, offset: int, length_bytes: int) -> None:
-        self.dropped.append((offset, length_bytes))
+    is_held = is_owned = property(lambda self: self.granted.is_set())
+
+    def recall(self):
+        self.granted = trio.Event()
+
+    async def until_held(self):
+        await self.granted.wait()
+
+    own = until_held
+
+    async def size(self):
+        return (await self._client.attributes(self._inode)).size_bytes
 
 
 class Scene:
-    """A file with a page of old bytes. The kernel is handed notices while `notices.run` runs."""
+    """A file with four pages of old bytes, of which the kernel has none."""
 
-    def __init__(self, *, kernel_drops: bool) -> None:
-        self.client, self.kernel = MemoryClient(RealClock()), Dropping()
+    async def begin(self, env, nursery, kernel_drops):
+        self.clock, self.nursery = env.clock, nursery
+        self.client, self.kernel = MemoryClient(env.clock), kernel_cache.Sender()
         self.handles = Handles(lambda inode: None)
-        self.notices = Invalidation(RealEnv("test"), NOTICES_MAX, cast(AnyKernel, self.kernel))
-        self.pages = Pages(self.handles, self.notices, kernel_drops=kernel_drops)
-        self.inode = 0
+        self.pages = kernel_cache.pages_of(
+            self.handles, self.kernel, env.clock, kernel_drops=kernel_drops
+        )
+        self._file = await self.client.create_file(Create(1, b"f", 0o644, True, ROOT))
+        await self._file.write(0, 4 * OLD)
+        self.inode = self._file.inode
+        self.lease = Lease(self.client, self.inode)
 
-    async def open(self, flags: int) -> Handle:
-        if self.inode:
-            file = await self.client.open_file(self.inode, ROOT, write=True)
-        else:
-            file = await self.client.create_file(Create(1, b"f", 0o644, True, ROOT))
-            await file.write(0, OLD)
-            self.inode = file.inode
-        return self.handles.get(self.handles.add(file, flags))
+    async def open(self, flags):
+        file = await self.client.open_file(self.inode, ROOT, write=True)
+        file.lease = self.lease
+        handle = self.handles.get(self.handles.add(file, flags))
+        self.file = self.pages.files.open(handle)
+        self.file.pages.visible.clear()
+        return handle
 
-    async def write(
-        self, handle: Handle, offset: int, data: bytes, *, appends: bool = False
-    ) -> None:
-        await self.pages.write(handle, offset, data, None, appends=appends)
+    async def start(self, work, *arguments, **named):
+        """Returns a list that gets the result."""
+        results = []
 
-    async def contents(self) -> bytes:
-        file = await self.client.open_file(self.inode, ROOT, write=False)
-        return bytes(await file.read(0, 3 * PAGE))
+        async def run():
+            results.append(await work(*arguments, **named))
+
+        self.nursery.start_soon(run)
+        await wait_all_tasks_blocked()
+        return results
+
+    async def fill(self, handle, page, count=1):
+        return bytes(await self.pages.read(handle, page * PAGE, count * PAGE, fills_pages=True))
+
+    async def write(self, handle, offset, data, *, appends=False):
+        await self.pages.write(handle, offset, data, None, appends=appends, pid=WRITER)
+
+    async def contents(self):
+        return bytes(await self._file.read(0, 8 * PAGE))
+
+    def dropped(self):
+        """The pages of each notice, as ranges."""
+        drops = (notice for notice in self.kernel.sent if isinstance(notice, DropPages))
+        return [[(start // PAGE, stop // PAGE) for start, stop in one.ranges] for one in drops]
 
 
-def play(scene: Callable[[Scene], Awaitable[None]], *, kernel_drops: bool = True) -> None:
-    trio.run(scene, Scene(kernel_drops=kernel_drops))
+def play(story, *, kernel_drops=True):
+    async def scene(env):
+        async with trio.open_nursery() as nursery:
+            await (at := Scene()).begin(env, nursery, kernel_drops)
+            await story(at)
+            nursery.cancel_scope.cancel()
+
+    kernel_cache.play(scene)
 
 
-def test_what_is_left_of_ranges() -> None:
-    assert without([(0, 10)], 3, 5) == [(0, 3), (5, 10)]
+def test_what_is_left_of_ranges():
     assert without([(0, 10), (20, 30)], 5, 25) == [(0, 5), (25, 30)]
-    assert without([(3, 5)], 0, 10) == []
-    assert without([(3, 5)], 5, 10) == without([(3, 5)], 0, 3) == [(3, 5)]
+    assert around((0, 10), [(8, 12), (2, 4), (3, 5), (20, 30)]) == [(0, 2), (5, 8)]
 
 
-def test_an_old_page_is_written_back_around_newer_bytes() -> None:
-    async def scene(at: Scene) -> None:
-        mapped, writer = await at.open(os.O_RDWR), await at.open(os.O_WRONLY)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(at.write, writer, 10, b"new")
-            await wait_all_tasks_blocked()
-            await at.pages.write_back(mapped, 0, b"m" * PAGE, None)
-            nursery.cancel_scope.cancel()
-        assert await at.contents() == b"m" * 10 + b"new" + b"m" * (PAGE - 13)
-
-    play(scene)
-
-
-def test_a_page_that_was_read_again_is_written_back_whole() -> None:
-    async def scene(at: Scene) -> None:
-        mapped, writer = await at.open(os.O_RDWR), await at.open(os.O_WRONLY)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(at.write, writer, PAGE - 3, b"written")
-            await wait_all_tasks_blocked()
-            page = await at.pages.read(mapped, 0, PAGE, fills_pages=True)
-            assert bytes(page).endswith(b"wri")
-            await at.pages.write_back(mapped, 0, b"m" * PAGE, None)
-            await at.pages.write_back(mapped, PAGE, b"old!", None)
-            nursery.cancel_scope.cancel()
-        assert await at.contents() == b"m" * PAGE + b"tten"
-
-    play(scene)
+@pytest.mark.seeds(0)
+def test_a_set_of_ranges_agrees_with_a_set_of_numbers(seed):
+    chance, ranges, model = random.Random(seed), Ranges(), set()
+    for _ in range(500):
+        span = tuple(sorted(chance.sample(range(40), 2)))
+        found = model.intersection(range(*span))
+        assert ranges.hull(span) == ((min(found), max(found) + 1) if found else None)
+        if chance.random() < 0.5:
+            ranges.add(span)
+            model.update(range(*span))
+        else:
+            ranges.remove(span)
+            model.difference_update(range(*span))
 
 
-def test_a_cached_append_that_the_kernel_has_misplaced_is_not_written_back_there() -> None:
-    async def scene(at: Scene) -> None:
+def test_a_set_of_too_many_ranges_grows():
+    ranges = Ranges()
+    for start in range(0, 8 * RANGES_MAX, 4):
+        ranges.add((start, start + 1))
+    assert len(ranges._edges) <= 2 * RANGES_MAX + 2
+    assert all(ranges.hull((start, start + 1)) for start in range(0, 8 * RANGES_MAX, 4))
+
+
+def test_a_fill_waits_for_a_lease_and_a_drop_goes_around_it():
+    async def story(at):
+        handle = await at.open(os.O_RDONLY)
+        await at.fill(handle, 0, 4)
+        at.lease.recall()
+        filled = await at.start(at.fill, handle, 1)
+        await at.pages.files.drop(at.inode)
+        assert (at.dropped(), filled) == ([[(0, 1), (2, 4)]], [])
+        await at._file.write(PAGE, b"new")
+        at.lease.granted.set()
+        await wait_all_tasks_blocked()
+        assert filled == [b"new" + OLD[3:]]
+
+    play(story)
+
+
+def test_a_notice_that_runs_into_a_new_fill_is_replaced():
+    async def story(at):
+        handle = await at.open(os.O_RDONLY)
+        await at.fill(handle, 0, 4)
+        at.kernel.holds = True
+        dropped = await at.start(at.pages.files.drop, at.inode)
+        await at.clock.sleep(60)
+        filled = await at.start(at.fill, handle, 2)
+        await at.clock.sleep(1)
+        assert (at.dropped(), dropped, filled) == ([[(0, 4)], [(0, 2), (3, 4)]], [], [])
+        at.kernel.finish()
+        await wait_all_tasks_blocked()
+        assert (dropped, filled) == ([None], [OLD])
+
+    play(story)
+
+
+@pytest.mark.parametrize(("offset", "length_bytes"), [(PAGE, 10), (2 * PAGE - 10, 10)])
+def test_a_drop_does_not_wait_for_the_page_that_a_write_has_locked(offset, length_bytes):
+    async def story(at):
+        handle = await at.open(os.O_RDWR)
+        await at.fill(handle, 0, 4)
+        at.lease.recall()
+        await at.start(at.write, handle, offset, bytes(length_bytes))
+        at.kernel.holds = True
+        dropped = await at.start(at.pages.files.drop, at.inode)
+        at.kernel.finish()
+        await at.clock.sleep(60)
+        assert (at.dropped(), dropped) == ([[(0, 1), (2, 4)], [(1, 2)]], [])
+        at.kernel.are_blocked = True
+        await at.clock.sleep(1)
+        assert dropped
+
+    play(story)
+
+
+def test_a_write_back_is_answered_for_a_drop_and_never_extends_the_file():
+    async def story(at):
+        handle = await at.open(os.O_RDWR)
+        await at.fill(handle, 3)
+        at.lease.recall()
+        answered = await at.start(at.pages.write_back, handle, 3 * PAGE, b"m" * 2 * PAGE, None)
+        assert not answered
+        await at.pages.files.drop(at.inode)
+        filled = await at.start(at.fill, handle, 3)
+        assert answered
+        at.lease.granted.set()
+        await wait_all_tasks_blocked()
+        assert filled == [b"m" * PAGE]
+        assert await at.contents() == 3 * OLD + b"m" * PAGE
+
+    play(story)
+
+
+def test_the_loss_of_an_answered_write_back_is_reported_once(expected_logs):
+    expected_logs("changed pages of a mapping are lost", required=True)
+
+    async def refuse(*arguments):
+        raise os_failure(errno.ENOSPC)
+
+    async def story(at):
+        handle = await at.open(os.O_RDWR)
+        handle.file.write = refuse
+        with at.file.write_backs.hurried():
+            await at.pages.write_back(handle, 0, OLD, None)
+        await at.file.write_backs.settle()
+        with pytest.raises(FUSEError, match="space"):
+            at.file.write_backs.raise_loss()
+        at.file.write_backs.raise_loss()
+
+    play(story)
+
+
+def test_a_changed_page_is_written_back_before_a_direct_write():
+    async def story(at):
+        writer, mapped = await at.open(os.O_WRONLY), await at.open(os.O_RDWR)
+        await at.fill(mapped, 0)
+        at.kernel.holds = True
+        await at.start(at.write, writer, 10, b"new")
+        await at.pages.write_back(mapped, 0, b"m" * PAGE, None)
+        at.kernel.finish()
+        await wait_all_tasks_blocked()
+        assert (await at.contents())[:PAGE] == b"m" * 10 + b"new" + b"m" * (PAGE - 13)
+
+    play(story)
+
+
+def test_a_cached_append_that_the_kernel_has_misplaced_is_not_written_back_there():
+    async def story(at):
         mapped = await at.open(os.O_RDWR)
-        await at.write(mapped, 100, b"end", appends=True)  # the kernel: "the file has 100 bytes"
+        at.kernel.holds = True
+        await at.start(at.write, mapped, 100, b"end", appends=True)  # the kernel knows 100 bytes
         await at.pages.write_back(mapped, 0, b"m" * 100 + b"end", None)
-        assert await at.contents() == b"m" * 100 + OLD[100:] + b"end"
+        at.kernel.holds = False
+        at.kernel.finish()
+        await at.clock.sleep(1)
+        assert await at.contents() == b"m" * 100 + (4 * OLD)[100:] + b"end"
 
-    play(scene)
+    play(story)
 
 
 @pytest.mark.parametrize(
-    ("kernel_drops", "beside", "dropped"),
+    ("kernel_drops", "beside", "page", "dropped"),
     [
-        (True, os.O_RDONLY, []),
-        (True, os.O_RDWR, [(5, 3)]),
-        (True, os.O_RDWR | os.O_APPEND, []),  # cannot be mapped to change the file
-        (False, os.O_RDONLY, [(5, 3)]),
+        (True, os.O_WRONLY, 0, []),
+        (False, os.O_WRONLY, 0, [[(0, 1)]]),
+        (True, os.O_RDONLY, 0, [[(0, 1)]]),
+        (True, os.O_RDONLY, 1, []),
     ],
 )
-def test_pages_are_dropped_where_the_kernel_does_not_see_to_it(
-    kernel_drops: bool, beside: int, dropped: list[tuple[int, int]]
-) -> None:
-    async def scene(at: Scene) -> None:
-        await at.open(beside)
-        writer = await at.open(os.O_WRONLY)
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(at.notices.run)
-            await at.write(writer, 5, b"new")
-            assert at.kernel.dropped == dropped
-            at.notices.stop()
+def test_a_direct_write_drops_only_pages_that_the_kernel_may_show(
+    kernel_drops, beside, page, dropped
+):
+    async def story(at):
+        writer, _ = await at.open(os.O_WRONLY), await at.open(beside)
+        at.file.pages.show((page * PAGE, (page + 1) * PAGE))
+        assert at.pages.may_write_at_once(writer, (5, 8)) == (not dropped)
+        await at.write(writer, 5, b"new")
+        assert at.dropped() == dropped
 
-    play(scene, kernel_drops=kernel_drops)
+    play(story, kernel_drops=kernel_drops)
 
 
-def test_some_requests_are_left_for_write_backs() -> None:
-    """However many direct writes wait for them."""
+def test_a_cached_write_drops_only_pages_that_were_filled_during_its_call():
+    async def story(at):
+        handle = await at.open(os.O_RDWR)
+        for is_refilled in (False, False, True):
+            await at.fill(handle, 0, 2)
+            await at.pages.begin_call(at.file, WRITER)
+            if is_refilled:
+                await at.fill(handle, 1)
+            await at.write(handle, 0, 2 * OLD)
+            assert at.dropped() == [[(1, 2)]] * is_refilled
 
-    async def scene(at: Scene) -> None:
-        await at.open(os.O_RDWR)
-        writer, done = await at.open(os.O_WRONLY), list[int]()
-
-        async def write(number: int) -> None:
-            await at.write(writer, number, b"n")
-            done.append(number)
-
-        async with trio.open_nursery() as nursery:
-            for number in range(WAITING_MAX + 5):
-                nursery.start_soon(write, number)
-            await wait_all_tasks_blocked()
-            assert len(done) == 5
-            nursery.cancel_scope.cancel()
-
-    play(scene)
+    play(story)
 
 
-def test_newer_bytes_count_though_very_many_notices_are_waiting() -> None:
-    """As after a session was lost: the kernel is to forget all that it was told."""
+def test_a_read_behind_the_end_is_answered_after_the_one_that_finds_the_end():
+    async def story(at):
+        handle, may_answer = await at.open(os.O_RDONLY), trio.Event()
 
-    async def scene(at: Scene) -> None:
-        mapped, writer = await at.open(os.O_RDWR), await at.open(os.O_WRONLY)
-        at.notices.submit_all(InvalidateInode(number) for number in range(NOTICES_MAX + 1))
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(at.write, writer, 10, b"new")
-            await wait_all_tasks_blocked()
-            await at.pages.write_back(mapped, 0, b"m" * PAGE, None)
-            nursery.cancel_scope.cancel()
-        assert (await at.contents())[10:13] == b"new"
-
-    play(scene)
-
-
-def test_a_read_behind_the_end_is_answered_after_the_one_that_finds_the_end(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async def scene(at: Scene) -> None:
-        handle, may_answer, answered = await at.open(os.O_RDONLY), trio.Event(), []
-        original = type(handle.file).read
-
-        async def slow(file: object, offset: int, length_bytes: int) -> bytes:
-            if not offset:
+        async def slow(read, offset, length_bytes):
+            if offset < 4 * PAGE:
                 await may_answer.wait()
-            return await original(file, offset, length_bytes)
+            return await read(offset, length_bytes)
 
-        async def read(offset: int) -> None:
-            answered.append(len(await at.pages.read(handle, offset, 2 * PAGE, fills_pages=True)))
+        handle.file.read = partial(slow, handle.file.read)
+        first, second = await at.start(at.fill, handle, 3, 2), await at.start(at.fill, handle, 5)
+        assert not second
+        may_answer.set()
+        await wait_all_tasks_blocked()
+        assert first + second == [OLD, b""]
 
-        monkeypatch.setattr(type(handle.file), "read", slow)
-        async with trio.open_nursery() as nursery:
-            for offset in (0, 2 * PAGE):
-                nursery.start_soon(read, offset)
-                await wait_all_tasks_blocked()
-            may_answer.set()
-        assert answered == [PAGE, 0]
-
-    play(scene)
+    play(story)
 
 
-@fails_with((Pages._is_newer, "self.revoke_grants(inode)", "pass"))
-def test_outdated_pages_are_not_read_on_lanes() -> None:
-    async def scene(at: Scene) -> None:
+@fails_with((PageCache.close, "self._revoke_grants(self._inode)", "pass"))
+def test_outdated_pages_are_not_read_on_lanes():
+    async def story(at):
         handle, revoked = await at.open(os.O_RDWR), []
-        at.pages.revoke_grants = revoked.append
-        await at.pages.refused(at.inode, 0, 10)
+        at.pages.revoke_grants, at.kernel.holds = revoked.append, True
+        await at.start(at.pages.refused, at.inode, 0, 10)
         assert revoked == [at.inode]
         assert not at.pages.may_be_ignored(handle)
 
-    play(scene)
+    play(story)
+
+
+def test_pages_are_kept_at_an_open_only_under_a_lease():
+    async def story(at):
+        at.pages.files.close(await at.open(os.O_RDONLY))
+        at.pages.files.close(handle := await at.open(os.O_RDONLY))
+        assert not at.pages.files.open(handle).has_old_pages
+        at.pages.files.close(handle)
+        at.lease.recall()
+        assert at.pages.files.open(handle).has_old_pages
+        assert at.pages.files.open(handle).has_old_pages  # the first open may not have dropped them
+
+    play(story)
+
+
+# -- calls
+
+
+@pytest.mark.parametrize(("length_bytes", "may_go_on"), [(255, False), (256, True)])
+def test_a_direct_write_keeps_the_file_until_a_barrier_arrives(length_bytes, may_go_on):
+    async def story(at):
+        await at.write(await at.open(os.O_WRONLY), 0, bytes(length_bytes))
+        at.kernel.holds = True
+        ended = await at.start(at.file.until_call_ends)
+        assert at.kernel.sent == [Barrier(at.inode, (WRITER,))] * may_go_on
+        assert bool(ended) != may_go_on
+        at.pages.files.note_locked(at.inode)
+        await wait_all_tasks_blocked()
+        assert ended
+
+    play(story)
+
+
+def test_a_question_keeps_the_file_for_a_truncation_that_a_barrier_overtakes():
+    async def story(at):
+        await at.open(os.O_RDWR)
+        await at.pages.begin_call(at.file, WRITER)
+        at.pages.files.note_locked(at.inode)
+        began = at.clock.monotonic()
+        await at.file.until_call_ends()
+        assert at.clock.monotonic() - began >= QUESTION_S
+
+    play(story)
+
+
+def test_a_call_ends_if_the_barrier_cannot_reach_the_file():
+    async def story(at):
+        await at.write(await at.open(os.O_WRONLY), 0, OLD)
+        at.kernel.holds = True
+        ended = await at.start(at.file.until_call_ends)
+        at.kernel.finish(has_reached=False)
+        await wait_all_tasks_blocked()
+        assert ended
+
+    play(story)
+
+
+def test_only_a_call_without_any_request_loses_its_turn(expected_logs):
+    expected_logs("a write has stalled", required=True)
+
+    async def story(at):
+        writer, limit_s = await at.open(os.O_WRONLY), STALLED_PAUSES * PAUSE_S
+        await at.write(writer, 0, OLD)
+        at.kernel.holds = True
+        ended = await at.start(at.file.until_call_ends)
+        for _ in range(4):
+            await at.clock.sleep(limit_s / 2)
+            await at.write(writer, 0, OLD)
+        assert not ended
+        await at.clock.sleep(2 * limit_s)
+        assert ended
+
+    play(story)
+
+
+def test_a_run_may_have_written_anywhere():
+    async def story(at):
+        at.pages.note_run(await at.open(os.O_RDWR))
+        assert at.file.is_in_call()
+        await at.pages.files.drop(at.inode)
+        assert at.dropped() == [[(0, END // PAGE)]]
+
+    play(story)

@@ -118,7 +118,8 @@ async def is_client_asked(obstacle: str) -> bool:
     if obstacle == "capability":
         await operations.setxattr(inode, CAPABILITY, b"any", mount.ctx)
     if obstacle == "mapping":
-        await operations.open(inode, os.O_RDWR, mount.ctx)
+        mapped = await operations.open(inode, os.O_RDWR, mount.ctx)
+        await operations.read(mapped.fh, 0, 4096)
     assert not runs.is_due or runs.answer(-1)
     return bool(asked)
 

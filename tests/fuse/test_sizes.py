@@ -1,44 +1,28 @@
 """Which sizes the kernel is given, and what is waited for, without a kernel."""
 
-from __future__ import annotations
-
-from collections.abc import Awaitable, Callable
+import os
 
 import trio
 from msgspec.structs import replace
 
 from dfs.messages.common import ROOT
 from dfs.messages.sizes import NewSize
-from dfs.runtime import Env
-from fuse.backend import BackendFile
-from fuse.kernel_cache import KernelCache
-from fuse.sizes import BUSY_S
+from fuse._coherence.notices import Barrier, LowerSize, RaiseSize
+from fuse.handles import Handle
 from tests.support import kernel_cache as cache
 
 
-class Kernel(cache.Kernel):
-    def __init__(self) -> None:
-        self.sizes: list[int] = []
-        self.asked_at: list[int] = []  # how many sizes it had been given by then
-
-    def grow(self, inode: int, size_bytes: int) -> None:
-        self.sizes.append(size_bytes)
-
-    def ask_size(self, inode: int) -> None:
-        self.asked_at.append(len(self.sizes))
-
-
-def play(story: Callable[[Env, KernelCache, BackendFile, Kernel], Awaitable[None]]) -> None:
+def play(story):
     """The kernel knows a file as empty, which has five bytes by now, and is open."""
 
-    async def scene(env: Env) -> None:
-        kernel = Kernel()
-        told, attributes = await cache.told_of_a_file(env, kernel)
+    async def scene(env):
+        kernel = cache.Sender()
+        told, attributes = await cache.told_of_a_file(env, sender=kernel)
         file = await told._backend.open_file(attributes.inode, ROOT, write=True)
         await file.write(0, b"bytes")
         file.attributes, file.unchanged = replace(attributes, size_bytes=5), False
+        told.files.open(Handle(file, os.O_RDWR, is_direct=False))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(told.pages.run)
             nursery.start_soon(told.sizes.run)
             await story(env, told, file, kernel)
             nursery.cancel_scope.cancel()
@@ -46,45 +30,76 @@ def play(story: Callable[[Env, KernelCache, BackendFile, Kernel], Awaitable[None
     cache.play(scene)
 
 
-def test_growth_between_look_up_and_open_is_pushed_once() -> None:
-    async def story(_: Env, told: KernelCache, file: BackendFile, kernel: Kernel) -> None:
+def test_growth_between_look_up_and_open_is_pushed_once():
+    async def story(_, told, file, kernel):
+        told.attributes(file.attributes)  # the kernel may have ignored this
         for _ in range(2):
             await told.sizes.opened(file)
-            assert kernel.sizes == [5]
+            assert kernel.sent == [RaiseSize(file.inode, 5)]
 
     play(story)
 
 
-def test_sizes_that_may_have_been_missed_are_fetched() -> None:
-    async def story(env: Env, told: KernelCache, _: BackendFile, kernel: Kernel) -> None:
+def test_sizes_that_may_have_been_missed_are_fetched():
+    async def story(env, told, file, kernel):
         told.doubt_sizes()
         await env.clock.sleep(1)
-        assert kernel.sizes == [5]
+        assert kernel.sent == [RaiseSize(file.inode, 5)]
 
     play(story)
 
 
-def test_a_mount_that_is_writing_the_file_does_not_keep_the_announcer_waiting() -> None:
-    async def story(env: Env, told: KernelCache, file: BackendFile, kernel: Kernel) -> None:
-        told.sizes.begin_write(file.inode)
-        began = env.clock.monotonic()
+def test_an_announcement_is_answered_only_once_the_kernel_has_the_size():
+    async def story(env, told, file, kernel):
+        kernel.holds = True
+        with env.clock.move_on_after(60) as scope:
+            await told.take_size(NewSize(file.inode, 7))
+        assert scope.cancelled_caught
+        kernel.are_blocked = True  # on the last page, after it has set the size
         assert await told.take_size(NewSize(file.inode, 7))
-        assert env.clock.monotonic() - began < BUSY_S / 2
+
+    play(story)
+
+
+def test_a_mount_that_waits_to_append_declines_sizes():
+    async def story(_, told, file, kernel):
+        told.sizes.begin_write(file.inode)
         told.sizes.only_appends = lambda _: True
         assert not await told.take_size(NewSize(file.inode, 9))
-        await env.clock.sleep(BUSY_S)
-        assert kernel.sizes == [7]
+        assert not kernel.sent
 
     play(story)
 
 
-def test_the_kernel_asks_for_a_shorter_size_after_the_notices_that_would_void_the_answer() -> None:
-    async def story(env: Env, told: KernelCache, file: BackendFile, kernel: Kernel) -> None:
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(told.asks.run)
-            for size in range(1, 20):
-                await told.take_size(NewSize(file.inode, size, truncated=True))
-            told.asks.stop()
-        assert kernel.asked_at == list(range(1, 20))
+def test_the_kernel_asks_for_a_size_that_may_be_smaller_than_its_own():
+    async def story(_, told, file, kernel):
+        for size_bytes in (9, 3):
+            await told.take_size(NewSize(file.inode, size_bytes, truncated=True))
+        assert [notice for notice in kernel.sent if isinstance(notice, LowerSize)] == [
+            LowerSize(file.inode, 3, ())
+        ]
+
+    play(story)
+
+
+def test_growth_follows_the_answer_to_a_setattr_and_is_part_of_it():
+    async def story(_, told, file, kernel):
+        async def change():
+            await told.take_size(NewSize(file.inode, 5))
+            return replace(file.attributes, size_bytes=0)
+
+        cached = told.files.get(file.inode)
+        assert (await told.sizes.set_attributes(cached, change, 7, False)).size_bytes == 5
+        await told.take_size(NewSize(file.inode, 9))
+        assert kernel.sent[1:] == [Barrier(file.inode, (), after=7), RaiseSize(file.inode, 9)]
+
+    play(story)
+
+
+def test_an_append_is_not_shown_here_before_others_have_its_size():
+    async def story(_, told, file, kernel):
+        with told.files.sizes.appending(file.inode, 2):
+            entry = told.attributes(file.attributes)
+        assert (entry.st_size, entry.attr_timeout) == (2, 0)
 
     play(story)

@@ -5,10 +5,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import cast
 
+import trio
+
 from dfs.config import Mount
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.operations import Create
 from dfs.runtime import Env
+from dfs.runtime.real import RealClock
+from fuse._coherence.files import CachedFiles
+from fuse._coherence.notices import Notices
+from fuse._coherence.pages import Pages
 from fuse.backend import Backend
 from fuse.kernel_cache import KernelCache
 from tests.fuse.memory import MemoryClient
@@ -42,13 +48,41 @@ class Kernel:
     def expire_entry(self, inode_p: int, name: bytes) -> None: ...
 
 
-async def told_of_a_file(env: Env, kernel: Kernel | None = None) -> tuple[KernelCache, Attributes]:
+class Sender:
+    """Keeps the notices about open files. With `holds` they end only by `finish`."""
+
+    def __init__(self, *, holds: bool = False) -> None:
+        self.holds, self.are_blocked = holds, False
+        self.sent, self._ends = [], []
+
+    def start(self, notice, on_end):
+        self.sent.append(notice)
+        self._ends.append(on_end)
+        if not self.holds:
+            trio.lowlevel.spawn_system_task(self._finish_soon, len(self.sent) - 1)
+        return lambda: self.are_blocked
+
+    async def _finish_soon(self, index: int) -> None:
+        self.finish(index)
+
+    def finish(self, index: int = -1, *, has_reached: bool = True) -> None:
+        self._ends[index](has_reached)
+
+
+def pages_of(handles, sender=None, clock=None, *, kernel_drops=True) -> Pages:
+    files = CachedFiles(Notices(clock or RealClock(), sender or Sender()))
+    return Pages(handles, None, kernel_drops=kernel_drops, files=files)
+
+
+async def told_of_a_file(
+    env: Env, kernel: Kernel | None = None, sender: Sender | None = None
+) -> tuple[KernelCache, Attributes]:
     """A file that the kernel was told of by name. Nobody carries out notices about names: the
     kernel waits for the directory's lock."""
     client = Trusting(env.clock)
     file = await client.create_file(Create(DIRECTORY, NAME, 0o644, True, ROOT))
     await file.close()
-    told = KernelCache(env, Mount(), cast(Backend, client), kernel or Kernel())
+    told = KernelCache(env, Mount(), cast(Backend, client), kernel or Kernel(), sender or Sender())
     told.entry(DIRECTORY, NAME, file.attributes)
     return told, file.attributes
 

@@ -63,10 +63,14 @@ def session_table(found: Sequence[SessionStatus]) -> list[str]:
                 str(each.leases),
                 str(each.owned),
                 str(each.opens),
-                printable(each.version or "-") + (" (no lanes)" if each.lacks_lanes else ""),
+                printable(each.version or "-") + _limits(each),
             ]
         )
     return output.table(rows, right=frozenset({4, 5, 6}))
+
+
+def _limits(status: SessionStatus) -> str:
+    return " (no lanes)" * status.lacks_lanes + " (not root)" * status.lacks_root
 
 
 def _state(status: SessionStatus) -> str:

@@ -150,6 +150,7 @@ class Sessions:
         self.use_report_s = 0.0  # see `dfs.client.file_use`
         self.patience_s = math.inf  # of callers, while the masters commit nothing
         self.lacks_lanes = False  # although this is a mount
+        self.lacks_root = False  # as in `RegisterOpens`
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
         self.leader_passes_sizes = False
         self.rate_limits = RateLimits()  # of the credential
@@ -517,6 +518,7 @@ class Sessions:
             shards_version=self.shards.version,
             unreached=self.unreached(),
             lacks_lanes=self.lacks_lanes,
+            lacks_root=self.lacks_root,
         )
         sent_at, timeout_s = self._env.clock.boottime(), self._limits.metadata_timeout_s
         turn = self.pause.asking()

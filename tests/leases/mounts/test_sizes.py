@@ -21,7 +21,6 @@ pytestmark = pytest.mark.mount
 PAGE = mmap.PAGESIZE
 MOST = 300_000  # bytes of a file in the random test
 FSYNC = 4  # MS_SYNC
-IS_ROOT = os.geteuid() == 0
 
 libc = ctypes.CDLL(None, use_errno=True)
 libc.mmap.restype = ctypes.c_void_p
@@ -140,8 +139,6 @@ def test_a_mapping_follows_a_file_that_is_cut_and_extended(sides: tuple[Path, Pa
 def test_an_append_leaves_the_position_at_the_end(sides: tuple[Path, Path], size: int) -> None:
     here, there = (side / "f" for side in sides)
     here.write_bytes(bytes(20_000))
-    if size < 20_000 and not IS_ROOT:
-        pytest.skip("only root can have the kernel ask for a size")
     with opened(here, os.O_WRONLY | os.O_APPEND) as file:
         os.truncate(there, size)
         os.write(file, b"end")
@@ -180,7 +177,7 @@ class Exercise:
     def append(self, file: int, _: int, data: bytes) -> None:
         os.write(file, data)
         self.model += data
-        assert not IS_ROOT or os.lseek(file, 0, os.SEEK_CUR) == len(self.model)
+        assert os.lseek(file, 0, os.SEEK_CUR) == len(self.model)
 
     def truncate(self, file: int, offset: int, _: bytes) -> None:
         os.ftruncate(file, offset)

@@ -1,0 +1,12 @@
+"""Keeps the kernel's pages and sizes of open files right, while other mounts change these files.
+
+`docs/internals/pages.md` has the rules, and what the kernel does that makes them necessary.
+
+    files        the state of each open file, which consists of the next three
+    page_cache   which pages the kernel may show, and how they are dropped
+    write_backs  changed pages of mappings, on their way to the client
+    write_calls  where a program's write begins and ends
+    pages        reads and writes, in order with all of that
+    kernel_sizes what the kernel believes of sizes; `fuse.sizes` brings new ones
+    notices      what the mount asks of its kernel; `threads`, `inodes` and `guard` carry that out
+"""

@@ -1,0 +1,304 @@
+"""The open files of one mount, each with all that concerns the kernel's cache of it.
+
+Pages of a closed file stay in the kernel, but no program can see them before an open, which the
+mount answers. So closed files need no state. An open keeps their pages only if nobody has changed
+the file and this client has a lease. Otherwise it has the kernel drop them.
+"""
+
+from __future__ import annotations
+
+import errno
+import math
+import os
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+
+import trio
+
+from dfs.client.rows.dependent_caches import Chosen
+from dfs.errors import Code, Failure, ignoring, os_failure
+from dfs.runtime.broadcast import Broadcast
+from fuse._coherence.kernel_sizes import KernelSizes
+from fuse._coherence.leases import Lease, lease_of
+from fuse._coherence.notices import Notices
+from fuse._coherence.page_cache import PageCache
+from fuse._coherence.ranges import ALL, END, Range, Ranges
+from fuse._coherence.threads import NoticeThreads
+from fuse._coherence.write_backs import WriteBacks
+from fuse._coherence.write_calls import UNKNOWN, WriteCalls
+from fuse.backend import Backend
+from fuse.handles import Handle
+from fuse.invalidation import Invalidation
+
+STUCK_S = 3.0  # a truncation yields to a recall whose drop has waited so long
+
+
+class CachedFile:
+    """One open inode. It is the client's `FileUser`."""
+
+    __slots__ = (
+        "_changed",
+        "_drops",
+        "_is_checking",
+        "_sizes",
+        "_yielding",
+        "cached_writers",
+        "calls",
+        "doubts",
+        "handles",
+        "has_old_pages",
+        "inode",
+        "pages",
+        "readers",
+        "refilled",
+        "write_backs",
+        "written_end",
+    )
+
+    def __init__(self, inode: int, files: CachedFiles) -> None:
+        changed = Broadcast()
+        self.inode, self._changed, self._sizes = inode, changed, files.sizes
+        self.write_backs = WriteBacks(changed, files.start_soon)
+        self.pages = PageCache(inode, files.notices, self.write_backs, changed, files.revoke)
+        self.calls = WriteCalls(inode, files.notices, changed)
+        self.handles = self.readers = 0
+        self.cached_writers: list[Handle] = []
+        # Until a program has used the file, each open has the kernel drop its pages. One that
+        # follows another would otherwise be able to read them before the first one has done that.
+        self.has_old_pages = False
+        self.refilled = Ranges()  # pages that may have been filled amid a write through the cache
+        self.doubts = 0  # chances that others had to truncate it, since `check_size`
+        self._is_checking = False
+        self.written_end = 0  # writes may have raised the kernel's size so far
+        self._drops: list[float] = []  # for recalls: when each counts as stuck, on trio's clock
+        self._yielding: list[trio.CancelScope] = []
+
+    @property
+    def may_fill_at_once(self) -> bool:
+        return self.pages.is_open and not self.doubts
+
+    def note_filled(self, pages: Range) -> None:
+        """The kernel gets these pages in this step, or from a lane."""
+        self.has_old_pages = False
+        self.pages.show(pages)
+        if self.calls.may_be_copying:
+            self.refilled.add(pages)
+
+    def may_be_longer_than(self, size_bytes: int) -> bool:
+        """Whether the kernel may believe that."""
+        return max(self.written_end, self._sizes.bounds(self.inode)[1]) > size_bytes
+
+    async def check_size(self, lease: Lease) -> None:
+        """Before a fill: with too large a size the kernel would show zeros behind the end."""
+        while self._is_checking:
+            await self._changed.wait()
+        if not (doubts := self.doubts):
+            return
+        self._is_checking = True
+        try:
+            size_bytes = await lease.size()
+            if self.may_be_longer_than(size_bytes):
+                await self._sizes.lower_to(self.inode, size_bytes, self.calls.users)
+            if self.doubts == doubts and lease.is_held:
+                self._sizes.note_at_most(self.inode, size_bytes)
+                self.doubts = self.written_end = 0
+        finally:
+            self._is_checking = False
+            self._changed.notify_all()
+
+    def is_in_call(self) -> bool:
+        return self.calls.is_in_call()
+
+    async def until_call_ends(self) -> None:
+        await self.calls.until_call_ends()
+
+    def is_reading(self) -> bool:
+        return self.pages.is_reading()
+
+    async def until_read(self) -> None:
+        await self.pages.until_read()
+
+    async def drop_all(self) -> None:
+        """Return when the kernel shows nothing that was read before this call."""
+        self.doubts += 1
+        stuck_at = trio.lowlevel.current_clock().current_time() + STUCK_S
+        self._set_drops([*self._drops, stuck_at])
+        try:
+            with self.pages.closed():
+                await self.pages.drop()
+        finally:
+            self._drops.remove(stuck_at)
+            self._set_drops(self._drops)
+
+    # -- a truncation's `Attempt`. The kernel sends no write-backs during a truncation, so that
+    # blocks the drop of a changed page. Two mounts can wait for each other like this if both have
+    # lost the file between the kernel's question and the truncation. Then the call fails.
+
+    def _set_drops(self, drops: list[float]) -> None:
+        self._drops = drops
+        for scope in self._yielding:
+            scope.deadline = min(drops, default=math.inf)
+
+    def conflicts(self) -> bool:
+        return min(self._drops, default=math.inf) <= trio.lowlevel.current_clock().current_time()
+
+    @contextmanager
+    def watched(self) -> Iterator[None]:
+        with trio.CancelScope(deadline=min(self._drops, default=math.inf)) as scope:
+            self._yielding.append(scope)
+            try:
+                yield
+            finally:
+                self._yielding.remove(scope)
+
+    def begin_again(self) -> Failure:
+        return os_failure(errno.EINTR, f"inode {self.inode}: another mount has to get it first")
+
+
+class CachedFiles:
+    """The open files of one mount, by inode."""
+
+    def __init__(self, notices: Notices) -> None:
+        self.notices = notices
+        self.sizes = KernelSizes(notices)
+        self._files: dict[int, CachedFile] = {}
+        self.get = self._files.get
+        self._changed: set[int] = set()  # files without a handle here that others may have changed
+        self._nursery: trio.Nursery | None = None
+        self.revoke_grants: Callable[[int], None] = lambda inode: None
+
+    def __iter__(self) -> Iterator[CachedFile]:
+        return iter(self._files.values())
+
+    async def run(self) -> None:
+        """Do the work that no request waits for, until cancelled."""
+        try:
+            async with trio.open_nursery() as self._nursery:
+                await trio.sleep_forever()
+        finally:
+            self._nursery = None
+
+    def start_soon(self, work: Callable[[], Awaitable[None]]) -> None:
+        if self._nursery is None:
+            trio.lowlevel.spawn_system_task(work)
+        else:
+            self._nursery.start_soon(work)
+
+    def revoke(self, inode: int) -> None:
+        """Leave the file's further reads to handlers. Lanes answer without asking."""
+        self.revoke_grants(inode)
+
+    # -- opening and closing
+
+    def open(self, handle: Handle) -> CachedFile:
+        """Count a handle."""
+        inode, lease = handle.file.inode, lease_of(handle.file)
+        file = self._files.get(inode)
+        if file is None:
+            file = self._files[inode] = CachedFile(inode, self)
+            is_unchanged = handle.file.unchanged and lease.is_held and inode not in self._changed
+            self._changed.discard(inode)
+            if not is_unchanged:
+                file.has_old_pages, file.doubts = True, 1
+            elif handle.file.attributes.size_bytes:
+                file.pages.show(ALL)
+        file.handles += 1
+        file.readers += handle.flags & os.O_ACCMODE != os.O_WRONLY
+        if handle.writes and not handle.is_direct:
+            file.cached_writers.append(handle)
+        lease.user = file
+        return file
+
+    def inherit(self, handle: Handle) -> None:
+        """Count a handle of an earlier process, whose pages no lease covers any more."""
+        file = self.open(handle)
+        file.pages.show(ALL)
+        file.written_end = END
+        if handle.writes:
+            file.calls.note_run()
+
+    def of(self, handle: Handle) -> CachedFile:
+        return self._files.get(handle.file.inode) or self.open(handle)
+
+    def close(self, handle: Handle) -> None:
+        """The caller has settled the file's write-backs."""
+        file = self.of(handle)
+        file.handles -= 1
+        file.has_old_pages = False  # the kernel has finished this handle's open
+        file.readers -= handle.flags & os.O_ACCMODE != os.O_WRONLY
+        file.cached_writers = [other for other in file.cached_writers if other is not handle]
+        if not file.handles:
+            del self._files[file.inode]
+            file.calls.note_no_writers()
+            if file.written_end:
+                self.sizes.note(file.inode, file.written_end)
+            if not file.pages.is_open:  # they may not be dropped yet
+                self.note_changed(file.inode)
+
+    def note_changed(self, inode: int) -> None:
+        """The next open must not keep the file's pages, whatever the client says then."""
+        if inode not in self._files:
+            self._changed.add(inode)
+
+    def forget(self, inode: int) -> None:
+        """The kernel has forgotten the inode, with its pages."""
+        self._changed.discard(inode)
+        self.sizes.forget(inode)
+
+    def note_locked(self, inode: int | None, pid: int = UNKNOWN) -> None:
+        """A request has come that holds this inode's lock, and is no write."""
+        if inode and (file := self._files.get(inode)):
+            file.calls.note_locked(pid)
+
+    async def note_locked_at(self, backend: Backend, directory: int, name: bytes) -> None:
+        """The same for the file with that name, which is being removed or renamed."""
+        inode = backend.known_name(directory, name)
+        if inode is None and any(file.is_in_call() for file in self._files.values()):
+            with ignoring(Code.ERRNO):
+                inode = (await backend.lookup(directory, name)).inode
+        self.note_locked(inode)
+
+    async def settle(self, inode: int) -> None:
+        """Return when the client has all that the kernel has written back of the file."""
+        if file := self._files.get(inode):
+            await file.write_backs.settle()
+
+    async def settle_all(self) -> None:
+        for file in list(self._files.values()):
+            await file.write_backs.settle()
+
+    async def finish(self) -> None:
+        """After `run` has ended, write what it has left."""
+        for file in list(self._files.values()):
+            await file.write_backs.write_all()
+
+    # -- the end of leases
+
+    async def drop(self, inode: int) -> None:
+        """Return when no program can see what the kernel has read of the file so far."""
+        if file := self._files.get(inode):
+            # It is shielded, so that the client reports the lease to a new leader until the end.
+            with trio.CancelScope(shield=True):
+                await file.drop_all()
+        else:
+            self.note_changed(inode)
+
+    def drop_soon(self, chosen: Chosen) -> None:
+        """Begin to drop the pages of all these files. No fill in progress is answered as it is."""
+        for file in self._files.values():
+            if chosen(file.inode):
+                file.pages.close()
+                self.start_soon(partial(_drop_and_reopen, file))
+
+
+def files_for(queue: Invalidation) -> CachedFiles:
+    """For programs that construct `Pages` or `Sizes` with nothing but a queue of notices."""
+    return CachedFiles(Notices(queue.clock, NoticeThreads(queue.kernel)))
+
+
+async def _drop_and_reopen(file: CachedFile) -> None:
+    try:
+        await file.drop_all()
+    finally:
+        file.pages.reopen()

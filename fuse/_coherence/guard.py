@@ -1,0 +1,92 @@
+"""Aborts a mount's connection when its process dies, so that SIGKILL always ends it.
+
+A thread whose notice waits in the kernel cannot be killed, and keeps /dev/fuse open. The request
+that it waits for would never be answered, so the process and the mount's programs would hang for
+ever. Therefore a small second process waits for the death of the mount's main thread.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import logging
+import os
+import subprocess
+import sys
+
+log = logging.getLogger(__name__)
+
+CONNECTIONS = "/sys/fs/fuse/connections"
+FSOPEN, FSCONFIG, FSMOUNT = 430, 431, 432  # the same on all architectures
+CLOSE_ON_EXEC, CREATE = 1, 6  # FSOPEN_CLOEXEC and FSMOUNT_CLOEXEC; FSCONFIG_CMD_CREATE
+# Its argument is the parent's pid, and its standard output the connection's file `abort`.
+PROGRAM = """# the guard of a dfs mount
+import ctypes, os, signal, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+PR_SET_PDEATHSIG = 1
+ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, int(signal.SIGUSR1))
+if os.getppid() == int(sys.argv[1]):
+    with open("/proc/self/stat") as own:
+        parent = own.read().rpartition(") ")[2].split()[1]
+    with open(f"/proc/{parent}/stat") as stat:
+        is_dead = stat.read().rpartition(") ")[2].startswith("Z")
+    if not is_dead:
+        signal.sigwait([signal.SIGUSR1])
+os.write(1, b"1")
+"""
+
+
+class Guard:
+    """The guard of one mount. It is started with the first notice, since many mounts send none."""
+
+    def __init__(self) -> None:
+        self._process: subprocess.Popen[bytes] | None = None
+        self._is_tried = False
+
+    def start(self, device: str) -> None:
+        """Start it, unless that has been tried. Call it in the thread of the event loop."""
+        if self._is_tried or not device:
+            return
+        self._is_tried = True
+        try:
+            with open(_open_abort(device.partition(":")[2]), "wb") as abort:
+                self._process = subprocess.Popen(
+                    [sys.executable, "-I", "-S", "-c", PROGRAM, str(os.getpid())],
+                    stdin=subprocess.DEVNULL,
+                    stdout=abort,
+                    stderr=subprocess.DEVNULL,
+                    cwd="/",
+                    start_new_session=True,
+                )
+        except OSError as error:
+            log.info("if this mount is killed, it may need `umount -f` (%s)", error)
+
+    def stop(self) -> None:
+        if self._process is not None:
+            self._process.kill()
+            self._process.wait()
+
+
+def _open_abort(connection: str) -> int:
+    """Root mounts the kernel's control files for itself if nobody has. Raises OSError."""
+    try:
+        return os.open(f"{CONNECTIONS}/{connection}/abort", os.O_WRONLY)
+    except FileNotFoundError:
+        if os.geteuid() != 0:
+            raise
+    context = _call(FSOPEN, b"fusectl", CLOSE_ON_EXEC)
+    try:
+        _call(FSCONFIG, context, CREATE, None, None, 0)
+        directory = _call(FSMOUNT, context, CLOSE_ON_EXEC, 0)
+    finally:
+        os.close(context)
+    try:
+        return os.open(f"{connection}/abort", os.O_WRONLY, dir_fd=directory)
+    finally:
+        os.close(directory)
+
+
+def _call(number: int, *arguments: object) -> int:
+    result: int = ctypes.CDLL(None, use_errno=True).syscall(number, *arguments)
+    if result < 0:
+        raise OSError(ctypes.get_errno(), "cannot mount fusectl")
+    return result

@@ -1,0 +1,72 @@
+"""Knows between which bounds the kernel's size of each file lies, and corrects that size.
+
+The kernel ignores an answer with attributes, and the size that a short read implies, if anything
+has happened to the inode since the request. It does not say so. So its size may be any that it was
+told since the last correction.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from fuse._coherence.notices import LowerSize, Notices, RaiseSize
+
+
+class KernelSizes:
+    """The sizes of one mount's kernel. A correction never waits for a page's lock."""
+
+    def __init__(self, notices: Notices) -> None:
+        self._notices = notices
+        self.sent: dict[int, int] = {}  # inode -> the size that the kernel was told last
+        self._bounds: dict[int, tuple[int, int]] = {}  # the least and the greatest, if they differ
+        self.before_append: dict[int, int] = {}  # see `appending`
+
+    def note(self, inode: int, size_bytes: int) -> None:
+        """The kernel is told this size."""
+        if self.sent.setdefault(inode, size_bytes) != size_bytes:
+            least, most = self.bounds(inode)
+            self._set(inode, min(least, size_bytes), max(most, size_bytes))
+            self.sent[inode] = size_bytes
+
+    def bounds(self, inode: int) -> tuple[int, int]:
+        """These leave out what writes of this mount have added."""
+        sent = self.sent.get(inode, 0)
+        return self._bounds.get(inode) or (sent, sent)
+
+    def _set(self, inode: int, least: int, most: int) -> None:
+        if least == most:
+            self._bounds.pop(inode, None)
+            self.sent[inode] = least
+        else:
+            self._bounds[inode] = least, most
+
+    def forget(self, inode: int) -> None:
+        self.sent.pop(inode, None)
+        self._bounds.pop(inode, None)
+
+    async def raise_to(self, inode: int, size_bytes: int) -> None:
+        """Return when the kernel's size is at least this. It never waits for the cluster."""
+        if not size_bytes:
+            return
+        self.note(inode, size_bytes)
+        await self._notices.until_done_or_blocked(RaiseSize(inode, size_bytes))
+        most = self.bounds(inode)[1]
+        self._set(inode, min(size_bytes, self.sent.get(inode, 0)), most)
+
+    async def lower_to(self, inode: int, size_bytes: int, users: tuple[int, ...]) -> None:
+        """If the kernel's size is larger, have it ask for the attributes, and wait for that."""
+        await self._notices.until_done_or_blocked(LowerSize(inode, size_bytes, users))
+
+    def note_at_most(self, inode: int, size_bytes: int) -> None:
+        """The kernel's size is known to be no larger."""
+        self._set(inode, min(self.bounds(inode)[0], size_bytes), size_bytes)
+
+    @contextmanager
+    def appending(self, inode: int, size_bytes: int) -> Iterator[None]:
+        """Programs here see the old size meanwhile, since other mounts may not have the new one."""
+        self.before_append[inode] = size_bytes
+        try:
+            yield
+        finally:
+            self.before_append.pop(inode, None)

@@ -1,0 +1,138 @@
+"""The notices about an open file that a mount sends to its kernel, and the waits for them.
+
+Any of them may block in the kernel, on a lock that an unanswered request holds. So each is sent by
+itself, and one that is blocked delays no other. A `Sender` does that: threads for a real kernel.
+
+Some notices have had their effect by the time at which they block. The kernel does not report that,
+so the mount looks at the blocked sender.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+import trio
+
+from dfs.runtime import Clock
+from dfs.runtime.broadcast import Broadcast
+from fuse._coherence.ranges import Range
+
+BARRIER_NAME = b"system.dfs.barrier"
+FIRST_LOOK_S, SLOWEST_LOOK_S = 0.0005, 0.02  # between two looks at a sender
+
+
+@dataclass(frozen=True, slots=True)
+class DropPages:
+    """Write back and drop the pages of these ranges, in order. It waits for each page's lock."""
+
+    inode: int
+    ranges: tuple[Range, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class RaiseSize:
+    """Raise the file's size to at least this. It then waits for the lock of the last page."""
+
+    inode: int
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class LowerSize:
+    """If the kernel's size is larger, have it ask the mount. It then waits for locks of pages.
+
+    `users` are threads that probably have the file open.
+    """
+
+    inode: int
+    size_bytes: int
+    users: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Barrier:
+    """Remove `BARRIER_NAME` from the file. The kernel takes the inode's lock for that request.
+
+    With `after`, the barrier does not count as blocked while that thread waits for a processor.
+    """
+
+    inode: int
+    users: tuple[int, ...]
+    after: int = 0
+
+
+Notice = DropPages | RaiseSize | LowerSize | Barrier
+
+
+class Sender(Protocol):
+    def start(self, notice: Notice, on_end: Callable[[bool], None]) -> Callable[[], bool]:
+        """Begin to send a notice. Returns a function that says whether it is blocked on a lock.
+
+        `on_end` is called in a later step, with False if the inode was out of reach.
+        """
+
+
+@dataclass(slots=True, eq=False)
+class Sent:
+    """A notice that has been sent. `is_blocked` means nothing once it is done."""
+
+    is_blocked: Callable[[], bool] = bool
+    is_done: bool = False
+    has_failed: bool = False
+
+
+class Notices:
+    """The notices of one mount. There are no more of them than requests that can block them."""
+
+    def __init__(self, clock: Clock, sender: Sender) -> None:
+        self.clock = clock
+        self._sender = sender
+        self._is_stopped = False
+        self.in_flight = 0
+        self.on_sent: Callable[[], None] = lambda: None
+        self.idle = trio.Event()  # set after `stop`, once none is in flight
+
+    def stop(self) -> None:
+        """The mount is ending, and its pages with it. Later notices count as done."""
+        self._is_stopped = True
+        if not self.in_flight:
+            self.idle.set()
+
+    def send(self, notice: Notice, changed: Broadcast) -> Sent:
+        """Send a notice. `changed` is notified when it is done."""
+        if self._is_stopped:
+            return Sent(is_done=True, has_failed=True)
+        sent = Sent()
+
+        def end(has_reached: bool) -> None:
+            sent.is_done, sent.has_failed = True, not has_reached
+            self.in_flight -= 1
+            changed.notify_all()
+            if self._is_stopped and not self.in_flight:
+                self.idle.set()
+
+        sent.is_blocked = self._sender.start(notice, end)
+        self.in_flight += 1
+        self.on_sent()
+        return sent
+
+    async def until_done_or_blocked(
+        self, notice: Notice, progress: Callable[[], int] = int
+    ) -> None:
+        """Send a notice, and return when it is done or waits for a lock.
+
+        A sender also sleeps while a request that it has caused is on its way. So it has to be found
+        blocked twice, with the same `progress`, which counts such requests.
+        """
+        done = Broadcast()
+        sent = self.send(notice, done)
+        pause_s, blocked_at = FIRST_LOOK_S, None
+        while not sent.is_done and not await self.clock.wait(done.next(), pause_s):
+            if not sent.is_blocked():
+                pause_s, blocked_at = min(2 * pause_s, SLOWEST_LOOK_S), None
+            elif blocked_at == progress():
+                return
+            else:
+                pause_s, blocked_at = FIRST_LOOK_S, progress()

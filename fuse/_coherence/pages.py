@@ -1,0 +1,273 @@
+"""Reads and writes open files, in order with the pages in the kernel's cache.
+
+Most descriptors that only write bypass that cache (`fuse.handles.passes_page_cache`). The rules:
+1. A direct write closes its range, drops the pages there, and only then changes the file. So no
+   page is older than the file, and a changed mapping is written back before the write, not over it.
+2. A write through the cache gets the file at the kernel's question for `security.capability`,
+   before the kernel shows its bytes. Its pages are right unless one has been dropped and filled
+   again since. Those are dropped as under rule 1.
+3. The kernel puts an append through the cache where it last saw the end of the file, and may keep
+   the bytes of a write that fails. Such pages are dropped before the answer, and never written
+   back.
+4. An append that lands behind the kernel's end of the file gives the kernel the true one.
+5. Before a direct read the kernel writes back the pages that were changed through a mapping.
+6. A fill that finds nothing is answered after the fills at lower offsets. The kernel takes the
+   first short answer for the end of the file, ignores those of the other reads that are in
+   progress, and fills what they lack with zeros.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext, suppress
+from functools import partial
+
+from dfs.errors import Failure
+from dfs.messages.common import Credentials
+from dfs.runtime import Buffer
+from fuse._coherence.files import CachedFile, CachedFiles, files_for
+from fuse._coherence.leases import lease_of
+from fuse._coherence.ranges import ALL, END, Range, in_pages
+from fuse._coherence.write_calls import UNKNOWN
+from fuse.errors import handler
+from fuse.handles import Handle, Handles
+from fuse.invalidation import Invalidation
+from fuse.kernel import DROPS_WRITTEN_PAGES, is_at_least
+
+# A direct request has room for 256 pieces of memory, and writev(2) may make each as short as a
+# byte. A shorter request is the last of its call.
+FULL_REQUEST_BYTES = 256
+
+
+async def _nothing() -> None:
+    return None
+
+
+class Pages:
+    """Reads and writes the open files of one mount. `notices` counts only without `files`.
+
+    `kernel_drops`: the kernel itself drops pages before a direct write.
+    """
+
+    def __init__(
+        self,
+        handles: Handles,
+        notices: Invalidation,
+        *,
+        kernel_drops: bool = is_at_least(DROPS_WRITTEN_PAGES),
+        files: CachedFiles | None = None,
+    ) -> None:
+        self._handles, self._kernel_drops = handles, kernel_drops
+        self.files = files or files_for(notices)
+        self.revoke_grants: Callable[[int], None] = lambda inode: None
+        self.files.revoke_grants = lambda inode: self.revoke_grants(inode)
+        self.answer_returned_below: Callable[[int, int], Awaitable[None]] | None = None
+
+    # -- reading
+
+    def may_be_ignored(self, handle: Handle) -> bool:
+        """Whether the handle may be read without `read`. A fill then needs `note_filled`."""
+        return self.files.of(handle).may_fill_at_once and not self._may_lack_mapped(handle)
+
+    def _may_lack_mapped(self, handle: Handle) -> bool:
+        return handle.is_direct and self._handles.may_change_pages(handle.file.inode)
+
+    def note_filled(self, handle: Handle, start: int = 0, stop: int = END) -> None:
+        self.files.of(handle).note_filled(in_pages(start, stop))
+
+    async def read(
+        self, handle: Handle, offset: int, length_bytes: int, *, fills_pages: bool
+    ) -> bytes | memoryview:
+        """Read from an open file. `fills_pages`: the kernel may read this for its page cache.
+
+        The caller has to answer the kernel in the step in which this returns.
+        """
+        file, pages = self.files.of(handle), in_pages(offset, offset + length_bytes)
+        if fills_pages:
+            read = partial(self._read_for_cache, file, handle, offset, length_bytes)
+            data = await file.pages.fill(pages, lease_of(handle.file), read)
+            file.note_filled(pages)
+            return data
+        if self._may_lack_mapped(handle):
+            with file.pages.closed(pages):
+                await file.pages.drop(pages)
+        await file.write_backs.settle()
+        return await handle.file.read(offset, length_bytes)
+
+    async def _read_for_cache(
+        self, file: CachedFile, handle: Handle, offset: int, length_bytes: int
+    ) -> bytes | memoryview:
+        if file.doubts:
+            await file.check_size(lease_of(handle.file))
+        data = await handle.file.read(offset, length_bytes)
+        if not len(data):  # rule 6; reads that were on lanes arrive here late, and in any order
+            self.revoke_grants(file.inode)
+            if self.answer_returned_below:
+                await self.answer_returned_below(file.inode, offset)
+            await file.pages.until_filled((0, offset))
+        return data
+
+    # -- the question for `security.capability`
+
+    def begin_call_at_once(self, file: CachedFile, pid: int) -> bool:
+        """Like `begin_call`, if that needs no waiting."""
+        if file.calls.is_wanted or not lease_of(file.cached_writers[-1].file).is_owned:
+            return False
+        self._note_question(file, pid)
+        return True
+
+    async def begin_call(self, file: CachedFile, pid: int) -> None:
+        """A write through the cache may follow, or a truncation. Get the file for it."""
+        lease = lease_of(file.cached_writers[-1].file)
+        await file.calls.until_admitted()
+        with suppress(Failure):  # the kernel would ignore it; the write fails by itself
+            await lease.own()
+        self._note_question(file, pid)
+
+    def _note_question(self, file: CachedFile, pid: int) -> None:
+        if file.calls.note_question(pid):
+            file.refilled.clear()
+        self.revoke_grants(file.inode)  # the mount has to see each fill from now on
+
+    # -- writing
+
+    def may_write_at_once(self, handle: Handle, span: Range = ALL) -> bool:
+        """Whether a write in place needs no more than `note_written`."""
+        file = self.files.of(handle)
+        if file.calls.is_wanted or not file.pages.is_idle:
+            return False
+        return self._outdated_by(file, handle, in_pages(*span)) is None
+
+    def _outdated_by(self, file: CachedFile, handle: Handle, pages: Range) -> Range | None:
+        """Those of the pages that a write there may leave outdated."""
+        if not handle.is_direct:
+            return file.refilled.hull(pages)
+        if self._kernel_drops and not file.readers:  # nothing can have filled them since
+            return None
+        return file.pages.visible.hull(pages)
+
+    def note_written(self, handle: Handle, offset: int, stop: int, pid: int) -> None:
+        """A program's write is answered in this step."""
+        file = self.files.of(handle)
+        may_go_on = not handle.is_direct or stop - offset >= FULL_REQUEST_BYTES
+        file.calls.note_write(pid, may_go_on=may_go_on)
+        file.written_end = max(file.written_end, stop)
+        if not handle.is_direct:
+            file.has_old_pages = False
+            file.pages.show(in_pages(offset, stop))
+            file.refilled.clear()
+
+    def note_run(self, handle: Handle) -> None:
+        """`fuse.runs` answers writes of the handle now, wherever they go."""
+        file = self.files.of(handle)
+        file.calls.note_run()
+        file.written_end = END
+        if not handle.is_direct:
+            file.pages.show(ALL)
+
+    async def write(
+        self,
+        handle: Handle,
+        offset: int,
+        data: Buffer,
+        writer: Credentials | None,
+        *,
+        appends: bool,
+        pid: int = UNKNOWN,
+        prepare: Callable[[], Awaitable[None]] = _nothing,
+    ) -> None:
+        """Write what a program has written. With `appends` it goes to the end of the file.
+
+        The kernel may know an old end, so `offset` does not count then. `prepare` runs once this
+        client owns the file.
+        """
+        file, lease, stop = self.files.of(handle), lease_of(handle.file), offset + len(data)
+        if not handle.is_direct:
+            file.pages.show(in_pages(offset, stop))
+        with nullcontext() if handle.is_direct else file.pages.writing(offset, stop):
+            await file.calls.until_admitted()
+            file.calls.note_write(pid, may_go_on=True)
+            with file.calls.request():
+                if not lease.is_owned:
+                    await lease.own()
+                await prepare()
+                if appends:
+                    await self._append(file, handle, offset, data, writer)
+                else:
+                    await self._overwrite(file, handle, offset, data, writer)
+                self.note_written(handle, offset, stop, pid)
+
+    async def _overwrite(
+        self,
+        file: CachedFile,
+        handle: Handle,
+        offset: int,
+        data: Buffer,
+        writer: Credentials | None,
+    ) -> None:
+        pages = in_pages(offset, offset + len(data))
+        await file.pages.until_filled(pages)  # or a stream of writes would starve readers
+        with file.pages.closed(pages):
+            if outdated := self._outdated_by(file, handle, pages):
+                await file.pages.drop(outdated)
+            await file.write_backs.settle()
+            await handle.file.write(offset, data, writer)
+
+    async def _append(
+        self,
+        file: CachedFile,
+        handle: Handle,
+        offset: int,
+        data: Buffer,
+        writer: Credentials | None,
+    ) -> None:
+        end = await lease_of(handle.file).size()
+        pages = in_pages(min(end, offset), END)
+        await file.pages.until_filled(pages)
+        with file.pages.closed(pages):
+            if not handle.is_direct and end != offset:
+                await file.pages.drop(pages, (offset, offset + len(data)))
+            elif outdated := self._outdated_by(file, handle, pages):
+                await file.pages.drop(outdated)
+            elif end != offset:  # the kernel has dropped other pages
+                await file.pages.drop(pages)
+            await file.write_backs.settle()
+            with self.files.sizes.appending(file.inode, end):
+                start = await handle.file.append(data, writer)
+        if start > offset:
+            await self.files.sizes.raise_to(file.inode, start + len(data))
+        elif start < offset:
+            file.doubts += 1
+
+    async def refused(self, inode: int, offset: int, length_bytes: int) -> None:
+        """Drop the pages that a failed write through the cache has changed."""
+        file, stop = self.files.get(inode), offset + length_bytes
+        if file is not None:
+            pages = in_pages(offset, stop)
+            file.pages.show(pages)
+            with file.pages.writing(offset, stop), file.pages.closed(pages):
+                await file.pages.drop(pages, (offset, stop))
+
+    async def write_back(
+        self,
+        handle: Handle,
+        offset: int,
+        data: Buffer,
+        writer: Credentials | None,
+        *,
+        sync: bool = False,
+    ) -> None:
+        """Write pages that were changed through a mapping. Raises FUSEError."""
+
+        @handler
+        async def write_back(start: int, piece: Buffer) -> None:
+            lease = lease_of(handle.file)
+            if not lease.is_owned:
+                await lease.own()
+            length_bytes = await lease.size() - start
+            if length_bytes > 0:
+                await handle.file.write(start, piece[:length_bytes], writer)
+            if sync:
+                await handle.file.sync()
+
+        await self.files.of(handle).write_backs.add(offset, data, write_back)

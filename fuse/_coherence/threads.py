@@ -1,0 +1,131 @@
+"""Sends each notice of `fuse._coherence.notices` to the real kernel, in a thread of its own.
+
+A thread that waits for the lock of a page or an inode sleeps uninterruptibly, and /proc shows that.
+One that waits for an answer of the mount sleeps interruptibly.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from fuse._coherence import inodes
+from fuse._coherence.notices import BARRIER_NAME, Barrier, DropPages, LowerSize, Notice, RaiseSize
+from fuse._coherence.ranges import END
+from fuse.invalidation import Kernel
+
+log = logging.getLogger(__name__)
+
+ASKS_MAX = 4  # for one size; the kernel ignores answers while the file is being extended here
+SLEEPS_ON_LOCK, RUNNABLE = "D", "R"
+
+
+@dataclass(slots=True)
+class _Thread:
+    """`directory` is the thread's in /proc while it is in the system call that may block."""
+
+    directory: str = ""
+
+    @contextmanager
+    def in_call(self) -> Iterator[None]:
+        with suppress(OSError):  # without /proc a notice is waited for until it returns
+            self.directory = f"/proc/{os.readlink('/proc/thread-self')}"
+        try:
+            yield
+        finally:
+            self.directory = ""
+
+    def is_blocked(self, after: int) -> bool:
+        directory = self.directory
+        if not directory or (after and _state(f"/proc/{after}") == RUNNABLE):
+            return False
+        is_in_page_fault = _read(f"{directory}/syscall").startswith("-1")
+        return not is_in_page_fault and _state(directory) == SLEEPS_ON_LOCK
+
+
+class NoticeThreads:
+    """The `Sender` of a real mount. Without a mount point it cannot reach inodes."""
+
+    def __init__(self, kernel: Kernel, mountpoint: str = "") -> None:
+        self._kernel, self._mountpoint = kernel, mountpoint
+        self.device = ""  # `major:minor`, once mounted
+        self.before_start: Callable[[], None] = lambda: None
+
+    def start(self, notice: Notice, on_end: Callable[[bool], None]) -> Callable[[], bool]:
+        self.before_start()
+        thread, token = _Thread(), trio.lowlevel.current_trio_token()
+
+        def send() -> None:
+            has_reached = False
+            try:
+                has_reached = self._send(notice, thread)
+            except OSError as error:
+                if error.errno not in (errno.ENOENT, errno.ENOTCONN, errno.ECONNABORTED):
+                    log.error("the kernel did not take %s: %s", notice, error)
+            finally:
+                with suppress(trio.RunFinishedError):
+                    token.run_sync_soon(on_end, has_reached)
+
+        trio.lowlevel.start_thread_soon(send, lambda result: result.unwrap(), name="kernel notice")
+        return partial(thread.is_blocked, notice.after if isinstance(notice, Barrier) else 0)
+
+    def _send(self, notice: Notice, thread: _Thread) -> bool:
+        if isinstance(notice, DropPages | RaiseSize):
+            with thread.in_call():
+                self._notify(notice)
+            return True
+        descriptor = inodes.reach(self._mountpoint, self.device, notice.inode, notice.users)
+        if descriptor is None:
+            return False
+        try:
+            with thread.in_call():
+                if isinstance(notice, LowerSize):
+                    _lower_size(descriptor, notice.size_bytes)
+                    return True
+                return _pass_barrier(descriptor)
+        finally:
+            os.close(descriptor)
+
+    def _notify(self, notice: DropPages | RaiseSize) -> None:
+        if isinstance(notice, RaiseSize):
+            self._kernel.grow(notice.inode, notice.size_bytes)
+            # That leaves an unread page. Read-ahead would skip it, and read what follows first.
+            self._kernel.invalidate_pages(notice.inode, notice.size_bytes - 1, 1)
+            return
+        for start, stop in notice.ranges:
+            self._kernel.invalidate_pages(notice.inode, start, stop - start if stop < END else 0)
+
+
+def _lower_size(descriptor: int, size_bytes: int) -> None:
+    for _ in range(ASKS_MAX):
+        if inodes.cached(descriptor).size_bytes <= size_bytes:
+            return
+        size_bytes = inodes.refreshed(descriptor).size_bytes
+
+
+def _pass_barrier(descriptor: int) -> bool:
+    """The mount answers ENODATA, so that the kernel reports no change to watchers."""
+    try:
+        os.removexattr(f"/proc/self/fd/{descriptor}", BARRIER_NAME)
+    except OSError as error:
+        return error.errno == errno.ENODATA
+    return False
+
+
+def _state(directory: str) -> str:
+    return _read(f"{directory}/stat").rpartition(") ")[2][:1]
+
+
+def _read(path: str) -> str:
+    try:
+        return Path(path).read_text(errors="replace")
+    except OSError:  # the thread has ended, or the kernel lacks this file
+        return ""

@@ -1,0 +1,121 @@
+"""Passes the changed pages of one file's mappings to the client, in the order of their arrival.
+
+The kernel cannot drop a changed page before its write-back is answered. But the client can take the
+data only as the file's owner, and the client that owns it next may be waiting for this very drop.
+So during a drop write-backs are answered at once, and their data waits here. Invariants:
+
+- Every later read and write of the file waits for that data (`settle`).
+- A write-back never extends the file, which another mount may have truncated.
+- If data that was answered is lost, the next fsync or close of the file reports that.
+
+The kernel's limit on changed pages also limits the data that waits here.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from pyfuse3 import FUSEError
+
+from dfs.runtime import Buffer
+from dfs.runtime.broadcast import Broadcast
+from fuse._coherence.ranges import Range, around
+
+log = logging.getLogger(__name__)
+
+Write = Callable[[int, Buffer], Awaitable[None]]  # gets offset and data; raises FUSEError
+StartSoon = Callable[[Callable[[], Awaitable[None]]], None]
+
+
+@dataclass(slots=True, eq=False)
+class _WriteBack:
+    write: Write
+    pieces: list[tuple[int, Buffer]]
+    is_awaited: bool = True  # the kernel has no answer yet
+    is_over: bool = False
+    failure: FUSEError | None = None
+
+
+class WriteBacks:
+    """The write-backs of one file."""
+
+    __slots__ = ("_changed", "_hurries", "_lost", "_masks", "_start_soon", "arrived", "waiting")
+
+    def __init__(self, changed: Broadcast, start_soon: StartSoon) -> None:
+        self._changed, self._start_soon = changed, start_soon
+        self.waiting: deque[_WriteBack] | None = None  # None while there are none
+        self.arrived = 0
+        self._hurries = 0
+        self._masks: list[Range] = []
+        self._lost: FUSEError | None = None
+
+    @property
+    def may_pass(self) -> bool:
+        """Whether a write-back may go straight to the client."""
+        return not self.waiting and not self._hurries
+
+    @contextmanager
+    def hurried(self, *masks: Range) -> Iterator[None]:
+        """Answer all write-backs at once, and leave out these bytes: their pages are wrong."""
+        self._hurries += 1
+        self._masks += masks
+        if self.waiting:
+            self._changed.notify_all()
+        try:
+            yield
+        finally:
+            self._hurries -= 1
+            for mask in masks:
+                self._masks.remove(mask)
+
+    async def add(self, offset: int, data: Buffer, write: Write) -> None:
+        """Return when the kernel may have its answer."""
+        parts = around((offset, offset + len(data)), self._masks)
+        pieces = [(start, data[start - offset : stop - offset]) for start, stop in parts]
+        one = _WriteBack(write, pieces)
+        self.arrived += 1
+        if self.waiting is None:
+            self.waiting = deque()
+            self._start_soon(self.write_all)
+        self.waiting.append(one)
+        try:
+            while not one.is_over and not self._hurries:
+                await self._changed.wait()
+        finally:
+            one.is_awaited = False
+        if one.failure is not None:
+            raise one.failure
+
+    async def write_all(self) -> None:
+        """Write what is waiting. After a cancellation it may be called again."""
+        while self.waiting:
+            one = self.waiting[0]
+            try:
+                for offset, data in one.pieces:
+                    await one.write(offset, data)
+            except FUSEError as failure:
+                one.failure = failure
+                if not one.is_awaited:
+                    log.error("changed pages of a mapping are lost: %s", failure)
+                    self._lost = failure
+            one.is_over = True
+            self.waiting.popleft()
+            self._changed.notify_all()
+        self.waiting = None
+
+    async def settle(self) -> None:
+        """Return when the client has all that was written back so far."""
+        if self.waiting:
+            last = self.waiting[-1]
+            while not last.is_over:
+                await self._changed.wait()
+
+    def raise_loss(self) -> None:
+        """Report once that answered data was lost."""
+        lost, self._lost = self._lost, None
+        if lost is not None:
+            raise lost

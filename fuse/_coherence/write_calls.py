@@ -1,0 +1,191 @@
+"""Knows whether a program is amid a write to one file, which then stays with this mount.
+
+The kernel divides a call into requests, and does not say which is the last. But it holds the
+inode's lock for the whole call. So when another client wants the file, the mount sends a `Barrier`:
+a call of its own that needs this lock. When that arrives as a request, no write is in progress. Any
+other request that holds the lock proves the same.
+
+A write through the page cache begins with the kernel's question for `security.capability`, before
+it has locked or changed a page. A truncation asks the same, but before it takes the inode's lock,
+so a barrier may overtake it. Therefore a question keeps the file for a moment in any case.
+
+Invariant: once a call has ended for which a recall waits, no new one begins before the release.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import trio
+
+from dfs.runtime.broadcast import Broadcast
+from fuse._coherence.notices import Barrier, Notices, Sent
+
+log = logging.getLogger(__name__)
+
+UNKNOWN = 0  # a thread in another pid namespace, or one whose requests `fuse.runs` has answered
+QUESTION_S = 0.1  # for which a question keeps the file, unless its thread sends more
+# A call loses its turn if neither it nor the barrier sends a request for so many pauses. It may
+# wait for a file of a mount that waits for this one. A stopped process counts only one pause.
+PAUSE_S, STALLED_PAUSES = 0.1, 30
+
+
+class WriteCalls:
+    """The write calls to one file. Threads are named by their pids."""
+
+    __slots__ = (
+        "_asked",
+        "_barrier",
+        "_changed",
+        "_events",
+        "_inode",
+        "_is_open",
+        "_notices",
+        "_recalls",
+        "_resizer",
+        "requests",
+        "user",
+        "writer",
+    )
+
+    def __init__(self, inode: int, notices: Notices, changed: Broadcast) -> None:
+        self._inode, self._notices, self._changed = inode, notices, changed
+        self.user = UNKNOWN  # the thread that has opened the file last
+        self.writer = UNKNOWN  # the thread that has sent the last write
+        self.requests = 0  # writes in progress
+        self._is_open = False  # more requests of a call may follow
+        self._asked: dict[int, float] = {}  # thread -> until when its question keeps the file
+        self._resizer: int | None = None  # whose SETATTR is answered, and perhaps not applied yet
+        self._recalls = 0  # that wait for the end of a call
+        self._events = 0
+        self._barrier: Sent | None = None
+
+    @property
+    def users(self) -> tuple[int, ...]:
+        """Threads that probably have the file open."""
+        return tuple(pid for pid in (self.writer, self.user) if pid)
+
+    @property
+    def may_be_copying(self) -> bool:
+        """Whether a call may have put data into pages that the mount has not got yet."""
+        return self._is_open
+
+    # -- requests
+
+    @property
+    def is_wanted(self) -> bool:
+        """Whether a recall is waiting. Then requests have to call `until_admitted`."""
+        return self._recalls > 0
+
+    async def until_admitted(self) -> None:
+        """Let a waiting recall go first, unless this request may belong to the present call."""
+        while self._recalls and not self.is_in_call():
+            await trio.lowlevel.checkpoint()
+
+    def note_question(self, pid: int) -> bool:
+        """The question is answered now. Returns whether no other thread can be in a call."""
+        self._asked.pop(pid, None)
+        is_alone = not self._asked and (not self._is_open or pid == self.writer)
+        if self._asked:
+            self._forget_old_questions()
+        self._asked[pid] = self._notices.clock.monotonic() + QUESTION_S
+        self._is_open, self._resizer = True, None
+        self._events += 1
+        return is_alone
+
+    def note_write(self, pid: int, *, may_go_on: bool) -> None:
+        """A write is answered now, or has arrived and may wait."""
+        if self._asked:
+            self._asked.pop(pid, None)
+        self.writer, self._is_open, self._resizer = pid, may_go_on, None
+        self._events += 1
+
+    def note_run(self) -> None:
+        """Questions and writes are answered now without this object."""
+        self._is_open, self._resizer = True, None
+
+    @contextmanager
+    def request(self) -> Iterator[None]:
+        """Keep the file meanwhile, once this client owns it."""
+        self.requests += 1
+        try:
+            yield
+        finally:
+            self.requests -= 1
+            self._events += 1
+            if self._recalls:
+                self._changed.notify_all()
+
+    def note_locked(self, pid: int = UNKNOWN) -> None:
+        """A request of that thread has come that holds the inode's lock, and is no write."""
+        self._asked.pop(pid, None)
+        self._is_open, self._resizer = False, None
+        self._changed.notify_all()
+
+    def note_closing(self, pid: int) -> None:
+        """The thread closes a descriptor, so its own call is over."""
+        if pid != UNKNOWN:
+            self._asked.pop(pid, None)
+            if pid == self.writer and not self._asked and self._is_open:
+                self.note_locked()
+
+    def note_no_writers(self) -> None:
+        """The file's last handle for writing is closed."""
+        self._asked.clear()
+        self._is_open = False
+        self._changed.notify_all()
+
+    # -- for recalls: `dfs.client.rows._file_users.FileUser`
+
+    def is_in_call(self) -> bool:
+        return self._is_open or self.requests > 0 or bool(self._asked)
+
+    async def until_call_ends(self) -> None:
+        self._recalls += 1
+        try:
+            pauses = 0
+            while self.is_in_call():
+                events = self._events
+                if self._is_open and not self._has_barrier():
+                    self.note_locked()
+                    continue
+                if not await self._notices.clock.wait(self._changed.next(), PAUSE_S):
+                    pauses += 1
+                if self.requests or events != self._events:
+                    pauses = 0
+                self._forget_old_questions()
+                if pauses == STALLED_PAUSES:
+                    log.warning("inode %d: a write has stalled, and loses its turn", self._inode)
+                    self.note_locked()
+        finally:
+            self._recalls -= 1
+
+    def _has_barrier(self) -> bool:
+        """Have a barrier on its way. False if the last one could not reach the file."""
+        if self._barrier is None or (self._barrier.is_done and not self._barrier.has_failed):
+            self._barrier = self._notices.send(Barrier(self._inode, self.users), self._changed)
+        if self._barrier.has_failed:
+            self._barrier = None
+        return self._barrier is not None
+
+    def _forget_old_questions(self) -> None:
+        now = self._notices.clock.monotonic()
+        self._asked = {pid: until for pid, until in self._asked.items() if until > now}
+
+    # -- for sizes
+
+    def note_attributes_set(self, pid: int) -> None:
+        """A SETATTR is answered now. The kernel will take its size in any case."""
+        self._resizer = pid
+
+    async def until_attributes_are_set(self) -> None:
+        """Return when the kernel has taken the last SETATTR's answer.
+
+        Its thread holds the inode's lock until then, and does not sleep before.
+        """
+        pid = self._resizer
+        if pid is not None:
+            with self._notices.clock.move_on_after(STALLED_PAUSES * PAUSE_S):
+                await self._notices.until_done_or_blocked(Barrier(self._inode, self.users, pid))
