@@ -112,9 +112,9 @@ def test_the_server_waits_for_the_disk_and_not_the_client(tmp_path: Path, refuse
             taps.around(RealFile, "pread_cached", pread_cached)
             taps.around(RealFile, "load", load)
             assert await site.read() == (DATA[100_000:104_096], int(refuses))
-        asked = [(node, type(message)) for node, message in site.doors.asked[-2:]]
+        asked = [node for node, _ in site.doors.asked if node.startswith("chunkserver")]
         assert site.doors.count(LoadBlocks) == 1
-        assert not refuses or asked[0][0] != asked[1][0]  # another server is read from
+        assert not refuses or asked[-2] != asked[-1]  # another server is read from
 
     on_this_machine(tmp_path, work)
 

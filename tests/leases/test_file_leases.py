@@ -85,7 +85,9 @@ def test_a_lost_session_ends_the_lease_and_the_wait_for_it(tmp_path, expected_lo
                 nursery.start_soon(wait)
                 await at.clock.sleep(0.1)
                 before, sessions = waiter.total_invalidations, waiter.client.shared.sessions
-                waiter.client.shared.leases.held.drop(waiter.client.root_inode)
+                held = waiter.client.shared.leases.held
+                for inode in list(held):
+                    held.drop(inode)
                 sessions.lose(sessions.current)
                 assert waiter.total_invalidations > before
         assert not waiter.lease.is_held

@@ -94,7 +94,7 @@ def test_frames_begin_at_their_level_beside_older_packs(tmp_path, expected_logs)
         assert p.on_disks(of_packs=True) < 2.5 * old_bytes
 
         await p.change(k=2, m=2)
-        await p.apply()
+        await p.compact()
         assert all(pack.body.m for pack in p.packs())
         await p.check()
         assert await digests_of(p, b"old") == {SHA256}, "rewriting must not change an item"

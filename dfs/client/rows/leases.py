@@ -760,14 +760,15 @@ class Leases:
     def lose(self) -> None:
         """The session is lost: invalidate all rows, and take none that are in flight."""
         self._connection = None
-        self._invalidate_all()
+        self._invalidate_all(is_lost=True)
         self.waits.end_all()
         self.idle.answered()
 
-    def _invalidate_all(self) -> None:
+    def _invalidate_all(self, *, is_lost: bool = False) -> None:
         """Invalidate all rows, and own nothing."""
         self._states.lose()  # or the next session would claim what others may own by now
-        self._invalidate_rows(list(self.held))
+        if is_lost or len(self.held) or self._undropped:  # a new session has nothing to invalidate
+            self._invalidate_rows(list(self.held))
         self.caches.doubt_sizes()
         self._confirmed.notify_all()
 

@@ -1,7 +1,8 @@
 """What clients believe agrees, as they see it themselves, whoever leads.
 
-While a row is changed, by its owner or by the leader, no other client answers from it. And once a
-session is fenced off, nothing that it sent reaches a replica any more.
+While a row is changed, by its owner or by the leader, or a file is written, no other client
+answers from it or takes its lease for valid. And once a session is fenced off, nothing that it sent
+reaches a replica any more.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ class LeaseMonitor:
     def attach(self, taps: Taps) -> None:
         taps.around(Leases, "__init__", self._begin)
         taps.around(Leases, "changed", self._changed)
+        taps.around(Leases, "begin_write", self._begin_write)
         taps.around(Sessions, "end", self._end)
         taps.around(Gate, "_submit", self._into_the_log)
         taps.around(Gate, "_over", self._applied)
@@ -57,6 +59,12 @@ class LeaseMonitor:
         self._stage.reach["saw.own_change"] += 1
         self._nobody_believes(inodes, leases.session.number)
         original(leases, inodes)
+
+    def _begin_write(self, original, leases, inode):
+        has_begun = original(leases, inode)
+        if has_begun:
+            self._nobody_believes((inode,), leases.session.number)
+        return has_begun
 
     def _into_the_log(
         self, original: Callable[..., object], gate: Gate, sender: Sender, free: list[_Change]
@@ -90,7 +98,7 @@ class LeaseMonitor:
             ):
                 continue
             for inode in inodes:
-                if leases.held.knows_row(inode):
+                if leases.held.knows_row(inode) or leases.held.has_lease(inode):
                     text = f"inode {inode} is changed by session {but:x}, and {name} believes in it"
                     self._stage.broken("leases.exclusive", text)
 
