@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from fuse.kernel import is_at_least
-from tests.support.syscalls import opened, refused
+from tests.support.syscalls import copy_file_range, opened, refused
 
 pytestmark = pytest.mark.mount
 
@@ -38,7 +38,7 @@ def test_copy_file_range_copies_through_the_client(mounted: Path) -> None:
     (mounted / "f").write_bytes(b"x" * 100_000)
     flags = os.O_CREAT | os.O_RDWR
     with opened(mounted / "f", os.O_RDONLY) as source, opened(mounted / "g", flags) as target:
-        assert os.copy_file_range(source, target, 100_000) == 100_000
+        assert copy_file_range(source, target, 100_000) == 100_000
     assert (mounted / "g").read_bytes() == b"x" * 100_000
 
 

@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from fuse import mountpoints
 from fuse.command import mount, sync, umount
 from tests.fuse.processes import MountProcess, mount_process
-from tests.support.syscalls import opened, refused
+from tests.support.syscalls import RWF_DSYNC, opened, pwrite_with, refused
 from tests.waiting import until
 
 pytestmark = pytest.mark.mount
@@ -131,7 +131,7 @@ def test_a_single_write_may_ask_to_be_durable(
     process: MountProcess, path: Path, access: int, size: int
 ) -> None:
     with opened(path, os.O_CREAT | access) as file:
-        os.pwritev(file, [b"x" * size], 0, os.RWF_DSYNC)
+        pwrite_with(RWF_DSYNC, file, b"x" * size, 0)
         assert newest_synced(process) == size
 
 

@@ -22,7 +22,7 @@ from tests.fuse.processes import MountProcess, mount_process
 from tests.simulation.taps import Taps
 from tests.support.fuse_handlers import Mount
 from tests.support.kernel_cache import Trusting
-from tests.support.syscalls import opened
+from tests.support.syscalls import RWF_DSYNC, opened, pwrite_with
 
 BLOCK = bytes(4096)
 
@@ -90,7 +90,7 @@ def test_flags_count_that_change_during_a_run(process: MountProcess) -> None:
     with opened(process.mountpoint / "flags", os.O_CREAT | os.O_WRONLY) as file:
         for _ in range(50):
             os.write(file, BLOCK)
-        os.pwritev(file, [BLOCK], 50 * len(BLOCK), os.RWF_DSYNC)
+        pwrite_with(RWF_DSYNC, file, BLOCK, 50 * len(BLOCK))
         assert process.order("synced")[-1] == 51 * len(BLOCK)
         before = process.order("runs")
         fcntl.fcntl(file, fcntl.F_SETFL, os.O_APPEND)

@@ -7,6 +7,7 @@ by its last step, which starts the cluster. `scripts/test` is left out.
 from __future__ import annotations
 
 import os
+import pwd
 import re
 import shlex
 import subprocess
@@ -77,5 +78,6 @@ def test_the_examples_do_what_the_pages_say(tmp_path: Path) -> None:
     assert {"hello", "from the laptop", "from S3"} <= set(output.splitlines())
     assert "SAFE" in output
     assert re.search(r"class archive: .* \(4\+2\), \d+ % of three plain copies", output)
-    assert re.search(r'"name": ?"admin"', output)
+    account = pwd.getpwuid(os.getuid()).pw_name if os.getuid() else "admin"
+    assert re.search(rf'"name": ?"{account}"', output)
     assert "'hello.txt'" in output

@@ -20,6 +20,7 @@ from dfs.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
 CAPABILITY = bytes.fromhex("0100000200000000000000000000000000000000")
 LIBC = ctypes.CDLL(None, use_errno=True)
 HANDLE_BYTES = 128
+RWF_DSYNC, RWF_APPEND = 0x02, 0x10
 BOB = Credentials(1001, 1001)
 ANY = 2**32 - 1  # what the kernel has for an id where there is none
 READ_BY_BOB = acls.pack(
@@ -62,6 +63,25 @@ def refused(*numbers: int) -> Iterator[None]:
     with pytest.raises(OSError) as caught:  # noqa: PT011  (the errno is checked below)
         yield
     assert caught.value.errno in numbers, caught.value
+
+
+def _checked(result: int) -> int:
+    if result < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    return result
+
+
+def copy_file_range(source: int, target: int, count: int, *offsets: int) -> int:
+    """As `os.copy_file_range`, which conda-forge's Python lacks. Give both offsets or none."""
+    start, at = [ctypes.byref(ctypes.c_int64(one)) for one in offsets] or (None, None)
+    return _checked(LIBC.copy_file_range(source, start, target, at, ctypes.c_size_t(count), 0))
+
+
+def pwrite_with(flags: int, descriptor: int, data: bytes, offset: int) -> int:
+    """pwritev2(2), which conda-forge's Python lacks."""
+    buffer = ctypes.create_string_buffer(data, len(data))
+    vector = (ctypes.c_size_t * 2)(ctypes.addressof(buffer), len(data))
+    return _checked(LIBC.pwritev64v2(descriptor, vector, 1, ctypes.c_int64(offset), flags))
 
 
 def rename_with(flags: int, old: Path, new: Path) -> None:

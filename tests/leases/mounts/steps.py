@@ -18,7 +18,7 @@ from dfs.namespace import acls, flags
 from dfs.namespace.acls import GROUP_OWNER, MASK, OTHERS, OWNER, USER, AclEntry
 from tests.fuse.space import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, fallocate
 from tests.namespace.kernel_oracle import change_flags, flags_of
-from tests.support.syscalls import described, rename_with
+from tests.support.syscalls import copy_file_range, described, rename_with
 
 SIZES = (0, 1, 100, 4095, 4096, 5000, 70_000, 200_000)
 MODES = (0o600, 0o644, 0o755, 0o700, 0o666, 0o777, 0o4755, 0o2775, 0o1777)
@@ -221,7 +221,7 @@ def copy_from_open(random_: random.Random, name: str, other: str) -> Act:
             # A copy to the end of its own source would go on with what it has just written.
             most = min(length, max(1, os.fstat(opened[0]).st_size - start))
             while done < most:
-                got = os.copy_file_range(opened[0], target, length - done, start + done, at + done)
+                got = copy_file_range(opened[0], target, length - done, start + done, at + done)
                 if not got:
                     break
                 done += got

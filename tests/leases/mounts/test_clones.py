@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.fuse.space import used_bytes
-from tests.support.syscalls import opened
+from tests.support.syscalls import copy_file_range, opened
 
 pytestmark = pytest.mark.mount
 
@@ -28,7 +28,7 @@ def copy(source: int, target: int, start: int, at: int, length_bytes: int) -> in
     os.fstat(source)
     done = 0
     while done < length_bytes:
-        more = os.copy_file_range(source, target, length_bytes - done, start + done, at + done)
+        more = copy_file_range(source, target, length_bytes - done, start + done, at + done)
         if not more:
             break
         done += more
@@ -41,7 +41,7 @@ def test_a_clone_is_made_at_once_and_stays_as_it_was(sides: Sides) -> None:
         os.pwrite(source, data, 0)
         os.pwrite(source, data, 2 * CHUNK)
         size = 2 * CHUNK + 3 * M
-        assert os.copy_file_range(source, clone, 1 << 40, 0, 0) == size  # in one go: no data moved
+        assert copy_file_range(source, clone, 1 << 40, 0, 0) == size  # in one go: no data moved
         assert used_bytes(clone) == used_bytes(source) == 6 * M
         os.pwrite(source, b"new", 10)
         os.pwrite(clone, b"other", 2 * CHUNK + 5)

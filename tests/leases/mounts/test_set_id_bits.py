@@ -22,7 +22,7 @@ import pytest
 
 from tests.fuse.space import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, fallocate
 from tests.marks import always
-from tests.support.syscalls import opened
+from tests.support.syscalls import copy_file_range, opened
 
 pytestmark = [
     pytest.mark.mount,
@@ -57,7 +57,7 @@ def change_mapped(file: int) -> None:
 
 def copy(file: int) -> None:
     with opened(Path(SOURCE), os.O_RDONLY) as source:
-        os.copy_file_range(source, file, 5, 0, 0)
+        copy_file_range(source, file, 5, 0, 0)
 
 
 def clone(file: int) -> None:

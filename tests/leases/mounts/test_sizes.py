@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from dfs.layout import CHUNK_BYTES
-from tests.support.syscalls import opened, refused
+from tests.support.syscalls import RWF_APPEND, copy_file_range, opened, pwrite_with, refused
 
 pytestmark = pytest.mark.mount
 
@@ -72,7 +72,7 @@ def by_copy(file: int, offset: int, length: int) -> bytes:
     """Into a file of the same mount."""
     directory = Path(os.readlink(f"/proc/self/fd/{file}")).parent
     with opened(directory / "copy", os.O_RDWR | os.O_CREAT | os.O_TRUNC) as copy:
-        return os.pread(copy, os.copy_file_range(file, copy, length, offset, 0), 0)
+        return os.pread(copy, copy_file_range(file, copy, length, offset, 0), 0)
 
 
 READERS = (by_mapping, by_sendfile, by_splice, by_copy)
@@ -83,7 +83,7 @@ def by_clone(path: Path, size: int) -> None:
     source.write_bytes(b"c" * PAGE)
     os.truncate(source, size)
     with opened(source, os.O_RDONLY) as whole, opened(path, os.O_WRONLY) as file:
-        assert os.copy_file_range(whole, file, size) == size
+        assert copy_file_range(whole, file, size) == size
 
 
 def through(flags: int, change: Callable[[int, int], object]) -> Callable[[Path, int], None]:
@@ -145,7 +145,7 @@ def test_an_append_leaves_the_position_at_the_end(sides: tuple[Path, Path], size
         assert os.lseek(file, 0, os.SEEK_CUR) == size + 3
     with opened(here, os.O_WRONLY) as file:
         there.write_bytes(bytes(size))
-        os.pwritev(file, [b"end"], 0, os.RWF_APPEND)
+        pwrite_with(RWF_APPEND, file, b"end", 0)
     assert there.read_bytes() == bytes(size) + b"end"
 
 
@@ -199,7 +199,7 @@ class Exercise:
     def copy(self, file: int, offset: int, data: bytes) -> None:
         offset, length = self.within(offset, data)
         if length and len(self.model) < MOST:
-            assert os.copy_file_range(file, file, length, offset, len(self.model)) == length
+            assert copy_file_range(file, file, length, offset, len(self.model)) == length
             self.model += self.model[offset : offset + length]
 
     def seek(self, file: int, *_: object) -> None:

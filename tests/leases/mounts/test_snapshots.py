@@ -22,7 +22,15 @@ from dfs.client import Client, open_client, snapshots
 from dfs.messages.snapshots import RemoveSnapshot, SetAccess
 from dfs.runtime.real import RealEnv
 from tests.local.driver import Local
-from tests.support.syscalls import as_user, handle_of, in_directory, open_by, opened, refused
+from tests.support.syscalls import (
+    as_user,
+    copy_file_range,
+    handle_of,
+    in_directory,
+    open_by,
+    opened,
+    refused,
+)
 
 pytestmark = pytest.mark.mount
 
@@ -108,7 +116,7 @@ def test_a_tree_comes_back_from_a_snapshot(
     run("cp", "-a", old, sides[1])
     with opened(old / "large", os.O_RDONLY) as source:
         with opened(sides[1] / "clone", os.O_WRONLY | os.O_CREAT) as clone:
-            assert os.copy_file_range(source, clone, 1 << 40, 0, 0) == 5 * M
+            assert copy_file_range(source, clone, 1 << 40, 0, 0) == 5 * M
         assert os.pread(source, 10, 0)
         operator.remove_all()
         fails(errno.ESTALE, lambda: os.pread(source, 10, 0))
