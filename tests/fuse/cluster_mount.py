@@ -11,6 +11,7 @@ is there at all; "failed" how many writes have failed for good, which takes more
 from __future__ import annotations
 
 import json
+import os
 import sys
 import tempfile
 from collections.abc import Callable
@@ -127,7 +128,7 @@ async def serve(directory: Path, mountpoint: str, sync: bool, stop: trio.Event) 
             await cluster.start()
             nursery.start_soon(orders.obey)
             config = replace(cluster.client_config(), limits=LIMITS)
-            place = MountOptions(mountpoint, "test", True, sync)
+            place = MountOptions(mountpoint, "test", os.geteuid() == 0, sync)
             await run(RealEnv("mount"), config, place, stop, lambda: print("ready", flush=True))
             print(json.dumps(disks.sizes(synced=True)), flush=True)
             nursery.cancel_scope.cancel()

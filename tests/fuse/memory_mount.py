@@ -6,6 +6,7 @@ then tells on standard output what was flushed.
 
 from __future__ import annotations
 
+import os
 import sys
 
 import trio
@@ -20,7 +21,7 @@ from tests.fuse.memory import MemoryClient
 def main(mountpoint: str) -> int:
     log_to_stderr("memory-mount", verbose=True)
     env = RealEnv("memory-mount")
-    place = MountOptions(mountpoint, "memory", True)
+    place = MountOptions(mountpoint, "memory", os.geteuid() == 0)
     client = MemoryClient(env.clock)
 
     async def serve(stop: trio.Event) -> None:
