@@ -1,7 +1,7 @@
 """Keeps a removal behind the copy that was made in another shard (S7).
 
-mv(1) copies and then removes, without fsync. Within a shard the commit queue keeps that order. Two
-queues could commit the removal and lose the copy.
+mv(1) copies and then removes, without fsync. The commit queues of two shards could commit the
+removal and lose the copy.
 
 A copy is made after its source was read. So a removal waits for what other shards have got from
 this client since the file was first read here. Other removals wait for nothing, and a shard that is

@@ -18,6 +18,7 @@ from dfs.errors import Code, Failure, ignoring
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Unlink
 from dfs.messages.snapshots import Snapshot
+from dfs.namespace.shard_inodes import shard_of
 from tests.simulation.stage import Stage
 from tests.simulation.workloads.common import make_directory, pace
 from tests.support.scenarios import content
@@ -111,7 +112,8 @@ class Crossing:
         own = [await make_directory(client, root, name) for root in self._roots]
         while True:
             name = self._chance.choice(list(places))
-            target = self._chance.choice([one for one in own if one != places[name]])
+            elsewhere = [one for one in own if shard_of(one) != shard_of(places[name])]
+            target = self._chance.choice(elsewhere)
             data = await _read(client, places[name], name)
             await _write(client, target, name, data, sync=False)
             await client.perform(Unlink(places[name], name, ROOT))
