@@ -35,7 +35,7 @@ def creates(me: Program) -> None:
 def transacts(me: Program, commits: memoryview) -> None:
     """`commits` has the last value that any program has committed."""
     with closing(_connect(me)) as connection:
-        for _ in me.turns(0.02, weight=5):
+        for _ in me.turns(0.02, weight=10):
             _begin(me, connection, commits)
             commits[0] = _count(me, connection)
 

@@ -131,8 +131,8 @@ def flood(places: Places) -> Scene:
     table = Table([PAGE] * 1024)
     scene = on_table(places, table, [], ["mmap"])
     for number, place in enumerate(places):
-        writing = {"how": "pwrite-rw", "records": table.share(number, len(places))}
-        scene.during.append(Job(tables.writes, place, table=table, pause_s=0.02, **writing))
+        writing = {"how": "pwrite-rw", "records": table.share(number, len(places)), "pause_s": 0.02}
+        scene.during.append(Job(tables.writes, place, table=table, weight=4, **writing))
         scene.during.append(Follower(tables.advises, place, table=table))
     return scene
 

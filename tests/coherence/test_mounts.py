@@ -1,0 +1,195 @@
+"""Three real mounts of one cluster behave as one file system, with several programs on each.
+
+The last mount is that of a user other than root, where the machine lets that user open /dev/fuse.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+import multiprocessing
+import os
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from tests.coherence import ends, tables
+from tests.coherence.access import PAGE
+from tests.coherence.cluster import Cluster, Shape, running
+from tests.coherence.history import CHANGES
+from tests.coherence.mounts import why_nobody_cannot_mount
+from tests.coherence.programs import Follower, Job, Limits, Program
+from tests.coherence.scenes import SCENES, Places, Scene, on_log, on_table
+from tests.coherence.tables import Table
+
+pytestmark = [pytest.mark.mount, pytest.mark.timeout(300)]
+
+BRIEFLY = Limits(turns=20)
+FILE_BYTES = 16 * PAGE  # too large to be stored at the masters
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    shape = Shape(mounts=3, unprivileged=0 if why_nobody_cannot_mount() else 1)
+    with running(shape, tmp_path_factory.mktemp("evidence")) as made:
+        yield made
+
+
+def check(cluster: Cluster, scene: Callable[[Places], Scene], limits: Limits = BRIEFLY) -> int:
+    """Play a scene, which must have no violation. Returns the number of its changes."""
+    outcome = cluster.play(scene, limits)
+    if outcome.violations:
+        cluster.save_logs()
+    if outcome.is_stuck:
+        cluster.mount_anew()  # for the other tests
+    told = "\n".join(map(str, outcome.violations[:10]))
+    assert not told, f"{len(outcome.violations)} violations; see {cluster.evidence}\n{told}"
+    return sum(call.act in CHANGES for call in outcome.history.calls)
+
+
+@pytest.mark.parametrize("name", SCENES)
+def test_a_scene_has_no_violation(cluster: Cluster, name: str) -> None:
+    assert check(cluster, SCENES[name]) >= BRIEFLY.turns / 2
+
+
+@pytest.mark.long(covered_by="test_a_scene_has_no_violation")
+@pytest.mark.parametrize("name", SCENES)
+def test_a_scene_has_no_violation_in_many_turns(cluster: Cluster, name: str) -> None:
+    assert check(cluster, SCENES[name], Limits(turns=500, seconds=30))
+
+
+def test_no_update_under_a_lock_is_lost_while_others_write_and_read(cluster: Cluster) -> None:
+    def scene(places: Places) -> Scene:
+        table = Table([PAGE] * 64, counters=3)
+        made = on_table(places, table, [], [])
+        for number, place in enumerate(places):
+            writing = {"how": "pwrite-rw", "records": table.share(number, len(places))}
+            made.during += [
+                *(Job(tables.counts, place, table=table, how="pwrite-rw") for _ in range(3)),
+                Follower(tables.writes, place, table=table, pause_s=0.02, **writing),
+                Follower(tables.displays, place, table=table),
+            ]
+        return made
+
+    check(cluster, scene)
+
+
+def test_busy_mappings_end_with_all_that_another_mount_wrote(cluster: Cluster) -> None:
+    def scene(places: Places) -> Scene:
+        table = Table([PAGE] * 32)
+        made = on_table(places[:1], table, ["pwrite"], [])
+        reading = {"table": table, "how": "mmap", "latest_share": 0}
+        made.during += [Follower(tables.reads, place, **reading) for place in places[1:]]
+        return made
+
+    check(cluster, scene, Limits(turns=96))
+
+
+@pytest.mark.parametrize(("how", "size", "turns"), [("write", 3_000_000, 3), ("fcntl", 300, 40)])
+def test_each_append_arrives_in_one_piece(
+    cluster: Cluster, how: str, size: int, turns: int
+) -> None:
+    appender = {"how": how, "sizes": [size], "pause_s": 0.005}
+    changes = check(cluster, lambda places: on_log(places, [appender]), Limits(turns=turns))
+    assert changes == turns * len(cluster.mounts)
+
+
+def test_a_pread_has_every_write_that_returned_before_it(cluster: Cluster) -> None:
+    def scene(places: Places) -> Scene:
+        return on_table(places[-2:], Table([1000] * 256), ["pwrite-rw"], ["pread"] * 3)
+
+    check(cluster, scene, Limits(turns=100))
+
+
+def in_step(cluster: Cluster, *works: Callable[..., None]) -> None:
+    """Run two programs on a file of zeros: on two mounts, and then on two others.
+
+    Each gets a function `meet`, which waits for the other's call of it.
+    """
+
+    def scene(places: Places, first: int) -> Scene:
+        meet = multiprocessing.get_context("fork").Barrier(2, timeout=BRIEFLY.stuck_s * 2).wait
+        jobs = [Job(work, places[first - n], meet=meet) for n, work in enumerate(works)]
+        return Scene([Job(ends.creates, places[0], size=FILE_BYTES)], jobs)
+
+    check(cluster, lambda places: scene(places, 0))  # the last mount has the second role,
+    check(cluster, lambda places: scene(places, 2))  # and then the first
+
+
+def test_a_mapping_of_a_removed_file_shows_another_mounts_write(cluster: Cluster) -> None:
+    def writes(me: Program, meet: Callable) -> None:
+        descriptor = os.open(me.file, os.O_WRONLY)
+        os.pwrite(descriptor, b"old", 0)
+        meet()
+        me.file.unlink()
+        meet()
+        meet()
+        os.pwrite(descriptor, b"new", 0)
+        meet()
+
+    def maps(me: Program, meet: Callable) -> None:
+        descriptor = os.open(me.file, os.O_RDONLY)
+        meet()
+        meet()
+        mapping = mmap.mmap(descriptor, 0, prot=mmap.PROT_READ)
+        seen = [mapping[:3]]
+        meet()
+        meet()
+        seen.append(mapping[:3])
+        assert seen == [b"old", b"new"], seen
+
+    in_step(cluster, writes, maps)
+
+
+def test_a_dirty_page_does_not_keep_its_neighbour_old(cluster: Cluster) -> None:
+    turns = range(1, 11)
+
+    def stores(me: Program, meet: Callable) -> None:
+        mapping, seen = mmap.mmap(os.open(me.file, os.O_RDWR), 0), []
+        for turn in turns:
+            seen.append(mapping[PAGE])
+            mapping[0] = turn
+            meet()
+            meet()
+            seen.append(mapping[PAGE])
+        assert seen == [value for turn in turns for value in (turn - 1, turn)], seen
+        assert mapping[0] == turns[-1]
+
+    def writes(me: Program, meet: Callable) -> None:
+        descriptor = os.open(me.file, os.O_WRONLY)
+        for turn in turns:
+            meet()
+            os.pwrite(descriptor, bytes([turn]), PAGE)
+            meet()
+
+    in_step(cluster, stores, writes)
+
+
+def test_two_mounts_with_dirty_pages_truncate_at_once(cluster: Cluster) -> None:
+    turns = range(1, 6)
+
+    def truncates(me: Program, meet: Callable, at: int) -> None:
+        libc = ctypes.CDLL(None, use_errno=True)  # os.ftruncate would repeat the call after EINTR
+        descriptor, errors, stored = os.open(me.file, os.O_RDWR), [], []
+        mapping = mmap.mmap(descriptor, 2 * PAGE)
+        for turn in turns:
+            assert mapping[at] == turn - 1
+            meet()
+            mapping[at] = turn
+            meet()
+            if libc.ftruncate(descriptor, ctypes.c_long(FILE_BYTES + 100 * turn + at)):
+                errors.append(os.strerror(ctypes.get_errno()))
+            mapping.flush()
+            meet()
+            stored.append(list(os.pread(descriptor, 2 * PAGE, 0)[::PAGE]))
+            meet()
+        assert not errors, errors
+        assert stored == [[turn, turn] for turn in turns], stored
+
+    def first(me: Program, meet: Callable) -> None:
+        truncates(me, meet, 0)
+
+    def second(me: Program, meet: Callable) -> None:
+        truncates(me, meet, PAGE)
+
+    in_step(cluster, first, second)
