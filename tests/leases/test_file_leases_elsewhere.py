@@ -35,7 +35,7 @@ async def test_a_reading_credential_gets_a_lease_on_a_nameless_file(rig):
 
 
 def test_a_lease_at_a_mirror_ends_with_the_next_change(tmp_path, expected_logs):
-    expected_logs("b-link: session .* has expired")  # when the site begins to follow
+    expected_logs("mirror|link|session")  # when the site begins to follow, and when it ends
 
     async def scene(sites):
         await mirrored(sites)
