@@ -52,13 +52,21 @@ from dfs.namespace.permissions import EXECUTE, READ, may
 from dfs.runtime import Buffer
 from fuse import callers
 from fuse._coherence.files import CachedFile
+from fuse._coherence.floods import Origin
 from fuse._coherence.notices import BARRIER_NAME
 from fuse._coherence.pages import Pages
 from fuse._decrypting_mounts import before_umask
 from fuse._refused_attributes import SET_ID_BITS as SET_ID_BITS
 from fuse._refused_attributes import as_the_kernel_checked
 from fuse.backend import Backend, BackendFile
-from fuse.calls import fills_pages, inode_of_request, owner_of_locks, pid_of_caller, times_are_now
+from fuse.calls import (
+    fills_pages,
+    inode_of_request,
+    number_of_request,
+    owner_of_locks,
+    pid_of_caller,
+    times_are_now,
+)
 from fuse.directories import Directory
 from fuse.entries import changes_of, entry_of, statvfs_of, statx_of
 from fuse.errors import handler, refusal
@@ -500,7 +508,8 @@ class Operations(pyfuse3.Operations):
 
     @killable
     async def _read(self, handle: Handle, off: int, size: int) -> Buffer:
-        return await self._pages.read(handle, off, size, fills_pages=fills_pages())
+        origin = Origin(pid_of_caller(), number_of_request())
+        return await self._pages.read(handle, off, size, fills_pages=fills_pages(), origin=origin)
 
     @handler
     async def write(self, fh: FileHandleT, off: int, buf: bytes) -> int:

@@ -8,5 +8,6 @@
     write_calls  where a program's write begins and ends
     pages        reads and writes, in order with all of that
     kernel_sizes what the kernel believes of sizes; `fuse.sizes` brings new ones
+    floods       the limit on reads ahead that wait
     notices      what the mount asks of its kernel; `threads`, `inodes` and `guard` carry that out
 """

@@ -11,10 +11,11 @@ import errno
 import math
 import os
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 
 import trio
+from pyfuse3 import FUSEError
 
 from dfs.client.rows.dependent_caches import Chosen
 from dfs.errors import Code, Failure, ignoring, os_failure
@@ -59,7 +60,7 @@ class CachedFile:
     def __init__(self, inode: int, files: CachedFiles) -> None:
         changed = Broadcast()
         self.inode, self._changed, self._sizes = inode, changed, files.sizes
-        self.write_backs = WriteBacks(changed, files.start_soon)
+        self.write_backs = WriteBacks(changed, files.start_soon, partial(files.on_kept, inode))
         self.pages = PageCache(inode, files.notices, self.write_backs, changed, files.revoke)
         self.calls = WriteCalls(inode, files.notices, changed)
         self.handles = self.readers = 0
@@ -167,6 +168,7 @@ class CachedFiles:
         self._changed: set[int] = set()  # files without a handle here that others may have changed
         self._nursery: trio.Nursery | None = None
         self.revoke_grants: Callable[[int], None] = lambda inode: None
+        self.on_kept: Callable[[int, bool], None] = lambda inode, is_kept: None  # see `WriteBacks`
 
     def __iter__(self) -> Iterator[CachedFile]:
         return iter(self._files.values())
@@ -230,6 +232,8 @@ class CachedFiles:
         file.cached_writers = [other for other in file.cached_writers if other is not handle]
         if not file.handles:
             del self._files[file.inode]
+            with suppress(FUSEError):  # it is logged, and no descriptor is left to report it
+                file.write_backs.raise_loss()
             file.calls.note_no_writers()
             if file.written_end:
                 self.sizes.note(file.inode, file.written_end)
@@ -283,6 +287,12 @@ class CachedFiles:
                 await file.drop_all()
         else:
             self.note_changed(inode)
+
+    async def drop_for_good(self) -> None:
+        """Drop all pages, and answer no fill any more: the next process will."""
+        for file in list(self._files.values()):
+            file.pages.close()
+            await file.drop_all()
 
     def drop_soon(self, chosen: Chosen) -> None:
         """Begin to drop the pages of all these files. No fill in progress is answered as it is."""

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
 from typing import TypeVar
 
@@ -105,14 +105,25 @@ class PageCache:
 
     # -- requests that lock pages
 
-    async def fill(self, pages: Range, lease: Lease, read: Callable[[], Awaitable[T]]) -> T:
-        """Invariant 1. The caller has to `show` the pages and answer in the same step."""
+    async def fill(
+        self,
+        pages: Range,
+        lease: Lease,
+        read: Callable[[], Awaitable[T]],
+        waiting: Callable[[], AbstractContextManager[None]],
+    ) -> T:
+        """Invariant 1. The caller has to `show` the pages and answer in the same step.
+
+        Each wait for a lease or a drop takes place within `waiting()`.
+        """
         fill = _Fill(pages)
         self._fills[fill] = None
         self._note_locked(pages)
         try:
             while True:
-                await self._until_allowed(fill, lease)
+                if not (self.is_open and lease.is_held):
+                    with waiting():
+                        await self._until_allowed(fill, lease)
                 fill.is_void = False
                 data = await read()
                 if not fill.is_void and lease.is_held:

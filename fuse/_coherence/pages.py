@@ -26,6 +26,7 @@ from dfs.errors import Failure
 from dfs.messages.common import Credentials
 from dfs.runtime import Buffer
 from fuse._coherence.files import CachedFile, CachedFiles, files_for
+from fuse._coherence.floods import ANYBODY, Floods, Origin
 from fuse._coherence.leases import lease_of
 from fuse._coherence.ranges import ALL, END, Range, in_pages
 from fuse._coherence.write_calls import UNKNOWN
@@ -58,6 +59,7 @@ class Pages:
         files: CachedFiles | None = None,
     ) -> None:
         self._handles, self._kernel_drops = handles, kernel_drops
+        self._floods = Floods()
         self.files = files or files_for(notices)
         self.revoke_grants: Callable[[int], None] = lambda inode: None
         self.files.revoke_grants = lambda inode: self.revoke_grants(inode)
@@ -76,7 +78,13 @@ class Pages:
         self.files.of(handle).note_filled(in_pages(start, stop))
 
     async def read(
-        self, handle: Handle, offset: int, length_bytes: int, *, fills_pages: bool
+        self,
+        handle: Handle,
+        offset: int,
+        length_bytes: int,
+        *,
+        fills_pages: bool,
+        origin: Origin = ANYBODY,
     ) -> bytes | memoryview:
         """Read from an open file. `fills_pages`: the kernel may read this for its page cache.
 
@@ -85,7 +93,8 @@ class Pages:
         file, pages = self.files.of(handle), in_pages(offset, offset + length_bytes)
         if fills_pages:
             read = partial(self._read_for_cache, file, handle, offset, length_bytes)
-            data = await file.pages.fill(pages, lease_of(handle.file), read)
+            waiting = partial(self._floods.waiting, origin)
+            data = await file.pages.fill(pages, lease_of(handle.file), read, waiting)
             file.note_filled(pages)
             return data
         if self._may_lack_mapped(handle):

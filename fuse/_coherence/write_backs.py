@@ -43,20 +43,29 @@ class _WriteBack:
 class WriteBacks:
     """The write-backs of one file."""
 
-    __slots__ = ("_changed", "_hurries", "_lost", "_masks", "_start_soon", "arrived", "waiting")
+    __slots__ = (
+        "_changed",
+        "_has_kept",
+        "_hurries",
+        "_lost",
+        "_masks",
+        "_on_kept",
+        "_start_soon",
+        "arrived",
+        "waiting",
+    )
 
-    def __init__(self, changed: Broadcast, start_soon: StartSoon) -> None:
+    def __init__(
+        self, changed: Broadcast, start_soon: StartSoon, on_kept: Callable[[bool], None]
+    ) -> None:
+        """`on_kept` hears whether data is waiting of which the kernel knows nothing any more."""
+        self._on_kept, self._has_kept = on_kept, False
         self._changed, self._start_soon = changed, start_soon
         self.waiting: deque[_WriteBack] | None = None  # None while there are none
         self.arrived = 0
         self._hurries = 0
         self._masks: list[Range] = []
         self._lost: FUSEError | None = None
-
-    @property
-    def may_pass(self) -> bool:
-        """Whether a write-back may go straight to the client."""
-        return not self.waiting and not self._hurries
 
     @contextmanager
     def hurried(self, *masks: Range) -> Iterator[None]:
@@ -87,6 +96,7 @@ class WriteBacks:
                 await self._changed.wait()
         finally:
             one.is_awaited = False
+            self._note_kept(self._has_kept or not one.is_over)
         if one.failure is not None:
             raise one.failure
 
@@ -106,6 +116,12 @@ class WriteBacks:
             self.waiting.popleft()
             self._changed.notify_all()
         self.waiting = None
+        self._note_kept(self._has_kept and self._lost is not None)
+
+    def _note_kept(self, has_kept: bool) -> None:
+        if has_kept != self._has_kept:
+            self._has_kept = has_kept
+            self._on_kept(has_kept)
 
     async def settle(self) -> None:
         """Return when the client has all that was written back so far."""
@@ -118,4 +134,5 @@ class WriteBacks:
         """Report once that answered data was lost."""
         lost, self._lost = self._lost, None
         if lost is not None:
+            self._note_kept(self._has_kept and bool(self.waiting))
             raise lost

@@ -6,6 +6,7 @@ The facts:
     ("locks", INODE)              the locks that programs hold, and the handle of each
     ("appended", INODE)           the number of the last request that appends, and where, or DONE
     ("failed", INODE)             data of an open file is lost, and no sync has reported that
+    ("kept", INODE)               write-backs of mappings are answered, and not in the journal yet
     ("exchanged", DIRECTORY)      the last request that exchanges a name of it, and its inode
     ("generation", DIRECTORY)     see `fuse.generations`
     ("creating", SLOT)            the last request with XATTR_CREATE for an inode of that slot
@@ -112,6 +113,9 @@ class ResumableOperations(Operations):
         self._begun = {key: facts.get(int, "begun", *key) for key in facts.keys("begun")}
         self._answered = list[Key]()
         journal.on_session_lost = self._forget_handles
+        self.pages.files.on_kept = lambda inode, is_kept: facts.put(
+            ("kept", inode), is_kept or None
+        )
         generations = self._kernel_cache.generations
         for (inode,) in facts.keys("generation"):
             generations.numbers[inode] = facts.get(int, "generation", inode) or 0

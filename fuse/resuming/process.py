@@ -32,6 +32,7 @@ from dfs.daemon.process import log_as, run_process
 from dfs.errors import Failure
 from dfs.runtime.real import RealEnv
 from fuse import calls, mountpoints, options, waiter
+from fuse.kernel import is_at_least
 from fuse.mounting import Mounting, MountOptions
 from fuse.resuming import writers
 from fuse.resuming.journal import Journal
@@ -43,6 +44,7 @@ log = logging.getLogger(__name__)
 
 REPLY = struct.Struct("=IiQ")  # fuse_out_header
 RESEND = 7  # FUSE_NOTIFY_RESEND, from Linux 6.9 on
+_RESENDS = (6, 9)
 CLONE_FILES = 0x400
 REQUEST_MAX_BYTES = 2 << 20
 FINISH_S, FLUSH_S, LOOK_S = 3.0, 15.0, 0.01  # for requests in progress; for unwritten data
@@ -152,7 +154,10 @@ class Resumed(Mounting):
             if self._waiter is not None and not self._waiter.ended.is_set():
                 self._stop_lanes()  # their reads reach handlers during the next wait
                 await self._hand_over()
+                if is_at_least(_RESENDS):  # otherwise a fill that is left unanswered would fail
+                    await self.kernel_cache.files.drop_for_good()
                 self._waiter.is_paused = True
+                await self.kernel_cache.files.settle_all()
                 with clock.move_on_after(FINISH_S):  # a program may wait for a lock
                     while not self.operations.waiting.is_empty:
                         await clock.sleep(LOOK_S)

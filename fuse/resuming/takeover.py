@@ -39,10 +39,11 @@ async def take_over(
             held.append(inode)
     lost = await _inherit_locks(client, facts, operations)
     lost |= await replay(client, directory, facts, lambda inode: _forget(facts, handles, inode))
-    for (inode,) in facts.keys("failed"):
-        lost.add(inode)
-        _forget(facts, handles, inode)
-        facts.put(("failed", inode), None)
+    for kind in ("failed", "kept"):
+        for (inode,) in facts.keys(kind):
+            lost.add(inode)
+            _forget(facts, handles, inode)
+            facts.put((kind, inode), None)
     for number, (inode, flags) in ((n, one) for n, one in handles.items() if one):
         if inode not in lost and inode in held:
             file = await client.open_file(inode, ROOT, write=bool(flags & os.O_ACCMODE))

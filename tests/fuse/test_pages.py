@@ -10,9 +10,10 @@ import trio
 from pyfuse3 import FUSEError
 from trio.testing import wait_all_tasks_blocked
 
-from dfs.errors import os_failure
+from dfs.errors import Failure, os_failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
+from fuse._coherence.floods import WAITING_MAX, Origin
 from fuse._coherence.notices import Barrier, DropPages
 from fuse._coherence.page_cache import PageCache
 from fuse._coherence.ranges import END, RANGES_MAX, Ranges, around, without
@@ -151,6 +152,32 @@ def test_a_fill_waits_for_a_lease_and_a_drop_goes_around_it():
     play(story)
 
 
+def test_of_too_many_waiting_fills_each_thread_keeps_only_its_latest():
+    async def story(at):
+        handle, refused = await at.open(os.O_RDONLY), []
+
+        async def fill(origin):
+            try:
+                await at.pages.read(handle, 0, PAGE, fills_pages=True, origin=origin)
+            except Failure:
+                refused.append(origin)
+
+        at.lease.recall()
+        surplus = [
+            Origin(1, 501),
+            Origin(2, 502),
+            Origin(1, 504),
+            Origin(1, 503),
+            Origin(),
+            Origin(),
+        ]
+        for origin in [Origin(1, number) for number in range(WAITING_MAX)] + surplus:
+            await at.start(fill, origin)
+        assert refused == [Origin(1, 501), Origin(1, 503)]
+
+    play(story)
+
+
 def test_a_notice_that_runs_into_a_new_fill_is_replaced():
     async def story(at):
         handle = await at.open(os.O_RDONLY)
@@ -189,6 +216,8 @@ def test_a_drop_does_not_wait_for_the_page_that_a_write_has_locked(offset, lengt
 
 def test_a_write_back_is_answered_for_a_drop_and_never_extends_the_file():
     async def story(at):
+        kept = []
+        at.pages.files.on_kept = lambda inode, is_kept: kept.append(is_kept)
         handle = await at.open(os.O_RDWR)
         await at.fill(handle, 3)
         at.lease.recall()
@@ -197,9 +226,11 @@ def test_a_write_back_is_answered_for_a_drop_and_never_extends_the_file():
         await at.pages.files.drop(at.inode)
         filled = await at.start(at.fill, handle, 3)
         assert answered
+        assert kept == [True]
         at.lease.granted.set()
         await wait_all_tasks_blocked()
         assert filled == [b"m" * PAGE]
+        assert kept == [True, False]
         assert await at.contents() == 3 * OLD + b"m" * PAGE
 
     play(story)

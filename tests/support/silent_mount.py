@@ -108,6 +108,7 @@ async def mounted(place: Path, body: Callable[[Silent], Awaitable[None]]) -> Non
     os.mkdir(place)
     config = Mount(stop_timeout_s=0.2, sync_timeout_s=0.2)
     mounting = Mounting(env, client, config, MountOptions(str(place), "memory", False))
+    client.kernel_cache = mounting.kernel_cache
     ready, stop = trio.Event(), trio.Event()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(mounting.serve, stop, ready.set)

@@ -7,6 +7,7 @@ from functools import partial
 
 from workloads.aged import aged
 from workloads.at_random import at_random
+from workloads.cached import cached
 from workloads.changes import changes
 from workloads.commits import commits, database
 from workloads.copies import copies
@@ -31,6 +32,7 @@ WORKLOADS: dict[str, Workload] = {
     **{f"stream-{size}".replace(" ", ""): partial(stream, size) for size in BLOCKS},
     "several": several,
     "random": at_random,
+    "cached": cached,
     "copies": copies,
     "packed": partial(aged, "packed"),  # first, since packing freezes all chunks that exist
     "fresh": partial(aged, "fresh"),

@@ -69,6 +69,11 @@ LINES: Plan = {
         "four readers, MB/s",
     ),
     "random": ("random 4 KiB reads, /s", "random 4 KiB overwrites, /s"),
+    "cached": (
+        "cached preads through O_RDWR, /s",
+        "cached sqlite selects, /s",
+        "cached mappings of 16 MiB, /s",
+    ),
     "copies": (
         "untar Python's library, s",
         "cp -a of Python's library, s",
