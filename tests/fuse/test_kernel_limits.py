@@ -1,0 +1,213 @@
+"""What no mount can prevent, shown on the real kernel: the exceptions of the guarantees.
+
+If a test here fails on a newer kernel, an exception may have become unnecessary.
+"""
+
+import os
+import signal
+import subprocess
+import sys
+from contextlib import contextmanager
+
+import pytest
+import trio
+
+from dfs.daemon.mountinfo import mounted_at
+from dfs.messages.common import ROOT
+from fuse import mountpoints
+from tests.coherence.mounts import NOBODY, abort
+from tests.support.silent_mount import PATIENCE_S, Silence, mounted
+
+pytestmark = pytest.mark.mount
+
+in_thread = trio.to_thread.run_sync
+
+# Each program has the file `f` open, prints a line when it is ready, and then waits for one.
+START = """
+import fcntl, mmap, os, sys
+f = os.open(sys.argv[1], os.O_RDWR)
+mapping = mmap.mmap(f, 0)
+mapping[0]
+print(flush=True)
+sys.stdin.readline()
+"""
+
+
+@contextmanager
+def program(path, text):
+    """In another process, since a page fault would block this one's event loop."""
+    words = [sys.executable, "-c", START + text, str(path)]
+    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        yield process
+
+
+async def ready(process):
+    await in_thread(process.stdout.readline)
+
+
+async def output(process):
+    return (await in_thread(process.communicate, b"\n"))[0].decode().split()
+
+
+async def write_unseen(client, offset, data):
+    """As another mount whose recall and announcement this one has missed."""
+    file = await client.open_file((await client.lookup(1, b"f")).inode, ROOT, write=True)
+    await file.write(offset, data)
+    await file.close()
+
+
+def test_a_mount_that_cannot_act_leaves_mappings_and_sendfile_with_old_bytes_and_sizes(tmp_path):
+    text = """
+sent = os.sendfile(copy := os.memfd_create(""), f, 0, 99)
+print(mapping[:].decode(), os.pread(copy, sent, 0).decode(), os.pread(f, 99, 0).decode())
+"""
+
+    async def body(client):
+        with program(tmp_path / "m/f", text) as process:
+            await ready(process)
+            await write_unseen(client, 0, b"new-and-longer")
+            assert await output(process) == ["12345", "12345", "new-and-longer"]
+
+    trio.run(mounted, tmp_path / "m", body)
+
+
+def test_the_kernel_does_not_pass_on_rwf_append(tmp_path):
+    text = """
+os.pwritev(f, [b"mine"], 0, os.RWF_APPEND)
+print(os.pread(os.open(sys.argv[1], os.O_RDONLY), 99, 0).decode())
+"""
+
+    async def body(client):
+        with program(tmp_path / "m/f", text) as process:
+            await ready(process)
+            await write_unseen(client, 5, b"theirs")
+            assert await output(process) == ["12345miners"]
+
+    trio.run(mounted, tmp_path / "m", body)
+
+
+def test_the_kernel_shows_a_cached_append_at_the_old_end_before_the_mount_can_act(tmp_path):
+    appends = """
+fcntl.fcntl(f, fcntl.F_SETFL, os.O_APPEND)
+os.write(f, b"mine")
+print(os.pread(f, 99, 0).decode())
+"""
+    peeks = """
+import ctypes
+print(ctypes.string_at(ctypes.addressof(ctypes.c_char.from_buffer(mapping)), 9).decode())
+"""
+
+    async def body(client):
+        path, arrival = tmp_path / "m/f", Silence()
+        with program(path, appends) as appender, program(path, peeks) as reader:
+            await ready(appender)
+            await ready(reader)
+            await write_unseen(client, 5, b"theirs")
+            (file,) = client.kernel_cache.files
+            file.calls = Held(file.calls, arrival)
+            appender.stdin.write(b"\n")
+            appender.stdin.flush()
+            with trio.fail_after(PATIENCE_S):
+                while not arrival.waiting:
+                    await trio.lowlevel.checkpoint()
+            reader.stdin.write(b"\n")
+            reader.stdin.flush()
+            shown = await in_thread(reader.stdout.readline)
+            arrival.over.set()
+            await output(reader)
+            assert (shown, await output(appender)) == (b"12345mine\n", ["12345theirsmine"])
+
+    trio.run(mounted, tmp_path / "m", body)
+
+
+class Held:
+    """A file's `WriteCalls`, with which a write waits right after its arrival."""
+
+    def __init__(self, calls, silence):
+        self._calls, silence.has_come = calls, True
+        self.until_admitted = silence.wait
+
+    def __getattr__(self, name):
+        return getattr(self._calls, name)
+
+
+REACHES = f"""
+import ctypes, mmap, os, sys
+from fuse._coherence import inodes
+os.chdir(sys.argv[1])
+os.setuid({NOBODY})
+PR_SET_DUMPABLE = 4
+ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 1)
+
+def reaches():
+    found = os.stat("f")
+    device = f"{{os.major(found.st_dev)}}:{{os.minor(found.st_dev)}}"
+    descriptor = inodes.reach(".", device, found.st_ino, [os.getppid()])
+    return descriptor is not None and not os.close(descriptor)
+
+print(inodes.may_use_handles(), reaches())
+f = os.open("f", os.O_RDONLY)
+print(reaches())
+ctypes.CDLL(None).mmap(None, 1, mmap.PROT_READ, mmap.MAP_SHARED, f, ctypes.c_long(0))
+os.close(f)
+print(reaches())
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+def test_without_root_only_descriptors_of_ones_own_programs_lead_to_a_file(tmp_path):
+    (tmp_path / "f").write_bytes(b"x")
+    tmp_path.chmod(0o755)
+    with open(tmp_path / "f"):
+        said = subprocess.check_output([sys.executable, "-c", REACHES, tmp_path], text=True)
+    assert said.split() == ["False", "False", "True", "False"]
+
+
+# A read keeps the last page locked, and the notice of a new size waits for that page.
+BLOCKED_MOUNT = """
+import pathlib, sys, trio
+from dfs.messages.sizes import NewSize
+from tests.support.silent_mount import mounted
+
+async def body(client):
+    print(flush=True)
+    await trio.to_thread.run_sync(sys.stdin.readline)
+    client.silence.has_come = True
+    print(flush=True)
+    while not client.silence.waiting:
+        await trio.lowlevel.checkpoint()
+    (file,) = client.kernel_cache.files
+    await client.kernel_cache.take_size(NewSize(file.inode, 6))
+    print(client.kernel_cache.files.notices.in_flight, flush=True)
+    await trio.sleep_forever()
+
+trio.run(mounted, pathlib.Path(sys.argv[1]), body)
+"""
+READS = """
+mapping.close()
+os.posix_fadvise(f, 0, 0, os.POSIX_FADV_DONTNEED)
+os.sendfile(os.memfd_create(""), f, 0, 5)
+"""
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+def test_a_mount_whose_notice_is_blocked_can_be_killed(tmp_path):
+    place = tmp_path / "m"
+    words = [sys.executable, "-c", BLOCKED_MOUNT, str(place)]
+    mount = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+    mount.stdout.readline()
+    device = mounted_at(str(place)).device
+    with mount, program(place / "f", READS) as reader:
+        try:
+            reader.stdout.readline()
+            mount.stdin.write(b"\n")
+            mount.stdout.readline()
+            reader.stdin.close()
+            assert mount.stdout.readline() == b"1\n"
+            mount.kill()
+            assert mount.wait(PATIENCE_S) == -signal.SIGKILL
+            assert reader.wait(PATIENCE_S)
+        finally:
+            mount.kill()
+            abort(device, tmp_path)
+            mountpoints.unmount(str(place), lazy=True)
