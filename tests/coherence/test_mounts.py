@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
+from fuse._coherence.inodes import may_use_handles
 from tests.coherence import ends, tables
 from tests.coherence.access import PAGE
 from tests.coherence.cluster import Cluster, Shape, running
@@ -193,3 +194,10 @@ def test_two_mounts_with_dirty_pages_truncate_at_once(cluster: Cluster) -> None:
         truncates(me, meet, PAGE)
 
     in_step(cluster, first, second)
+
+
+def test_the_list_of_sessions_marks_the_mounts_that_lack_root(cluster: Cluster) -> None:
+    lines = cluster.command("session", "list").splitlines()
+    for mount in cluster.mounts:
+        (line,) = (line for line in lines if str(mount.path) in line)
+        assert ("(not root)" in line) == (mount.user is not None or not may_use_handles())
