@@ -24,12 +24,14 @@ from typing import Any
 import trio
 
 from chunkserver.disk.format import DATA_OFFSET, HEADER_BYTES, valid_headers
-from dfs.client import Client
+from dfs.client import Client, open_client
 from dfs.config import ClientLimits
 from dfs.daemon.process import log_to_stderr, run_process
 from dfs.errors import Code, Failure
 from dfs.messages import chunks
 from dfs.messages.chunks import ReplicaState
+from dfs.messages.common import ROOT
+from dfs.messages.operations import SetAttributes
 from dfs.runtime.real import RealEnv
 from dfs.runtime.real.disk import RealFile
 from fuse.mounting import Mounting, MountOptions, run
@@ -128,6 +130,11 @@ async def serve(directory: Path, mountpoint: str, sync: bool, stop: trio.Event) 
             await cluster.start()
             nursery.start_soon(orders.obey)
             config = replace(cluster.client_config(), limits=LIMITS)
+            if os.geteuid():
+                async with open_client(RealEnv("owner"), config, "owner") as owner:
+                    ids = {"uid": os.geteuid(), "gid": os.getegid()}
+                    await owner.set_attributes(SetAttributes(owner.root_inode, ROOT, **ids))
+                    await owner.commit()
             place = MountOptions(mountpoint, "test", os.geteuid() == 0, sync)
             await run(RealEnv("mount"), config, place, stop, lambda: print("ready", flush=True))
             print(json.dumps(disks.sizes(synced=True)), flush=True)

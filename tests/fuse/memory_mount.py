@@ -13,6 +13,8 @@ import trio
 
 from dfs.config import Mount
 from dfs.daemon.process import log_to_stderr, run_process
+from dfs.messages.common import ROOT
+from dfs.messages.operations import SetAttributes
 from dfs.runtime.real import RealEnv
 from fuse.mounting import Mounting, MountOptions, prepare_mountpoint
 from tests.fuse.memory import MemoryClient
@@ -26,6 +28,9 @@ def main(mountpoint: str) -> int:
 
     async def serve(stop: trio.Event) -> None:
         prepare_mountpoint(mountpoint)
+        if os.geteuid():
+            chown = SetAttributes(client.root_inode, ROOT, uid=os.geteuid(), gid=os.getegid())
+            await client.set_attributes(chown)
         mounting = Mounting(env, client, Mount(), place)
         await mounting.serve(stop, lambda: print("ready", flush=True))
         print("closed", sum(what == "close" for what, _ in client.events), flush=True)
