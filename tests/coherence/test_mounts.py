@@ -22,6 +22,7 @@ from tests.coherence.mounts import why_nobody_cannot_mount
 from tests.coherence.programs import Follower, Job, Limits, Program
 from tests.coherence.scenes import SCENES, Places, Scene, on_log, on_table
 from tests.coherence.tables import Table
+from tests.waiting import until
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(300)]
 
@@ -197,7 +198,10 @@ def test_two_mounts_with_dirty_pages_truncate_at_once(cluster: Cluster) -> None:
 
 
 def test_the_list_of_sessions_marks_the_mounts_that_lack_root(cluster: Cluster) -> None:
-    lines = cluster.command("session", "list").splitlines()
-    for mount in cluster.mounts:
-        (line,) = (line for line in lines if str(mount.path) in line)
-        assert ("(not root)" in line) == (mount.user is not None or not may_use_handles())
+    def marked() -> list[bool]:
+        lines = cluster.command("session", "list").splitlines()
+        marks = [line for line in lines if "(not root)" in line]
+        return [any(str(mount.path) in line for line in marks) for mount in cluster.mounts]
+
+    expected = [mount.user is not None or not may_use_handles() for mount in cluster.mounts]
+    until(lambda: marked() == expected)  # a heartbeat brings it

@@ -143,8 +143,6 @@ def test_an_append_leaves_the_position_at_the_end(sides: tuple[Path, Path], size
         os.truncate(there, size)
         os.write(file, b"end")
         assert os.lseek(file, 0, os.SEEK_CUR) == size + 3
-    if not IS_ROOT:  # the file becomes shorter next, which only root can tell the kernel
-        return
     with opened(here, os.O_WRONLY) as file:
         there.write_bytes(bytes(size))
         pwrite_with(RWF_APPEND, file, b"end", 0)
