@@ -1,0 +1,118 @@
+"""Planted faults, each against one rule for sharing files. The checker of histories finds them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from dfs.client import client
+from fuse._coherence.files import CachedFile, CachedFiles
+from fuse._coherence.page_cache import PageCache
+from fuse._coherence.pages import Pages
+from fuse._coherence.write_calls import WriteCalls
+from fuse.sizes import Sizes
+from tests.coherence.checker import Kind
+from tests.simulation.kernel.run import Plan
+from tests.simulation.mutants import idle_ownership
+from tests.simulation.mutants.kinds import Plant
+
+
+@dataclass(frozen=True)
+class Mutant:
+    plant: Plant
+    found_by: tuple[Kind, ...]
+    fixed: dict[str, object]  # fields of its plans
+
+    def plan(self, seed: int) -> Plan:
+        return Plan.of(seed, **self.fixed)
+
+
+MUTANTS: dict[str, Mutant] = {}
+
+
+def mutant(scene: str, *found_by: Kind, **fixed: object) -> Callable[[Plant], Plant]:
+    def register(plant: Plant) -> Plant:
+        MUTANTS[plant.__name__] = Mutant(plant, found_by, {"scene": scene, "faults": (), **fixed})
+        return plant
+
+    return register
+
+
+async def _nothing(*arguments):
+    return None
+
+
+# -- the kernel shows a page only under a lease
+
+
+@mutant("table", Kind.OLD, Kind.LOST)
+def fill_without_a_lease(taps):
+    """A fill is answered with whatever the client reads, also amid a recall."""
+    taps.replace(PageCache, "_until_allowed", _nothing)
+    taps.edit(PageCache.fill, "if not fill.is_void and lease.is_held:", "if True:")
+
+
+@mutant("table", Kind.OLD, Kind.LOST)
+def answer_recalls_before_the_drop(taps):
+    """A recall begins to drop the pages, and does not wait for that."""
+    taps.edit(CachedFiles.drop, "await file.drop_all()", "self.start_soon(file.drop_all)")
+
+
+@mutant("table", Kind.OLD, faults=("cut_off_mount",))
+def keep_pages_when_cut_off(taps):
+    """Pages stay when the lease runs out."""
+    taps.replace(client, "invalidate_on_expiry", _nothing)
+
+
+@mutant("log", Kind.SHORT, Kind.BACKWARDS)
+def answer_growth_before_the_kernel_has_it(taps):
+    """A new size is on its way to the kernel when its writer goes on."""
+    awaited = "await self._raise(inode, size.size_bytes)"
+    taps.edit(
+        Sizes.take, awaited, "self._files.start_soon(lambda: self._raise(inode, size.size_bytes))"
+    )
+
+
+@mutant("resized", Kind.OLD)
+def fill_without_checking_the_size(taps):
+    """A fill is answered while the kernel has the size from before a truncation.
+
+    The truncation's announcement would correct that size, and so hide the fault.
+    """
+    taps.replace(CachedFile, "check_size", _nothing)
+    taps.edit(Sizes.take, "if size.truncated and", "if False and")
+
+
+@mutant("table", Kind.OLD, Kind.LOST, Kind.BACKWARDS, writers=("cached",), mounts=1, turns=30)
+def keep_refilled_pages(taps):
+    """A page stays that was filled between the copy of a write and its request."""
+    taps.edit(CachedFile.note_filled, "self.refilled.add(pages)", "pass")
+
+
+@mutant("table", Kind.OLD, writers=("direct",), mounts=1)
+def keep_pages_under_direct_writes(taps):
+    """A direct write leaves the pages that its own mount shows."""
+    taps.edit(Pages._outdated_by, "return file.pages.visible.hull(pages)", "return None")
+
+
+# -- dropping pages never waits for the cluster
+
+
+@mutant("table", Kind.STUCK, Kind.ERROR)
+def drop_through_unanswered_fills(taps):
+    """A drop waits for pages whose fills wait for the next lease."""
+    taps.edit(PageCache._sweep, "for fill in self._fills", "for fill in ()")
+
+
+# -- one call is one change
+
+
+@mutant("log", Kind.TORN)
+def end_turns_between_requests(taps):
+    """A recall waits only for the request in progress."""
+    taps.replace(WriteCalls, "is_in_call", lambda self: self.requests > 0)
+
+
+# -- a node holds only what it uses
+
+mutant("log", Kind.ERROR, faults=("pause_idle_mount",))(idle_ownership.keep_idle_ownership)

@@ -1,0 +1,102 @@
+"""What a file costs a program that has it to itself, and a race that no mount can prevent."""
+
+from __future__ import annotations
+
+import os
+from contextlib import AsyncExitStack
+
+import trio
+
+from fuse._coherence.ranges import PAGE
+from tests.simulation.kernel.connection import LastRequest
+from tests.simulation.kernel.inodes import Traits
+from tests.simulation.kernel.kernel import mounted
+from tests.simulation.taps import Taps
+from tests.support.scenarios import content, simulate, write_file
+
+NAME, DATA = b"file", content(1, 8 * PAGE - 100)
+NO_EVICTIONS = float("inf")
+
+
+def play(directory, story, *traits):
+    """Run the story in a thread of the first kernel. It gets a kernel for each of the traits."""
+
+    async def scenario(cluster):
+        async with cluster.client() as client:
+            await write_file(client, NAME, DATA, sync=True)
+        async with AsyncExitStack() as mounts:
+            kernels = [
+                await mounts.enter_async_context(mounted(cluster, f"mount-{number}", one, last))
+                for number, one in enumerate(traits)
+            ]
+            await in_thread(kernels[0], lambda: story(*kernels))
+
+    with Taps() as taps:
+        last = LastRequest(taps)
+        simulate(directory, scenario)
+
+
+async def in_thread(kernel, work):
+    done = trio.Event()
+
+    async def run():
+        await work()
+        done.set()
+
+    kernel.scheduler.spawn(run)
+    await done.wait()
+
+
+def test_a_program_that_is_alone_reads_from_the_kernels_cache(tmp_path):
+    async def story(kernel):
+        file, counts = await kernel.open(NAME, os.O_RDWR), kernel.connection.counts
+        assert await file.pread(0, len(DATA)) == DATA
+        fills = counts["read"]
+        for _ in range(4):
+            await kernel.scheduler.clock.sleep(2.0)  # in all, longer than a lease
+            for read in (file.pread, file.sendfile, file.load):
+                assert await read(0, len(DATA)) == DATA
+        await file.close()
+        file = await kernel.open(NAME, os.O_RDWR)
+        assert await file.pread(0, len(DATA)) == DATA
+        assert counts["read"] == fills
+        assert not kernel.notices
+
+    play(tmp_path, story, Traits(housekeeping_s=NO_EVICTIONS))
+
+
+def test_a_program_that_is_alone_keeps_its_pages_when_it_writes(tmp_path):
+    """It reads through its mapping: before read(2), Linux drops all pages at a new mtime."""
+
+    async def story(kernel):
+        file, counts = await kernel.open(NAME, os.O_RDWR), kernel.connection.counts
+        expected = bytearray(await file.load(0, len(DATA)))
+        fills = counts["read"]
+        for turn in range(6):
+            at, data = turn * PAGE + 7, content(turn, PAGE + 9)
+            await (file.store if turn % 2 else file.pwrite)(at, data)
+            await file.fsync()
+            expected[at : at + len(data)] = data
+            assert await file.load(0, len(DATA)) == expected
+        assert counts["read"] == fills
+        assert not kernel.notices
+
+    play(tmp_path, story, Traits(housekeeping_s=NO_EVICTIONS))
+
+
+def test_a_reader_that_stalls_with_a_dropped_page_sees_zeros_behind_the_old_end(tmp_path):
+    """Linux finds the page first, and then reads the size. The next read is right."""
+
+    async def story(reader, writer):
+        file, at = await reader.open(NAME, os.O_RDONLY), len(DATA) - 2
+        assert await file.pread(at, 10) == DATA[at:]
+
+        async def append():
+            await writer.scheduler.clock.sleep(0.1)
+            await (await writer.open(NAME, os.O_WRONLY | os.O_APPEND)).pwrite(0, b"new")
+
+        writer.scheduler.spawn(append)
+        assert await file.pread(at, 10) == DATA[at:] + bytes(3)
+        assert await file.pread(at, 10) == DATA[at:] + b"new"
+
+    play(tmp_path, story, Traits(stall_before_size_s=1.0, housekeeping_s=NO_EVICTIONS), Traits())

@@ -1,0 +1,46 @@
+"""Programs on mounts with simulated kernels see one file system, and no mutant gets past them."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.coherence.checker import violations
+from tests.coherence.history import CHANGES, Act
+from tests.conftest import EVEN_BUGS
+from tests.mutant_seeds import find_mutant
+from tests.simulation.kernel.mutants import MUTANTS
+from tests.simulation.kernel.run import Plan, history_of
+from tests.simulation.taps import Taps
+
+MUTANT_SEEDS = range(60)
+
+
+@pytest.mark.seeds(0, 2, 3, 4, 7, 8, 9, 13, weight=3)
+def test_many_mounts_are_one_file_system(seed, tmp_path, expected_logs):
+    plan = Plan.of(seed)
+    expected_logs(".*" if plan.faults else "session not closed")
+    history = history_of(plan, tmp_path)
+    assert not [str(violation) for violation in violations(history)], plan
+    acts = {call.act for call in history.calls}
+    assert acts & {Act.READ, Act.SIZE}
+    assert acts & set(CHANGES) or history.losses
+
+
+def test_a_seed_has_one_history(tmp_path, expected_logs):
+    expected_logs(".*")
+    plan = Plan.of(1, scene="table", faults=("kill_mount",), turns=4)
+    assert history_of(plan, tmp_path) == history_of(plan, tmp_path)
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_the_checker_finds_the_mutant(name, request, tmp_path, expected_logs):
+    expected_logs(EVEN_BUGS)
+    mutant = MUTANTS[name]
+
+    def run(seed):
+        with Taps() as taps:
+            mutant.plant(taps)
+            kinds = [found.kind for found in violations(history_of(mutant.plan(seed), tmp_path))]
+        return next((kind for kind in kinds if kind in mutant.found_by), ", ".join(kinds))
+
+    find_mutant(request, run, MUTANT_SEEDS, mutant.found_by)
