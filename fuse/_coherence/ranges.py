@@ -52,7 +52,9 @@ class Ranges:
         return bool(self._edges)
 
     def add(self, span: Range) -> None:
-        self._put(span, is_inside=True)
+        at = bisect_right(self._edges, span[0])
+        if not at % 2 or self._edges[at] < span[1]:  # mostly it is there already
+            self._put(span, is_inside=True)
 
     def remove(self, span: Range) -> None:
         self._put(span, is_inside=False)
