@@ -179,15 +179,19 @@ class VolumeAccess:
         self, credential: Credential, request: Request, missed: dict[int, None], scans: Scans
     ) -> tuple[Rows, LeaseGranter]:
         scope = self.scope(credential)
+        may_own = self._holdings.has_lease_space(credential)
         granter = rows.LimitedGranter(
             self._leases,
             request,
             missed,
             scope,
             may_cache=self._holdings.has_lease_space(credential, CACHED_SHARE),
-            may_own=self._holdings.has_lease_space(credential),
+            may_own=may_own,
         )
         found = rows.reply(scope, request.message, self._shared.limits, granter, scans)
+        waits = any(one.waits for one in request.message.wanted)
+        if waits and not may_own and not any(one.leased for one in found.inodes):
+            raise Failure(Code.OVERLOADED, "the credential has too many leases")
         if scope.limits_users:
             session = request.message.session
             proofs = ownership_proofs.for_rows(self._shared, credential, session, found)

@@ -109,6 +109,7 @@ async def test_leases_and_locks_are_bounded(rig: Rig):
     ]
     assert sum([(await raw.rows(Wanted(inode)))[inode].leased for inode in made]) == 10
     assert sum([await raw.own(inode) for inode in made]) == 20
+    assert await outcome(raw.rows(Wanted(made[-1], waits=True))) == "OVERLOADED"
     lock = Lock(LockKind.WHOLE, 1, True)
     found = [
         await outcome(raw.ask(ChangeLocks(raw.number, inode, 2, wanted=lock))) for inode in made[:5]
