@@ -58,7 +58,7 @@ class Sizes:
         self._writes = Counter[int]()  # inode -> requests in progress
         # Whether programs can do nothing with the file but append to it.
         self.only_appends: Callable[[int], bool] = lambda _: False
-        self._behind: set[int] = set()  # files that are being opened after a change by others
+        self._behind: set[int] = set()  # files whose size an open has to push, even if unchanged
         # Files with a SETATTR in progress -> the greatest size that was announced meanwhile
         self._setting: dict[int, int | None] = {}
         self._doubted: dict[int, None] = {}  # open files whose announcements may have been missed
@@ -72,6 +72,7 @@ class Sizes:
         self._writes[inode] -= 1
         if not self._writes[inode]:
             del self._writes[inode]
+            self._behind.discard(inode)
 
     async def opened(self, file: BackendFile) -> None:
         """The file may have changed between the kernel's last question and its open."""
@@ -96,6 +97,7 @@ class Sizes:
         if inode in self._writes and self.only_appends(inode):
             # The append has its position already, and later ones wait for it. It will learn the
             # size when it gets the file. So mounts that append all the time announce little.
+            self._behind.add(inode)
             return False
         await self._raise(inode, size.size_bytes)
         file = self._files.get(inode)

@@ -121,13 +121,12 @@ class CachedFile:
         await self.pages.until_read()
 
     async def drop_all(self) -> None:
-        """Return when the kernel shows nothing that was read before this call."""
+        """Drop all pages, which have to be closed."""
         self.doubts += 1
         stuck_at = trio.lowlevel.current_clock().current_time() + STUCK_S
         self._set_drops([*self._drops, stuck_at])
         try:
-            with self.pages.closed():
-                await self.pages.drop()
+            await self.pages.drop()
         finally:
             self._drops.remove(stuck_at)
             self._set_drops(self._drops)
@@ -280,13 +279,29 @@ class CachedFiles:
     # -- the end of leases
 
     async def drop(self, inode: int) -> None:
-        """Return when no program can see what the kernel has read of the file so far."""
+        """Return when no program can see what the kernel has read of the file so far.
+
+        The drop goes on if the caller is cancelled, as a recall is after a second.
+        """
         if file := self._files.get(inode):
-            # It is shielded, so that the client reports the lease to a new leader until the end.
-            with trio.CancelScope(shield=True):
-                await file.drop_all()
+            await self._begin_drop(file).wait()
         else:
             self.note_changed(inode)
+
+    def _begin_drop(self, file: CachedFile) -> trio.Event:
+        """No fill in progress is answered as it is. The event is set when the pages are gone."""
+        done = trio.Event()
+
+        async def drop() -> None:
+            try:
+                await file.drop_all()
+            finally:
+                file.pages.reopen()
+                done.set()
+
+        file.pages.close()
+        self.start_soon(drop)
+        return done
 
     async def drop_for_good(self) -> None:
         """Drop all pages, and answer no fill any more: the next process will."""
@@ -295,20 +310,12 @@ class CachedFiles:
             await file.drop_all()
 
     def drop_soon(self, chosen: Chosen) -> None:
-        """Begin to drop the pages of all these files. No fill in progress is answered as it is."""
+        """Begin to drop the pages of all these files."""
         for file in self._files.values():
             if chosen(file.inode):
-                file.pages.close()
-                self.start_soon(partial(_drop_and_reopen, file))
+                self._begin_drop(file)
 
 
 def files_for(queue: Invalidation) -> CachedFiles:
     """For programs that construct `Pages` or `Sizes` with nothing but a queue of notices."""
     return CachedFiles(Notices(queue.clock, NoticeThreads(queue.kernel)))
-
-
-async def _drop_and_reopen(file: CachedFile) -> None:
-    try:
-        await file.drop_all()
-    finally:
-        file.pages.reopen()

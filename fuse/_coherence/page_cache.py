@@ -17,7 +17,7 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TypeVar
 
 from dfs.runtime.broadcast import Broadcast
@@ -48,7 +48,7 @@ class _Sweep:
 
     span: Range
     may_be_blocked: bool = False  # a request has locked pages there since it was sent
-    is_overtaken: bool = False  # the kernel has got new pages there
+    shown: Ranges = field(default_factory=Ranges)  # pages that the kernel has got since
 
 
 class PageCache:
@@ -101,7 +101,7 @@ class PageCache:
         """The kernel has these pages, or gets them in this step or from a lane."""
         self.visible.add(pages)
         for sweep in self._sweeps:
-            sweep.is_overtaken |= overlap(pages, sweep.span)
+            sweep.shown.add(pages)
 
     # -- requests that lock pages
 
@@ -219,8 +219,10 @@ class PageCache:
                     is_dropped = await self._sweep(sweep, patience_s)
                 finally:
                     self._sweeps.remove(sweep)
-                if is_dropped and not sweep.is_overtaken:
+                if is_dropped:
                     self.visible.remove(hull)
+                    if written := sweep.shown.hull(hull):  # through the cache, so they are new
+                        self.visible.add(written)
                     return
                 patience_s = min(2 * patience_s, REPLACE_AFTER_MAX_S)
 

@@ -179,13 +179,16 @@ class WriteCalls:
     def note_attributes_set(self, pid: int) -> None:
         """A SETATTR is answered now. The kernel will take its size in any case."""
         self._resizer = pid
+        self._events += 1
 
     async def until_attributes_are_set(self) -> None:
         """Return when the kernel has taken the last SETATTR's answer.
 
         Its thread holds the inode's lock until then, and does not sleep before.
         """
-        pid = self._resizer
+        pid, events = self._resizer, self._events
         if pid is not None:
             with self._notices.clock.move_on_after(STALLED_PAUSES * PAUSE_S):
                 await self._notices.until_done_or_blocked(Barrier(self._inode, self.users, pid))
+            if self._events == events:
+                self._resizer = None

@@ -214,6 +214,21 @@ def test_a_drop_does_not_wait_for_the_page_that_a_write_has_locked(offset, lengt
     play(story)
 
 
+def test_a_drop_ends_although_writes_go_on_and_their_pages_are_dropped_next_time():
+    async def story(at):
+        handle = await at.open(os.O_RDWR)
+        await at.fill(handle, 0, 4)
+        at.kernel.holds = True
+        dropped = await at.start(at.pages.files.drop, at.inode)
+        await at.write(handle, PAGE, OLD)
+        at.kernel.finish()
+        await at.start(at.pages.files.drop, at.inode)
+        assert dropped
+        assert at.file.pages.visible.hull((0, END)) == (PAGE, 2 * PAGE)
+
+    play(story)
+
+
 def test_a_write_back_is_answered_for_a_drop_and_never_extends_the_file():
     async def story(at):
         kept = []
