@@ -52,6 +52,7 @@ session.
 
     no leadership                 NOT_LEADER, with the leader's address; or UNAVAILABLE, when this
                                   master is elected and does not know yet what was committed
+    the state is still empty      UNAVAILABLE, until it has its level (`master.upgrade`)
     leadership without a lease    UNAVAILABLE: another master may lead already. Notices of closed
                                   files are accepted anyway. So are heartbeats, but their answer
                                   waits for the lease
@@ -295,6 +296,8 @@ class Leadership:
 
     def answer(self, request: Request) -> Any:
         """Answer a request to the leader. Raises Failure."""
+        if self.upgrade.is_founding:
+            raise Failure(Code.UNAVAILABLE, f"{self._env.name} is still setting up the new cluster")
         message = type(request.message)
         if message not in _LEASE_FREE and not self._raft.may_read():
             if message is RegisterOpens:  # its session must not expire because masters are slow

@@ -6,6 +6,9 @@ any release. Clients count only while they have a session, and only for levels t
 
 As soon as the leader begins to raise the level, chunkservers and clients that are too old cannot
 register any more. Masters that are too old are refused by every other master (`master.raft`).
+
+An empty state has no older release to go back to. Its leader raises the level before it serves
+anybody, as far as the masters know it that have a link. Those that start later must know it, too.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ from master.state import founding, queries
 from master.state.commands import CommandBatch, RaiseLevel
 from master.state.level import level_of
 from master.state.snapshots import NEW_NS
+from master.tables import Tables
 
 log = logging.getLogger(__name__)
 
@@ -45,22 +49,31 @@ class Upgrade:
         self._chunkservers, self._sessions = chunkservers, sessions
         self._needed = level_of(shared.tables)  # the level of the state, or the one it rises to
         self._began_at = self._needed
+        self.is_founding = _is_empty(shared.tables)  # until the state has its first level
         # Whether a recovery has found packs. Then servers that are away have known their level.
         self.has_packs: Callable[[], bool] = required(lambda: False)
 
     async def run(self) -> None:
         """Raise the level as soon as all nodes know the next one. Returns at the highest."""
+        if self.is_founding:
+            await self._raise_as_far_as_known()
+            self.is_founding = False
         while level_of(self._tables) < HIGHEST:
             await self._env.clock.sleep(LOOK_EVERY_S)
-            while level_of(self._tables) < HIGHEST and not self.awaits() and await self._raise():
-                pass
+            await self._raise_as_far_as_known()
+
+    async def _raise_as_far_as_known(self) -> None:
+        while level_of(self._tables) < HIGHEST and not self.awaits() and await self._raise():
+            pass
 
     async def _raise(self) -> bool:
         """Returns whether the level has risen."""
         level = self._needed = self._next_level()
         now_ns = self._raft.clock.now_ns()
-        is_new = self._began_at == 0 and now_ns - queries.born_ns(self._tables) < NEW_NS
-        founding_id = founding.new_id(self._env.random) if level == SPEED else 0
+        is_young = self.is_founding or now_ns - queries.born_ns(self._tables) < NEW_NS
+        is_new = self._began_at == 0 and is_young
+        gets_id = level_of(self._tables) < SPEED <= level
+        founding_id = founding.new_id(self._env.random) if gets_id else 0
         batch = CommandBatch(now_ns, (encode(RaiseLevel(level, is_new, founding_id)),))
         try:
             await self._raft.commit(formats.pack_raise(encode(batch)))
@@ -74,10 +87,9 @@ class Upgrade:
         return True
 
     def _next_level(self) -> int:
-        """From `HARDWARE` on, one entry of the log passes all levels that the nodes know.
-
-        So a further level adds no commit to the start of a cluster, and simulator seeds stay valid.
-        """
+        """One entry of the log passes several levels, unless a master may need each by itself."""
+        if self.is_founding and not any(self._laggards(HIGHEST)):
+            return HIGHEST
         level = level_of(self._tables) + 1
         while HARDWARE <= level < HIGHEST and not any(self._laggards(level + 1)):
             level += 1
@@ -92,7 +104,9 @@ class Upgrade:
 
     def _laggards(self, level: int) -> Iterator[str]:
         for master in self._raft.members():
-            yield from _lags(f"master {master}", self._raft.release_of(master), level)
+            release = self._raft.release_of(master)
+            if release is not None or not self.is_founding:
+                yield from _lags(f"master {master}", release, level)
         for server, _, _ in queries.servers(self._tables):
             live = self._chunkservers.connected(server)
             release = None if live is None else live.release
@@ -128,6 +142,10 @@ class Upgrade:
         opened = await handler(request)
         _admit(who, message.release, LEVELS[self._needed].clients)
         return opened
+
+
+def _is_empty(tables: Tables) -> bool:
+    return queries.born_ns(tables) == 0
 
 
 def _admit(who: str, release: Release, needed: int) -> None:

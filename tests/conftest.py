@@ -230,6 +230,15 @@ def new_interpreters(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
+def from_level_0(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a simulated cluster begin at level 0, like one that the first release has made.
+
+    The level then rises as in an upgrade: after a second, and as far as all nodes know it.
+    """
+    monkeypatch.setattr("master.upgrade._is_empty", lambda tables: False)
+
+
+@pytest.fixture
 def even_links(monkeypatch: pytest.MonkeyPatch) -> None:
     """Give all simulated links the mean latency, for a test that bounds a number of round trips.
 

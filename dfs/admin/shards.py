@@ -8,7 +8,6 @@ from dataclasses import replace
 from dfs import config
 from dfs.admin import shard_settings
 from dfs.client import Client, open_client
-from dfs.client._new_level import leader_status, wait_for_level
 from dfs.client.client import no_shard
 from dfs.client.masters.direct_queries import cluster_view
 from dfs.errors import Code, Failure
@@ -93,11 +92,10 @@ async def _masters_of(client: Client) -> tuple[str, ...]:
 
 
 async def must_have_level(client: Client) -> None:
-    """Waits a little for servers that are away, since those of a new shard are still starting."""
+    """Raises Failure, which names the nodes that hold the level back."""
     if client.shared.sessions.level >= SHARDS:
         return
-    ask = leader_status(client)
-    status = await wait_for_level(client.shared.env, ask, SHARDS, waits_for_absent=True)
+    status = await client.cluster_call(GetClusterStatus(), ClusterStatus)
     if status.level < SHARDS:
         awaited = status.level_awaits
         text = f"shards and regions begin when all servers of shard {client.shard} run dfs"

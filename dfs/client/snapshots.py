@@ -18,11 +18,9 @@ from typing import Any
 from msgspec.structs import replace
 
 from dfs.client import Client
-from dfs.client._new_level import LOOK_S as LOOK_S
-from dfs.client._new_level import LOOKS as LOOKS
-from dfs.client._new_level import leader_status, wait_for_level
 from dfs.client.shards.clients import naming_shard, with_each
 from dfs.errors import Code, Failure, quoted
+from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.snapshots import (
     LEVEL,
     TOO_EARLY,
@@ -39,6 +37,8 @@ from dfs.messages.snapshots import (
 from dfs.namespace.shared_settings import name_at, schedule_terms
 from dfs.rpc.codec import Message
 from dfs.upgrade.levels import LEVELS, REWIND
+
+LOOKS, LOOK_S = 40, 0.25  # unused; older programs import them
 
 
 async def create(
@@ -178,5 +178,5 @@ async def has_level(client: Client, level: int) -> bool:
     """Whether the cluster has that level. Older masters do not know its messages."""
     if client.shared.sessions.level >= level:
         return True
-    status = await wait_for_level(client.shared.env, leader_status(client), level)
+    status = await client.cluster_call(GetClusterStatus(), ClusterStatus)
     return status.level >= level

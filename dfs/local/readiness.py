@@ -8,8 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 import trio
 
 from dfs import config
-from dfs.client._new_level import wait_for_level
-from dfs.client.masters.direct_queries import Answer, ask_all, leader_among
+from dfs.client.masters.direct_queries import Answer, ask_all, best_view, leader_among
 from dfs.errors import Code, Failure, first_failure
 from dfs.local import processes
 from dfs.local.launcher import Child
@@ -18,7 +17,6 @@ from dfs.local.state import State
 from dfs.messages.cluster import ClusterStatus
 from dfs.rpc.retry import Backoff
 from dfs.runtime import Env
-from dfs.upgrade.levels import HIGHEST
 
 _ASK_TIMEOUT_S = 2.0
 _LAST_LINES = 4
@@ -35,20 +33,20 @@ class Cluster:
     async def ready(self) -> None:
         """Return when every master answers, one leads, and all chunkservers are registered.
 
-        This also waits for the level, without which a new cluster refuses snapshots and volumes.
+        After an upgrade this also waits for the level, unless an older node holds it back.
         """
-        await wait_for_level(self._env, self._status_when_complete, HIGHEST)
-
-    async def _status_when_complete(self) -> ClusterStatus:
         backoff = Backoff(self._env, self._settings.rpc)
         while True:
             answers = await ask_all(self._env, self._settings, _ASK_TIMEOUT_S)
-            leader = leader_among(answers)
             missing = lacking(answers, self._wanted.chunkservers)
+            if not missing and not _is_rising(best_view(answers)):
+                return
             self.lacking = missing or "the cluster's level is still rising"
-            if not missing and leader and leader.status:
-                return leader.status
             await backoff.wait()
+
+
+def _is_rising(status: ClusterStatus | None) -> bool:
+    return status is not None and status.level < status.release.level and not status.level_awaits
 
 
 def lacking(answers: list[Answer], chunkservers: int) -> str:

@@ -46,7 +46,6 @@ from dfs.layout import CHUNK_BYTES, CONTENTS_MAX_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
 from dfs.runtime.real import RealEnv
-from dfs.upgrade.levels import AT_REST
 
 MIB = 1 << 20
 READ_BYTES, READ_RUNS = 256 * MIB, 3  # of the largest files
@@ -147,8 +146,6 @@ async def connected(root: Path) -> AsyncIterator[Client]:
     limits = dataclasses.replace(settings.limits, local_replicas=0)
     remote = dataclasses.replace(settings, limits=limits)
     async with open_client(RealEnv("bench"), remote, "bench") as client:
-        while client.shared.sessions.level < AT_REST:  # noqa: ASYNC110
-            await trio.sleep(0.2)
         yield client
 
 

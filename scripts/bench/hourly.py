@@ -41,7 +41,6 @@ from dfs.client import Client, snapshots
 from dfs.config import MasterLimits
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.snapshots import Snapshot
-from dfs.upgrade.levels import REWIND
 
 ROW_BYTES, DAY_HOURS, DAYS_KEPT, GOAL = 1000, 24, 7, 0.8
 REPORTED_S = 10.0  # until the leader knows what the disks hold
@@ -125,7 +124,6 @@ async def measure(daily: Variant, hourly: Variant, hours: int, hour_s: float) ->
     async with connected(daily.root) as first, connected(hourly.root) as second:
         both = (daily, first), (hourly, second)
         for _, client in both:
-            await snapshots.has_level(client, REWIND)
             for schedule in (await snapshots.listed(client)).schedules:
                 await snapshots.schedule(client, schedule.every_s, 0)
         for hour in range(hours):

@@ -29,7 +29,6 @@ from dfs.client import Client, classes, snapshots
 from dfs.layout import CHUNK_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
-from dfs.upgrade.levels import AT_REST
 
 MIB, WRITE_BYTES = 1 << 20, 4096
 BUDGET_BYTES = 2 * MIB
@@ -59,8 +58,6 @@ async def measure(root: Path, count: int) -> float:
     places = Random(1).choices(range(0, CHUNK_BYTES, WRITE_BYTES), k=count)
     ends = range(CHUNK_BYTES - count * WRITE_BYTES, CHUNK_BYTES, WRITE_BYTES)
     async with connected(root, sync=False) as client:
-        while client.shared.sessions.level < AT_REST:  # noqa: ASYNC110
-            await trio.sleep(0.2)
         return max(
             await series(root, client, "overwrite", CHUNK_BYTES, places),
             await series(root, client, "append", ends[0], ends),

@@ -38,7 +38,7 @@ def test_warm_status_and_clear_beside_a_running_client(dfs: Dfs, config: Path) -
     dfs.ok("mkdir", ":/below")
     for name in (":/a", ":/below/b"):
         dfs.write(name, DATA)
-    until(lambda: dfs("cache", "warm", ":") == 0, 30)  # a new cluster's level has to rise
+    dfs.ok("cache", "warm", ":")
     assert dfs.out == b"2 files, 586K: 586K added\n"
     with connect(config) as fs:
         assert read(fs, dfs.path(":/a")) == DATA

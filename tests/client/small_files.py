@@ -5,7 +5,6 @@ from __future__ import annotations
 from dfs.client import Client, OpenFile
 from dfs.client.chunks.write_batches import GATHER_S
 from dfs.messages.common import ROOT
-from master import upgrade
 from tests.client.scene import Scene, create, pattern
 
 TAR_RECORD_BYTES = 10240
@@ -22,8 +21,6 @@ async def write_like_tar(client: Client, name: bytes, data: bytes) -> OpenFile:
 
 async def unpack(s: Scene, client: Client, count: int) -> Files:
     """Write files. The last ones are still waiting for their batch when this returns."""
-    while client.shared.sessions.level < upgrade.HIGHEST:
-        await s.clock.sleep(0.1)
     files = {}
     for number in range(-2, count):
         if number == 0:  # the client has preallocated chunks by now

@@ -14,7 +14,6 @@ from dfs.messages.chunks import Clearing
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import CHUNKS_MAX
 from dfs.messages.operations import Create, SetAttributes
-from dfs.upgrade.levels import EVERY_DAY
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import read_file, simulate
 
@@ -127,8 +126,6 @@ def test_seeking_skips_a_nearly_endless_hole(tmp_path: Path) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("a") as one:
             await cluster.until_registered(one, 3)
-            while one.shared.sessions.level < EVERY_DAY:
-                await cluster.world.clock.sleep(0.5)
             file = await small_file(one, b"file")
             for place in places:
                 await file.write(place, b"x" * BLOCK_BYTES)

@@ -21,7 +21,6 @@ from dfs.messages.common import ROOT
 from dfs.messages.metadata import GetChunks
 from dfs.messages.operations import MakeDirectory, Rename, SetAttributes
 from dfs.messages.rows import GetRows, Wanted
-from dfs.upgrade.levels import SPEED
 from tests.client.scene import MIB, Scene, create, damage, play
 from tests.simulation.cluster import CACHE_DIR
 from tests.support import sim_disk_cache
@@ -35,8 +34,6 @@ async def fill(s: Scene, count: int, size: int = SIZE) -> dict[bytes, bytes]:
     numbers = random.Random(1).sample(range(count), count)
     files = {b"%04d" % number: text(number, SIZE).ljust(size)[:size] for number in numbers}
     async with s.mount("writer") as client:
-        while client.shared.sessions.level < SPEED:
-            await s.clock.sleep(0.25)
         for name, data in files.items():
             file = await create(client, name, exclusive=True)
             await file.write(0, data)

@@ -139,6 +139,7 @@ def test_links_lead_to_the_same_path_and_a_real_name_wins(tmp_path: Path) -> Non
     with_snapshot(tmp_path, check)
 
 
+@pytest.mark.usefixtures("from_level_0")
 def test_the_name_does_not_exist_before_the_level_has_risen(tmp_path: Path) -> None:
     async def main(s: Scene) -> None:
         async with s.command() as client:

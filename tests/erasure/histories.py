@@ -359,7 +359,6 @@ def run_seed_with_mirror(directory: Path, seed: int) -> None:
         await mirrored(sites)
         async with sites.a.client() as at_source, sites.b.client() as at_mirror:
             a, b = Site(sites.a.cluster, at_source, "a-"), Site(sites.b.cluster, at_mirror, "b-")
-            await a.until_possible()
             history = History(a, chance)
             await a.mkdir(*FIXED)
             for number in range(3):

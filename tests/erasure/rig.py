@@ -10,7 +10,7 @@ from pathlib import Path
 from dfs.client import Client, erasure, snapshots
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
-from dfs.messages.erasure import LEVEL, ErasurePlan, ErasureReport, Outcome, Place, PlanErasure
+from dfs.messages.erasure import ErasurePlan, ErasureReport, Outcome, Place, PlanErasure
 from dfs.messages.operations import (
     Keep,
     MakeLink,
@@ -95,10 +95,6 @@ class Site:
     @property
     def tables(self):
         return self.cluster.leading().tables
-
-    async def until_possible(self) -> None:
-        while self.client.shared.sessions.level < LEVEL:
-            await self.clock.sleep(0.25)
 
     async def until(self, holds: Callable[[], object], timeout_s: float = 120) -> None:
         deadline = self.clock.monotonic() + timeout_s
@@ -245,7 +241,6 @@ def play(
         async with cluster.client(hard=True) as client:
             await cluster.until_registered(client, len(cluster.chunkservers))
             site = Site(cluster, client)
-            await site.until_possible()
             await scene(site)
             await site.trees()
             await site.must_be_sound()

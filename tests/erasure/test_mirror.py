@@ -31,8 +31,6 @@ async def both(sites):
     await mirrored(sites)
     async with sites.a.client() as at_source, sites.b.client() as at_mirror:
         a, b = Site(sites.a.cluster, at_source, "a-"), Site(sites.b.cluster, at_mirror, "b-")
-        await a.until_possible()
-        await b.until_possible()
         await a.mkdir(b"/case")
         await a.write(b"/" + SECRET, marked(SECRET))
         await a.write(b"/case/" + SECRET + b"-old", SECRET)

@@ -38,7 +38,6 @@ class Cluster(Machines):
         for host in (*self.masters, *self.chunkservers):
             self.start(host)
         self.links.hosts.wait_for("all chunkservers", self._are_all_in_service)
-        self.links.hosts.wait_for("the cluster's level", self._has_its_level)
         self.start(CLIENT)
 
     def _configure(self, host: str, settings: Mapping[str, Mapping[str, object]]) -> None:
@@ -63,11 +62,6 @@ class Cluster(Machines):
 
     def _are_all_in_service(self) -> bool:
         return self.dfs("node", "list", check=False).count("in service") == len(self.chunkservers)
-
-    def _has_its_level(self) -> bool:
-        """A mount that starts earlier works for a moment as in the first release."""
-        leader = self.status()["leader"]
-        return bool(leader) and leader["level"] == leader["release"]["level"]
 
     def endpoint(self, host: str) -> str:
         return f"{self.links.address(host)}:{PORT}"

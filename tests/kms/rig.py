@@ -25,7 +25,6 @@ from dfs.kms.settings import path_in
 from dfs.kms.transit import open_transit
 from dfs.kms.wrapped import key_file_text
 from dfs.messages.common import ROOT
-from dfs.upgrade.levels import KMS
 from master.backup.format import Reader
 from tests.gateway.s3.inside import SECRET, USERS, Inside, access_key
 from tests.kms.services import OPERATOR, SERVER, FakeService
@@ -101,8 +100,6 @@ class Rig(Packs):
         return open_transit(self.env, path_in(self.client.shared.config), token_file)
 
     async def add(self, id_: str = "acme", *buckets: str, transit_key: str | None = None) -> None:
-        while self.client.shared.sessions.level < KMS:
-            await self.clock.sleep(0.5)
         choice = ServiceChoice(token_file=OPERATOR_TOKEN)
         await kms.add(self.session, id_, buckets or ("bucket",), transit_key, choice)
 

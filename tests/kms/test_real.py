@@ -20,7 +20,6 @@ from botocore.exceptions import BotoCoreError, ClientError
 from dfs.gateway.s3.store.encryption import DATA_KEY
 from dfs.gateway.s3.store.key_ids import DataKey
 from dfs.kms.wrapped import parse_key_file
-from dfs.upgrade.levels import KMS
 from tests.kms.rig import decompressed, spellings
 from tests.kms.site import Site, running_site
 from tests.support.endpoints import asked, free_port, listens
@@ -149,7 +148,6 @@ def test_nothing_is_lost_while_vault_is_rotated_sealed_and_restarted(site, tmp_p
     pack(site, tmp_path)
     s3 = site.s3()
     s3.create_bucket(**BUCKET)
-    until(lambda: site.local.overview()["leader"]["level"] >= KMS)
     site.dfs("kms", "add", "acme", "--bucket", "invoices", *site.as_operator)
     upload, load = begin_upload(s3, "parts", DATA), Load(site, s3)
     with load.running():
@@ -201,7 +199,6 @@ def test_signed_urls_forms_and_a_singly_encrypted_file(site):
     site.configure()
     s3, http = site.s3(), urllib3.PoolManager(retries=False)
     s3.create_bucket(**BUCKET)
-    until(lambda: site.local.overview()["leader"]["level"] >= KMS)
     site.dfs("kms", "add", "acme", "--bucket", "invoices", *site.as_operator)
     headers = {"x-amz-server-side-encryption": "aws:kms"}
     headers["x-amz-server-side-encryption-aws-kms-key-id"] = "acme"
@@ -283,7 +280,6 @@ def test_what_an_earlier_release_has_encrypted_stays_readable(site, tmp_path):
     site.local.ok("up")
     assert all_is_readable()
     site.configure()
-    until(lambda: site.local.overview()["leader"]["level"] >= KMS)
     add = "kms", "add", "acme", "--bucket", "invoices", *site.as_operator
     with gateway_of(site, old):
         assert "runs dfs 0.10.0: upgrade it first" in site.attempt(*add).stderr

@@ -7,8 +7,6 @@ from contextlib import AsyncExitStack, contextmanager
 from dfs.client.rows.dependent_caches import NoCaches, every
 from dfs.messages.common import ROOT
 from dfs.runtime.broadcast import Broadcast
-from dfs.upgrade.levels import HIGHEST
-from master.state.level import level_of
 from tests.support.scenarios import simulate, write_file
 
 
@@ -109,10 +107,6 @@ def play(tmp_path, story, *, nodes, **how):
                 client = await stack.enter_async_context(cluster.client(name, sync=False))
                 if not scene.inode:
                     await cluster.until_registered(client, 3)
-                    await scene.until(
-                        lambda: level_of(cluster.leadership().leases._tables) == HIGHEST
-                    )
-                    await client.shared.sessions.refresh()
                     scene.inode = await write_file(client, b"f", b"data", sync=True)
                 file = await client.open_file(scene.inode, ROOT, write=True)
                 scene.nodes.append(Node(name, client, file))

@@ -139,7 +139,7 @@ def test_a_writer_does_not_starve_beside_a_stream_of_operations(tmp_path):
         async with trio.open_nursery() as nursery:
             for node in others:
                 nursery.start_soon(change, node)
-            for _ in range(3):
+            for _ in range(4):
                 await at.until(lambda: not writer.lease.is_owned)
                 await at.clock.sleep(0.05)
                 with at.clock.move_on_after(0.3) as scope:

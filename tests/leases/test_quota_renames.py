@@ -30,7 +30,7 @@ from dfs.messages.volumes import SetVolume, VolumeStep
 from dfs.namespace import _reassigning
 from dfs.namespace.flags import IMMUTABLE
 from dfs.namespace.queries import find_inode
-from dfs.upgrade.levels import HIGHEST, QUOTA_RENAMES
+from dfs.upgrade.levels import HIGHEST
 from master.check.findings import Found
 from master.check.state import check_state
 from master.clients import operations
@@ -53,7 +53,6 @@ class Scene:
         self.cluster, self.client = cluster, client
 
     async def build(self):
-        await self.until(lambda: self.client.shared.sessions.level >= QUOTA_RENAMES)
         self.all = await self.with_quota(b"all", ROOT_INODE)
         self.old = await self.with_quota(b"old", self.all)
         self.new = await self.with_quota(b"new", self.all)

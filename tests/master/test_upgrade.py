@@ -16,6 +16,7 @@ from master.state.level import level_of
 from tests.master.chunks.fake_servers import FakeCluster
 from tests.simulation.world import World
 
+pytestmark = pytest.mark.usefixtures("from_level_0")
 LONG_S = 8.0  # the leader looks every second
 
 

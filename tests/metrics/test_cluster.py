@@ -200,6 +200,7 @@ def test_without_a_leader_nobody_is_ready(tmp_path: Path, expected_logs: Expecte
             for name in cluster.running:
                 if name != follower:
                     cluster.world.restart(name)
+            await cluster.world.clock.sleep(0.1)  # until they listen
             for name in (*cluster.running, *CHUNKSERVERS, "client"):
                 await cluster.until_ready(name)
 

@@ -33,10 +33,8 @@ from dfs.namespace.tables import DENTRIES, EXTENTS, INODES, ROW_TABLES, Readable
 from dfs.rpc.codec import Message
 from dfs.runtime import Env
 from dfs.runtime.current import current_env
-from dfs.upgrade.levels import MIRROR
 from master.mirror import source
 from master.state import StateMachine, snapshots
-from master.state.level import level_of
 from master.state.mirror import records
 from master.state.past import AsOf
 from tests.simulation.cluster import Knobs, SimCluster
@@ -127,8 +125,6 @@ class SimSite:
         await self.start_link()
 
     async def start_link(self) -> None:
-        while level_of(self.tables) < MIRROR:
-            await self.world.clock.sleep(0.1)
         self.world.spawn(self.link, self._run_link)
 
     async def _run_link(self, env: Env) -> None:

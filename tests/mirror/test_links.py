@@ -1,7 +1,6 @@
 """A mirror cannot count, so a link with a download limit serves no downloads there."""
 
 from dfs.gateway.web.gateway import Gateway
-from dfs.upgrade.levels import GATEWAY_LIMITS
 from tests.gateway.web.site import ANN, Site, User
 from tests.mirror.sites import play
 from tests.support.web_shares import share, status
@@ -12,8 +11,6 @@ def test_a_mirror_serves_only_links_without_a_download_limit(tmp_path, expected_
 
     async def scene(sites):
         async with sites.a.client() as source:
-            while source.level < GATEWAY_LIMITS:
-                await source.env.clock.sleep(0.5)
             site = Site(scene=None, gateways=[Gateway(source.env, source)], mount=source)
             await site.gateways[0].parts.accounts.add(ANN)
             await site.folder(ANN, "/ann")

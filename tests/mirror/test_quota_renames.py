@@ -8,7 +8,6 @@ from dfs.messages.common import ROOT
 from dfs.messages.mirror import Demote, Promote
 from dfs.messages.operations import Rename, TemporaryStep
 from dfs.namespace import _reassigning
-from dfs.upgrade.levels import QUOTA_RENAMES
 from master.state import quota_use
 from tests.mirror.sites import inode_at, make_directory, play, write
 from tests.support.sim_shards import Root
@@ -18,7 +17,6 @@ NAMES = 4  # of the tree
 
 
 async def prepare(sites, client) -> Rename:
-    await sites.until(lambda: client.level >= QUOTA_RENAMES)
     paths = b"old", b"new", b"old/tree", b"old/tree/sub"
     old, new, *_ = [await make_directory(client, path) for path in paths]
     for path in (b"old/tree/file", b"old/tree/sub/file"):

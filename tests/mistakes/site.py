@@ -140,9 +140,9 @@ class Site(SimCluster):
     async def until_safe(self) -> None:
         await self.until(lambda health: health.state is State.SAFE, 120.0)
 
-    async def until_level(self) -> None:
-        """Wait until all servers are there, and the state has its highest level."""
-        while not self.leader() or self.leadership().upgrade.awaits() or not self.is_redundant():
+    async def until_complete(self) -> None:
+        """Wait until all servers are there."""
+        while not self.leader() or not self.is_redundant():
             await self.wait(0.2)
         await self.wait(1.5)
 
@@ -176,7 +176,7 @@ def at_site(
     async def main() -> None:
         site = Site(world, directory, masters, chunkservers)
         await site.start()
-        await (site.until_leader() if is_new else site.until_level())
+        await (site.until_leader() if is_new else site.until_complete())
         await scenario(site)
 
     world.run(main)

@@ -202,6 +202,7 @@ def test_an_idle_cluster_makes_no_leap(tmp_path: Path, monkeypatch: pytest.Monke
     at_site(tmp_path, scenario, masters=1, chunkservers=0)
 
 
+@pytest.mark.usefixtures("from_level_0")
 def test_a_leap_just_before_the_level_rises_is_undone_too(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
         await new_directory_is_off_s(site, b"first")
@@ -216,6 +217,7 @@ def test_a_leap_just_before_the_level_rises_is_undone_too(tmp_path: Path) -> Non
     at_site(tmp_path, scenario, masters=1, is_new=True)
 
 
+@pytest.mark.usefixtures("from_level_0")
 def test_the_time_is_not_set_back_while_an_older_master_could_not_follow(tmp_path: Path) -> None:
     async def scenario(site: Site) -> None:
         with pytest.raises(Failure, match="once all servers run"):

@@ -14,7 +14,6 @@ from typing import Any
 
 import pytest
 
-from dfs.upgrade.levels import HIGHEST
 from tests.local.ports import base_port
 from tests.waiting import until
 
@@ -216,7 +215,6 @@ def test_the_verdict_after(row: Callable[[Machines], None], machines: Machines) 
 )
 def test_a_killed_master_refuses_its_damaged_log(machines: Machines) -> None:
     begin(machines)
-    until(lambda: machines.status()["leader"]["level"] == HIGHEST)  # low levels have no such log
     for n in range(3):
         assert machines.dfs("mkdir", f"/{n}").returncode == 0
     machines.stop("m", signal.SIGKILL)

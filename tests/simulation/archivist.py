@@ -26,7 +26,6 @@ from dfs.chunk import item_sets
 from dfs.client import Client, classes, open_client, snapshots
 from dfs.errors import Failure
 from dfs.messages.classes import NEVER, StorageClass
-from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.mirror import EndMirror
 from dfs.messages.operations import RemoveDirectory, Unlink
@@ -34,7 +33,6 @@ from dfs.messages.trash import EmptyTrash
 from dfs.namespace.records import key_number
 from dfs.namespace.tables import EXTENTS
 from dfs.runtime import Env
-from dfs.upgrade.levels import AT_REST
 from master.state import packs, queries, storage_classes
 from master.tables import SETTINGS
 from tests.simulation import checks
@@ -72,8 +70,6 @@ class Archivist:
     async def prepare(self, client: Client) -> None:
         if self._packing.bucket:
             await self._stage.world.start(sim_bucket.NODE, self._stage.outside.run)
-        while (await client.cluster_call(GetClusterStatus())).level < AT_REST:
-            await self._stage.world.clock.sleep(LOOK_S)
         key = "key" * self._packing.key
         for name, (k, m) in zip(CLASSES, cycle(self._packing.codes)):
             one = StorageClass(0, name, 0, k, m, key=key)

@@ -61,8 +61,6 @@ class Database:
             self.cluster.client("writer", sync=False, hard=self.is_hard) as self.client,
             trio.open_nursery() as nursery,
         ):
-            while self.client.shared.sessions.level < upgrade.HIGHEST:
-                await env.clock.sleep(0.1)
             create = Create(self.client.root_inode, b"db", 0o644, False, ROOT)
             self.file = await self.client.create_file(create)
             await self.write(FIRST)

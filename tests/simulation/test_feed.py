@@ -41,8 +41,6 @@ def with_client(
 ) -> None:
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("one") as one:
-            while one.shared.sessions.level < service.LEVEL:
-                await cluster.world.clock.sleep(0.5)
             await work(cluster, one)
 
     simulate(directory, scenario, knobs=knobs, masters=masters)

@@ -89,8 +89,6 @@ class Old:
 
 async def frozen(s: Scene, name: bytes, *, is_packed: bool = False) -> OpenFile:
     async with s.mount("yesterday") as client:
-        while client.shared.sessions.level < upgrade.HIGHEST:
-            await s.clock.sleep(0.5)
         file = await create(client, name)
         await file.write(0, OLD)
         await file.close()

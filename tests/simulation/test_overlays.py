@@ -32,7 +32,6 @@ from dfs.messages.operations import CommitWrite, ReplaceChunk, SetAttributes, Un
 from dfs.messages.snapshots import RemoveSnapshot
 from dfs.namespace.records import key
 from dfs.runtime import Env
-from dfs.upgrade.levels import AT_REST
 from master.check.findings import Kind
 from master.state.commands import MendRecords, RecordChange
 from master.tables import CHUNKS
@@ -52,8 +51,6 @@ async def freeze(client: Client) -> None:
 
 
 async def frozen_file(s: Scene, client: Client) -> OpenFile:
-    while client.shared.sessions.level < AT_REST:
-        await s.clock.sleep(0.5)
     file = await create(client)
     await file.write(0, OLD)
     await freeze(client)

@@ -19,7 +19,6 @@ from dfs.messages.common import ROOT
 from dfs.messages.metadata import Numbered, Submit, SubmitDone
 from dfs.messages.operations import DropReplicas, MakeDirectory, Unlink
 from dfs.rpc import Request
-from dfs.upgrade.levels import HIGHEST
 from master.backup import actions as meta_work
 from master.backup import refounding, survivor
 from master.backup.format import Header, frames
@@ -507,8 +506,6 @@ def test_what_was_deleted_after_the_dump_is_listed_as_missing(
     async def scenario(cluster: SimCluster) -> None:
         async with cluster.client("client-1") as client:
             await cluster.until_registered(client, 3)
-            while client.shared.sessions.level < HIGHEST:
-                await cluster.world.clock.sleep(0.5)
             await write_file(client, b"kept", content(2, 1 << 20), sync=True)
             await snapshots.create(client, b"sound")
             inode = await write_file(client, b"deleted later", content(1, 1 << 20), sync=True)

@@ -14,7 +14,6 @@ from dfs.client.disk_cache._health import AVOID_MIN_S, BAD_READS, CacheHealth
 from dfs.client.metrics import ClientMetrics
 from dfs.client.prefetch import whole_chunks
 from dfs.messages.common import ROOT
-from dfs.upgrade.levels import HIGHEST
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import CACHE_DIR, SimCluster
 from tests.simulation.faults.sick_reads import (
@@ -29,7 +28,7 @@ from tests.simulation.faults.sick_reads import (
 from tests.simulation.mutants.directed_runs import check_found, names_in
 from tests.simulation.taps import Taps
 from tests.support import sim_disk_cache
-from tests.support.scenarios import simulate, until, write_file
+from tests.support.scenarios import simulate, write_file
 
 SERVERS = [f"chunkserver-{n}" for n in (1, 2, 3)]  # by default these are their zones, too
 
@@ -40,8 +39,6 @@ def with_file(work):
     async def main(cluster: SimCluster) -> None:
         async with cluster.client() as writer:
             await cluster.until_registered(writer, 3)
-            await until(cluster, writer, lambda status: status.level == HIGHEST)
-            await cluster.world.clock.sleep(2.0)  # until the masters have an id for caches
             inode = await write_file(writer, b"f", DATA, sync=True)
         await work(cluster, inode)
 

@@ -23,7 +23,6 @@ from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SYNC
 
 OLD, NEW = pattern(100_000), pattern(100_000, 1)
-LEVEL_S = 3.0  # until a new cluster has snapshots
 
 
 async def take(s: Scene) -> Snapshot:
@@ -77,7 +76,6 @@ def test_a_write_that_only_a_cut_off_primary_has_changes_no_snapshot(
                 has_written.set()
                 await trio.sleep_forever()
 
-        await s.clock.sleep(LEVEL_S)
         s.world.spawn("writer", write)
         await has_written.wait()
         s.world.crash("writer")
@@ -100,7 +98,6 @@ def test_fsync_tells_of_data_that_a_chunk_had_lost_before_it_was_copied(
     expected_logs("")
 
     async def main(s: Scene) -> None:
-        await s.clock.sleep(LEVEL_S)
         async with s.mount() as client:
             file = await written(client)
             await file.write(0, NEW)
@@ -125,7 +122,6 @@ def test_a_copy_keeps_its_holes_though_the_chunk_has_a_new_version(
     expected_logs("")
 
     async def main(s: Scene) -> None:
-        await s.clock.sleep(LEVEL_S)
         async with s.mount() as client:
             file = await written(client)
             await take(s)
@@ -151,7 +147,6 @@ def test_an_old_client_that_has_missed_a_snapshot_loses_its_session(
     monkeypatch.setattr(upgrade, "HIGHEST", AT_REST - 1)  # later levels refuse such a client
 
     async def main(s: Scene) -> None:
-        await s.clock.sleep(LEVEL_S)
         monkeypatch.setattr(sessions, "OURS", UNREPORTED)
         async with s.mount() as old:
             await old.attributes(old.root_inode)
@@ -177,7 +172,6 @@ def test_a_location_that_was_told_before_a_snapshot_is_not_believed_after_it(
     expected_logs("")
 
     async def main(s: Scene) -> None:
-        await s.clock.sleep(LEVEL_S)
         async with s.mount() as client:
             file = await written(client)
             locations, not_now = file._state._locations, Failure(Code.UNAVAILABLE, "not now")
@@ -207,7 +201,6 @@ def test_no_snapshot_is_taken_while_nobody_can_sync_a_chunk(
     expected_logs("")
 
     async def main(s: Scene) -> None:
-        await s.clock.sleep(LEVEL_S)
         async with s.command() as client:
             file = await create(client)
             await file.write(0, OLD)
@@ -229,7 +222,6 @@ def test_a_leader_ends_while_it_commits_a_change_of_the_snapshots(
     expected_logs("")
 
     async def main(s: Scene) -> None:
-        await s.clock.sleep(LEVEL_S)
         async with s.mount() as client, trio.open_nursery() as nursery:
             await written(client)
             snapshot, proposals = await take(s), s.cluster.leading().raft.proposals

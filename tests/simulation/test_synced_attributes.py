@@ -13,7 +13,6 @@ from dfs.client import Client, OpenFile
 from dfs.messages.common import ROOT, Attributes, Credentials
 from dfs.messages.operations import Create, SetAttributes
 from dfs.runtime import Env
-from dfs.upgrade.levels import HIGHEST
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
@@ -48,8 +47,6 @@ def check(tmp_path: Path, stories: Sequence[Sequence[str]], also_killed: str = "
 
     async def write(cluster: SimCluster, env: Env, task_status: trio.TaskStatus[None]) -> None:
         async with cluster.client("writer", sync=False) as client:
-            while client.shared.sessions.level < HIGHEST:
-                await env.clock.sleep(0.1)
             async with trio.open_nursery() as nursery:
                 for number, story in enumerate(stories):
                     nursery.start_soon(play, client, b"%d" % number, story)

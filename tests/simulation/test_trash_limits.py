@@ -24,7 +24,7 @@ from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import content, write_file
 from tests.support.short_waits import advance_wall_time
-from tests.support.sim_snapshots import SLOW, intervals, overdue, until_possible
+from tests.support.sim_snapshots import SLOW, intervals, overdue
 from tests.support.sim_trash import ALICE, BOB
 
 AGE_S = 30  # what is younger than 25 s is not kept when it is removed
@@ -68,7 +68,6 @@ def test_only_files_go_that_free_room_and_no_more_than_are_needed(
 
     async def main(s: Scene) -> None:
         async with s.mount() as client:
-            await until_possible(s, client)
             await make(client, {b"held": MIB})
             await snapshots.create(client, b"mine")
             await make(client, {b"empty": 0})
@@ -105,7 +104,6 @@ def test_nothing_goes_for_a_writer_if_that_frees_nothing(
 
     async def main(s: Scene) -> None:
         async with s.mount() as client:
-            await until_possible(s, client)
             await make(client, {b"empty": 0, b"held": MIB})
             await overdue(s, client, 3600, 5)
             await s.clock.sleep(AGE_S)
@@ -131,7 +129,6 @@ def test_writers_wait_while_the_trash_makes_room_on_the_masters(
 
     async def main(s: Scene) -> None:
         async with s.command() as client:
-            await until_possible(s, client)
             await make(client, {b"f": 0})
             await advance_wall_time(s.clock, AGE_S)
             await remove(client, b"f")
@@ -170,7 +167,6 @@ def test_whoever_has_most_loses_names_and_small_files_beyond_the_limits(
 
     async def main(s: Scene) -> None:
         async with s.mount() as client:
-            await until_possible(s, client)
             await client.perform(SetAttributes(client.root_inode, ROOT, mode=0o777))
             names, small = [b"n%d" % n for n in range(10)], [b"s0", b"s1", b"s2"]
             await make(client, {b"alice": 1000} | dict.fromkeys(small, 1000))
@@ -194,7 +190,6 @@ def test_nothing_goes_for_a_writer_in_a_cluster_that_has_room(tmp_path: Path) ->
 
     async def main(s: Scene) -> None:
         async with s.mount() as client:
-            await until_possible(s, client)
             await make(client, {b"old": MIB})
             await advance_wall_time(s.clock, AGE_S)
             await remove(client, b"old")

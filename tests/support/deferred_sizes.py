@@ -8,7 +8,6 @@ from pathlib import Path
 import trio
 
 from dfs.client import Client, OpenFile
-from dfs.client.file.deferred_size import LEVEL
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Create
 from dfs.runtime import Env
@@ -35,8 +34,6 @@ class Log:
         self, env: Env, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
         async with self.cluster.client("writer", sync=False) as client:
-            while client.shared.sessions.level < LEVEL:
-                await env.clock.sleep(0.1)
             file = await client.create_file(Create(client.root_inode, b"log", 0o666, False, ROOT))
             if self.start:
                 await file.write(self.start - 1, b"x")

@@ -16,7 +16,6 @@ from dfs.gateway.s3.auth._key_ring import Limits
 from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.s3.gateway import Gateway
 from dfs.gateway.s3.http import Request, Response
-from dfs.upgrade.levels import LIMITED_KEYS
 from tests.gateway.s3.requests import HOST, anonymous, signed
 from tests.gateway.s3.simulated import whole
 
@@ -96,8 +95,6 @@ class Holder:
 
 async def new_key(gateway: Gateway, uid: int, **limits: object) -> Holder:
     parts = gateway.parts
-    while parts.objects.client.level < LIMITED_KEYS:
-        await parts.env.clock.sleep(0.5)
     key = Key("", uid, uid, created_ns=parts.env.clock.wall_ns())
     return Holder(gateway, await parts._key_ring.create(key, Limits(**limits)), key.secret)
 

@@ -10,23 +10,15 @@ from typing import Any
 from dfs import config
 from dfs.admin.credentials import new_number, new_secret, verifier_of
 from dfs.client import Client, open_client
-from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.credentials import CreateCredential, Credential, RateLimits, Role
 from dfs.messages.operations import MakeDirectory, QuotaState, SetQuota
 from dfs.messages.volumes import SetVolume, VolumeStep
-from dfs.upgrade.levels import TENANTS
 from tests.simulation.cluster import SimCluster
-
-
-async def until_level(admin: Client) -> None:
-    while (await admin.cluster_call(GetClusterStatus())).level < TENANTS:
-        await admin.shared.env.clock.sleep(0.25)
 
 
 async def make_volume(admin: Client, name: bytes, mode: int = 0o777) -> int:
     """Make an empty volume without limits in the root directory. Returns its inode."""
-    await until_level(admin)
     made = await admin.perform(MakeDirectory(admin.root_inode, name, mode, ROOT))
     await admin.perform(SetQuota(made.inode, 0, 0, QuotaState.IN_FORCE, ROOT))
     for step in (VolumeStep.BEGIN, VolumeStep.FINISH):
@@ -45,7 +37,6 @@ async def make_credential(
     **rights: Any,
 ) -> Credential:
     """Create a credential and its key file. `rights` are fields of `Credential`."""
-    await until_level(admin)
     random = admin.shared.env.random
     credential = Credential(name, new_number(random), role, volume, **rights)
     secret = new_secret(random, name, volume)

@@ -12,8 +12,6 @@ from dfs.client import Client, open_client
 from dfs.client.disk_cache.format import FILE_NAME
 from dfs.client.disk_cache.updater import CacheMeter
 from dfs.config import ClientLimits
-from dfs.upgrade.levels import SPEED
-from master.state.level import level_of
 from tests.simulation.cluster import CACHE_DIR, SimCluster
 from tests.support import sim_packs
 from tests.support.scenarios import read_file
@@ -30,12 +28,7 @@ def noise(seed: int, length_bytes: int = 150_000) -> bytes:
 
 def simulate(directory: Path, scenario: Callable[[Packs], Awaitable[None]]) -> None:
     """Run a scenario on a cluster that has the id of its founding."""
-
-    async def main(s: Packs) -> None:
-        await s.until(lambda: level_of(s.tables) >= SPEED)
-        await scenario(s)
-
-    sim_packs.simulate(directory, 3, main)
+    sim_packs.simulate(directory, 3, scenario)
 
 
 @asynccontextmanager

@@ -19,7 +19,6 @@ from dfs.messages.classes import ClassUse, StorageClass
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, Unlink
-from dfs.upgrade.levels import AT_REST
 from master.state import packs, storage_classes
 from master.state.commands import KeepLost
 from master.state.packs import Pack
@@ -221,8 +220,6 @@ def simulate(
         async with cluster.client() as client:
             await cluster.until_registered(client, servers)
             scene = Packs(cluster, client, {})
-            while (await scene.status()).level < AT_REST:
-                await world.clock.sleep(0.25)
             await cluster.leading().raft.propose(KeepLost(client.root_inode, 0))
             await scenario(scene)
             await scene.check()

@@ -4,17 +4,11 @@ from __future__ import annotations
 
 from dfs.client import Client, snapshots
 from dfs.client import snapshots as managing
-from dfs.messages.cluster import GetClusterStatus
-from dfs.messages.snapshots import LEVEL, Schedule, SetSchedule, Snapshot
+from dfs.messages.snapshots import Schedule, SetSchedule, Snapshot
 from tests.client.scene import Scene
 from tests.simulation.cluster import Knobs
 
 SLOW = Knobs(raft_pace=5.0)  # fewer heartbeats, so minutes pass faster
-
-
-async def until_possible(s: Scene, client: Client) -> None:
-    while (await client.cluster_call(GetClusterStatus())).level < LEVEL:
-        await s.clock.sleep(0.5)
 
 
 async def intervals(client: Client) -> list[int]:

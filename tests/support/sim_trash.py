@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dfs.client import Client
 from dfs.messages.common import Credentials
-from master.state.trash import TREES_LEVEL
 from tests.simulation.cluster import SimCluster
 
 ALICE, BOB = Credentials(1000, 1000), Credentials(1001, 1001)
@@ -12,5 +11,3 @@ ALICE, BOB = Credentials(1000, 1000), Credentials(1001, 1001)
 
 async def until_kept(cluster: SimCluster, client: Client) -> None:
     await cluster.until_registered(client, min(len(cluster.chunkservers), 3))
-    while client.shared.sessions.level < TREES_LEVEL:
-        await cluster.world.clock.sleep(0.5)

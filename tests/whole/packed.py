@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from dfs.upgrade.levels import AT_REST
 from tests.support.scenarios import content
 from tests.support.sim_packs import text
 from tests.waiting import pause
@@ -47,7 +46,6 @@ class PackedCluster(Cluster):
                 lines = "".join(f"{key} = {value}\n" for key, value in values.items())
                 path.write_text(f"{path.read_text()}\n[limits]\n{lines}")
         self.ok("up", "--mount", self.mount)
-        self.until(lambda: self.overview()["leader"]["level"] >= AT_REST)
         self.run("trash", "keep", "/", "--days", 0)
 
     def attempt(self, *arguments: object):

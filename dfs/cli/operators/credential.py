@@ -32,7 +32,6 @@ from dfs.cli.target import (
     shard_filter,
 )
 from dfs.client import Client
-from dfs.client.snapshots import has_level
 from dfs.config.key_file import CREDENTIAL_NAME, CREDENTIAL_NAME_RULE
 from dfs.errors import Code, Failure, printable
 from dfs.local.configure import to_toml
@@ -48,7 +47,6 @@ from dfs.messages.credentials import (
     RevokeCredential,
     Role,
 )
-from dfs.upgrade.levels import TENANTS
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -163,7 +161,6 @@ def create_command(
     key_file = key_path or os.path.join(os.path.dirname(client_config or ""), f"{name}.key")
 
     async def work(session: CommandSession) -> int:
-        await has_level(session.client, TENANTS)  # waits a moment in a new cluster
         inode = 0
         if volume:
             inode = await volumes.prepare(session, await in_cluster(session, volume, "setting"))

@@ -8,7 +8,6 @@ import sys
 import pytest
 
 from tests.cli.conftest import running_cluster
-from tests.waiting import until
 
 
 @pytest.fixture(scope="module")
@@ -18,7 +17,6 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture
 def case(dfs):
-    until(lambda: dfs("erasure") == 0, 60)
     dfs.ok("mkdir", ":/case")
     for name in ("file", "moved\nout"):
         dfs.write(f":/case/{name}", b"data")

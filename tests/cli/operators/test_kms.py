@@ -19,7 +19,6 @@ from dfs.gateway.s3.store import encryption
 from dfs.gateway.s3.store.buckets import Buckets
 from dfs.kms.wrapped import parse_key_file
 from dfs.runtime.real import RealEnv
-from dfs.upgrade.levels import KMS
 from tests.cli.conftest import Dfs, running_cluster
 from tests.kms.rig import default_encryption
 from tests.kms.services import OPERATOR, SERVER, FakeService
@@ -135,7 +134,6 @@ def test_a_key_id_is_added_rotated_shown_and_removed(dfs, operator, service):
         dfs.ok("mkdir", f":/{name}")
         dfs.ok("s3", "bucket", "add", f":/{name}")
     dfs.inside(set_default)
-    until(lambda: dfs.json("status")["leader"]["level"] >= KMS)
     dfs.ok("audit", "on")
     assert operator("kms", "add", "acme", "--bucket", "one") == Exit.OK
     assert "'acme' of the bucket two was not added for it" in dfs.err

@@ -15,6 +15,7 @@ from dfs.gateway.s3.auth.keys import Key, canonical_id
 from dfs.gateway.s3.errors import S3Error
 from dfs.messages.common import ROOT
 from dfs.messages.operations import MakeSymlink
+from dfs.upgrade.levels import LIMITED_KEYS
 from tests.gateway.s3.inside import USERS, Inside, play_inside, policy
 from tests.gateway.s3.requests import Bytes
 from tests.gateway.s3.simulated import whole
@@ -205,10 +206,18 @@ def test_wrong_tokens_and_requests_get_the_errors_of_the_protocol(tmp_path):
     play_inside(tmp_path, scene)
 
 
-def test_a_key_without_its_own_limits_does_not_work(tmp_path):
+def test_there_are_no_limited_keys_below_their_level(tmp_path, monkeypatch):
+    monkeypatch.setattr("master.upgrade.HIGHEST", LIMITED_KEYS - 1)
+
     async def scene(s: Inside) -> None:
         with pytest.raises(S3Error, match=r"need dfs 0\.19\.0"):
             await s.parts._key_ring.create(Key("", 0, 0), Limits(read_only=True))
+
+    play_inside(tmp_path, scene)
+
+
+def test_a_key_without_its_own_limits_does_not_work(tmp_path):
+    async def scene(s: Inside) -> None:
         key = await new_key(s.gateway, ALICE, read_only=True)
         document = LIMITED + key.access_key
         assert await s.parts.keys.find(key.access_key) is None

@@ -15,7 +15,6 @@ from dfs.gateway.s3.store import lifecycle
 from dfs.messages.classes import Returns
 from dfs.messages.common import ROOT
 from dfs.namespace import extents
-from dfs.upgrade.levels import AT_REST
 from master.state import queries
 from tests.gateway.s3.simulated import BUCKET, KEY, SECRET, VERSIONED, Program
 from tests.simulation.cluster import Knobs
@@ -28,7 +27,6 @@ COLD = {"x_amz_storage_class": "Cold"}
 
 def run(directory: Path, scenario: Callable[[Packs, Program], Awaitable[None]]) -> None:
     async def main(p: Packs) -> None:
-        await p.until(lambda: p.client.shared.sessions.level >= AT_REST)
         s3 = Program(p.client)
         await s3.gateway.parts.keys.create(Key(SECRET, 7, 7), User("program"), KEY)
         await s3.good("PUT", "")

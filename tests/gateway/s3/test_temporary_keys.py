@@ -34,11 +34,6 @@ def ready(site: Site, monkeypatch, tmp_path) -> None:
         monkeypatch.setenv(name, str(tmp_path / "no-settings"))
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     monkeypatch.setenv("AWS_ENDPOINT_URL", site.endpoints[0])
-    until(lambda: all(map(knows_sts, site.endpoints)))  # the level has risen
-
-
-def knows_sts(endpoint: str) -> bool:
-    return urllib3.request("POST", f"{endpoint}/?Action=AssumeRoleWithWebIdentity").status == 400
 
 
 def attempt(site: Site, *words: object) -> subprocess.CompletedProcess[str]:

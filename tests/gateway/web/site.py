@@ -138,7 +138,6 @@ def on_site(
     async def main(cluster: SimCluster) -> None:
         assert await cluster.until_redundant(10)
         scene = Scene(cluster, doors)
-        await scene.clock.sleep(4.5)  # until the cluster has its level
         async with AsyncExitStack() as stack:
             names = ("mount", "web-1", "web-2")
             mount, *clients = [await stack.enter_async_context(scene.mount(n)) for n in names]

@@ -115,6 +115,7 @@ async def test_an_answer_about_an_earlier_state_of_the_chunk_does_not_count(clus
     assert len(early.to_ask(chunk)) == 3
 
 
+@pytest.mark.usefixtures("from_level_0")
 @with_fakes((Reports._take_page, "live.release.level < EARLY_REPORTS", "False"))
 async def test_older_chunkservers_report_at_once_and_are_not_asked(cluster, writer):
     for id in (1, 4):

@@ -171,6 +171,7 @@ def test_replicas_on_one_machine_are_reported_as_one_copy(tmp_path: Path) -> Non
     simulate(tmp_path, scenario, "---")
 
 
+@pytest.mark.usefixtures("from_level_0")
 def test_names_count_at_once_and_are_stored_from_their_level_on(tmp_path: Path) -> None:
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         assert len(cluster.leadership().chunkservers.place(1, ())[0]) == 2

@@ -393,6 +393,7 @@ def test_a_drained_disk_is_left_to_a_server_that_empties_it(tmp_path: Path) -> N
     simulate_disks(tmp_path, scenario)
 
 
+@pytest.mark.usefixtures("from_level_0")
 def test_a_disk_that_a_server_of_an_older_release_cannot_empty_is_emptied(tmp_path: Path) -> None:
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         chunks = await writer.make(20)

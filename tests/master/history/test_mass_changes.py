@@ -230,7 +230,6 @@ def test_objects_that_s3_overwrites_raise_one(tmp_path, expected_logs, has_versi
     expected_logs(RAISED, required=True)
 
     async def scene(s: Inside):
-        await open_alerts(s.client)  # it waits for the level
         if has_versions:
             on = b"<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
             await s.do("PUT", f"{BUCKET}?versioning", on)

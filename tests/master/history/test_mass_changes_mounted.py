@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 
 from dfs.namespace._mass_changes import SUSPICIOUS_FILES
-from dfs.upgrade.levels import REWIND
 from tests.local.driver import Local
 from tests.support.mounted_trash import dfs
 from tests.support.scenarios import content
@@ -37,7 +36,6 @@ def cluster(tmp_path: Path) -> Iterator[Local]:
     made = Local(tmp_path)
     try:
         made.ok("up", "--masters", 1, "--mount", tmp_path / "a")
-        made.until(lambda: json.loads(dfs(made, "status", "--json"))["leader"]["level"] >= REWIND)
         yield made
     finally:
         made("down", "--force", "--purge", "--yes")

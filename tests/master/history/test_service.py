@@ -27,7 +27,7 @@ from tests.conftest import ExpectedLogs
 from tests.master.state.machine_driver import Driver
 from tests.support.scenarios import content, write_file
 from tests.support.short_waits import advance_wall_time
-from tests.support.sim_snapshots import SLOW, intervals, overdue, until_possible
+from tests.support.sim_snapshots import SLOW, intervals, overdue
 
 DAY_S = 86_400
 
@@ -43,15 +43,6 @@ def test_only_a_new_cluster_has_a_schedule_unasked(age_s: int, wanted: list[obje
     assert late_s == (9 if wanted else 0)
 
 
-def test_a_cluster_that_has_just_started_takes_a_snapshot(tmp_path: Path) -> None:
-    async def main(s: Scene) -> None:
-        async with s.command() as client:
-            assert (await client.cluster_call(GetClusterStatus())).level < LEVEL
-            assert (await snapshots.create(client)).snapshot is not None
-
-    play(tmp_path, main)
-
-
 async def into_the_next_minute(s: Scene) -> None:
     """Skip the time in which nothing is due, and wait until 15 s of the next minute are over."""
     left_s = 60 - s.cluster.leading().raft.clock.now_ns() / 1e9 % 60
@@ -65,7 +56,6 @@ async def into_the_next_minute(s: Scene) -> None:
 def test_schedules_go_on_side_by_side_and_with_the_next_leader(tmp_path: Path) -> None:
     async def main(s: Scene) -> None:
         async with s.command() as client:
-            await until_possible(s, client)
             await snapshots.create(client, b"mine")
             await snapshots.schedule(client, 60, 2)
             await snapshots.schedule(client, 120, 1)
@@ -90,7 +80,6 @@ def test_schedules_go_on_side_by_side_and_with_the_next_leader(tmp_path: Path) -
 def test_overdue_schedules_take_one_each_and_an_ended_one_keeps_its_own(tmp_path: Path) -> None:
     async def main(s: Scene) -> None:
         async with s.command() as client:
-            await until_possible(s, client)
             for hours in (1, 2, 3):
                 await overdue(s, client, hours * 3600, 5)
             await s.clock.sleep(10)
@@ -109,7 +98,6 @@ def test_overdue_schedules_take_one_each_and_an_ended_one_keeps_its_own(tmp_path
 def test_a_request_that_the_next_leader_gets_again_takes_no_second_one(tmp_path: Path) -> None:
     async def main(s: Scene) -> None:
         async with s.command() as client:
-            await until_possible(s, client)
             while (first := (await client.cluster_call(CreateSnapshot(7, b"a"))).snapshot) is None:
                 pass
             await s.change_leader()
@@ -145,7 +133,6 @@ def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
 
     async def main(s: Scene) -> None:
         async with s.mount() as client:
-            await until_possible(s, client)
             await snapshots.create(client, b"mine")
             await take_scheduled(s, client)
             for name in (b"old", b"precious"):
@@ -181,7 +168,6 @@ def test_a_rewrite_that_does_not_fit_ends_at_once_and_the_snapshot_stays(
 
     async def main(s: Scene) -> None:
         async with s.mount() as client:
-            await until_possible(s, client)
             inode = await write_file(client, b"file", content(1, 2 * MIB), sync=True)
             await take_scheduled(s, client)
             for server in s.servers:
@@ -204,7 +190,6 @@ def test_a_rewrite_that_does_not_fit_ends_at_once_and_the_snapshot_stays(
 def test_a_dump_follows_the_removal_of_a_snapshot(tmp_path: Path) -> None:
     async def main(s: Scene) -> None:
         async with s.command() as client:
-            await until_possible(s, client)
             leases = s.cluster.leadership().leases
             async with s.cluster.leadership().snapshots.turn:  # no dump follows this one
                 taken = await leases.propose(TakeSnapshot(b"a", 0, 0))

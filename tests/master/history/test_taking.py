@@ -15,7 +15,7 @@ from tests.client.scene import MIB, Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import CHUNKS
 from tests.support.deferred_sizes import FIRST, Log
-from tests.support.sim_snapshots import SLOW, until_possible
+from tests.support.sim_snapshots import SLOW
 
 
 async def content(client: Client, snapshot: Snapshot, name: bytes) -> bytes:
@@ -59,7 +59,6 @@ def test_a_slow_client_holds_up_others_for_under_a_second(
 
     async def main(s: Scene) -> None:
         async with s.mount("slow") as slow, s.mount() as fast, s.command() as operator:
-            await until_possible(s, operator)
             files = await create(slow, b"slow"), await create(fast, b"fast")
             await files[0].write(0, pattern(len(block), 1))
             await files[0].sync()

@@ -400,6 +400,7 @@ def test_no_item_is_compacted_away_that_a_late_recipe_needs(tmp_path) -> None:
 
 
 @pytest.mark.parametrize("away", [long(()), (4,)])
+@pytest.mark.usefixtures("from_level_0")
 def test_a_dump_from_before_packs_existed_gets_their_level(tmp_path, monkeypatch, away) -> None:
     world, rise, may_rise = World(1), Upgrade._raise, []
 

@@ -10,6 +10,7 @@ import trio
 
 from dfs.client import snapshots
 from dfs.client.chunks.locations import ChunkLocations
+from dfs.client.chunks.preallocation import ChunkPreallocator
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.data_cache import KnownFile
 from dfs.errors import Code, Failure
@@ -261,7 +262,8 @@ async def m6_another_source_has_other_chunks(sites: Sites) -> None:
     """During the first copy the source is replaced by one that uses the same handles."""
     other = SimSite.new(sites.world, sites.directory, "c", "b", masters=1, chunkservers=1)
     await other.start()
-    await sites.clock.sleep(3)  # until its link has reserved handles, like that of the first source
+    # A preallocation would race with the first write, and so shift its handle at one site.
+    sites.taps.replace(ChunkPreallocator, "_refill", lambda *_: None)
     for site, seed in ((sites.a, 1), (other, 2)):
         async with site.client() as client:
             await write(client, b"file", content(seed, 100_000))

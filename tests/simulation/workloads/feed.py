@@ -27,7 +27,6 @@ from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, MakeLink, RemoveDirectory, Rename, SetAttributes, Unlink
 from dfs.namespace.records import Inode, decode_entry, key, range_of
 from dfs.namespace.tables import DENTRIES, INODES
-from master.history.feed import LEVEL
 from master.state import feed
 from master.tables import Tables
 from tests.simulation.stage import Stage
@@ -158,8 +157,6 @@ class Feed:
         chance = self._stage.chance("feed")
         for _ in range(FIRST_STEPS):
             await change_something(client, chance, self._directories)
-        while client.shared.sessions.level < LEVEL:
-            await self._stage.world.clock.sleep(0.5)
 
     async def work(self, name: str, life: int, client: Client) -> None:
         stage, chance = self._stage, self._stage.chance(f"feed/{name}/{life}")

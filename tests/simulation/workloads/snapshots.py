@@ -220,8 +220,7 @@ class Snapshots:
         async with recorded(stage, who, "snapshot", judged=True) as op:
             snapshot = op.answer = (await snapshots.create(client)).snapshot
         if snapshot is None:
-            is_early = op.began_s < stage.began_s + AFTERMATH_S  # the level has to rise first
-            if op.errno not in (0, errno.EBUSY) or not (stage.plan.strikes or is_early):
+            if op.errno not in (0, errno.EBUSY) or not stage.plan.strikes:
                 stage.broken("no error reaches a client", str(op), [op])
             stage.reach["snapshots.refused"] += 1
             return
