@@ -89,6 +89,23 @@ class Sizes:
                 await self._raise(inode, size_bytes)
             self._behind.discard(inode)
 
+    async def catch_up(self, found: Attributes) -> Attributes:
+        """Return the answer to a GETATTR. After a lapse of the lease, correct the kernel first.
+
+        The answer alone does not suffice. The kernel ignores one that crosses a notice, which the
+        lapse itself causes, and read(2) then goes on with old pages and an old size.
+        """
+        inode, file = found.inode, self._files.get(found.inode)
+        if file is None or not (lapses := file.lapses):
+            return found
+        await self._files.drop(inode)
+        size_bytes = (await self._backend.attributes(inode)).size_bytes
+        if self._known.bounds(inode)[0] < size_bytes:
+            await self._raise(inode, size_bytes)
+        if file.lapses == lapses:
+            file.lapses = 0
+        return await self._backend.attributes(inode)
+
     async def take(self, size: NewSize) -> bool:
         """Give an announced size to the kernel. Returns whether the next one is needed, too."""
         inode = size.inode

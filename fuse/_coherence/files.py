@@ -50,6 +50,7 @@ class CachedFile:
         "handles",
         "has_old_pages",
         "inode",
+        "lapses",
         "pages",
         "readers",
         "refilled",
@@ -70,6 +71,7 @@ class CachedFile:
         self.has_old_pages = False
         self.refilled = Ranges()  # pages that may have been filled amid a write through the cache
         self.doubts = 0  # chances that others had to truncate it, since `check_size`
+        self.lapses = 0  # of the lease, with which the kernel may not have caught up yet
         self._is_checking = False
         self.written_end = 0  # writes may have raised the kernel's size so far
         self._drops: list[float] = []  # for recalls: when each counts as stuck, on trio's clock
@@ -313,6 +315,7 @@ class CachedFiles:
         """Begin to drop the pages of all these files."""
         for file in self._files.values():
             if chosen(file.inode):
+                file.lapses += 1
                 self._begin_drop(file)
 
 
