@@ -55,7 +55,7 @@ def fill_without_a_lease(taps):
 @mutant("table", Kind.OLD, Kind.LOST)
 def answer_recalls_before_the_drop(taps):
     """A recall begins to drop the pages, and does not wait for that."""
-    taps.edit(CachedFiles.drop, "await file.drop_all()", "self.start_soon(file.drop_all)")
+    taps.edit(CachedFiles.drop, "await self._begin_drop(file).wait()", "self._begin_drop(file)")
 
 
 @mutant("table", Kind.OLD, faults=("cut_off_mount",))
