@@ -15,7 +15,7 @@ from tests.simulation.taps import Taps
 MUTANT_SEEDS = range(60)
 
 
-@pytest.mark.seeds(0, 2, 3, 4, 7, 8, 9, 13, 157, 166, 238, weight=3)
+@pytest.mark.seeds(0, 2, 3, 4, 7, 8, 9, 13, 157, 166, 238, 403, weight=3)
 def test_many_mounts_are_one_file_system(seed, tmp_path, expected_logs):
     plan = Plan.of(seed)
     expected_logs(".*" if plan.faults else "session not closed")
