@@ -267,7 +267,10 @@ class _Run:
         changes = [c for c in history.calls if c.act in CHANGES and c.mount not in history.losses]
         if not changes:
             return
-        mount, began = max(changes, key=lambda call: call.ended).mount, self._clock.monotonic()
+        last, began = max(changes, key=lambda call: call.ended), self._clock.monotonic()
+        mount = last.mount
+        if last.ended > began - 2 * IDLE_S:  # an earlier fault has delayed it, so it is not idle
+            history.losses[mount] = began
         self._world.pause(_node(mount))
         await self._clock.sleep(CUT_OFF_S)
         self._world.resume(_node(mount))
