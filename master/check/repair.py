@@ -91,6 +91,7 @@ class FindingRepair:
             answer = await self._leases.submit(command, inodes).wait()
         finally:
             self._leases.release(inodes)
+        await self._leases.announce_sizes(inodes)
         return answer.message if isinstance(answer, Refused) else ""
 
     async def _resync(self, remedy: ResyncChunk) -> str:

@@ -129,6 +129,11 @@ class LiveSessions:
             if live.follows_sizes and inode in live.opens and session != besides
         ]
 
+    def followed(self) -> dict[int, None]:
+        """The inodes of which any session wants new sizes."""
+        lives = (live for live in self._live.values() if live.follows_sizes)
+        return dict.fromkeys(inode for live in lives for inode in live.opens)
+
     def release(self, session: int, inode: int) -> None:
         """Note that the session has closed its last handle of the inode."""
         if session in self._live:

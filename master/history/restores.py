@@ -188,9 +188,11 @@ class Restores:
                 self._submit(command, {lost.inode, command.to_directory, other} - {0})
                 for (lost, command), other in zip(wanted, replaced, strict=True)
             ]
-            return [await waiter.wait() for waiter in waiters]
+            answers = [await waiter.wait() for waiter in waiters]
         finally:
             self._leases.release(busy)
+        await self._leases.announce_sizes(set(replaced))
+        return answers
 
     def _submit(self, command: RestoreName, inodes: set[int]) -> Waiter:
         waiter = self._leases.submit(command, inodes)

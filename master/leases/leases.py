@@ -16,7 +16,7 @@ import math
 from array import array
 from bisect import bisect_right
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Container, Hashable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from sys import byteorder
@@ -116,6 +116,7 @@ class Leases:
         # Called with a session that takes long to invalidate these inodes. It may wait at the gate
         # itself.
         self.on_held_up: Callable[[int, Collection[int]], None] = required(lambda _, __: None)
+        self.announce_sizes: Callable[[Container[int] | None], Awaitable[None]]  # `SizeRelay`'s
         # Drops the numbers that the gate has reserved.
         self.forget_numbers: Callable[[], None] = required(lambda: None)
         # The rules for sessions with a credential: see `master.access`.

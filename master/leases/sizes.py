@@ -1,17 +1,23 @@
 """Passes new sizes of files on to the mounts that have them open (`dfs.client.file.sizes`).
 
+A client announces what it changes. The leader does that for restores, repairs and a mirror's
+rounds.
+
 Keeps no state. The leader knows every open file whose client has no lease on it: the client has
 said so when it gave the lease back, or has asked before it opened the file.
 """
 
 from __future__ import annotations
 
+import stat
+from collections.abc import Container
 from functools import partial
 
 import trio
 
 from dfs.errors import Code, Failure, first_failure
 from dfs.messages.sizes import AnnounceSize, NewSize, SizeTaken
+from dfs.namespace.queries import find_inode
 from dfs.rpc import Connection, Handlers, Request
 from master.clients.sessions import LiveSessions
 from master.leases.leases import Leases
@@ -23,7 +29,8 @@ class SizeRelay:
 
     def __init__(self, shared: Shared, sessions: LiveSessions, leases: Leases) -> None:
         self._clock, self._limits = shared.env.clock, shared.limits
-        self._sessions, self._leases = sessions, leases
+        self._sessions, self._leases, self._tables = sessions, leases, shared.tables
+        leases.announce_sizes = self._announce_own
 
     def handlers(self) -> Handlers:
         return {AnnounceSize: self._announce}
@@ -36,6 +43,17 @@ class SizeRelay:
             return SizeTaken(await self._pass_on(message))
         text = f"a mount that has inode {message.size.inode} open does not answer; ask again"
         raise Failure(Code.OVERLOADED, text)
+
+    async def _announce_own(self, inodes: Container[int] | None) -> None:
+        """The leader itself may have changed the sizes of these inodes; None stands for all.
+
+        They must not be busy any more, since a mount may have to ask for their rows.
+        """
+        for inode in self._sessions.followed():
+            found = find_inode(self._tables, inode) if inodes is None or inode in inodes else None
+            if found is not None and stat.S_ISREG(found.mode):
+                size = NewSize(inode, found.size_bytes, truncated=True)
+                await self._pass_on(AnnounceSize(0, size))
 
     async def _pass_on(self, message: AnnounceSize) -> bool:
         """Return whether any of the mounts wants the next size, too."""

@@ -234,6 +234,7 @@ class Follower:
         site = self._keeper.site
         if site.is_landing:
             await self._land_rest()
+            await self._leases.announce_sizes(None)
         elif site.due is not None:
             await self.take_due(site.due)
         elif site.round is not None and site.round.lineage != self._raft.lineage:
@@ -275,6 +276,7 @@ class Follower:
                 await self._leases.clear([one for one in inodes if self._leases.table.holders(one)])
                 await self._keeper.commit(BeginLanding(round.number, ROWS_AT_ONCE))
             await self._land_rest()
+        await self._leases.announce_sizes(set(inodes))
 
     async def _validate(self, round: Round) -> list[int]:
         """Return the inodes that the round changes. Raises BAD_MESSAGE."""

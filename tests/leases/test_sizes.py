@@ -9,6 +9,7 @@ import pytest
 
 from dfs.client import Client, OpenFile, open_client
 from dfs.client.rows.dependent_caches import NoCaches
+from dfs.client.trash import TrashCan
 from dfs.messages.common import ROOT
 from dfs.messages.metadata import Registered
 from dfs.messages.operations import SetAttributes
@@ -77,6 +78,21 @@ def test_each_new_size_has_arrived_when_its_call_returns(tmp_path: Path) -> None
         await at.writer.set_attributes(SetAttributes(at.file.inode, ROOT, size_bytes=3))
         assert at.sizes == [(8, False), (100_000, False), (100_010, False), (3, True)]
         await at.cluster.world.clock.sleep(1)  # until the replicas are truncated
+
+    play(tmp_path, story)
+
+
+def test_the_leader_announces_the_size_of_contents_that_it_restores(tmp_path: Path) -> None:
+    async def story(at: Scene) -> None:
+        await at.file.write(0, bytes(100_000))
+        await at.file.sync()
+        await at.cluster.world.clock.sleep(60)
+        await opened(at.follower, b"f")
+        await at.writer.set_attributes(SetAttributes(at.file.inode, ROOT, size_bytes=0))
+        can = TrashCan(at.writer, ROOT)
+        [emptied] = await can.versions(b"/f")
+        await can.bring_back(emptied, replaces=True)
+        assert at.sizes == [(0, True), (100_000, True)]
 
     play(tmp_path, story)
 
