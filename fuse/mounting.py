@@ -371,7 +371,9 @@ class Mounting:
 
         Returns the descriptor of /dev/fuse, which pyfuse3 does not show; None if not found.
         """
-        self._threads.before_start = lambda: self._guard.start(self._device)
+        self._threads.before_start = lambda: self._guard.start(
+            self._place.mountpoint, self._device, self._kernel.descriptor
+        )
         before = _fuse_descriptors()
         self._begin_session(self._place.mountpoint)
         new = [d for d in _fuse_descriptors() if d not in before]

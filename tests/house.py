@@ -176,6 +176,7 @@ ALLOWED: dict[tuple[str, str], str] = {
     ("fuse/resuming/", ""): "a mount's state on the local disk, and its connection to the kernel",
     ("fuse/csi/", ""): "gRPC's threads, mount(2), descriptors and the processes of mounts",
     ("fuse/_coherence/guard.py", ""): "a process that aborts the kernel's connection",
+    ("fuse/_coherence/guard_program.py", ""): "that process, which has no runtime",
     ("fuse/_coherence/inodes.py", ""): "opens files of the mount through the kernel",
     (
         "fuse/_coherence/threads.py",

@@ -9,5 +9,6 @@
     pages        reads and writes, in order with all of that
     kernel_sizes what the kernel believes of sizes; `fuse.sizes` brings new ones
     floods       the limit on reads ahead that wait
-    notices      what the mount asks of its kernel; `threads`, `inodes` and `guard` carry that out
+    notices      what the mount asks of its kernel; `threads` and `inodes` carry that out
+    guard        ends the connection of a killed mount, by `guard_program`
 """

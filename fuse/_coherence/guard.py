@@ -1,8 +1,9 @@
-"""Aborts a mount's connection when its process dies, so that SIGKILL always ends it.
+"""Ends a mount's connection when its process dies, so that SIGKILL always ends it.
 
 A thread whose notice waits in the kernel cannot be killed, and keeps /dev/fuse open. The request
 that it waits for would never be answered, so the process and the mount's programs would hang for
-ever. Therefore a small second process waits for the death of the mount's main thread.
+ever. Therefore a small second process waits for the death of the mount's main thread. It then
+aborts the connection. If it lacks the right to, it refuses the requests that are left.
 """
 
 from __future__ import annotations
@@ -12,27 +13,14 @@ import logging
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 log = logging.getLogger(__name__)
 
 CONNECTIONS = "/sys/fs/fuse/connections"
 FSOPEN, FSCONFIG, FSMOUNT = 430, 431, 432  # the same on all architectures
 CLOSE_ON_EXEC, CREATE = 1, 6  # FSOPEN_CLOEXEC and FSMOUNT_CLOEXEC; FSCONFIG_CMD_CREATE
-# Its argument is the parent's pid, and its standard output the connection's file `abort`.
-PROGRAM = """# the guard of a dfs mount
-import ctypes, os, signal, sys
-signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
-PR_SET_PDEATHSIG = 1
-ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, int(signal.SIGUSR1))
-if os.getppid() == int(sys.argv[1]):
-    with open("/proc/self/stat") as own:
-        parent = own.read().rpartition(") ")[2].split()[1]
-    with open(f"/proc/{parent}/stat") as stat:
-        is_dead = stat.read().rpartition(") ")[2].startswith("Z")
-    if not is_dead:
-        signal.sigwait([signal.SIGUSR1])
-os.write(1, b"1")
-"""
+PROGRAM = str(Path(__file__).with_name("guard_program.py"))
 
 
 class Guard:
@@ -42,17 +30,20 @@ class Guard:
         self._process: subprocess.Popen[bytes] | None = None
         self._is_tried = False
 
-    def start(self, device: str) -> None:
-        """Start it, unless that has been tried. Call it in the thread of the event loop."""
+    def start(self, mountpoint: str, device: str, descriptor: int | None) -> None:
+        """Start it, unless that has been tried. Call it in the thread of the event loop.
+
+        `descriptor` is that of /dev/fuse.
+        """
         if self._is_tried or not device:
             return
         self._is_tried = True
         try:
-            with open(_open_abort(device.partition(":")[2]), "wb") as abort:
+            with open(_open_connection(device, descriptor), "wb") as connection:
                 self._process = subprocess.Popen(
-                    [sys.executable, "-I", "-S", "-c", PROGRAM, str(os.getpid())],
+                    [sys.executable, "-I", "-S", PROGRAM, str(os.getpid()), mountpoint],
                     stdin=subprocess.DEVNULL,
-                    stdout=abort,
+                    stdout=connection,
                     stderr=subprocess.DEVNULL,
                     cwd="/",
                     start_new_session=True,
@@ -64,6 +55,15 @@ class Guard:
         if self._process is not None:
             self._process.kill()
             self._process.wait()
+
+
+def _open_connection(device: str, descriptor: int | None) -> int:
+    try:
+        return _open_abort(device.partition(":")[2])
+    except OSError:
+        if descriptor is None:
+            raise
+        return os.dup(descriptor)
 
 
 def _open_abort(connection: str) -> int:

@@ -9,7 +9,11 @@ import ctypes
 import mmap
 import multiprocessing
 import os
+import signal
+import subprocess
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
 
 import pytest
 
@@ -18,11 +22,11 @@ from tests.coherence import ends, tables
 from tests.coherence.access import PAGE
 from tests.coherence.cluster import Cluster, Shape, running
 from tests.coherence.history import CHANGES
-from tests.coherence.mounts import why_nobody_cannot_mount
+from tests.coherence.mounts import as_user, why_nobody_cannot_mount
 from tests.coherence.programs import Follower, Job, Limits, Program
 from tests.coherence.scenes import SCENES, Places, Scene, on_log, on_table
 from tests.coherence.tables import Table
-from tests.waiting import until
+from tests.waiting import pause, until
 
 pytestmark = [pytest.mark.mount, pytest.mark.timeout(300)]
 
@@ -195,6 +199,45 @@ def test_two_mounts_with_dirty_pages_truncate_at_once(cluster: Cluster) -> None:
         truncates(me, meet, PAGE)
 
     in_step(cluster, first, second)
+
+
+@pytest.mark.parametrize("number", [0, 2], ids=["root", "other-user"])
+def test_a_killed_mount_ends_although_its_barrier_waits_for_a_write(cluster, number):
+    victim, name = cluster.mounts[number], f"killed-{number}"
+    elsewhere = cluster.mounts[1].path / name
+    elsewhere.write_bytes(bytes(FILE_BYTES))
+    elsewhere.chmod(0o666)
+    write = ["dd", "if=/dev/zero", f"of={victim.path / name}", "bs=1M", "count=2000"]
+
+    def written_bytes():
+        return int(Path(f"/proc/{writer.pid}/io").read_text().partition("wchar:")[2].split()[0])
+
+    def is_buffer_full():
+        before = written_bytes()
+        pause(0.3)
+        return written_bytes() == before
+
+    def has_blocked_thread():
+        with suppress(OSError):  # a thread has ended
+            threads = Path(f"/proc/{victim.pid}/task").glob("*/stat")
+            return any("(kernel notice) D" in thread.read_text() for thread in threads)
+
+    with ExitStack() as stack:
+        writer = subprocess.Popen(write, stderr=subprocess.DEVNULL, **as_user(victim.user))
+        stack.callback(writer.kill)
+        until(written_bytes)
+        for server in cluster.servers("chunkserver"):
+            os.kill(server["pid"], signal.SIGSTOP)
+            stack.callback(os.kill, server["pid"], signal.SIGCONT)
+        until(is_buffer_full)
+        reader = subprocess.Popen(["stat", elsewhere], stdout=subprocess.DEVNULL)  # a recall
+        stack.callback(reader.kill)
+        until(has_blocked_thread, BRIEFLY.stuck_s)
+        victim.signal(signal.SIGKILL)
+        assert writer.wait(BRIEFLY.stuck_s) == 1
+    victim.replace()
+    reader.wait(BRIEFLY.stuck_s)
+    elsewhere.unlink()
 
 
 def test_the_list_of_sessions_marks_the_mounts_that_lack_root(cluster: Cluster) -> None:
