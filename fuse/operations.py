@@ -431,7 +431,7 @@ class Operations(pyfuse3.Operations):
     @killable
     async def removexattr(self, inode: InodeT, name: XAttrNameT, ctx: Ctx) -> None:
         if name == BARRIER_NAME:
-            self._files.note_locked(inode)
+            await self._files.note_barrier(inode)
             raise refusal(errno.ENODATA)
         # The kernel itself removes capabilities, on behalf of anybody who may write to the file.
         caller = ROOT if name == CAPABILITY else callers.caller_of(ctx)

@@ -126,9 +126,15 @@ class Sizes:
     async def _raise(self, inode: int, size_bytes: int) -> None:
         if inode in self._setting:
             self._setting[inode] = max(self._setting[inode] or 0, size_bytes)
-        if file := self._files.get(inode):
-            await file.calls.until_attributes_are_set()
-        await self._known.raise_to(inode, size_bytes)
+        file = self._files.get(inode)
+        if file is None:
+            await self._known.raise_to(inode, size_bytes)
+            return
+        with file.pages.closed():  # the file may be truncated before the kernel has this size
+            await file.calls.until_size_is_applied()
+            if known := self._backend.known_attributes(inode):
+                size_bytes = min(size_bytes, known.size_bytes)
+            await self._known.raise_to(inode, size_bytes)
 
     async def set_attributes(
         self, file: CachedFile, change: _Change, pid: int, truncates: bool
@@ -141,7 +147,9 @@ class Sizes:
         with file.pages.closed() if truncates else nullcontext():
             await _settle(file, pid, truncates=truncates)
             found = await self._newest(file.inode, change)
-        file.calls.note_attributes_set(pid)
+        file.calls.note_size_set(pid)
+        if truncates:
+            file.note_truncated(found.size_bytes)
         return found
 
     async def _newest(self, inode: int, change: _Change) -> Attributes:

@@ -50,6 +50,7 @@ class CachedFile:
         "handles",
         "has_old_pages",
         "inode",
+        "is_ahead",
         "lapses",
         "pages",
         "readers",
@@ -72,6 +73,7 @@ class CachedFile:
         self.refilled = Ranges()  # pages that may have been filled amid a write through the cache
         self.doubts = 0  # chances that others had to truncate it, since `check_size`
         self.lapses = 0  # of the lease, with which the kernel may not have caught up yet
+        self.is_ahead = False  # the kernel has placed an append behind the true end
         self._is_checking = False
         self.written_end = 0  # writes may have raised the kernel's size so far
         self._drops: list[float] = []  # for recalls: when each counts as stuck, on trio's clock
@@ -92,23 +94,36 @@ class CachedFile:
         """Whether the kernel may believe that."""
         return max(self.written_end, self._sizes.bounds(self.inode)[1]) > size_bytes
 
-    async def check_size(self, lease: Lease) -> None:
-        """Before a fill: with too large a size the kernel would show zeros behind the end."""
+    async def check_size(self, lease: Lease) -> bool:
+        """Before a fill: with too large a size the kernel would show zeros behind the end.
+
+        Returns False if the kernel is known to keep such a size.
+        """
         while self._is_checking:
             await self._changed.wait()
         if not (doubts := self.doubts):
-            return
+            return True
         self._is_checking = True
         try:
+            await self.calls.until_size_is_applied()
             size_bytes = await lease.size()
             if self.may_be_longer_than(size_bytes):
-                await self._sizes.lower_to(self.inode, size_bytes, self.calls.users)
+                is_lowered = await self._sizes.lower_to(self.inode, size_bytes, self.calls.users)
+                if not is_lowered:
+                    return False
             if self.doubts == doubts and lease.is_held:
                 self._sizes.note_at_most(self.inode, size_bytes)
                 self.doubts = self.written_end = 0
+            return True
         finally:
             self._is_checking = False
             self._changed.notify_all()
+
+    def note_truncated(self, size_bytes: int) -> None:
+        """A truncation is answered now. The kernel has the old size until it applies that."""
+        self._sizes.note_at_most(self.inode, size_bytes)
+        self.written_end, self.is_ahead = 0, False
+        self.doubts += 1
 
     def is_in_call(self) -> bool:
         return self.calls.is_in_call()
@@ -256,8 +271,15 @@ class CachedFiles:
         if inode and (file := self._files.get(inode)):
             file.calls.note_locked(pid)
 
+    async def note_barrier(self, inode: int) -> None:
+        """No append can take its position before a barrier is answered. So correct that now."""
+        self.note_locked(inode)
+        if (file := self._files.get(inode)) and file.is_ahead:
+            file.is_ahead = False
+            await self.sizes.lower_to(inode, 0, file.calls.users)
+
     async def note_locked_at(self, backend: Backend, directory: int, name: bytes) -> None:
-        """The same for the file with that name, which is being removed or renamed."""
+        """Like `note_locked`, for the file with that name, which is being removed or renamed."""
         inode = backend.known_name(directory, name)
         if inode is None and any(file.is_in_call() for file in self._files.values()):
             with ignoring(Code.ERRNO):

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from fuse._coherence.notices import LowerSize, Notices, RaiseSize
+from fuse._coherence.notices import End, LowerSize, Notices, RaiseSize
 
 
 class KernelSizes:
@@ -54,9 +54,13 @@ class KernelSizes:
         most = self.bounds(inode)[1]
         self._set(inode, min(size_bytes, self.sent.get(inode, 0)), most)
 
-    async def lower_to(self, inode: int, size_bytes: int, users: tuple[int, ...]) -> None:
-        """If the kernel's size is larger, have it ask for the attributes, and wait for that."""
-        await self._notices.until_done_or_blocked(LowerSize(inode, size_bytes, users))
+    async def lower_to(self, inode: int, size_bytes: int, users: tuple[int, ...]) -> bool:
+        """If the kernel's size is larger, have it ask for the attributes, and wait for that.
+
+        Returns False if it has ignored the answers.
+        """
+        end = await self._notices.until_done_or_blocked(LowerSize(inode, size_bytes, users))
+        return end is not End.IGNORED
 
     def note_at_most(self, inode: int, size_bytes: int) -> None:
         """The kernel's size is known to be no larger."""

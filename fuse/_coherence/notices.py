@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Protocol
 
 import trio
@@ -66,11 +67,17 @@ class Barrier:
 Notice = DropPages | RaiseSize | LowerSize | Barrier
 
 
+class End(Enum):
+    TAKEN = auto()
+    OUT_OF_REACH = auto()  # the inode is
+    IGNORED = auto()  # a `LowerSize`, while a call on this mount is changing the size
+
+
 class Sender(Protocol):
-    def start(self, notice: Notice, on_end: Callable[[bool], None]) -> Callable[[], bool]:
+    def start(self, notice: Notice, on_end: Callable[[End], None]) -> Callable[[], bool]:
         """Begin to send a notice. Returns a function that says whether it is blocked on a lock.
 
-        `on_end` is called in a later step, with False if the inode was out of reach.
+        `on_end` is called in a later step.
         """
 
 
@@ -79,8 +86,11 @@ class Sent:
     """A notice that has been sent. `is_blocked` means nothing once it is done."""
 
     is_blocked: Callable[[], bool] = bool
-    is_done: bool = False
-    has_failed: bool = False
+    end: End | None = None
+
+    @property
+    def is_done(self) -> bool:
+        return self.end is not None
 
 
 class Notices:
@@ -103,25 +113,25 @@ class Notices:
     def send(self, notice: Notice, changed: Broadcast) -> Sent:
         """Send a notice. `changed` is notified when it is done."""
         if self._is_stopped:
-            return Sent(is_done=True, has_failed=True)
+            return Sent(end=End.OUT_OF_REACH)
         sent = Sent()
 
-        def end(has_reached: bool) -> None:
-            sent.is_done, sent.has_failed = True, not has_reached
+        def on_end(end: End) -> None:
+            sent.end = end
             self.in_flight -= 1
             changed.notify_all()
             if self._is_stopped and not self.in_flight:
                 self.idle.set()
 
-        sent.is_blocked = self._sender.start(notice, end)
+        sent.is_blocked = self._sender.start(notice, on_end)
         self.in_flight += 1
         self.on_sent()
         return sent
 
     async def until_done_or_blocked(
         self, notice: Notice, progress: Callable[[], int] = int
-    ) -> None:
-        """Send a notice, and return when it is done or waits for a lock.
+    ) -> End | None:
+        """Send a notice. Returns its end, or None if it waits for a lock.
 
         A sender also sleeps while a request that it has caused is on its way. So it has to be found
         blocked twice, with the same `progress`, which counts such requests.
@@ -133,6 +143,7 @@ class Notices:
             if not sent.is_blocked():
                 pause_s, blocked_at = min(2 * pause_s, SLOWEST_LOOK_S), None
             elif blocked_at == progress():
-                return
+                break
             else:
                 pause_s, blocked_at = FIRST_LOOK_S, progress()
+        return sent.end

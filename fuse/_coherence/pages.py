@@ -9,20 +9,26 @@ Most descriptors that only write bypass that cache (`fuse.handles.passes_page_ca
 3. The kernel puts an append through the cache where it last saw the end of the file, and may keep
    the bytes of a write that fails. Such pages are dropped before the answer, and never written
    back.
-4. An append that lands behind the kernel's end of the file gives the kernel the true one.
+4. An append that lands behind the kernel's end of the file gives the kernel the true one. One that
+   lands before it, after a truncation elsewhere, leaves the kernel's size too large. Fills wait
+   until that is corrected.
 5. Before a direct read the kernel writes back the pages that were changed through a mapping.
 6. A fill that finds nothing is answered after the fills at lower offsets. The kernel takes the
    first short answer for the end of the file, ignores those of the other reads that are in
    progress, and fills what they lack with zeros.
+7. The kernel takes no smaller size while a call on this mount changes the size, and that call may
+   wait for the page of a fill. A fill that would show zeros behind the end is then refused with
+   EINTR. The kernel ignores the failure of a read ahead, and reads the page again.
 """
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext, suppress
 from functools import partial
 
-from dfs.errors import Failure
+from dfs.errors import Failure, os_failure
 from dfs.messages.common import Credentials
 from dfs.runtime import Buffer
 from fuse._coherence.files import CachedFile, CachedFiles, files_for
@@ -97,6 +103,8 @@ class Pages:
             data = await file.pages.fill(pages, lease_of(handle.file), read, waiting)
             file.note_filled(pages)
             return data
+        if file.doubts and (lease := lease_of(handle.file)).is_held:  # or lanes take no reads
+            await file.check_size(lease)
         if self._may_lack_mapped(handle):
             with file.pages.closed(pages):
                 await file.pages.drop(pages)
@@ -106,9 +114,10 @@ class Pages:
     async def _read_for_cache(
         self, file: CachedFile, handle: Handle, offset: int, length_bytes: int
     ) -> bytes | memoryview:
-        if file.doubts:
-            await file.check_size(lease_of(handle.file))
+        is_size_right = not file.doubts or await file.check_size(lease_of(handle.file))
         data = await handle.file.read(offset, length_bytes)
+        if len(data) < length_bytes and not is_size_right:  # rule 7
+            raise os_failure(errno.EINTR, f"inode {file.inode}: the kernel has an old size")
         if not len(data):  # rule 6; reads that were on lanes arrive here late, and in any order
             self.revoke_grants(file.inode)
             if self.answer_returned_below:
@@ -200,11 +209,16 @@ class Pages:
                 if not lease.is_owned:
                     await lease.own()
                 await prepare()
+                start = offset
                 if appends:
-                    await self._append(file, handle, offset, data, writer)
+                    start = await self._append(file, handle, offset, data, writer)
                 else:
                     await self._overwrite(file, handle, offset, data, writer)
                 self.note_written(handle, offset, stop, pid)
+                if start < offset:  # rule 4
+                    file.calls.note_size_set(pid)
+                    file.is_ahead = True
+                    file.doubts += 1
 
     async def _overwrite(
         self,
@@ -229,8 +243,13 @@ class Pages:
         offset: int,
         data: Buffer,
         writer: Credentials | None,
-    ) -> None:
-        end = await lease_of(handle.file).size()
+    ) -> int:
+        lease = lease_of(handle.file)
+        end = await lease.size()
+        if end < offset and file.readers:  # then no further fill holds a page that this call needs
+            file.written_end = max(file.written_end, offset)
+            file.doubts += 1
+            await file.check_size(lease)
         pages = in_pages(min(end, offset), END)
         await file.pages.until_filled(pages)
         with file.pages.closed(pages):
@@ -245,8 +264,7 @@ class Pages:
                 start = await handle.file.append(data, writer)
         if start > offset:
             await self.files.sizes.raise_to(file.inode, start + len(data))
-        elif start < offset:
-            file.doubts += 1
+        return start
 
     async def refused(self, inode: int, offset: int, length_bytes: int) -> None:
         """Drop the pages that a failed write through the cache has changed."""
@@ -274,9 +292,13 @@ class Pages:
             if not lease.is_owned:
                 await lease.own()
             length_bytes = await lease.size() - start
-            if length_bytes > 0:
-                await handle.file.write(start, piece[:length_bytes], writer)
-            if sync:
-                await handle.file.sync()
+            try:
+                if length_bytes > 0:
+                    await handle.file.write(start, piece[:length_bytes], writer)
+                if sync:
+                    await handle.file.sync()
+            except Failure:  # the kernel would go on showing these bytes
+                self.files.drop_soon(lambda inode: inode == handle.file.inode)
+                raise
 
         await self.files.of(handle).write_backs.add(offset, data, write_back)

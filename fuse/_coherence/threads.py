@@ -18,13 +18,21 @@ from pathlib import Path
 import trio
 
 from fuse._coherence import inodes
-from fuse._coherence.notices import BARRIER_NAME, Barrier, DropPages, LowerSize, Notice, RaiseSize
+from fuse._coherence.notices import (
+    BARRIER_NAME,
+    Barrier,
+    DropPages,
+    End,
+    LowerSize,
+    Notice,
+    RaiseSize,
+)
 from fuse._coherence.ranges import END
 from fuse.invalidation import Kernel
 
 log = logging.getLogger(__name__)
 
-ASKS_MAX = 4  # for one size; the kernel ignores answers while the file is being extended here
+ASKS_MAX = 8  # for one size; the kernel ignores answers while the file is being extended here
 SLEEPS_ON_LOCK, RUNNABLE = "D", "R"
 
 
@@ -59,38 +67,37 @@ class NoticeThreads:
         self.device = ""  # `major:minor`, once mounted
         self.before_start: Callable[[], None] = lambda: None
 
-    def start(self, notice: Notice, on_end: Callable[[bool], None]) -> Callable[[], bool]:
+    def start(self, notice: Notice, on_end: Callable[[End], None]) -> Callable[[], bool]:
         self.before_start()
         thread, token = _Thread(), trio.lowlevel.current_trio_token()
 
         def send() -> None:
-            has_reached = False
+            end = End.OUT_OF_REACH
             try:
-                has_reached = self._send(notice, thread)
+                end = self._send(notice, thread)
             except OSError as error:
                 if error.errno not in (errno.ENOENT, errno.ENOTCONN, errno.ECONNABORTED):
                     log.error("the kernel did not take %s: %s", notice, error)
             finally:
                 with suppress(trio.RunFinishedError):
-                    token.run_sync_soon(on_end, has_reached)
+                    token.run_sync_soon(on_end, end)
 
         trio.lowlevel.start_thread_soon(send, lambda result: result.unwrap(), name="kernel notice")
         return partial(thread.is_blocked, notice.after if isinstance(notice, Barrier) else 0)
 
-    def _send(self, notice: Notice, thread: _Thread) -> bool:
+    def _send(self, notice: Notice, thread: _Thread) -> End:
         if isinstance(notice, DropPages | RaiseSize):
             with thread.in_call():
                 self._notify(notice)
-            return True
+            return End.TAKEN
         descriptor = inodes.reach(self._mountpoint, self.device, notice.inode, notice.users)
         if descriptor is None:
-            return False
+            return End.OUT_OF_REACH
         try:
             with thread.in_call():
                 if isinstance(notice, LowerSize):
-                    _lower_size(descriptor, notice.size_bytes)
-                    return True
-                return _pass_barrier(descriptor)
+                    return _lower_size(descriptor, notice.size_bytes)
+                return End.TAKEN if _pass_barrier(descriptor) else End.OUT_OF_REACH
         finally:
             os.close(descriptor)
 
@@ -104,11 +111,12 @@ class NoticeThreads:
             self._kernel.invalidate_pages(notice.inode, start, stop - start if stop < END else 0)
 
 
-def _lower_size(descriptor: int, size_bytes: int) -> None:
+def _lower_size(descriptor: int, size_bytes: int) -> End:
     for _ in range(ASKS_MAX):
         if inodes.cached(descriptor).size_bytes <= size_bytes:
-            return
+            return End.TAKEN
         size_bytes = inodes.refreshed(descriptor).size_bytes
+    return End.IGNORED
 
 
 def _pass_barrier(descriptor: int) -> bool:

@@ -21,7 +21,7 @@ from contextlib import contextmanager
 import trio
 
 from dfs.runtime.broadcast import Broadcast
-from fuse._coherence.notices import Barrier, Notices, Sent
+from fuse._coherence.notices import Barrier, End, Notices, Sent
 
 log = logging.getLogger(__name__)
 
@@ -57,7 +57,7 @@ class WriteCalls:
         self.requests = 0  # writes in progress
         self._is_open = False  # more requests of a call may follow
         self._asked: dict[int, float] = {}  # thread -> until when its question keeps the file
-        self._resizer: int | None = None  # whose SETATTR is answered, and perhaps not applied yet
+        self._resizer: int | None = None  # see `note_size_set`
         self._recalls = 0  # that wait for the end of a call
         self._events = 0
         self._barrier: Sent | None = None
@@ -164,9 +164,9 @@ class WriteCalls:
 
     def _has_barrier(self) -> bool:
         """Have a barrier on its way. False if the last one could not reach the file."""
-        if self._barrier is None or (self._barrier.is_done and not self._barrier.has_failed):
+        if self._barrier is None or self._barrier.end is End.TAKEN:
             self._barrier = self._notices.send(Barrier(self._inode, self.users), self._changed)
-        if self._barrier.has_failed:
+        if self._barrier.end is End.OUT_OF_REACH:
             self._barrier = None
         return self._barrier is not None
 
@@ -176,13 +176,13 @@ class WriteCalls:
 
     # -- for sizes
 
-    def note_attributes_set(self, pid: int) -> None:
-        """A SETATTR is answered now. The kernel will take its size in any case."""
+    def note_size_set(self, pid: int) -> None:
+        """The kernel will set its size from this thread's answer, whatever it learns meanwhile."""
         self._resizer = pid
         self._events += 1
 
-    async def until_attributes_are_set(self) -> None:
-        """Return when the kernel has taken the last SETATTR's answer.
+    async def until_size_is_applied(self) -> None:
+        """Return when the kernel has done that.
 
         Its thread holds the inode's lock until then, and does not sleep before.
         """

@@ -14,7 +14,7 @@ from dfs.errors import Failure, os_failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create
 from fuse._coherence.floods import WAITING_MAX, Origin
-from fuse._coherence.notices import Barrier, DropPages
+from fuse._coherence.notices import Barrier, DropPages, End
 from fuse._coherence.page_cache import PageCache
 from fuse._coherence.ranges import END, RANGES_MAX, Ranges, around, without
 from fuse._coherence.write_calls import PAUSE_S, QUESTION_S, STALLED_PAUSES
@@ -148,6 +148,46 @@ def test_a_fill_waits_for_a_lease_and_a_drop_goes_around_it():
         at.lease.granted.set()
         await wait_all_tasks_blocked()
         assert filled == [b"new" + OLD[3:]]
+
+    play(story)
+
+
+def test_a_short_fill_is_refused_while_the_kernel_ignores_a_smaller_size():
+    async def story(at):
+        handle = await at.open(os.O_RDONLY)
+        at.file.written_end, at.file.doubts, at.kernel.end = 8 * PAGE, 1, End.IGNORED
+        assert await at.fill(handle, 0) == OLD
+        with pytest.raises(Failure) as refused:
+            await at.fill(handle, 3, 2)
+        assert refused.value.errno == errno.EINTR
+        at.kernel.end = End.TAKEN
+        assert await at.fill(handle, 3, 2) == OLD
+
+    play(story)
+
+
+def test_no_fill_is_answered_before_the_kernel_has_applied_a_truncation():
+    async def story(at):
+        handle = await at.open(os.O_RDONLY)
+        at.kernel.holds = True
+        at.file.calls.note_size_set(WRITER)
+        at.file.note_truncated(4 * PAGE)
+        filled = await at.start(at.fill, handle, 0)
+        assert (at.kernel.sent, filled) == ([Barrier(at.inode, (), after=WRITER)], [])
+        at.kernel.finish()
+        await wait_all_tasks_blocked()
+        assert filled == [OLD]
+
+    play(story)
+
+
+def test_lanes_take_direct_reads_again_after_a_drop():
+    async def story(at):
+        handle = await at.open(os.O_RDONLY | os.O_DIRECT)
+        await at.pages.files.drop(at.inode)
+        assert not at.pages.may_be_ignored(handle)
+        await at.pages.read(handle, 0, PAGE, fills_pages=False)
+        assert at.pages.may_be_ignored(handle)
 
     play(story)
 
@@ -413,7 +453,7 @@ def test_a_call_ends_if_the_barrier_cannot_reach_the_file():
         await at.write(await at.open(os.O_WRONLY), 0, OLD)
         at.kernel.holds = True
         ended = await at.start(at.file.until_call_ends)
-        at.kernel.finish(has_reached=False)
+        at.kernel.finish(end=End.OUT_OF_REACH)
         await wait_all_tasks_blocked()
         assert ended
 

@@ -13,7 +13,7 @@ from dfs.messages.operations import Create
 from dfs.runtime import Env
 from dfs.runtime.real import RealClock
 from fuse._coherence.files import CachedFiles
-from fuse._coherence.notices import Notices
+from fuse._coherence.notices import End, Notices
 from fuse._coherence.pages import Pages
 from fuse.backend import Backend
 from fuse.kernel_cache import KernelCache
@@ -54,6 +54,7 @@ class Sender:
     def __init__(self, *, holds: bool = False) -> None:
         self.holds, self.are_blocked = holds, False
         self.sent, self._ends = [], []
+        self.end = End.TAKEN
 
     def start(self, notice, on_end):
         self.sent.append(notice)
@@ -65,8 +66,8 @@ class Sender:
     async def _finish_soon(self, index: int) -> None:
         self.finish(index)
 
-    def finish(self, index: int = -1, *, has_reached: bool = True) -> None:
-        self._ends[index](has_reached)
+    def finish(self, index: int = -1, *, end: End | None = None) -> None:
+        self._ends[index](end or self.end)
 
 
 def pages_of(handles, sender=None, clock=None, *, kernel_drops=True) -> Pages:

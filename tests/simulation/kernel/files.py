@@ -90,7 +90,9 @@ class File:
                 break
             try:
                 page = await self._pages.up_to_date(self, index)
-            except FUSEError:
+            except FUSEError as error:
+                if error.errno == errno.EINTR:  # programs repeat such a call
+                    return await self.sendfile(offset, length_bytes)
                 if not data:
                     raise
                 break

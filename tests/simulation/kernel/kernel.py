@@ -17,7 +17,15 @@ from pyfuse3 import FUSEError
 
 from dfs.client import Client, open_client
 from dfs.config import Mount
-from fuse._coherence.notices import BARRIER_NAME, Barrier, DropPages, LowerSize, Notice, RaiseSize
+from fuse._coherence.notices import (
+    BARRIER_NAME,
+    Barrier,
+    DropPages,
+    End,
+    LowerSize,
+    Notice,
+    RaiseSize,
+)
 from fuse._coherence.ranges import PAGE
 from fuse._coherence.threads import ASKS_MAX
 from fuse.kernel_cache import KernelCache
@@ -95,16 +103,16 @@ class Kernel:
 
     # -- `fuse._coherence.notices.Sender`, like `fuse._coherence.threads`
 
-    def start(self, notice: Notice, on_end: Callable[[bool], None]) -> Callable[[], bool]:
+    def start(self, notice: Notice, on_end: Callable[[End], None]) -> Callable[[], bool]:
         async def send() -> None:
-            has_reached = False
+            end = End.OUT_OF_REACH
             try:
                 await self.scheduler.step(DELICATE)
                 if inode := self._known(notice.inode):
-                    has_reached = await self._carry_out(notice, inode)
+                    end = await self._carry_out(notice, inode)
                 await self.scheduler.step()
             finally:  # a drop is shielded, and has to end with its node
-                on_end(has_reached)
+                on_end(end)
 
         def is_blocked() -> bool:
             before = isinstance(notice, Barrier) and self.scheduler.threads.get(notice.after)
@@ -114,7 +122,7 @@ class Kernel:
         thread = self.scheduler.spawn(send)
         return is_blocked
 
-    async def _carry_out(self, notice: Notice, inode: Inode) -> bool:
+    async def _carry_out(self, notice: Notice, inode: Inode) -> End:
         try:
             match notice:
                 case DropPages(ranges=ranges):
@@ -123,13 +131,13 @@ class Kernel:
                 case RaiseSize(size_bytes=size_bytes):
                     await self._raise_size(inode, size_bytes)
                 case LowerSize(size_bytes=size_bytes):
-                    await self._lower_size(inode, size_bytes)
+                    return await self._lower_size(inode, size_bytes)
                 case Barrier():
                     async with inode.lock:
                         await self.connection.removexattr(inode.number, BARRIER_NAME)
         except FUSEError as error:
-            return error.errno == errno.ENODATA
-        return True
+            return End.TAKEN if error.errno == errno.ENODATA else End.OUT_OF_REACH
+        return End.TAKEN
 
     async def _drop(self, inode: Inode, start: int, stop: int) -> None:
         inode.invalidate_attributes()
@@ -143,11 +151,12 @@ class Kernel:
         last.lock.release()
         await self._drop(inode, size_bytes - 1, size_bytes)
 
-    async def _lower_size(self, inode: Inode, size_bytes: int) -> None:
+    async def _lower_size(self, inode: Inode, size_bytes: int) -> End:
         for _ in range(ASKS_MAX):
             if inode.size_bytes <= size_bytes:
-                return
+                return End.TAKEN
             size_bytes = await inode.ask()
+        return End.IGNORED
 
 
 @asynccontextmanager

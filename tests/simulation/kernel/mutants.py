@@ -85,7 +85,7 @@ def fill_without_checking_the_size(taps):
 
     The truncation's announcement would correct that size, and so hide the fault.
     """
-    taps.replace(CachedFile, "check_size", _nothing)
+    taps.edit(CachedFile.check_size, "if not (doubts := self.doubts):", "if True:")
     taps.edit(Sizes.take, "if size.truncated and", "if False and")
 
 

@@ -237,12 +237,7 @@ async def follows(me: Program, how: str) -> None:
         data = await read(at, LOOK_BYTES)
         least = at + len(data) if data else 0
         most = at + _nonzero(data) if _nonzero(data) < LOOK_BYTES else NEVER
-        # After a loss the kernel's size is too large, and it keeps that amid a cached append.
-        has_false_hole = least > most and me.stage.history.losses
-        if has_false_hole and _has_appended_since(me, began, how="cached"):
-            me.record(Act.OTHER, began)
-        else:
-            me.record(Act.SIZE, began, least=least, most=most, way=_way(how))
+        me.record(Act.SIZE, began, least=least, most=most, way=_way(how))
 
 
 async def finds_runs(me: Program) -> None:
@@ -291,7 +286,6 @@ async def measures(me: Program, name: bytes) -> None:
         me.record(Act.SIZE, began, key=key, least=0 if is_ahead else size_bytes, most=size_bytes)
 
 
-def _has_appended_since(me: Program, since: float, how: str = "") -> bool:
-    """Whether any program on its mount has, in that way."""
-    own = (c for c in me.stage.history.calls if c.mount == me.mount and how in c.program)
+def _has_appended_since(me: Program, since: float) -> bool:
+    own = (call for call in me.stage.history.calls if call.mount == me.mount)
     return any(call.act is Act.APPEND and call.ended >= since for call in own)
