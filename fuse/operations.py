@@ -322,7 +322,7 @@ class Operations(pyfuse3.Operations):
         if self._kernel_cache.restarts.returning:
             await self._kernel_cache.restarts.until_invalidated(inode, ctx.pid)
         found = self._backend.known_attributes(inode) or await self._attributes_or_last(inode)
-        found = await self._sizes.catch_up(found)
+        found = await self._sizes.catch_up(found, ctx.pid)
         if inode == self.root.inode:
             self.root.last = found
         return self._kernel_cache.attributes(found)

@@ -29,6 +29,8 @@ from dfs.namespace.shard_inodes import shard_of
 from dfs.runtime import Clock
 from fuse._coherence.files import CachedFile, CachedFiles, files_for
 from fuse._coherence.leases import lease_of
+from fuse._coherence.ranges import END
+from fuse._coherence.write_calls import UNKNOWN
 from fuse.backend import Backend, BackendFile
 from fuse.invalidation import Invalidation
 
@@ -89,15 +91,17 @@ class Sizes:
                 await self._raise(inode, size_bytes)
             self._behind.discard(inode)
 
-    async def catch_up(self, found: Attributes) -> Attributes:
+    async def catch_up(self, found: Attributes, pid: int = UNKNOWN) -> Attributes:
         """Return the answer to a GETATTR. After a lapse of the lease, correct the kernel first.
 
         The answer alone does not suffice. The kernel ignores one that crosses a notice, which the
         lapse itself causes, and read(2) then goes on with old pages and an old size.
         """
         inode, file = found.inode, self._files.get(found.inode)
-        if file is None or not (lapses := file.lapses):
+        if file is None:
             return found
+        if not (lapses := file.lapses):
+            return await self._with_parts(file, found, pid)
         await self._files.drop(inode)
         size_bytes = (await self._backend.attributes(inode)).size_bytes
         if self._known.bounds(inode)[0] < size_bytes:
@@ -105,6 +109,18 @@ class Sizes:
         if file.lapses == lapses:
             file.lapses = 0
         return await self._backend.attributes(inode)
+
+    async def _with_parts(self, file: CachedFile, found: Attributes, pid: int) -> Attributes:
+        """Let reads reach the parts of a write that the answer to a GETATTR counts.
+
+        The kernel raises its size only after the last part of a write through the cache.
+        """
+        size_bytes = min(found.size_bytes, self._known.before_append.get(file.inode, END))
+        if not file.may_be_amid_write(size_bytes, pid):
+            return found
+        if self._known.bounds(file.inode)[0] < size_bytes:
+            await self._raise(file.inode, size_bytes)
+        return replace(found, size_bytes=size_bytes)
 
     async def take(self, size: NewSize) -> bool:
         """Give an announced size to the kernel. Returns whether the next one is needed, too."""

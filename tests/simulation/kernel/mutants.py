@@ -67,7 +67,7 @@ def keep_pages_when_cut_off(taps):
 @mutant("log", Kind.SHORT, faults=("pause_idle_mount",))
 def trust_attributes_after_a_lapse(taps):
     """The answer to a GETATTR alone has to correct a kernel that has missed changes."""
-    taps.edit(Sizes.catch_up, "if file is None or", "if True or")
+    taps.edit(Sizes.catch_up, "if not (lapses := file.lapses):", "if True:")
 
 
 @mutant("log", Kind.SHORT, Kind.BACKWARDS)
@@ -122,3 +122,9 @@ def end_turns_between_requests(taps):
 # -- a node holds only what it uses
 
 mutant("log", Kind.ERROR, faults=("pause_idle_mount",))(idle_ownership.keep_idle_ownership)
+
+
+@mutant("log", Kind.BACKWARDS, writers=("cached",))
+def count_parts_that_reads_do_not_reach(taps):
+    """`stat` reports the first parts of an append, while the kernel has the old size."""
+    taps.replace(CachedFile, "may_be_amid_write", lambda *arguments: False)

@@ -281,11 +281,4 @@ async def measures(me: Program, name: bytes) -> None:
     async for _ in me.looks():
         began = me.now()
         size_bytes = await file.size()
-        # Amid a write on its own mount, stat(2) has parts that read(2) reaches only after the last.
-        is_ahead = name == LOG and _has_appended_since(me, began)
-        me.record(Act.SIZE, began, key=key, least=0 if is_ahead else size_bytes, most=size_bytes)
-
-
-def _has_appended_since(me: Program, since: float) -> bool:
-    own = (call for call in me.stage.history.calls if call.mount == me.mount)
-    return any(call.act is Act.APPEND and call.ended >= since for call in own)
+        me.record(Act.SIZE, began, key=key, least=size_bytes, most=size_bytes)
