@@ -229,7 +229,7 @@ def test_a_device_watches_again_soon_after_its_gateway_was_killed(tmp_path, expe
         await drives.clock.sleep(2 * WAIT_MAX_S)
         assert device.link.routes[-1] == WATCH
 
-    expected_logs("web-3: session not closed|is silent")
+    expected_logs("web-3: session not closed|is silent|not heard of")
     with_drives(tmp_path, work)
 
 
