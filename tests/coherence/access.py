@@ -23,6 +23,8 @@ Writer = Callable[[int, bytes], None]
 
 
 def way_of(how: str) -> Way:
+    if how == "pwrite-rw":
+        return Way.COPY
     return Way.PAGES if how.startswith(("mmap", "sendfile", "store")) else Way.CALL
 
 

@@ -5,6 +5,8 @@ what the contracts C1, C2 and C4 allow:
 - From its loss on, a mount's programs may get errors. Its changes may be gone, unless they were
   synced or another mount has seen them.
 - While a mount's process does not run, its mappings and sendfile may show the past.
+One exception of the kernel is excused always: amid a write through the cache, readers on the same
+mount may see its bytes, and then the old ones again.
 """
 
 from __future__ import annotations
@@ -148,6 +150,8 @@ class _Checker:
             elif read.is_garbled and due == begun:
                 yield Violation(Kind.TORN, read, f"record {key} has bytes that nobody wrote there")
             elif read.value is not None and read.value < newest:
+                if read.value == newest - 1 and _is_being_copied(writes[read.value], read):
+                    continue
                 text = f"record {key} has {read.value} after {newest} was read"
                 yield Violation(Kind.BACKWARDS, read, text)
 
@@ -242,3 +246,7 @@ def _is_prefix(found: list[int], written: list[int], *, whole: int) -> bool:
         return False
     last = len(found) - 1
     return not found or (found[:last] == written[:last] and found[last] <= written[last])
+
+
+def _is_being_copied(write: Call, read: Call) -> bool:
+    return write.way is Way.COPY and write.mount == read.mount and write.ended > read.began

@@ -43,6 +43,7 @@ class Way(StrEnum):
 
     CALL = "call"  # the kernel asks the mount whether its pages are valid
     PAGES = "pages"  # a mapping or sendfile: the kernel uses its pages without asking
+    COPY = "copy"  # a write through the cache: the kernel shows its bytes before it tells the mount
 
 
 @dataclass(frozen=True, slots=True)

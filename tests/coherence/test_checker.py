@@ -56,6 +56,13 @@ WITHOUT_FAULTS = {
     "a read before its write": ([read(0, 1), write(2, 1)], "early"),
     "a read goes back": ([write(0, 1, ended=9), read(1, 1), read(3, 0, C)], "backwards"),
     "reads that overlap": ([write(0, 1, ended=9), read(1, 1, ended=4), read(3, 0, C)], ""),
+    **{
+        f"a copy goes back {where}": (
+            [write(0, 1, ended=9, way=Way.COPY), read(1, 1, A), read(3, 0, mount)],
+            found,
+        )
+        for where, mount, found in [("at home", A, ""), ("elsewhere", B, "backwards")]
+    },
     "a store shows at home first": (
         [write(0, 1, ended=9, way=Way.PAGES), read(1, 1, A), read(3, 0)],
         "",

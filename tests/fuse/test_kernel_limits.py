@@ -15,6 +15,7 @@ import trio
 from dfs.daemon.mountinfo import mounted_at
 from dfs.messages.common import ROOT
 from fuse import mountpoints
+from fuse._coherence.pages import Pages
 from tests.coherence.mounts import NOBODY, abort
 from tests.support.silent_mount import PATIENCE_S, Silence, mounted
 
@@ -116,6 +117,40 @@ print(ctypes.string_at(ctypes.addressof(ctypes.c_char.from_buffer(mapping)), 9).
             arrival.over.set()
             await output(reader)
             assert (shown, await output(appender)) == (b"12345mine\n", ["12345theirsmine"])
+
+    trio.run(mounted, tmp_path / "m", body)
+
+
+def test_the_kernel_shows_and_drops_the_bytes_of_a_write_that_is_on_its_way(tmp_path, monkeypatch):
+    """The mount cannot make the second read wait: the write may as well wait for its page."""
+    writes = """
+os.pwrite(f, b"new", 0)
+print(os.pread(f, 99, 0).decode())
+"""
+    reads = """
+print(mapping[:].decode(), os.pread(f, 99, 0).decode(), flush=True)
+"""
+    monkeypatch.setattr(Pages, "may_write_at_once", lambda *arguments: False)
+
+    async def body(client):
+        path, arrival = tmp_path / "m/f", Silence()
+        with program(path, writes) as writer, program(path, reads) as reader:
+            await ready(writer)
+            await ready(reader)
+            await write_unseen(client, 4, b"5")  # at a new mtime, the kernel drops all pages
+            (file,) = client.kernel_cache.files
+            file.calls = Held(file.calls, arrival)
+            writer.stdin.write(b"\n")
+            writer.stdin.flush()
+            with trio.fail_after(PATIENCE_S):
+                while not arrival.waiting:
+                    await trio.lowlevel.checkpoint()
+            reader.stdin.write(b"\n")
+            reader.stdin.flush()
+            shown = await in_thread(reader.stdout.readline)
+            arrival.over.set()
+            await output(reader)
+            assert (shown, await output(writer)) == (b"new45 12345\n", ["new45"])
 
     trio.run(mounted, tmp_path / "m", body)
 

@@ -145,6 +145,8 @@ class Program:
 
 
 def _way(how: str) -> Way:
+    if how == "cached":
+        return Way.COPY
     return Way.PAGES if how.startswith(("load", "sendfile", "store")) else Way.CALL
 
 
