@@ -190,11 +190,15 @@ def shrinks(places: Places) -> Scene:
 
 
 def sqlite(places: Places) -> Scene:
-    """Four programs on each mount commit to one database."""
-    commits = shared_numbers(1)
+    """Four programs on each mount commit to one database, but no more than sixteen in all.
+
+    A commit polls for a byte that each waiting program locks for a moment. With dozens of them on a
+    busy machine, that byte is never free.
+    """
+    commits, programs = shared_numbers(1), ([*places] * 4)[:16]
     return Scene(
         [Job(database.creates, places[0])],
-        [Job(database.transacts, place, commits=commits) for place in places for _ in range(4)],
+        [Job(database.transacts, place, commits=commits) for place in programs],
         lambda places: [Job(database.checks, places[-1])],
     )
 
