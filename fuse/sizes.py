@@ -8,7 +8,8 @@ Invariants:
 - The kernel's size of an open file is at least the true one. Growth is pushed into the kernel. So
   is what this mount could not hear of: growth before the open, and while it was cut off.
 - Taking growth never waits for the cluster, since its announcer keeps the file meanwhile.
-- No fill is answered while the kernel's size may be too large (`CachedFile.check_size`).
+- A size that may be too large is corrected before a fill (`CachedFile.check_size`). If the kernel
+  ignores that, a short fill is refused. If the inode is out of reach, the fill is answered anyway.
 - The kernel is only ever given sizes that the file has had.
 """
 
