@@ -7,7 +7,14 @@ import random
 import pytest
 
 from dfs.messages.common import ROOT, Credentials
-from dfs.messages.operations import Rename, SetAttributes, SetXattr, Unlink
+from dfs.messages.operations import (
+    MakeSymlink,
+    RemoveDirectory,
+    Rename,
+    SetAttributes,
+    SetXattr,
+    Unlink,
+)
 from dfs.messages.rows import Wanted
 from dfs.namespace.records import FIRST_COOKIE
 from tests.leases.sharing import play
@@ -66,6 +73,48 @@ def test_files_that_another_client_has_just_made_cost_few_messages(tmp_path, use
 
     with traffic() as counts:
         play(tmp_path, story, nodes=2)
+
+
+def test_an_idle_tree_is_removed_with_fewer_requests_than_it_has_directories(tmp_path):
+    async def story(at):
+        client = at.nodes[0].client
+        top, names = await mkdir(client, b"top"), [b"%d" % number for number in range(60)]
+        parents, directories = [], []
+        for name in names:
+            parents.append(await mkdir(client, name, top))
+            directories.append((await fill(client, 5, parents[-1]))[0])
+        await at.until(lambda: at.owner(directories[-1]) != client.session)
+        counts.clear()
+        for name, parent, directory in zip(names, parents, directories, strict=True):
+            for number in range(5):
+                await client.perform(Unlink(directory, b"%d" % number, ROOT))
+            await client.perform(RemoveDirectory(parent, b"d", ROOT))
+            await client.perform(RemoveDirectory(top, name, ROOT))
+        await client.commit()
+        assert counts.total() < 20, counts
+        assert len((await client.read_directory(top, 0, 100)).entries) == 2
+
+    with traffic() as counts:
+        play(tmp_path, story, nodes=1)
+
+
+def test_links_with_the_longest_target_can_be_owned_ahead(tmp_path):
+    async def story(at):
+        client, names = at.nodes[0].client, [b"%d" % number for number in range(1100)]
+        top, _ = await fill(client, 0)
+        await mkdir(client, b"empty", top)
+        for name in names:
+            link = await client.perform(MakeSymlink(top, name, b"x" * 4095, ROOT))
+        await client.commit()
+        await at.until(lambda: at.owner(link.inode) != client.session)
+        await client.perform(RemoveDirectory(top, b"empty", ROOT))
+        counts.clear()
+        for name in names:
+            await client.perform(Unlink(top, name, ROOT))
+        assert counts["requests"] < 10, counts
+
+    with traffic() as counts:
+        play(tmp_path, story, nodes=1)
 
 
 def test_look_ups_at_random_bring_few_siblings(tmp_path):

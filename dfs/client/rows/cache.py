@@ -468,11 +468,11 @@ class HeldRows:
         names = [name for name, entry in entries.items() if entry]
         return list(zip(names, inodes_of(list(entries.values())), strict=True))
 
-    def files_after(self, inode: int, count: int) -> Iterator[int]:
+    def files_after(self, inode: int, count: int, *, any_type: bool = False) -> Iterator[int]:
         """Files with the next numbers: files are mostly used in the order of their creation."""
         for other in range(inode + 1, inode + 1 + count):
             found = self.inode(other)
-            if found is not None and stat.S_ISREG(found.mode):
+            if found is not None and (any_type or stat.S_ISREG(found.mode)):
                 yield other
 
     def lead(self, directory: int, name: bytes) -> int | None:

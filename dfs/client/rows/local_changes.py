@@ -69,7 +69,8 @@ _FOR_THE_LEADER = (
     RemoveJunction,
 )
 ROUNDS = 4  # of asking for rows, before the leader carries out the operation
-SERIES_NS, REMOVED_NEXT = 10**9, 128  # not used any more
+SERIES_NS = 10**9  # after an rmdir, removals count as that of a tree for so long
+REMOVED_NEXT = 128  # not used any more
 
 
 class _Kind(NamedTuple):
@@ -116,6 +117,7 @@ class LocalChanges:
         self, leases: Leases, rows: RowReader, numbers: Numbers, quotas: QuotaReservations
     ) -> None:
         self._leases, self._rows, self._numbers, self._quotas = leases, rows, numbers, quotas
+        self._last_rmdir_ns = 0
 
     async def perform(
         self,
@@ -250,11 +252,12 @@ class LocalChanges:
         """The inodes and names in the operation, to be asked for together if anything is missing.
 
         A program that removes a file mostly removes others next, so the names beside it are asked
-        for, too.
+        for, too. A name is left out if its inode has changes: they would have to be committed.
         """
         held, removes = self._leases.held, isinstance(operation, REMOVING)
         about, wanted = named(operation), dict[int, Wanted]()
-        for inode, names in about.items():
+        for inode, all_names in about.items():
+            names = tuple(name for name in all_names if not self._leads_to_dirty(inode, name))
             neighbours = bool(names) and (removes or not held.has_names(inode))
             wanted[inode] = Wanted(inode, names, own=True, neighbours=neighbours)
         if removes or isinstance(operation, Rename):  # the inodes with these names change, too
@@ -263,12 +266,19 @@ class LocalChanges:
                 wanted.setdefault(inode, Wanted(inode, own=True))
         return wanted
 
-    def _changed_next(self, operation: Operation, lacking: list[int]) -> list[Wanted]:
-        """Files that are likely to be changed after the one that the operation lacks."""
-        files = set(lacking).difference(_directories_of(operation))
+    def _leads_to_dirty(self, directory: int, name: bytes) -> bool:
+        return self._leases.is_dirty(self._leases.held.lead(directory, name) or 0)
+
+    def _changed_next(
+        self, operation: Operation, touched: list[int], lacking: list[int]
+    ) -> list[Wanted]:
+        """Inodes that are likely to be changed after those of the operation."""
+        unlinks = isinstance(operation, Unlink)
+        in_tree = unlinks and self._leases.now_ns() < self._last_rmdir_ns + SERIES_NS
+        files = set(touched if in_tree else lacking).difference(_directories_of(operation))
         if not files or isinstance(operation, OF_WRITES):
             return []
-        return self._rows.changed_next(max(files), in_any_order=isinstance(operation, Unlink))
+        return self._rows.changed_next(max(files), in_any_order=unlinks, removes_tree=in_tree)
 
     def _is_for_the_leader(self, inode: Inode) -> bool:
         """Whether an inode loses its last name while it is open here, or has lost it and is closed.
@@ -291,6 +301,8 @@ class LocalChanges:
         leases, held = self._leases, self._leases.held
         now_ns, spare = leases.now_ns(), self._numbers.next() if kind.creates else 0
         rows = _RowsHere(held, now_ns, spare)
+        if type(operation) is RemoveDirectory:
+            self._last_rmdir_ns = now_ns
         if extents is not None:
             held.extents = extents.known()
             if held.extents is None:
@@ -306,7 +318,7 @@ class LocalChanges:
         number = spare if spare in inodes else 0  # of the new inode, if there is one
         lacking = [i for i in inodes if i != number and not leases.owns(i)]
         if lacking and not (isinstance(operation, OF_WRITES) and leases.may_commit(lacking[0])):
-            next_ones = self._changed_next(operation, lacking)
+            next_ones = self._changed_next(operation, inodes, lacking)
             return [Wanted(inode, own=True) for inode in lacking] + next_ones
         if any(map(self._is_for_the_leader, touched)):
             return None

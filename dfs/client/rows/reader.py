@@ -42,6 +42,7 @@ REST_S = 0.1  # the first pause of changes, while the leader answers
 _LEASE_TRIES = 3  # an older leader gives no lease while the file is busy, but does not say so
 _SIBLINGS_MAX = 256  # that follow a look-up
 _OWNED_AHEAD_MAX = 128  # files; with their contents they have to fit into one answer
+_REMOVED_AHEAD_MAX = 512  # inodes; they also have to fit if all are links with the longest target
 
 
 class RowReader:
@@ -58,6 +59,7 @@ class RowReader:
         self._env, self._rpc = env, rpc
         self._leader, self._leases, self._meter = leader, leases, meter
         self._look_ups, self._changes = Series(_SIBLINGS_MAX), Series(_OWNED_AHEAD_MAX)
+        self._tree_removals = Series(_REMOVED_AHEAD_MAX)
 
     def known(self, question: Callable[..., A], *about: object) -> A | None:
         """The answer, or None if the rows cached here do not suffice. Raises its Failure."""
@@ -147,15 +149,19 @@ class RowReader:
             return None
         return _rows_of(answer)
 
-    def changed_next(self, inode: int, *, in_any_order: bool = False) -> list[Wanted]:
+    def changed_next(
+        self, inode: int, *, in_any_order: bool = False, removes_tree: bool = False
+    ) -> list[Wanted]:
         """Files to own along with this one, because a program seems to change them one by one.
 
         Otherwise each would cost a request, and a recall at every client that knows it.
+        `removes_tree`: more files come along, and directories and links, too.
         """
         leases, row = self._leases, self._leases.held.inode(inode)
         if row is None or stat.S_ISDIR(row.mode):
             return []
-        window = self._changes.note(
+        series = self._tree_removals if removes_tree else self._changes
+        window = series.note(
             inode,
             self._env.clock.boottime(),
             has_previous=leases.is_owner(inode - 1),
@@ -163,7 +169,7 @@ class RowReader:
         )
         return [
             Wanted(other, own=True, along=True)
-            for other in leases.held.files_after(inode, window)
+            for other in leases.held.files_after(inode, window, any_type=removes_tree)
             if not (leases.owns(other) or leases.is_changing(other))
         ]
 
