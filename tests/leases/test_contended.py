@@ -55,6 +55,39 @@ def test_a_single_change_costs_one_request_one_commit_and_no_recall(tmp_path, ch
         play(tmp_path, story, nodes=3)
 
 
+def test_a_single_append_is_committed_while_its_size_is_announced(tmp_path):
+    async def story(at):
+        async def take_size(size):
+            await at.clock.sleep(0.02)
+            return True
+
+        for node in at.nodes:
+            node.take_size = take_size
+            node.client.shared.sessions.follows_sizes = True
+        await at.clock.sleep(2)  # for the next heartbeats
+        await in_turns(at, append, 3)
+        await at.nodes[0].file.append(b"line")
+        assert not at.nodes[0].client.shared.leases.is_dirty(at.inode)
+
+    play(tmp_path, story, nodes=3)
+
+
+def test_data_goes_out_while_a_recall_waits_for_the_end_of_a_call(tmp_path):
+    async def story(at):
+        writer, other = at.nodes
+        programs = Programs()
+        writer.lease.set_user(programs)
+        await writer.file.append(b"first part")
+        await at.clock.sleep(0.1)  # its turn is over, so the recall does not wait for a pause
+        async with trio.open_nursery() as nursery:
+            with programs.call():
+                nursery.start_soon(other.file.append, b"next")
+                await at.until(lambda: not writer.client.shared.leases.is_dirty(at.inode), 0.1)
+                assert writer.lease.is_owned
+
+    play(tmp_path, story, nodes=2)
+
+
 @pytest.mark.parametrize("change", [create, append])
 def test_bursts_get_whole_turns(tmp_path, change):
     async def story(at):

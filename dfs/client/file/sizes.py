@@ -58,6 +58,7 @@ class SizeAnnouncer:
         if not self.is_followed(inode) or not (truncated or self.is_needed(inode)):
             return
         grant = self._leases.grant(inode)
+        self._leases.turns.send_if_single(inode)
         with self._leases.turns.waiting(inode):
             taken = await self.send(NewSize(inode, size_bytes, truncated))
         if taken is None or grant is None:

@@ -6,6 +6,7 @@ leader calls an inode *contended* if it keeps changing hands. For such an inode:
 - A turn ends after a much shorter pause, unless a program here has come back at once after the
   last one. So a burst gets a whole turn, and a single change does not keep the next client waiting.
 - The client gives the inode back at the pause, without waiting for a recall.
+- A single write goes out while its new size is announced, since the next owner waits for both.
 - The kernel asks for attributes before nearly every change. The client asks for ownership then, and
   so saves a request and a recall. One turn without a change ends that. The kernel may hold a lock
   during its question. So such a guess ends as soon as the kernel has to invalidate the inode.
@@ -51,12 +52,18 @@ class _Contended:
 
 
 class Turns:
-    """The turns of one client."""
+    """The turns of one client. `send` has the changes of inodes go out, and does not wait."""
 
     def __init__(
-        self, clock: Clock, limits: ClientLimits, states: InodeStates, held: HeldRows
+        self,
+        clock: Clock,
+        limits: ClientLimits,
+        states: InodeStates,
+        held: HeldRows,
+        send: Callable[[Collection[int]], None],
     ) -> None:
         self._clock, self._limits, self._states, self._held = clock, limits, states, held
+        self._send = send
         self._contended = LruCache[int, _Contended](most_entries=REMEMBERED)
         self._waits: dict[int, int] = {}  # inode -> calls that wait amid their use of it
         self._guesses: dict[trio.CancelScope, int] = {}  # with their inodes
@@ -164,22 +171,21 @@ class Turns:
             if state := self._states.get(inode):
                 state.last_used = self._clock.boottime()
 
-    async def until_over(
-        self,
-        inodes: Collection[int],
-        opens: Opens,
-        send: Callable[[Collection[int]], None],
-        *,
-        only_reads: bool,
-    ) -> None:
-        """Let a recall wait for these turns. Meanwhile `send` has their changes go out.
+    def send_if_single(self, inode: int) -> None:
+        """A change is made, and its call has to wait. Send it now if the turn will end with it."""
+        found = self._find(inode)
+        if found is not None and not found.is_burst:
+            self._send((inode,))
+
+    async def until_over(self, inodes: Collection[int], opens: Opens, *, only_reads: bool) -> None:
+        """Let a recall wait for these turns. Meanwhile their changes go out.
 
         A file that was closed here, and that another client wants to read, is probably finished.
         """
         is_handed_over = only_reads and all(self._is_file(i) and i not in opens for i in inodes)
         pause_s = self._limits.pause_s * (HANDED_OVER_PART if is_handed_over else 1)
         if self._all_left_s(inodes, pause_s) > 0:
-            send(inodes)
+            self._send(inodes)
         while (wait_s := self._all_left_s(inodes, pause_s)) > 0:
             await self._clock.sleep(wait_s)
 

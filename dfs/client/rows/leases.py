@@ -85,7 +85,7 @@ class Leases:
         self._states = InodeStates()
         self.idle = IdleOwnership(self._states, self._release)
         self.waits = LeaseWaits()
-        self.turns = Turns(env.clock, limits, self._states, self.held)
+        self.turns = Turns(env.clock, limits, self._states, self.held, send)
         self.kept_names = KeptNames(self.held)
         self._users: dict[int, FileUser] = {}  # of open files
         # Open files that were read without a lease -> whether that is allowed at present.
@@ -582,7 +582,7 @@ class Leases:
         that want the same inode would only hand it over. The changes made so far go out meanwhile.
         """
         only_reads = all(rows.read for rows in message.changing)
-        await self.turns.until_over(ahead, self.session.opens, self._send, only_reads=only_reads)
+        await self.turns.until_over(ahead, self.session.opens, only_reads=only_reads)
         while self._has_unserved_readers(message):
             await self.waits.left.wait()
         if readers := self._readers(message):
@@ -617,6 +617,7 @@ class Leases:
                 continue
             if self._is_in_call(inode) or self.waits.is_granted(inode, own=True):
                 self._yielding[inode] = trio.Event()
+                self._send((inode,))  # while the call ends
                 self._nursery.start_soon(self._release_after_call, inode)
             else:
                 new.append(inode)
