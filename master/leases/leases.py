@@ -24,7 +24,7 @@ from typing import Any, NoReturn
 
 import trio
 
-from dfs.errors import QUEUED, Code, Failure, first_failure
+from dfs.errors import Code, Failure, first_failure
 from dfs.layout import ROOT_INODE
 from dfs.messages.common import Done
 from dfs.messages.credentials import Credential
@@ -41,12 +41,13 @@ from master.connections import required
 from master.history.snapshots.scans import Scans, Unfinished
 from master.history.snapshots.view import showing
 from master.leases import row_replies
+from master.leases._delayed_rows import DelayedRows
 from master.leases._followers import Followers
 from master.leases._hand_overs import HandOvers
 from master.leases._queued_requests import QueuedRequests
 from master.leases._queues import LeaseQueues
 from master.leases.contention import Contention
-from master.leases.grants import UNTOLD, LeaseGranter, Wants
+from master.leases.grants import LeaseGranter, Wants
 from master.leases.holders import LeaseHolders
 from master.leases.lease_clock import LeaseClock
 from master.leases.overdue import OverdueRecalls
@@ -103,6 +104,7 @@ class Leases:
         self._postponed = Postponed()
         self.queues = LeaseQueues()
         self.queued = QueuedRequests(shared, self, self._postponed, self._has_open)
+        self._delayed = DelayedRows(shared, self)
         self.contention = Contention(self._limits.fought_over_s)
         self.hand_overs = HandOvers(self.table, self.contention, sessions.following)
         self.followers = Followers()
@@ -141,15 +143,16 @@ class Leases:
     # -- granting
 
     def _get_rows(self, request: Request) -> Any:
-        scans = Scans()
+        scans, missed = Scans(), dict[int, None]()
         if self.queued.has_to_join(request):
             return self._reply_in_steps(request, scans)
         try:
-            rows, granter = self._reply(request, {}, scans)
+            rows, granter = self._reply(request, missed, scans)
         except Unfinished:
             return self._reply_in_steps(request, scans)
-        waits = granter.conflicts or self.queued.is_withheld(request, rows)
-        return self._reply_in_steps(request, scans) if waits else rows
+        if granter.conflicts or self.queued.is_withheld(request, rows):
+            return self._reply_in_steps(request, scans, None if missed else granter.wants())
+        return rows
 
     def _reply(
         self, request: Request, missed: dict[int, None], scans: Scans
@@ -176,48 +179,17 @@ class Leases:
         if self.is_held(one.inode) and not self.owns(message.session, one.inode):
             volume_holds.refuse_writer(self._tables, one.inode, credential)
 
-    async def _reply_in_steps(self, request: Request, scans: Scans) -> Rows:
+    async def _reply_in_steps(
+        self, request: Request, scans: Scans, wants: Wants | None = None
+    ) -> Rows:
+        build = partial(self._reply, request, scans=scans)
         while True:
             try:
-                return await self._reply_later(request, scans)
+                return await self._delayed.reply(request, build, wants)
             except Unfinished:
+                wants = None
                 request.is_at_work()
                 await self._env.clock.sleep(STEP_S)
-
-    async def _reply_later(self, request: Request, scans: Scans) -> Rows:
-        """Return the rows once no other session owns them.
-
-        Raises OVERLOADED if that takes too long.
-        """
-        is_queued = self.queued.may_join(request)
-        if is_queued:
-            build = partial(self._reply, request, {}, scans)
-            if (rows := await self.queued.reply(request, build)) is not None:
-                return rows
-        else:
-            with self._env.clock.move_on_after(self._limits.recall_wait_s):
-                return await self._reply_when_free(request, scans)
-        text = "another client has changes here that it cannot write out, or it does not answer"
-        text += "; see `dfs status` and `dfs session list`"
-        raise Failure(Code.OVERLOADED, text, detail=QUEUED if is_queued else "")
-
-    async def _reply_when_free(self, request: Request, scans: Scans) -> Rows:
-        missed, asking = (
-            dict[int, None](),
-            self.begin_asking(request.message.session, request.message),
-        )
-        while True:
-            self.check_leading()
-            # Another master may lead by now, and have changed the rows.
-            if not self._raft.may_read():
-                raise self._raft.no_lease()
-            rows, granter = self._reply(request, missed, scans)
-            if not granter.conflicts:
-                return rows
-            if UNTOLD in granter.conflicts:
-                await self.until_next_report()
-                continue
-            await self.recall_busy(granter.wants(), asking)
 
     def may_grant(self, session: int, connection: Connection) -> bool:
         """Whether the session may be granted leases on that connection now."""
