@@ -6,8 +6,6 @@
 Three real masters and six simulated chunkservers run in this process. Each chunk has two copies, so
 those of the killed server are endangered. The clock skips idle times, and advances by the processor
 time that the masters use, as if they shared one core. Chunkservers have their own.
-
-The baseline is the same cluster with chunkservers of 0.12.0, which only send full reports.
 """
 
 from __future__ import annotations
@@ -32,14 +30,12 @@ from dfs.config import ChunkserverLimits, MasterLimits
 from dfs.messages.cluster import DiskReport, FetchReplica
 from dfs.namespace.records import key
 from dfs.runtime.current import current_env
-from dfs.upgrade.levels import OURS, Release
 from master.state import records
 from master.tables import CHUNKS, REPLICA_SETS
 from tests.master.chunks.fake_servers import FakeCluster, FakeReplica
 from tests.simulation.world import World
 
 SERVERS, COPIES = 6, Redundancy(2)
-OLDER = Release("0.12.0", 11)
 STEP_S = 0.005
 
 
@@ -56,17 +52,15 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=3, help="seeds; the table has their medians")
     options = parser.parse_args()
     logging.disable(logging.ERROR)
-    print("| replicas | chunkservers | first copy, s | reported by then |")
-    print("|---:|---|---:|---:|")
+    print("| replicas | first copy, s | reported by then |")
+    print("|---:|---:|---:|")
     for replicas in map(int, options.replicas.split(",")):
-        for release in (OLDER, OURS):
-            runs = [run(replicas, release, seed) for seed in range(options.runs)]
-            first_s, share = map(statistics.median, zip(*runs, strict=True))
-            figures = f"{first_s:.1f} | {share:.0%}"
-            print(f"| {replicas:,} | {release.version} | {figures} |", flush=True)
+        runs = [run(replicas, seed) for seed in range(options.runs)]
+        first_s, share = map(statistics.median, zip(*runs, strict=True))
+        print(f"| {replicas:,} | {first_s:.1f} | {share:.0%} |", flush=True)
 
 
-def run(replicas: int, release: Release, seed: int) -> Result:
+def run(replicas: int, seed: int) -> Result:
     world = World(seed)
 
     async def scene() -> Result:
@@ -74,7 +68,7 @@ def run(replicas: int, release: Release, seed: int) -> Result:
             limits = MasterLimits(chunk_replicas=COPIES.copies)
             cluster = FakeCluster(world, Path(name), "abcdef"[:SERVERS], masters=3, limits=limits)
             for server in cluster.servers.values():
-                server.page, server.release = ChunkserverLimits().report_page, release
+                server.page = ChunkserverLimits().report_page
             await cluster.start()
             await world.clock.sleep(3.0)
             fill(cluster, replicas // COPIES.copies)

@@ -111,8 +111,9 @@ def measure(cluster: FakeCluster, count: int, sets: int) -> dict[str, float]:
 
 
 def asked(message: Message) -> Request:
-    """A request without a connection, which none of these handlers uses."""
-    return cast(Request, SimpleNamespace(message=message, connection=None))
+    """A request with the cluster's key. These handlers use nothing else of its connection."""
+    connection = SimpleNamespace(credential=None)
+    return cast(Request, SimpleNamespace(message=message, connection=connection))
 
 
 def spent(work: Callable[[], object], times: int = 3) -> float:
