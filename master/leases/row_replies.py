@@ -40,7 +40,7 @@ from master.state import chunkmap, trash
 from master.state.recovery import recovering
 
 XATTRS_ALONG_BYTES = 4096  # an inode's extended attributes come unasked up to this size
-ALONG_BYTES = 1 << 20  # extended attributes that come unasked, for a whole answer
+ALONG_BYTES = 1 << 20  # extended attributes and links that come unasked, for a whole answer
 # Limit for an answer's attributes and link targets; a frame's header has 4 MiB.
 ANSWER_BYTES = 3_500_000
 
@@ -156,7 +156,9 @@ class _ReplyBuilder:
         row = self._row(wanted.inode)
         if not row or not Inode.links_of(row) or self._granter.owned_by_others(wanted.inode):
             return
-        if wanted.own:
+        if self._bytes > ALONG_BYTES and stat.S_ISLNK(Inode.mode_of(row)):
+            return
+        if wanted.own and not stat.S_ISDIR(Inode.mode_of(row)):  # its recall may take long
             self._granter.want_along(wanted.inode)
         if not (wanted.contents or wanted.location or wanted.listing):
             self._follow(wanted.inode, own=wanted.own)

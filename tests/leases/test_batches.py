@@ -111,10 +111,33 @@ def test_links_with_the_longest_target_can_be_owned_ahead(tmp_path):
         counts.clear()
         for name in names:
             await client.perform(Unlink(top, name, ROOT))
-        assert counts["requests"] < 10, counts
+        assert counts["requests"] < 15, counts
 
     with traffic() as counts:
         play(tmp_path, story, nodes=1)
+
+
+def test_a_name_that_is_recalled_during_an_rmdir_is_asked_for_again(tmp_path):
+    async def story(at):
+        worker, other = (node.client for node in at.nodes)
+        jobs = await mkdir(worker, b"jobs")
+        directory, _ = await fill(worker, 1, jobs)
+        await at.until(lambda: at.owner(jobs) != worker.session)
+        await worker.perform(Unlink(directory, b"0", ROOT))
+        rows, own = worker.shared.rows, worker.shared.rows.own
+
+        async def own_after_the_other(wanted):
+            rows.own = own
+            await change_mode(other, jobs, 0o700)
+            return await own(wanted)
+
+        rows.own = own_after_the_other
+        counts.clear()
+        await worker.perform(RemoveDirectory(jobs, b"d", ROOT))
+        assert counts["gated"] == 0, counts
+
+    with traffic() as counts:
+        play(tmp_path, story, nodes=2)
 
 
 def test_look_ups_at_random_bring_few_siblings(tmp_path):

@@ -172,9 +172,10 @@ class Turns:
                 state.last_used = self._clock.boottime()
 
     def send_if_single(self, inode: int) -> None:
-        """A change is made, and its call has to wait. Send it now if the turn will end with it."""
-        found = self._find(inode)
-        if found is not None and not found.is_burst:
+        """A change is made, and its call has to wait. Send it if it may be the turn's only one."""
+        found, grant = self._find(inode), self._states.get(inode, NO_STATE).grant
+        if found is not None and grant is not None and not (found.is_burst or grant.has_sent):
+            grant.has_sent = True
             self._send((inode,))
 
     async def until_over(self, inodes: Collection[int], opens: Opens, *, only_reads: bool) -> None:

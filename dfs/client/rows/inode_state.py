@@ -38,6 +38,7 @@ class Grant:
     is_only_user: bool = False  # no other mount needs the file's size: `dfs.client.file.sizes`
     clean_version: int | None = None  # see `Rows.clean_tails`; None once the file has taken it
     is_recalled: bool = False  # another client has asked for the inode
+    has_sent: bool = False  # see `Turns.send_if_single`
 
 
 @dataclass(slots=True, eq=False)

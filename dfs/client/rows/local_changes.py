@@ -164,7 +164,9 @@ class LocalChanges:
                 continue
             wanted = wanted or self._first_wanted(operation)
             for more in outcome:
-                wanted.setdefault(more.inode, more)
+                before = wanted.setdefault(more.inode, more)
+                if more.names and not before.names:  # they were known, and have been recalled
+                    wanted[more.inode] = replace(before, names=more.names, along=False)
             missing = {more.inode for more in outcome}
             asked = (one for one in wanted.values() if one.inode in missing or not self._has(one))
             fetched = await self._own(operation, tuple(asked))
@@ -274,11 +276,17 @@ class LocalChanges:
     ) -> list[Wanted]:
         """Inodes that are likely to be changed after those of the operation."""
         unlinks = isinstance(operation, Unlink)
-        in_tree = unlinks and self._leases.now_ns() < self._last_rmdir_ns + SERIES_NS
+        in_tree = unlinks and self._removes_tree(operation)
         files = set(touched if in_tree else lacking).difference(_directories_of(operation))
         if not files or isinstance(operation, OF_WRITES):
             return []
         return self._rows.changed_next(max(files), in_any_order=unlinks, removes_tree=in_tree)
+
+    def _removes_tree(self, unlink: Operation) -> bool:
+        """Whether it follows an rmdir, in a directory that no other client keeps changing."""
+        if self._leases.now_ns() >= self._last_rmdir_ns + SERIES_NS:
+            return False
+        return not any(map(self._leases.turns.is_contended, _directories_of(unlink)))
 
     def _is_for_the_leader(self, inode: Inode) -> bool:
         """Whether an inode loses its last name while it is open here, or has lost it and is closed.
@@ -301,8 +309,6 @@ class LocalChanges:
         leases, held = self._leases, self._leases.held
         now_ns, spare = leases.now_ns(), self._numbers.next() if kind.creates else 0
         rows = _RowsHere(held, now_ns, spare)
-        if type(operation) is RemoveDirectory:
-            self._last_rmdir_ns = now_ns
         if extents is not None:
             held.extents = extents.known()
             if held.extents is None:
@@ -339,6 +345,8 @@ class LocalChanges:
             if extents is not None:
                 extents.changed = changes.get(EXTENTS, {})
             leases.changed(inodes)
+            if type(operation) is RemoveDirectory:
+                self._last_rmdir_ns = now_ns
             numbered = Numbered(0, operation, (), number, now_ns)
             self._leases.session.commits.add(numbered, inodes, only_times=only_times)
         return answer
