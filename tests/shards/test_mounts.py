@@ -83,7 +83,8 @@ def test_with_a_shard_stopped_rsync_deletes_nothing_and_other_work_goes_on(
     source, backup = make_tree(tmp_path / "source"), tmp_path / "backup"
     start(cluster, masters=1, chunkservers=1)
     cluster.sh(f"for n in 0 1 2; do rsync -a {source}/ v/$n; done; rsync -a v/ {backup}")
-    cluster.sh("for n in 0 1 2; do sync v/$n; done")
+    # Newer rsync opens each file again, so unsynced ones in shard 1 could be its copies (S7).
+    cluster.run("sync", cluster.mount)
     expected = cluster.sh(LISTING, backup / "1")
     cluster.kill_shard(1)
     pause(LEASE_S)  # until then the mount may still show what it has cached
