@@ -102,7 +102,6 @@ master.chunks absences=missing_replicas census=replica_audit pace=repair_throttl
 master.chunks>dfs.chunk redundancy
 master.clients room=disk_space
 master.clients>master.history feed trash trash_limits
-master.leases writer_queues=_queues
 master.leases accesses=access_times attendance=lease_clock book=table fights=contention
     forecast=speculative_state giver=grants keeper=size_recovery numbers=inode_numbers
     put_off=postponed rehearsal=dry_run telling=row_replies
@@ -412,7 +411,6 @@ master.history.trash_limits TrashLimits.is_spent=dfs.retired: TrashLimits.lacks_
     TrashLimits.snapshots_give_way=.snapshots_can_free_space
 master.leadership Leadership.lock_book=.lock_table Leadership.settling=.resync
     Leadership.upkeep=.maintenance
-master.leases._queues WriterQueues=dfs.retired:
 master.leases.access_times Accesses=AccessTimes
 master.leases.claims overstepped=first_violation
 master.leases.dry_run rehearse=dry_run

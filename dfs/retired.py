@@ -2,7 +2,7 @@
 
 Nothing else imports this module. These names are unused too, but stay in their own modules:
 `check_links`, `page_after`, `Feed.wait_past`, `OpenId.claims_after`, `name_parts`, `GROUP_MIN`,
-`AVOID_S` and `FIRST_PIN`.
+`AVOID_S`, `FIRST_PIN` and `WriterQueues`.
 """
 
 from __future__ import annotations
@@ -13,12 +13,11 @@ import sys
 import urllib.request
 from collections import namedtuple
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from importlib import import_module
 from typing import Any
-from weakref import WeakValueDictionary
 
 import trio
 
@@ -35,11 +34,9 @@ from dfs.layout import CHUNK_BYTES, FILE_MAX_BYTES
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.metadata import CloseInode
 from dfs.messages.operations import Create, Unlink
-from dfs.messages.rows import GetRows, Wanted
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import decode_entry, key_number
 from dfs.namespace.tables import DENTRIES
-from dfs.runtime.lock import Lock
 from dfs.runtime.subprocesses import ForkServer
 
 ANNOUNCED_BLOCKS = 64
@@ -432,16 +429,3 @@ async def follow_favourites(self: Any, successors: Any) -> None:
             await self._documents.change(
                 uid, lambda old: tuple(dict.fromkeys(successors.get(one, one) for one in old))
             )
-
-
-class WriterQueues:
-    """Serves the requests for the ownership of one inode in their order."""
-
-    def __init__(self) -> None:
-        self._queues: WeakValueDictionary[int, Lock] = WeakValueDictionary()
-
-    def turn(self, message: GetRows) -> AbstractAsyncContextManager[None]:
-        inode = message.wanted[0].inode
-        if message.wanted != (Wanted(inode, own=True),):
-            return nullcontext()
-        return self._queues.setdefault(inode, Lock())

@@ -2,7 +2,7 @@
 
 An idle leader makes an entry now and then, so that idleness does not look like a jump, and so that
 the state's time follows clocks that have come back. Below level 3 the state notes no jumps, so this
-leader keeps the last one in mind until then: a new cluster reaches that level after a second.
+leader keeps the last one in mind until an upgrade has reached that level.
 """
 
 from __future__ import annotations

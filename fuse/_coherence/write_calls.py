@@ -184,7 +184,9 @@ class WriteCalls:
     async def until_size_is_applied(self) -> None:
         """Return when the kernel has done that.
 
-        Its thread holds the inode's lock until then, and does not sleep before.
+        Its thread holds the inode's lock until then, and does not sleep before. But a thread that
+        has long returned may still be running, while another call holds that lock and waits for the
+        caller. So the wait ends when a call would count as stalled.
         """
         pid, events = self._resizer, self._events
         if pid is not None:

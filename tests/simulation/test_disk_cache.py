@@ -182,7 +182,7 @@ def test_two_clusters_with_one_name_share_a_directory(
         async with twin.client("b-client") as client:
             await twin.until_registered(client, 3)
             other, handles = Packs(twin, client, {}), set()
-            await other.until(lambda: founding.id_of(other.tables))
+            assert founding.id_of(other.tables)
             for seed, scene in enumerate((s, other)):
                 for name in (b"a", b"b", b"c"):
                     inode = await scene.write(name, noise(seed), sync=True)

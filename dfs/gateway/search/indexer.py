@@ -24,10 +24,10 @@ from functools import partial
 from typing import TypeVar
 
 import msgspec
-import trio
 
+from dfs._parallel import for_each
 from dfs.client import Client, _services
-from dfs.errors import ChangedError, Code, Failure, first_failure, ignoring
+from dfs.errors import ChangedError, Code, Failure, ignoring
 from dfs.files.documents import Documents
 from dfs.files.user_files import HIDDEN
 from dfs.gateway.common.encrypted_folders import is_marked
@@ -264,19 +264,14 @@ class Indexer:
         for is_file, _, inode in order:
             if not is_file and inode in self._waiting:
                 await self._index(inode)
-        files = (inode for is_file, _, inode in order if is_file)
-        try:
-            async with trio.open_nursery() as nursery:
-                for _ in range(AT_ONCE if order else 0):
-                    nursery.start_soon(self._index_files, files, until_s)
-        except* Failure as group:
-            raise first_failure(group) from None
+        if files := [inode for is_file, _, inode in order if is_file]:
+            await for_each(self._while_round_lasts(files, until_s), self._index, at_once=AT_ONCE)
         return bool(order)
 
-    async def _index_files(self, inodes: Iterator[int], until_s: float) -> None:
+    def _while_round_lasts(self, inodes: list[int], until_s: float) -> Iterator[int]:
         for inode in inodes:
             if inode in self._waiting:
-                await self._index(inode)
+                yield inode
             if self._env.clock.monotonic() > until_s or self._round.letters > ROUND_LETTERS:
                 return
 

@@ -13,7 +13,6 @@ import trio
 from dfs.client.rows._idle_ownership import IDLE_S
 from dfs.errors import Failure
 from dfs.runtime import Env
-from dfs.upgrade.levels import HISTORY
 from fuse._coherence.ranges import PAGE
 from tests.coherence.history import CHANGES, Act, History, Stop
 from tests.simulation.cluster import Knobs, SimCluster
@@ -24,7 +23,7 @@ from tests.simulation.kernel.kernel import Kernel, mounted
 from tests.simulation.kernel.programs import LOG, RESIZED, TABLE, WORD, Program, Record, Stage
 from tests.simulation.taps import Taps
 from tests.support import sim_snapshots
-from tests.support.scenarios import simulate, until, write_file
+from tests.support.scenarios import simulate, write_file
 
 SCENES = ("table", "log", "resized")
 FAULTS = (
@@ -280,7 +279,6 @@ class _Run:
 
     async def _take_snapshot(self) -> None:
         async with self._cluster.client("operator") as client:
-            await until(self._cluster, client, lambda status: status.level >= HISTORY)
             try:
                 await sim_snapshots.take(client, b"amid the work")
             except Failure:
