@@ -135,7 +135,8 @@ def wait_for_killed_mounts(taps):
 
 # -- a node holds only what it uses
 
-mutant("log", Kind.ERROR, faults=("pause_idle_mount",))(idle_ownership.keep_idle_ownership)
+# In the log, contending appends give the file back at once, so nobody is left as its owner.
+mutant("table", Kind.ERROR, faults=("pause_idle_mount",))(idle_ownership.keep_idle_ownership)
 
 
 @mutant("log", Kind.BACKWARDS, mounts=1, turns=30)
