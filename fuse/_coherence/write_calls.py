@@ -15,6 +15,7 @@ Invariant: once a call has ended for which a recall waits, no new one begins bef
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -45,6 +46,7 @@ class WriteCalls:
         "_notices",
         "_recalls",
         "_resizer",
+        "_resizer_until",
         "requests",
         "user",
         "writer",
@@ -58,6 +60,7 @@ class WriteCalls:
         self._is_open = False  # more requests of a call may follow
         self._asked: dict[int, float] = {}  # thread -> until when its question keeps the file
         self._resizer: int | None = None  # see `note_size_set`
+        self._resizer_until = math.inf  # when the wait for it ends
         self._recalls = 0  # that wait for the end of a call
         self._events = 0
         self._barrier: Sent | None = None
@@ -178,7 +181,7 @@ class WriteCalls:
 
     def note_size_set(self, pid: int) -> None:
         """The kernel will set its size from this thread's answer, whatever it learns meanwhile."""
-        self._resizer = pid
+        self._resizer, self._resizer_until = pid, math.inf
         self._events += 1
 
     async def until_size_is_applied(self) -> None:
@@ -186,11 +189,14 @@ class WriteCalls:
 
         Its thread holds the inode's lock until then, and does not sleep before. But a thread that
         has long returned may still be running, while another call holds that lock and waits for the
-        caller. So the wait ends when a call would count as stalled.
+        caller. So the wait ends when a call would count as stalled. That time runs on if the caller
+        is cancelled, as an announcement is after a second.
         """
         pid, events = self._resizer, self._events
         if pid is not None:
-            with self._notices.clock.move_on_after(STALLED_PAUSES * PAUSE_S):
+            now = self._notices.clock.monotonic()
+            self._resizer_until = min(self._resizer_until, now + STALLED_PAUSES * PAUSE_S)
+            with self._notices.clock.move_on_after(max(0.0, self._resizer_until - now)):
                 await self._notices.until_done_or_blocked(Barrier(self._inode, self.users, pid))
             if self._events == events:
                 self._resizer = None

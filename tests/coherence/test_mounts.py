@@ -11,6 +11,7 @@ import multiprocessing
 import os
 import signal
 import subprocess
+import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -24,6 +25,7 @@ from tests.coherence.cluster import Cluster, Shape, running
 from tests.coherence.history import CHANGES
 from tests.coherence.mounts import as_user, why_nobody_cannot_mount
 from tests.coherence.programs import Follower, Job, Limits, Program
+from tests.coherence.run import main
 from tests.coherence.scenes import SCENES, Places, Scene, on_log, on_table
 from tests.coherence.tables import Table
 from tests.waiting import pause, until
@@ -199,6 +201,46 @@ def test_two_mounts_with_dirty_pages_truncate_at_once(cluster: Cluster) -> None:
         truncates(me, meet, PAGE)
 
     in_step(cluster, first, second)
+
+
+def test_with_late_sizes_reads_and_stat_are_exact_and_sendfile_follows(cluster: Cluster) -> None:
+    writing, late = cluster.mounts[:2]
+    usual, line = late.config.read_text(), b"line\n" * 300
+
+    def mount_with(settings: str) -> None:
+        late.end()
+        late.config.write_text(settings)
+        late.start()
+        late.wait_ready()
+
+    looks = (
+        lambda file, end: os.fstat(file).st_size == end,
+        lambda file, end: (late.path / "late").stat().st_size == end,
+        lambda file, end: os.lseek(file, 0, os.SEEK_END) == end,
+        lambda file, end: os.pread(file, 2 * len(line), end - len(line)) == line,
+    )
+    with ExitStack() as stack:
+        stack.callback(mount_with, usual)
+        mount_with(usual + '[mount]\nfollow_sizes = "late"\n')
+        log = stack.enter_context((writing.path / "late").open("ab", buffering=0))
+        file = stack.enter_context((late.path / "late").open("rb")).fileno()
+        for look in looks * 10:
+            for _ in range(4):  # the writer waits for the first one
+                log.write(line)
+            assert look(file, log.tell())
+        for _ in range(4):
+            log.write(line)
+        copy = stack.enter_context(tempfile.TemporaryFile()).fileno()
+        until(lambda: os.sendfile(copy, file, log.tell() - len(line), PAGE) == len(line))
+
+
+@pytest.mark.long(covered_by="test_a_scene_has_no_violation")
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("mounts", ["--csi", "--old=251c461a"])
+def test_other_kinds_of_mounts_have_no_violation(mounts: str, tmp_path: Path) -> None:
+    if os.geteuid() != 0:
+        pytest.skip("only root has CSI mounts, and can build a release")
+    assert main([mounts, "--minutes=0.3", f"--evidence={tmp_path / 'evidence'}"]) == 0
 
 
 @pytest.mark.parametrize("number", [0, 2], ids=["root", "other-user"])

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from contextlib import AsyncExitStack, contextmanager
+from functools import partial
+
+import trio
 
 from dfs.client.rows.dependent_caches import NoCaches, every
 from dfs.messages.common import ROOT
 from dfs.runtime.broadcast import Broadcast
 from tests.support.scenarios import simulate, write_file
+from tests.support.sim_credentials import limited_client, make_credential, make_volume
 
 
 class Programs:
@@ -97,16 +101,37 @@ class Scene:
         await self.cluster.until_leader()
 
 
-def play(tmp_path, story, *, nodes, **how):
-    """Run the story with so many nodes, which have the file `f` of four bytes open."""
+async def pause(at, node, work):
+    """The node is silent for longer than its leases last. Returns whether its session lives."""
+    session = node.client.session
+    at.cluster.world.isolate(node.name)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(work)
+        await at.clock.sleep(6.5)
+    at.cluster.world.heal()
+    await node.client.attributes(node.client.root_inode)
+    return node.client.session == session
+
+
+def play(tmp_path, story, *, nodes, limited=False, **how):
+    """Run the story with so many nodes, which have the file `f` of four bytes open.
+
+    If `limited`, they have a volume's credential instead of the cluster's key.
+    """
 
     async def scenario(cluster):
-        scene = Scene(cluster)
+        scene, connect = Scene(cluster), cluster.client
+        if limited:
+            async with cluster.client("admin") as admin:
+                await cluster.until_registered(admin, 3)
+                await make_credential(cluster, admin, "tenant", await make_volume(admin, b"volume"))
+            connect = partial(limited_client, cluster, "tenant")
         async with AsyncExitStack() as stack:
             for name in (f"node{number}" for number in range(nodes)):
-                client = await stack.enter_async_context(cluster.client(name, sync=False))
+                client = await stack.enter_async_context(connect(name, sync=False))
                 if not scene.inode:
-                    await cluster.until_registered(client, 3)
+                    if not limited:
+                        await cluster.until_registered(client, 3)
                     scene.inode = await write_file(client, b"f", b"data", sync=True)
                 file = await client.open_file(scene.inode, ROOT, write=True)
                 scene.nodes.append(Node(name, client, file))

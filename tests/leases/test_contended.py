@@ -10,13 +10,20 @@ from contextlib import suppress
 import pytest
 import trio
 
+from dfs._rewind.folder import Folder
+from dfs._rewind.rewind import Rewind, Target
 from dfs.client.file.data_cache import KnownFile
+from dfs.client.rows._idle_ownership import IDLE_S
 from dfs.client.rows._kept_names import KeptNames
-from dfs.client.rows._turns import BRIEF_S
+from dfs.client.rows._turns import BRIEF_S, Turns
 from dfs.client.trash import TrashCan
 from dfs.errors import Failure, ignoring, os_failure
+from dfs.files.trees import Progress
+from dfs.files.user_files import Files
+from dfs.gateway.accounts.accounts import Accounts
+from dfs.gateway.web._rewind_records import GatewayRecords
 from dfs.messages.common import ROOT
-from dfs.messages.operations import MakeLink, Rename, Unlink
+from dfs.messages.operations import Keep, MakeLink, Rename, Unlink
 from dfs.messages.shards import Hold, HoldVolume
 from dfs.namespace.records import decode_entry, key, key2
 from dfs.namespace.tables import DENTRIES, DIRINDEX
@@ -33,26 +40,31 @@ from tests.leases.contention import (
     interleave,
     shared_directory,
 )
-from tests.leases.sharing import Programs, play
+from tests.leases.sharing import Programs, pause, play
 from tests.leases.traffic import traffic
+from tests.mirror import sites
 from tests.simulation.run import innermost
 from tests.simulation.taps import Taps
 from tests.support.sim_credentials import make_volume
-from tests.support.sim_files import exists, make
+from tests.support.sim_files import exists, make, mkdir
+from tests.support.sim_snapshots import take
 
 
+@pytest.mark.parametrize("limited", [False, True], ids=["key", "credential"])
 @pytest.mark.parametrize("change", [create, append])
-def test_a_single_change_costs_one_request_one_commit_and_no_recall(tmp_path, change):
+def test_a_single_change_costs_one_request_one_commit_and_no_recall(tmp_path, change, limited):
     async def story(at):
         await shared_directory(at)
         await in_turns(at, change, 3)
         counts.clear()
         await in_turns(at, change, 5)
-        assert counts["requests"] == counts["commits"] == 15
+        asks_for_contents = limited and change is append  # which need their own permission
+        assert counts["requests"] == (30 if asks_for_contents else 15)
+        assert counts["commits"] == 15
         assert counts["recalls"] == counts["gated"] == 0
 
     with traffic() as counts:
-        play(tmp_path, story, nodes=3)
+        play(tmp_path, story, nodes=3, limited=limited)
 
 
 def test_a_single_append_is_committed_while_its_size_is_announced(tmp_path):
@@ -178,6 +190,15 @@ async def by_restore(at, other):
     await can.bring_back(removed)
 
 
+async def by_rewind(at, other):
+    env, accounts = other.env, Accounts(other.env, other)
+    folder = Folder(Files(env, other, ROOT, keep=Keep.ALONE), at.directory, b"/d")
+    records = GatewayRecords.of_command(other, accounts)
+    rewind = Rewind(folder, Target(snapshot=b"with the name"), records, limit=1)
+    await rewind.preview()
+    await rewind.run(Progress(), lambda name: None)
+
+
 async def mend_index(at, before, after):
     """As fsck does, which also serves to plant the damage."""
     command = MendRecords((RecordChange(DIRINDEX, at.index_key, before, after),))
@@ -192,13 +213,16 @@ async def by_repair(at, other):
 
 async def prepare(at, add):
     first, tables = at.nodes[0].client, at.cluster.leading().tables
-    if add in (by_restore, by_repair):
+    if add in (by_restore, by_rewind, by_repair):
         file = await first.open_file(await make(first, b"new", at.directory), ROOT, write=True)
         await file.write(0, b"data")
         await file.close()
         await first.commit()
     if add is by_restore:
         await at.clock.sleep(60)  # the trash keeps no short-lived files
+        await first.perform(Unlink(at.directory, b"new", ROOT))
+    if add is by_rewind:
+        await take(first, b"with the name")
         await first.perform(Unlink(at.directory, b"new", ROOT))
     if add is by_repair:
         cookie = decode_entry(tables.get(DENTRIES, key(at.directory) + b"new"))[1]
@@ -223,7 +247,7 @@ def add_between_turns(tmp_path, add):
     play(tmp_path, story, nodes=2)
 
 
-@pytest.mark.parametrize("add", [by_create, by_rename, by_link, by_restore, by_repair])
+@pytest.mark.parametrize("add", [by_create, by_rename, by_link, by_restore, by_rewind, by_repair])
 def test_a_name_that_is_added_between_turns_is_never_absent(tmp_path, add):
     add_between_turns(tmp_path, add)
 
@@ -256,6 +280,22 @@ def test_the_names_of_a_large_directory_come_over_several_turns(tmp_path, monkey
         assert all(client.known_name(at.directory, entry.name) != 0 for entry in entries)
 
     play(tmp_path, story, nodes=2)
+
+
+def test_clients_with_credentials_lose_nothing_in_their_turns(tmp_path):
+    async def story(at):
+        expected = await interleave(at, 3)
+        await shared_directory(at)
+        created, _ = await all_at_once(at, create, 0.2, pause_s=0.002)
+        appended, _ = await all_at_once(at, append, 0.2)
+        assert len(created) == len(appended) == len(at.nodes)
+        expected += b"x" * appended.total()
+        for node in at.nodes:
+            assert await node.file.read(0, len(expected) + 1) == expected
+            page = await node.client.read_directory(at.directory, 0, 10_000)
+            assert len(page.entries) == 2 + 300 + created.total()
+
+    play(tmp_path, story, nodes=3, limited=True)
 
 
 def test_a_name_that_several_clients_create_has_one_winner(tmp_path):
@@ -296,9 +336,40 @@ def test_stat_works_while_a_moving_volume_refuses_ownership(tmp_path):
     play(tmp_path, story, nodes=2)
 
 
-def test_a_wrong_guess_is_given_back_at_once_and_not_repeated(tmp_path):
-    """So a node that stands still afterwards owns no more than without the guess."""
+def test_stat_works_at_a_mirror_which_refuses_ownership(tmp_path, expected_logs):
+    expected_logs("link|mirror")
 
+    async def scene(s):
+        async with s.a.client() as source:
+            directory = await mkdir(source, b"d")
+        await s.b.follow()
+        await s.until_current()
+        async with s.b.client(hard=True, sync=False) as client:
+            with Taps() as taps:
+                taps.replace(Turns, "expects_change", lambda self, inode: True)
+                assert (await client.attributes(directory)).inode == directory
+            assert not client.shared.leases.is_owner(directory)
+
+    sites.play(tmp_path, scene)
+
+
+def test_a_node_that_stands_still_after_a_wrong_guess_keeps_its_session(tmp_path, expected_logs):
+    expected_logs("not kept alive|silent")
+
+    async def story(at):
+        await shared_directory(at)
+        await at.clock.sleep(2 * IDLE_S + 2)  # until it has given back what it has made
+        await in_turns(at, create, 4)
+        one, other = at.nodes
+        await one.client.attributes(at.directory)
+        assert at.owner(at.directory) == one.client.session
+        await at.clock.sleep(0.02)
+        assert await pause(at, one, lambda: create(at, other))
+
+    play(tmp_path, story, nodes=2)
+
+
+def test_a_wrong_guess_is_given_back_at_once_and_not_repeated(tmp_path):
     async def story(at):
         await shared_directory(at)
         await in_turns(at, create, 4)

@@ -15,7 +15,7 @@ from dfs.messages.operations import SetAttributes, Unlink
 from dfs.messages.rows import Wanted
 from master.leases.leases import Leases as LeaderLeases
 from master.state import deferred_sizes
-from tests.leases.sharing import Programs, play
+from tests.leases.sharing import Programs, pause, play
 from tests.simulation.cluster import CHUNKS
 from tests.simulation.mutants.directed_runs import check_found, names_in
 from tests.simulation.taps import Taps
@@ -23,18 +23,6 @@ from tests.support.scenarios import read_file, write_file
 from tests.support.sim_files import make, mkdir
 
 LOCK = Lock(LockKind.RANGE, 1, True)
-
-
-async def pause(at, node, work):
-    """The node is silent for longer than its leases last. Returns whether its session lives."""
-    session = node.client.session
-    at.cluster.world.isolate(node.name)
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(work)
-        await at.clock.sleep(6.5)
-    at.cluster.world.heal()
-    await node.client.attributes(node.client.root_inode)
-    return node.client.session == session
 
 
 def test_a_look_does_not_end_a_paused_node_that_has_finished(tmp_path, expected_logs):

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from dfs.config import Mount
 from dfs.errors import Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import (
@@ -20,6 +21,8 @@ from dfs.messages.operations import (
     Rename,
     Unlink,
 )
+from fuse import syscall_restarts
+from fuse.kernel_cache import MARGIN_S
 from tests.leases.locking_kernel import LockingKernel
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import simulate
@@ -188,5 +191,31 @@ def test_a_tree_that_several_remove_at_once(tmp_path: Path, mounts: int) -> None
                     nursery.start_soon(remove_tree, kernel, (1 << 30) + number, root, b"tree")
             assert cluster.world.clock.monotonic() - began < directories * COMMIT_S * 2
             assert not any([await kernel.find(1 << 30, root, b"tree") for kernel in kernels])
+
+    simulate(tmp_path, scenario)
+
+
+def test_calls_that_the_kernel_cannot_restart_stall_only_until_the_names_expire(
+    tmp_path: Path, monkeypatch
+) -> None:
+    """Such as those of an NFS server's threads."""
+    monkeypatch.setattr(syscall_restarts, "is_of_kernel", lambda thread: True)
+
+    async def scenario(cluster: SimCluster) -> None:
+        clock = cluster.world.clock
+        async with mounted(cluster, 3) as kernels:
+            directory = await mkdir(kernels[0].client, b"d")
+            for name in NAMES:
+                await make(kernels[0].client, name, directory)
+            await all_see(kernels, directory)
+            began = clock.monotonic()
+            async with trio.open_nursery() as nursery:
+                for number, kernel in enumerate(kernels):
+                    nursery.start_soon(kernel.change, 2, different(directory, 0, number))
+            expiry_s = Mount().kernel_trust_names_s + MARGIN_S
+            assert STALL_S < clock.monotonic() - began < expiry_s + STALL_S
+            assert not any(kernel.begun_again for kernel in kernels)
+            for seen in await all_see(kernels, directory):
+                assert [bool(inode) for inode in seen] == [False] * 3 + [True] * 3
 
     simulate(tmp_path, scenario)

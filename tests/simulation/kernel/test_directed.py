@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from contextlib import AsyncExitStack
+from functools import partial
 
 import pytest
 import trio
+from pyfuse3 import FUSEError
 
+from fuse._coherence.files import STUCK_S, CachedFiles
 from fuse._coherence.ranges import PAGE
 from fuse.sizes import Sizes
 from tests.leases.sharing import Programs
 from tests.simulation.kernel.connection import LastRequest
 from tests.simulation.kernel.inodes import Traits
 from tests.simulation.kernel.kernel import mounted
+from tests.simulation.run import innermost
 from tests.simulation.taps import Taps
 from tests.support.scenarios import content, simulate, write_file
 
@@ -62,10 +67,18 @@ def test_a_program_that_is_alone_reads_from_the_kernels_cache(tmp_path):
         await file.close()
         file = await kernel.open(NAME, os.O_RDWR)
         assert await file.pread(0, len(DATA)) == DATA
-        assert counts["read"] == fills
+        assert counts["read"] == fills, "the file was read again"
         assert not kernel.notices
 
     play(tmp_path, story, Traits(housekeeping_s=NO_EVICTIONS))
+
+
+def test_that_finds_the_mutant_which_drops_the_cache_at_each_open(tmp_path):
+    with Taps() as taps:
+        taps.edit(CachedFiles.open, "if not is_unchanged:", "if True:")
+        with pytest.raises((AssertionError, BaseExceptionGroup)) as raised:
+            test_a_program_that_is_alone_reads_from_the_kernels_cache(tmp_path)
+    assert "was read again" in str(innermost(raised.value))
 
 
 def test_a_program_that_is_alone_keeps_its_pages_when_it_writes(tmp_path):
@@ -204,5 +217,90 @@ def test_after_a_lapse_the_kernel_has_the_size_before_a_getattr_is_answered(tmp_
         sizes._files.get(inode.number).lapses += 1
         await sizes.catch_up(found)
         assert inode.size_bytes == len(DATA) + len(b"missed")
+
+    play(tmp_path, story, *[Traits(preempted_share=0, housekeeping_s=NO_EVICTIONS)] * 2)
+
+
+def test_growth_does_not_wait_for_ever_for_a_program_that_runs_on_after_its_truncation(tmp_path):
+    """The barrier that would show the truncation's end is blocked by another call."""
+
+    async def story(kernel, other):
+        clock, locked = kernel.scheduler.clock, trio.Event()
+        file, extending = await kernel.open(NAME, os.O_RDWR), await other.open(NAME, os.O_WRONLY)
+        await file.truncate(PAGE)
+
+        async def hold_the_lock():
+            async with file._inode.lock:
+                locked.set()
+                await trio.sleep_forever()
+
+        kernel.scheduler.spawn(hold_the_lock)
+        await locked.wait()
+        began = clock.monotonic()
+        await in_thread(other, lambda: extending.pwrite(PAGE, b"more"))
+        assert 2.9 < clock.monotonic() - began < 3.5
+        assert file._inode.size_bytes == PAGE + len(b"more")
+
+    play(tmp_path, story, *[Traits(preempted_share=0, housekeeping_s=NO_EVICTIONS)] * 2)
+
+
+def test_truncations_that_wait_for_each_others_changed_pages_end_and_lose_no_store(tmp_path):
+    """Both mounts have lost the file since the kernel's question, so that is left out here."""
+
+    async def story(*kernels):
+        clock, errors = kernels[0].scheduler.clock, []
+        files = [await kernel.open(NAME, os.O_RDWR) for kernel in kernels]
+        for number, file in enumerate(files):
+            await file.store(number * PAGE, b"stored")
+
+        async def truncate(file):
+            try:
+                async with file._inode.lock:
+                    await file._inode.truncate(file.handle, 4 * PAGE)
+            except FUSEError as error:
+                errors.append(error.errno)
+                await file.truncate(4 * PAGE)
+
+        began = clock.monotonic()
+        async with trio.open_nursery() as nursery:
+            for kernel, file in zip(kernels, files, strict=True):
+                nursery.start_soon(in_thread, kernel, partial(truncate, file))
+        assert errors == [errno.EINTR]
+        assert clock.monotonic() - began < STUCK_S + 1
+        for file in files:
+            await file.fsync()
+        for file in files:
+            assert await file.size() == 4 * PAGE
+            assert [await file.pread(at, 6) for at in (0, PAGE)] == [b"stored"] * 2
+
+    play(tmp_path, story, *[Traits(preempted_share=0, housekeeping_s=NO_EVICTIONS)] * 2)
+
+
+@pytest.mark.parametrize("others_call", ["read", "write"])
+def test_a_write_that_stalls_between_its_parts_loses_its_turn(tmp_path, expected_logs, others_call):
+    """That takes longer than the leader waits for one answer to a recall."""
+    expected_logs("a write has stalled")
+
+    async def story(kernel, other):
+        clock, stalled = kernel.scheduler.clock, trio.Event()
+        file, others = await kernel.open(NAME, os.O_RDWR), await other.open(NAME, os.O_RDWR)
+
+        async def stall():
+            async with file._inode.lock:
+                await kernel.connection.ask_for_capability(file._inode.number)
+                await file._write_some_pages(0, b"x" * PAGE)
+                stalled.set()
+                await trio.sleep_forever()
+
+        kernel.scheduler.spawn(stall)
+        await stalled.wait()
+        began = clock.monotonic()
+        call = (
+            partial(others.pread, 0, 1)
+            if others_call == "read"
+            else partial(others.pwrite, 0, b"y")
+        )
+        await in_thread(other, call)
+        assert 2.9 < clock.monotonic() - began < 4
 
     play(tmp_path, story, *[Traits(preempted_share=0, housekeeping_s=NO_EVICTIONS)] * 2)
