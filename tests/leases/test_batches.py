@@ -5,7 +5,9 @@ from __future__ import annotations
 import random
 
 import pytest
+import trio
 
+from dfs.client.masters.leader import Leader
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import (
     MakeSymlink,
@@ -15,10 +17,11 @@ from dfs.messages.operations import (
     SetXattr,
     Unlink,
 )
-from dfs.messages.rows import Wanted
+from dfs.messages.rows import Rows, Wanted
 from dfs.namespace.records import FIRST_COOKIE
 from tests.leases.sharing import play
 from tests.leases.traffic import traffic
+from tests.simulation.taps import Taps
 from tests.support.sim_credentials import limited_client, make_credential, make_volume
 from tests.support.sim_files import change_mode, make, mkdir, mode
 
@@ -205,4 +208,36 @@ def test_finished_files_go_back_when_another_client_walks_through_them(tmp_path)
         assert at.nodes[0].lease.is_owned
 
     with traffic() as counts:
+        play(tmp_path, story, nodes=2)
+
+
+@pytest.mark.parametrize("use", ["stat", "chmod", "append"])
+def test_programs_that_work_side_by_side_do_not_each_fetch_the_same_batch(tmp_path, use):
+    """Without any batches, a file takes three or four rows."""
+    tasks, rows = 32, []
+
+    async def count_rows(ask, *arguments, **named):
+        answer = await ask(*arguments, **named)
+        rows.extend(answer.inodes if isinstance(answer, Rows) else ())
+        return answer
+
+    async def story(at):
+        maker, user = (node.client for node in at.nodes)
+        directory, inodes = await fill(maker, 3 * COUNT)
+        await at.clock.sleep(0.1)
+        rows.clear()
+
+        async def work(first):
+            for number in range(first, len(inodes), tasks):
+                name = b"%d" % number
+                assert (await user.lookup(directory, name)).inode == inodes[number]
+                await USES[use](user, directory, name, inodes[number])
+
+        async with trio.open_nursery() as nursery:
+            for first in range(tasks):
+                nursery.start_soon(work, first)
+        assert len(rows) < 5 * len(inodes)
+
+    with Taps() as taps:
+        taps.around(Leader, "ask", count_rows)
         play(tmp_path, story, nodes=2)

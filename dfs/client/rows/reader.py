@@ -60,6 +60,9 @@ class RowReader:
         self._leader, self._leases, self._meter = leader, leases, meter
         self._look_ups, self._changes = Series(_SIBLINGS_MAX), Series(_OWNED_AHEAD_MAX)
         self._tree_removals = Series(_REMOVED_AHEAD_MAX)
+        # Batches on their way. Programs that work side by side would each ask for nearly the same.
+        self._awaiting_siblings: set[int] = set()  # directories
+        self._awaiting_ownership: set[int] = set()  # files
 
     def known(self, question: Callable[..., A], *about: object) -> A | None:
         """The answer, or None if the rows cached here do not suffice. Raises its Failure."""
@@ -108,14 +111,21 @@ class RowReader:
         `location`: see `Wanted`. Raises ENOENT.
         """
         held, now = self._leases.held, self._env.clock.boottime
+        following = 0 if parent in self._awaiting_siblings else self._look_ups.window(now())
         wanted = Wanted(
             parent,
             (name,),
             neighbours=not held.has_names(parent),
             location=location,
-            following=self._look_ups.window(now()),
+            following=following,
         )
-        found = await self.ask(partial(queries.lookup, parent=parent, name=name), wanted)
+        if following:
+            self._awaiting_siblings.add(parent)
+        try:
+            found = await self.ask(partial(queries.lookup, parent=parent, name=name), wanted)
+        finally:
+            if following:
+                self._awaiting_siblings.remove(parent)
         self._look_ups.note(found.inode, now(), has_previous=held.knows_row(found.inode - 1))
         return found
 
@@ -158,7 +168,7 @@ class RowReader:
         `removes_tree`: more files come along, and directories and links, too.
         """
         leases, row = self._leases, self._leases.held.inode(inode)
-        if row is None or stat.S_ISDIR(row.mode):
+        if row is None or stat.S_ISDIR(row.mode) or inode in self._awaiting_ownership:
             return []
         series = self._tree_removals if removes_tree else self._changes
         window = series.note(
@@ -171,6 +181,7 @@ class RowReader:
             Wanted(other, own=True, along=True)
             for other in leases.held.files_after(inode, window, any_type=removes_tree)
             if not (leases.owns(other) or leases.is_changing(other))
+            and other not in self._awaiting_ownership
         ]
 
     async def own_if_expected(self, inode: int) -> None:
@@ -302,7 +313,12 @@ class RowReader:
         that is silent.
         """
         wanted = tuple(wanted)
-        return await self._get_unless_dirty(wanted) or await self._get_after_commit(wanted)
+        ahead = [one.inode for one in wanted if one.own and one.along]
+        self._awaiting_ownership.update(ahead)
+        try:
+            return await self._get_unless_dirty(wanted) or await self._get_after_commit(wanted)
+        finally:
+            self._awaiting_ownership.difference_update(ahead)
 
     async def _get_unless_dirty(self, wanted: tuple[Wanted, ...]) -> Rows | None:
         is_dirty = any(self._leases.is_dirty(one.inode) for one in wanted)
