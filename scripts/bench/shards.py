@@ -5,7 +5,7 @@
 
 A local cluster has nine shards with one master each. Shard 0 has only the junctions. Eight volumes
 are spread over 1, 2, 4 or 8 of the others. One client creates empty files in all volumes at once,
-and a new client then looks each one up at its leader.
+and a new client then looks each one up at its leader, in random order.
 
 The first table has the processor time of leaders for a fixed number of files, without what they use
 when idle. A leader that shares its core, or waits for the client, has smaller batches and colder
@@ -21,6 +21,7 @@ import argparse
 import itertools
 import json
 import os
+import random
 import signal
 import statistics
 import tempfile
@@ -107,6 +108,7 @@ async def look_up(client: Client, roots: list[int], names: list[bytes]) -> None:
         for name in some:
             await client.lookup(root, name)
 
+    names = random.Random(0).sample(names, len(names))  # in order, they would come in batches
     async with trio.open_nursery() as nursery:
         tasks = AT_ONCE * len(set(map(shard_of, roots))) // len(roots)
         for root, first in itertools.product(roots, range(tasks)):
