@@ -209,6 +209,12 @@ def expected_logs() -> Iterator[ExpectedLogs]:
             pytest.fail(f"no warning matches {pattern!r}", pytrace=False)
 
 
+@pytest.fixture
+def abrupt_end(expected_logs: ExpectedLogs) -> None:
+    """For a `LoopbackCluster`, whose servers are cancelled at once, perhaps amid a heartbeat."""
+    expected_logs("heartbeat to .* failed|ended the connection during the handshake")
+
+
 @pytest.fixture(autouse=True, scope="session")
 def _with_a_fork_server() -> None:
     fork_server.install()

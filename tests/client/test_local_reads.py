@@ -26,6 +26,8 @@ from tests.client.scene import Scene, create, pattern, play
 from tests.conftest import ExpectedLogs
 from tests.simulation.taps import Taps
 
+pytestmark = pytest.mark.usefixtures("abrupt_end")
+
 DATA = pattern(300_000)
 # These tests count requests in real time. On a busy machine, hedges and retries would add some.
 UNCACHED = ClientLimits(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
 import trio
 
 from dfs.client import open_client
@@ -16,6 +17,8 @@ from tests.client.loopback import LoopbackCluster
 from tests.client.scene import create, pattern
 from tests.conftest import ExpectedLogs
 from tests.simulation.taps import Taps
+
+pytestmark = pytest.mark.usefixtures("abrupt_end")
 
 DATA = pattern((20 << 20) + 5)
 

@@ -34,6 +34,8 @@ from tests.simulation.mount_lanes import LAYOUT, READ, parse
 from tests.support.kernel_cache import pages_of
 from tests.support.scenarios import content, write_file
 
+pytestmark = pytest.mark.usefixtures("abrupt_end")
+
 PAGE, HEADER_BYTES = 4096, 16
 DATA = content(1, 1 << 20)
 OFFSETS = 200_000, 1_000_000
