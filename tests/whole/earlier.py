@@ -51,6 +51,18 @@ def source_of(commit: str, directory: Path) -> Path:
 class Cluster(Local):
     """The servers of a local cluster, replaced one by one."""
 
+    def ok(self, verb: str, *arguments: object) -> str:
+        """A new cluster of an earlier release reaches its level only a second after its start."""
+        is_new = verb == "up" and not (self.root / "client.toml").exists()
+        output = super().ok(verb, *arguments)
+        if is_new and self.source:
+            self.until(self._has_its_level)
+        return output
+
+    def _has_its_level(self) -> bool:
+        leader = self.overview()["leader"]
+        return bool(leader["level"] >= leader["release"]["level"])
+
     def replace(self, role: str, id: int, source: Path | None) -> None:
         """Stop that process in order, and start it with another release's code."""
         self.stop(role, id)
