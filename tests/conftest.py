@@ -67,6 +67,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     seeds.pytest_configure(config)
+    # With one of these, pytest explains a failed `==` by a full diff, which takes minutes for the
+    # contents of a file. Tests of mutants expect such failures.
+    for name in ("CI", "BUILD_NUMBER"):
+        os.environ.pop(name, None)
     config.pluginmanager.register(master_count)
     config.pluginmanager.register(time_limits)
     config.pluginmanager.register(scheduling)
