@@ -14,7 +14,9 @@ have changed names in a directory, the kernel may cache none of its names for a 
 Pages: a recall waits until the kernel shows none of them (`fuse._coherence`).
 
 Attributes are invalidated at once. The exception is an answer that is still in flight: the kernel
-does not know the inode yet, so the notice is repeated until it does.
+does not know the inode yet, so the notice is repeated until it does. The kernel would also cache
+an answer to a LINK, or before Linux 6.16 to a SETATTR, that a notice has overtaken. So those are
+not for caching.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from __future__ import annotations
 import errno
 import math
 import stat
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
@@ -48,6 +50,7 @@ from fuse.backend import Backend
 from fuse.entries import entry_of
 from fuse.generations import Generations
 from fuse.invalidation import InvalidateInode, InvalidateName, Invalidation, Kernel
+from fuse.kernel import is_at_least
 from fuse.sizes import Sizes
 from fuse.syscall_restarts import Attempt, Restarts
 
@@ -57,6 +60,8 @@ WRITTEN_BACK_S = 10.0  # not used any more
 IN_FLIGHT_S = 0.05  # seconds within which the kernel may not have read an answer yet
 AGAIN_S = 0.001  # seconds until a notice is repeated whose answer was still in flight
 EXPIRED_MAX = 4096  # inodes whose attributes have expired that may always stay noted
+_WITH_ACLS_MAX = 1024  # inodes whose ACLs the kernel may keep; their leases cannot go back
+_CHECKS_SETATTR = (6, 16)  # the kernel's release
 
 
 class KernelCache:
@@ -88,7 +93,9 @@ class KernelCache:
         self.is_closed: Callable[[int], bool] | None = None
         self._attributes: dict[int, float] = {}  # inode -> when its attributes expire
         self._attributes_max = EXPIRED_MAX  # from so many on, expired ones are dropped
+        self._with_acls = OrderedDict[int, None]()  # see `note_acl`; the oldest first
         self._is_over = False
+        self._checks_setattr = is_at_least(_CHECKS_SETATTR)
         self._lookups: dict[
             int, int
         ] = {}  # inode -> number of answers that named it (its lookup count)
@@ -122,9 +129,12 @@ class KernelCache:
 
     # -- answers to the kernel
 
-    def attributes(self, attributes: Attributes) -> pyfuse3.EntryAttributes:
+    def attributes(
+        self, attributes: Attributes, *, of_setattr: bool = False
+    ) -> pyfuse3.EntryAttributes:
         """An inode's attributes for the kernel, with the time for which it may cache them."""
-        trust_s = self._backend.trust_s(attributes.inode)
+        is_unchecked = of_setattr and not self._checks_setattr
+        trust_s = 0.0 if is_unchecked else self._backend.trust_s(attributes.inode)
         return self._attributes_at(self._clock.monotonic(), attributes, trust_s)
 
     def _attributes_at(
@@ -148,10 +158,28 @@ class KernelCache:
         timeout_s = self._allowed(trust_s)
         if timeout_s:
             entry.attr_timeout = timeout_s
-            self._attributes[inode] = now + timeout_s + MARGIN_S
+            if self._attributes.get(inode) != math.inf:
+                self._attributes[inode] = now + timeout_s + MARGIN_S
             if len(self._attributes) > self._attributes_max:
                 self._drop_expired(now)
         return entry
+
+    def note_acl(self, inode: int) -> None:
+        """A request for one of the inode's ACLs is answered in this step.
+
+        The kernel keeps an ACL until it fetches the attributes again, which a read through a
+        descriptor does not make it do. So the inode stays listed until it is invalidated.
+        """
+        if not (self._backend.trust_s(inode) or self._backend.is_open(inode)):
+            self._invalidate_attributes(inode)  # then the kernel does not keep this answer
+            return
+        self._attributes[inode] = math.inf
+        self._with_acls.pop(inode, None)
+        self._with_acls[inode] = None
+        if len(self._with_acls) > _WITH_ACLS_MAX:
+            oldest, _ = self._with_acls.popitem(last=False)
+            if self._attributes.get(oldest) == math.inf and self._invalidate_attributes(oldest):
+                del self._attributes[oldest]
 
     def _drop_expired(self, now: float) -> None:
         """Drop the inodes whose attributes the kernel trusts no more."""

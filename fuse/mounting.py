@@ -44,7 +44,7 @@ from dfs.runtime import Env
 from fuse import mountpoints, systemd, waiter
 from fuse._coherence.guard import Guard
 from fuse._coherence.inodes import may_use_handles
-from fuse._coherence.threads import NoticeThreads
+from fuse._coherence.threads import NoticeThreads, sees_all_threads
 from fuse._lanes.kernel_reads import NOT_BUILT, KernelReads, why_no_lanes
 from fuse.backend import Backend
 from fuse.calls import Calls, never_block, set_root
@@ -132,6 +132,7 @@ async def run(
         mounting.want_lanes(client)
         for of_shard in client.open_clients():
             of_shard.shared.sessions.lacks_root = not may_use_handles()
+            of_shard.shared.sessions.lacks_host_pids = not sees_all_threads()
         async with trio.open_nursery() as nursery:
             await nursery.start(_monitor(env, config, client, mounting).run)
             known = None if client.shared.sessions.id else client.known

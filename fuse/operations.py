@@ -55,6 +55,7 @@ from fuse._coherence.files import CachedFile
 from fuse._coherence.floods import Origin
 from fuse._coherence.notices import BARRIER_NAME
 from fuse._coherence.pages import Pages
+from fuse._creation import create_or_none
 from fuse._decrypting_mounts import before_umask
 from fuse._name_races import NameRaces
 from fuse._refused_attributes import SET_ID_BITS as SET_ID_BITS
@@ -119,7 +120,8 @@ class Operations(pyfuse3.Operations):
         self._snapshots = snapshots
         self._backend, self._kernel_cache, self._times = backend, kernel_cache, backend.access_times
         self.root = Root(backend, kernel_cache, root)
-        self._xattrs = Xattrs(backend, self.root, about, kernel_cache.without_capability)
+        without = kernel_cache.without_capability
+        self._xattrs = Xattrs(backend, self.root, about, without, kernel_cache.note_acl)
         self._handles = Handles(self._last_writer_left)
         self._files = kernel_cache.files
         self._pages = Pages(self._handles, kernel_cache.pages, files=self._files)
@@ -260,6 +262,8 @@ class Operations(pyfuse3.Operations):
         caller, first = callers.caller_of(ctx), inode in self._nameless
         made = await self._make(MakeLink(inode, new_parent_inode, new_name, caller, first), ctx)
         self._nameless.discard(inode)
+        self._files.note_size_set(inode, ctx.pid)
+        made.attr_timeout = 0  # see `fuse.kernel_cache`
         return made
 
     @handler
@@ -363,7 +367,7 @@ class Operations(pyfuse3.Operations):
             if file := self._files.get(inode):
                 truncates = operation.size_bytes is not None
                 change = partial(self._sizes.set_attributes, file, change, ctx.pid, truncates)
-            return self._kernel_cache.attributes(await change())
+            return self._kernel_cache.attributes(await change(), of_setattr=True)
         except Failure as failure:
             _raise_stale(failure)
 
@@ -474,7 +478,7 @@ class Operations(pyfuse3.Operations):
                 except BaseException:
                     await _abandon(file)
                     raise
-                info = self._opened(file, flags)
+                info = self._opened(file, flags, creator=ctx.pid)
                 if self._handles.is_written(file.inode):
                     self._xattrs.has_no_capability(file.inode)
                 return info, self._kernel_cache.entry(parent_inode, name, made)
@@ -695,20 +699,7 @@ class Operations(pyfuse3.Operations):
         return await self._backend.set_attributes(again)
 
     async def _create_or_none(self, operation: Create, flags: int, ctx: Ctx) -> BackendFile | None:
-        """Create and open a file. None if the name exists, and the caller can use that file."""
-        try:
-            try:
-                return await self._backend.create_file(operation)
-            except Failure as failure:
-                if not callers.groups_may_help(ctx, operation.caller, failure):
-                    raise
-            caller = await callers.permitted_changer_of(ctx, self._backend, operation)
-            return await self._backend.create_file(replace(operation, caller=caller))
-        except Failure as failure:
-            exists = failure.code is Code.ERRNO and failure.errno == errno.EEXIST
-            if not exists or flags & os.O_EXCL:
-                raise
-            return None
+        return await create_or_none(self._backend, operation, flags, ctx)
 
     async def _create_nameless(
         self, operation: Create, flags: int, ctx: Ctx
@@ -744,7 +735,7 @@ class Operations(pyfuse3.Operations):
                 return None
             raise
         self._kernel_cache.known(file.inode)
-        return self._opened(file, flags), entry_of(file.attributes)
+        return self._opened(file, flags, creator=ctx.pid), entry_of(file.attributes)
 
     async def _open(self, inode: int, flags: int, ctx: Ctx) -> BackendFile:
         write = flags & os.O_ACCMODE != os.O_RDONLY
@@ -763,10 +754,10 @@ class Operations(pyfuse3.Operations):
             raise
         return file
 
-    def _opened(self, file: BackendFile, flags: int) -> pyfuse3.FileInfo:
+    def _opened(self, file: BackendFile, flags: int, creator: int = 0) -> pyfuse3.FileInfo:
         number = self._handles.add(file, flags)
         handle = self._handles.get(number)
-        cached = self._files.open(handle)
+        cached = self._files.open(handle, creator=creator)
         return pyfuse3.FileInfo(
             fh=FileHandleT(number),
             direct_io=handle.is_direct,

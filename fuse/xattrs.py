@@ -21,6 +21,7 @@ from __future__ import annotations
 import contextvars
 import errno
 import json
+from collections.abc import Callable
 from dataclasses import dataclass
 
 import pyfuse3
@@ -28,6 +29,7 @@ import pyfuse3
 from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import RemoveXattr, XattrFlags
+from dfs.namespace import acls
 from fuse.backend import Backend
 from fuse.callers import caller_of, groups_may_help, permitted_caller_of
 from fuse.errors import refusal
@@ -52,7 +54,10 @@ _last_probe: contextvars.ContextVar[_Probe | None] = contextvars.ContextVar("pro
 
 
 class Xattrs:
-    """Reads extended attributes. `about` is the answer to `system.dfs.mount`."""
+    """Reads extended attributes. `about` is the answer to `system.dfs.mount`.
+
+    `on_acl` is called with the inode in the step that answers a request for its ACL.
+    """
 
     def __init__(
         self,
@@ -60,9 +65,10 @@ class Xattrs:
         root: Root,
         about: dict[str, str | int],
         without_capability: set[int],
+        on_acl: Callable[[int], None] = lambda inode: None,
     ) -> None:
         self._backend, self._root = backend, root
-        self._about = about
+        self._about, self._on_acl = about, on_acl
         self._without_capability = without_capability
 
     async def get(
@@ -83,6 +89,9 @@ class Xattrs:
                 if name == CAPABILITY and written:
                     self.has_no_capability(inode)
             raise
+        finally:
+            if name in (acls.ACCESS, acls.DEFAULT):
+                self._on_acl(inode)
         _last_probe.set(_Probe(ctx, found=True))
         return value
 

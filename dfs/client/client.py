@@ -170,6 +170,7 @@ class Client(Files):
         shared.sessions.follows_sizes = other.sessions.follows_sizes
         shared.sessions.lacks_lanes = other.sessions.lacks_lanes
         shared.sessions.lacks_root = other.sessions.lacks_root
+        shared.sessions.lacks_host_pids = other.sessions.lacks_host_pids
         shared.sessions.patience_s = other.sessions.patience_s
         shared.leases.held.most_bytes = other.leases.held.most_bytes
         shared.leases.held.most_shown = other.leases.held.most_shown

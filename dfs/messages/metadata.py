@@ -74,6 +74,7 @@ class RegisterOpens(Message, tag=64):
     unreached: tuple[int, ...] = ()  # chunkservers that do not answer this client
     lacks_lanes: bool = False  # it is a mount, and Python carries all its reads
     lacks_root: bool = False  # it is a mount that cannot reach all open files by their inodes
+    lacks_host_pids: bool = False  # it is a mount in a pid namespace, which may hide its programs
 
 
 class Registered(Message, tag=62):

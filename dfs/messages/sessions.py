@@ -50,6 +50,7 @@ class SessionStatus(Message, tag=250):
     version: str = ""  # of dfs; "" while a new leader has not heard from it
     lacks_lanes: bool = False  # see `RegisterOpens`
     lacks_root: bool = False  # likewise
+    lacks_host_pids: bool = False  # likewise
 
 
 class Sessions(Message, tag=251):

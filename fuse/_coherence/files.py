@@ -224,8 +224,8 @@ class CachedFiles:
 
     # -- opening and closing
 
-    def open(self, handle: Handle) -> CachedFile:
-        """Count a handle."""
+    def open(self, handle: Handle, *, creator: int = UNKNOWN) -> CachedFile:
+        """Count a handle. `creator` is the thread that gets it in the answer to a CREATE."""
         inode, lease = handle.file.inode, lease_of(handle.file)
         file = self._files.get(inode)
         if file is None:
@@ -236,6 +236,8 @@ class CachedFiles:
                 file.has_old_pages, file.doubts = True, 1
             elif handle.file.attributes.size_bytes:
                 file.pages.show(ALL)
+        if creator != UNKNOWN:
+            file.calls.note_size_set(creator, holds_lock=False)
         file.handles += 1
         file.readers += handle.flags & os.O_ACCMODE != os.O_WRONLY
         if handle.writes and not handle.is_direct:
@@ -285,6 +287,11 @@ class CachedFiles:
         """A request has come that holds this inode's lock, and is no write."""
         if inode and (file := self._files.get(inode)):
             file.calls.note_locked(pid)
+
+    def note_size_set(self, inode: int, pid: int) -> None:
+        """See `WriteCalls.note_size_set`."""
+        if file := self._files.get(inode):
+            file.calls.note_size_set(pid)
 
     async def note_barrier(self, inode: int) -> None:
         """No append can take its position before a barrier is answered. So correct that now."""

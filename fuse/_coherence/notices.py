@@ -22,6 +22,7 @@ from fuse._coherence.ranges import Range
 
 BARRIER_NAME = b"system.dfs.barrier"
 FIRST_LOOK_S, SLOWEST_LOOK_S = 0.0005, 0.02  # between two looks at a sender
+APPLIED_AFTER_S = 0.02  # it takes microseconds, but a thread is also charged for interrupts
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,14 +55,10 @@ class LowerSize:
 
 @dataclass(frozen=True, slots=True)
 class Barrier:
-    """Remove `BARRIER_NAME` from the file. The kernel takes the inode's lock for that request.
-
-    With `after`, the barrier does not count as blocked while that thread waits for a processor.
-    """
+    """Remove `BARRIER_NAME` from the file. The kernel takes the inode's lock for that request."""
 
     inode: int
     users: tuple[int, ...]
-    after: int = 0
 
 
 Notice = DropPages | RaiseSize | LowerSize | Barrier
@@ -78,6 +75,13 @@ class Sender(Protocol):
         """Begin to send a notice. Returns a function that says whether it is blocked on a lock.
 
         `on_end` is called in a later step.
+        """
+
+    def watch(self, pid: int) -> Callable[[], bool]:
+        """Returns a function that says whether this thread has applied the answer that it has.
+
+        It has if it sleeps, or has used `APPLIED_AFTER_S` of processor time since this call. A
+        thread that cannot be seen counts as having done so.
         """
 
 
@@ -98,7 +102,7 @@ class Notices:
 
     def __init__(self, clock: Clock, sender: Sender) -> None:
         self.clock = clock
-        self._sender = sender
+        self._sender, self.watch = sender, sender.watch
         self._is_stopped = False
         self.in_flight = 0
         self.on_sent: Callable[[], None] = lambda: None

@@ -12,15 +12,14 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 import trio
 
 from fuse._coherence import inodes
 from fuse._coherence.notices import (
+    APPLIED_AFTER_S,
     BARRIER_NAME,
-    Barrier,
     DropPages,
     End,
     LowerSize,
@@ -34,6 +33,10 @@ log = logging.getLogger(__name__)
 
 ASKS_MAX = 8  # for one size; the kernel ignores answers while the file is being extended here
 SLEEPS_ON_LOCK, RUNNABLE = "D", "R"
+USER_TICKS, SYSTEM_TICKS = 11, 12  # among the fields of `stat`, counted from the state
+TICK_S = 1 / os.sysconf("SC_CLK_TCK")
+ROUNDING_S = 2 * TICK_S  # of these two fields
+HOST_PID_NAMESPACE = "pid:[4026531836]"  # Linux gives it a fixed inode
 
 
 @dataclass(slots=True)
@@ -51,12 +54,11 @@ class _Thread:
         finally:
             self.directory = ""
 
-    def is_blocked(self, after: int) -> bool:
-        directory = self.directory
-        if not directory or (after and _state(f"/proc/{after}") == RUNNABLE):
+    def is_blocked(self) -> bool:
+        if not (directory := self.directory):
             return False
         is_in_page_fault = _read(f"{directory}/syscall").startswith("-1")
-        return not is_in_page_fault and _state(directory) == SLEEPS_ON_LOCK
+        return not is_in_page_fault and _stat(directory)[:1] == [SLEEPS_ON_LOCK]
 
 
 class NoticeThreads:
@@ -83,7 +85,17 @@ class NoticeThreads:
                     token.run_sync_soon(on_end, end)
 
         trio.lowlevel.start_thread_soon(send, lambda result: result.unwrap(), name="kernel notice")
-        return partial(thread.is_blocked, notice.after if isinstance(notice, Barrier) else 0)
+        return thread.is_blocked
+
+    def watch(self, pid: int) -> Callable[[], bool]:
+        if (first_s := _runnable_time_s(pid)) is None:
+            return lambda: True
+
+        def has_run() -> bool:
+            used_s = _runnable_time_s(pid)
+            return used_s is None or used_s - first_s >= APPLIED_AFTER_S + ROUNDING_S
+
+        return has_run
 
     def _send(self, notice: Notice, thread: _Thread) -> End:
         if isinstance(notice, DropPages | RaiseSize):
@@ -111,6 +123,14 @@ class NoticeThreads:
             self._kernel.invalidate_pages(notice.inode, start, stop - start if stop < END else 0)
 
 
+def sees_all_threads() -> bool:
+    """Whether this process is in the host's pid namespace, where every thread has a pid."""
+    try:
+        return os.readlink("/proc/self/ns/pid") == HOST_PID_NAMESPACE
+    except OSError:
+        return False
+
+
 def _lower_size(descriptor: int, size_bytes: int) -> End:
     for _ in range(ASKS_MAX):
         if inodes.cached(descriptor).size_bytes <= size_bytes:
@@ -128,8 +148,16 @@ def _pass_barrier(descriptor: int) -> bool:
     return False
 
 
-def _state(directory: str) -> str:
-    return _read(f"{directory}/stat").rpartition(") ")[2][:1]
+def _runnable_time_s(pid: int) -> float | None:
+    """The thread's processor time. None if it sleeps, or if /proc does not show it."""
+    fields = _stat(f"/proc/{pid}/task/{pid}")
+    if fields[:1] != [RUNNABLE]:
+        return None
+    return (int(fields[USER_TICKS]) + int(fields[SYSTEM_TICKS])) * TICK_S
+
+
+def _stat(directory: str) -> list[str]:
+    return _read(f"{directory}/stat").rpartition(") ")[2].split()
 
 
 def _read(path: str) -> str:

@@ -15,14 +15,14 @@ Invariant: once a call has ended for which a recall waits, no new one begins bef
 from __future__ import annotations
 
 import logging
-import math
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 
 import trio
 
 from dfs.runtime.broadcast import Broadcast
-from fuse._coherence.notices import Barrier, End, Notices, Sent
+from fuse._coherence.notices import FIRST_LOOK_S, SLOWEST_LOOK_S, Barrier, End, Notices, Sent
 
 log = logging.getLogger(__name__)
 
@@ -31,6 +31,15 @@ QUESTION_S = 0.1  # for which a question keeps the file, unless its thread sends
 # A call loses its turn if neither it nor the barrier sends a request for so many pauses. It may
 # wait for a file of a mount that waits for this one. A stopped process counts only one pause.
 PAUSE_S, STALLED_PAUSES = 0.1, 30
+
+
+@dataclass(slots=True, eq=False)
+class _Resizer:
+    """A thread that has an answer with a size, which the kernel may not have applied yet."""
+
+    pid: int
+    holds_lock: bool  # of the inode, until it has
+    is_done: Callable[[], bool] | None = None  # it outlasts a waiter that is cancelled
 
 
 class WriteCalls:
@@ -46,7 +55,6 @@ class WriteCalls:
         "_notices",
         "_recalls",
         "_resizer",
-        "_resizer_until",
         "requests",
         "user",
         "writer",
@@ -59,8 +67,7 @@ class WriteCalls:
         self.requests = 0  # writes in progress
         self._is_open = False  # more requests of a call may follow
         self._asked: dict[int, float] = {}  # thread -> until when its question keeps the file
-        self._resizer: int | None = None  # see `note_size_set`
-        self._resizer_until = math.inf  # when the wait for it ends
+        self._resizer: _Resizer | None = None
         self._recalls = 0  # that wait for the end of a call
         self._events = 0
         self._barrier: Sent | None = None
@@ -94,7 +101,9 @@ class WriteCalls:
         if self._asked:
             self._forget_old_questions()
         self._asked[pid] = self._notices.clock.monotonic() + QUESTION_S
-        self._is_open, self._resizer = True, None
+        self._is_open = True
+        if self._resizer and self._resizer.pid == pid:  # another thread may ask without the lock
+            self._resizer = None
         self._events += 1
         return is_alone
 
@@ -179,24 +188,30 @@ class WriteCalls:
 
     # -- for sizes
 
-    def note_size_set(self, pid: int) -> None:
+    def note_size_set(self, pid: int, *, holds_lock: bool = True) -> None:
         """The kernel will set its size from this thread's answer, whatever it learns meanwhile."""
-        self._resizer, self._resizer_until = pid, math.inf
+        self._resizer = _Resizer(pid, holds_lock)
         self._events += 1
 
     async def until_size_is_applied(self) -> None:
-        """Return when the kernel has done that.
+        """Return when the kernel has done that. A request with the inode's lock shows it."""
+        if (resizer := self._resizer) is None:
+            return
+        resizer.is_done = resizer.is_done or self._watch(resizer)
+        pause_s = FIRST_LOOK_S
+        while self._resizer is resizer and not resizer.is_done():
+            await self._notices.clock.wait(self._changed.next(), pause_s)
+            pause_s = min(2 * pause_s, SLOWEST_LOOK_S)
+        if self._resizer is resizer:
+            self._resizer = None
 
-        Its thread holds the inode's lock until then, and does not sleep before. But a thread that
-        has long returned may still be running, while another call holds that lock and waits for the
-        caller. So the wait ends when a call would count as stalled. That time runs on if the caller
-        is cancelled, as an announcement is after a second.
+    def _watch(self, resizer: _Resizer) -> Callable[[], bool]:
+        """A barrier is quicker than the thread's processor time, and needs no pid.
+
+        But a later call may block the barrier, and wait for whoever waits here.
         """
-        pid, events = self._resizer, self._events
-        if pid is not None:
-            now = self._notices.clock.monotonic()
-            self._resizer_until = min(self._resizer_until, now + STALLED_PAUSES * PAUSE_S)
-            with self._notices.clock.move_on_after(max(0.0, self._resizer_until - now)):
-                await self._notices.until_done_or_blocked(Barrier(self._inode, self.users, pid))
-            if self._events == events:
-                self._resizer = None
+        has_run = self._notices.watch(resizer.pid)
+        if not resizer.holds_lock:
+            return has_run
+        barrier = self._notices.send(Barrier(self._inode, self.users), self._changed)
+        return lambda: barrier.is_done or (barrier.is_blocked() and has_run())

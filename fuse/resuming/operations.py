@@ -136,10 +136,10 @@ class ResumableOperations(Operations):
 
     # -- files
 
-    def _opened(self, file: BackendFile, flags: int) -> FileInfo:
+    def _opened(self, file: BackendFile, flags: int, creator: int = 0) -> FileInfo:
         assert isinstance(file, OpenFile)
         self._journal.note_validity()  # which forgets the handles of a lost session
-        info = super()._opened(JournaledFile(file, self._journal), flags)
+        info = super()._opened(JournaledFile(file, self._journal), flags, creator)
         self._facts.put(("handle", info.fh), (file.inode, flags))
         return info
 

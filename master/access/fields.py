@@ -206,7 +206,7 @@ _classify(metadata.OpenSession, client=str, release=msgspec.Raw, born_ns=NUMBER)
 _classify(metadata.CloseSession, session=SESSION)
 _classify(
     metadata.RegisterOpens,
-    "follows_sizes lacks_lanes lacks_root",
+    "follows_sizes lacks_lanes lacks_root lacks_host_pids",
     session=SESSION,
     inodes=_many(INODE),
     introduces=NUMBER,

@@ -154,6 +154,7 @@ class Clients:
             live.follows_sizes, live.cleaned = message.follows_sizes, message.cleaned
             live.shards_version = message.shards_version
             live.lacks_lanes, live.lacks_root = message.lacks_lanes, message.lacks_root
+            live.lacks_host_pids = message.lacks_host_pids
         introduced, holds = True, True
         if message.introduces:
             holds = await self._leases.introduce(message, connection, request.payload)

@@ -43,6 +43,7 @@ class LiveSession:
     shards_version: int = 0  # of the `Shards` that its client knows
     lacks_lanes: bool = False
     lacks_root: bool = False
+    lacks_host_pids: bool = False
 
     def may_be_using(self, inode: int) -> bool:
         if not self.registered:

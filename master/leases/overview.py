@@ -89,6 +89,7 @@ class Overview:
                     "" if live.release is None else live.release.version,
                     lacks_lanes=live.lacks_lanes,
                     lacks_root=live.lacks_root,
+                    lacks_host_pids=live.lacks_host_pids,
                 )
             )
         return Sessions(tuple(listed), len(known) < PAGE_SESSIONS)

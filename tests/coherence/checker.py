@@ -17,10 +17,10 @@ import operator
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from itertools import accumulate, groupby
+from itertools import accumulate, groupby, pairwise
 
 from tests.coherence.findings import Kind, Violation
-from tests.coherence.history import NEVER, Act, Call, History, Way
+from tests.coherence.history import CHANGES, NEVER, Act, Call, History, Way
 from tests.coherence.name_checker import name_violations
 
 
@@ -30,6 +30,8 @@ def violations(history: History) -> list[Violation]:
     found = [
         *checker.failures(),
         *checker.records(),
+        *checker.leftovers(),
+        *checker.fetches(),
         *checker.counters(),
         *checker.sizes(),
         *checker.appends(),
@@ -137,6 +139,29 @@ class _Checker:
                     continue
                 text = f"record {key} has {read.value} after {newest} was read"
                 yield Violation(Kind.BACKWARDS, read, text)
+
+    def leftovers(self) -> Iterator[Violation]:
+        for key, writes in self._calls[Act.WRITE].items():
+            died_at = self._history.deaths.get(writes[0].mount, NEVER) if writes else NEVER
+            later = (read for read in self._calls[Act.READ][key] if read.began > died_at)
+            sound = [r for r in later if not (self._may_be_old(r) or self._is_after_loss(r))]
+            for before, read in pairwise(sound):
+                if (before.least, before.most) != (read.least, read.most):
+                    text = f"record {key} has {read.most} after {before.most}; its writer is dead"
+                    yield Violation(Kind.UNSETTLED, read, text)
+
+    def fetches(self) -> Iterator[Violation]:
+        """Linux drops all pages when it sees a new mtime, so a program's own change counts, too."""
+        if len({call.program for call in self._history.calls}) > 1:
+            return
+        cached = set()
+        for call in sorted(self._history.calls, key=lambda call: call.began):
+            if call.act in CHANGES:
+                cached.clear()
+            elif call.act is Act.READ:
+                if call.has_fetched and call.key in cached:
+                    yield Violation(Kind.UNCACHED, call, f"record {call.key} was fetched again")
+                cached.add(call.key)
 
     def counters(self) -> Iterator[Violation]:
         for key, counts in self._calls[Act.COUNT].items():

@@ -46,6 +46,7 @@ class Shape:
     base_port: int | None = None
     old: int = 0  # so many of the first mounts run `old_code`, the built tree of another commit
     old_code: Path | None = None
+    owner: int | None = None  # this user starts the cluster, and runs all programs
 
 
 @dataclass(frozen=True)
@@ -68,7 +69,9 @@ class Cluster:
 
     def start(self) -> None:
         shape, client = self.shape, self.local.root / "client.toml"
+        self.local.uid = shape.owner
         self.local.ok("up", "--masters", shape.masters, "--chunkservers", shape.chunkservers)
+        self.local.uid = None
         self.command("trash", "keep", "/", "--days", 0)
         # `dfs local` keeps these for the metrics of its own mounts, of which there are none.
         first_port = self.local.base_port + PORTS - 2 * MOUNTS_MAX
@@ -103,7 +106,8 @@ class Cluster:
         lost_before = [mount.lost_sessions() for mount in self.mounts]
 
         def places() -> list[Place]:
-            return [mount.place(folder) for mount in self.mounts]
+            found = [mount.place(folder) for mount in self.mounts]
+            return [replace(place, user=self.shape.owner or place.user) for place in found]
 
         def run(work: Callable[[Program], None]) -> list[Call]:
             return programs.run([Job(work, places()[0])], limits, on_stuck=self.save_evidence)

@@ -93,6 +93,8 @@ class Faults:
             mount.replace()
             if isinstance(mount, CsiMount):  # its programs go on with the next process
                 ended = monotonic() + WAKING_S
+            else:
+                self._history.deaths.setdefault(mount.number, monotonic())
         finally:
             self._history.stops.append(Stop(mount.number, began, ended))
 

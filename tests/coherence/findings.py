@@ -15,6 +15,8 @@ class Kind(StrEnum):
     LOST = "lost"  # an update under a lock, or an append, is gone
     TORN = "torn"  # an append is not in one piece, or a read has bytes that nobody wrote
     SHORT = "short"  # a read ends before the file does
+    UNSETTLED = "unsettled"  # what a dead mount has left reads differently at different times
+    UNCACHED = "uncached"  # a program that is alone has to fetch what it has read before
     OVERTAKEN = "overtaken"  # an append waits while another mount has three turns
     WINNERS = "winners"  # two calls have made a name, or removed it, where only one could
     REPEATED = "repeated"  # a listing has a name twice that did not change meanwhile

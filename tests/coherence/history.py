@@ -94,6 +94,7 @@ class Call:
     most: float = NEVER
     way: Way = Way.CALL
     is_garbled: bool = False  # a READ had words of no version, as when they change meanwhile
+    has_fetched: bool = False  # a READ asked the mount for data, and the kernel evicts no pages
     note: str = ""
     name: str = ""
     to: str = ""
@@ -119,5 +120,7 @@ class History:
     stops: list[Stop] = field(default_factory=list)
     # By mount, the earliest time at which it may have been killed or have lost its session.
     losses: dict[int, float] = field(default_factory=dict)
+    # By mount, a time at which it was dead for certain. None of its programs has written since.
+    deaths: dict[int, float] = field(default_factory=dict)
     # Nothing but other calls has delayed a call: no faults, and no thread has lost its processor.
     is_undisturbed: bool = False

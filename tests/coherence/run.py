@@ -186,7 +186,8 @@ def on_cluster(cluster: Cluster, options: argparse.Namespace) -> int:
 
 def _save(outcome: Outcome, faults: list[str], stem: Path) -> None:
     history = outcome.history
-    lines = [*faults, *history.stops, f"losses: {history.losses}", *outcome.violations]
+    lines = [*faults, *history.stops, f"losses: {history.losses}", f"deaths: {history.deaths}"]
+    lines += outcome.violations
     stem.with_suffix(".txt").write_text("".join(f"{line}\n" for line in lines))
     with stem.with_suffix(".jsonl").open("w") as file:
         for call in sorted(history.calls, key=lambda call: call.began):

@@ -45,6 +45,21 @@ def kinds(calls, **faults) -> str:
     return " ".join(found.kind for found in violations(History(list(calls), **faults)))
 
 
+def test_what_a_dead_mount_has_left_may_be_there_or_not_but_must_stay_so() -> None:
+    unfinished, dead = write(0, 1, ended=NEVER), {"losses": {A: 1}, "deaths": {A: 2}}
+    assert kinds([unfinished, read(3, 0), read(5, 0, C)], **dead) == ""
+    assert kinds([unfinished, read(3, 1), read(5, 1, C)], **dead) == ""
+    assert kinds([unfinished, read(1, 0), read(5, 1, C)], **dead) == ""
+    assert kinds([unfinished, read(3, 0), read(5, 1, C)], **dead) == "unsettled"
+
+
+def test_only_a_program_that_is_alone_must_not_fetch_twice() -> None:
+    first, again = read(0, 0, A, has_fetched=True), read(4, 0, A, has_fetched=True)
+    assert kinds([first, again]) == "uncached"
+    assert kinds([first, read(2, 0), again]) == ""
+    assert kinds([first, write(2, 1, key=1), again]) == ""
+
+
 SHRUNK = [call(Act.RESIZE, A, 0, 900), call(Act.RESIZE, A, 4, 100)]
 WITHOUT_FAULTS = {
     "a read after a write": ([write(0, 1), read(2, 1)], ""),

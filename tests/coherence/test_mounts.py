@@ -11,6 +11,7 @@ import multiprocessing
 import os
 import signal
 import subprocess
+import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
@@ -19,6 +20,7 @@ from pathlib import Path
 import pytest
 
 from fuse._coherence.inodes import may_use_handles
+from fuse._coherence.threads import sees_all_threads
 from tests.coherence import ends, tables
 from tests.coherence.access import PAGE
 from tests.coherence.cluster import Cluster, Shape, running
@@ -173,6 +175,51 @@ def test_a_dirty_page_does_not_keep_its_neighbour_old(cluster: Cluster) -> None:
     in_step(cluster, stores, writes)
 
 
+def test_a_store_shows_elsewhere_only_once_it_is_written_back(cluster: Cluster) -> None:
+    """An exception of the guarantees: the kernel does not report stores."""
+
+    def stores(me: Program, meet: Callable) -> None:
+        mapping = mmap.mmap(os.open(me.file, os.O_RDWR), 0)
+        mapping[:3] = b"new"
+        meet()
+        meet()
+        mapping.flush()
+        meet()
+
+    def reads(me: Program, meet: Callable) -> None:
+        descriptor = os.open(me.file, os.O_RDONLY)
+        meet()
+        seen = [os.pread(descriptor, 3, 0)]
+        meet()
+        meet()
+        seen.append(os.pread(descriptor, 3, 0))
+        assert seen == [bytes(3), b"new"], seen
+
+    in_step(cluster, stores, reads)
+
+
+def test_a_stores_write_back_overwrites_another_mounts_write_to_its_page(cluster: Cluster) -> None:
+    """An exception of the guarantees: the kernel does not say which bytes were stored."""
+
+    def stores(me: Program, meet: Callable) -> None:
+        mapping = mmap.mmap(os.open(me.file, os.O_RDWR), 0)
+        meet()
+        mapping[:3] = b"one"
+        meet()
+        meet()
+        mapping.flush()
+        assert mapping[:6] in (b"one" + bytes(3), bytes(3) + b"two"), mapping[:6]
+
+    def writes(me: Program, meet: Callable) -> None:
+        descriptor = os.open(me.file, os.O_WRONLY)
+        meet()
+        meet()
+        os.pwrite(descriptor, b"two", 3)
+        meet()
+
+    in_step(cluster, stores, writes)
+
+
 def test_two_mounts_with_dirty_pages_truncate_at_once(cluster: Cluster) -> None:
     turns = range(1, 6)
 
@@ -280,6 +327,25 @@ def test_a_killed_mount_ends_although_its_barrier_waits_for_a_write(cluster, num
     victim.replace()
     reader.wait(BRIEFLY.stuck_s)
     elsewhere.unlink()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+def test_the_list_of_sessions_marks_a_mount_in_a_pid_namespace(cluster: Cluster) -> None:
+    place = cluster.base / "hidden"
+    place.mkdir()
+    words = ["unshare", "--pid", "--kill-child", "--mount-proc", sys.executable, "-m"]
+    words += ["dfs.cli.main", "mount", "--foreground", f"--config={cluster.mounts[0].config}"]
+
+    def marked() -> list[str]:
+        lines = cluster.command("session", "list").splitlines()
+        return [line for line in lines if "(pid namespace)" in line]
+
+    with subprocess.Popen([*words, place], stderr=subprocess.DEVNULL) as mount:
+        try:
+            until(lambda: any(str(place) in line for line in marked()))
+            assert len(marked()) == 1 or not sees_all_threads()
+        finally:
+            mount.kill()
 
 
 def test_the_list_of_sessions_marks_the_mounts_that_lack_root(cluster: Cluster) -> None:

@@ -28,6 +28,34 @@ def test_inodes_whose_attributes_have_expired_are_not_remembered() -> None:
     play(scene)
 
 
+def test_an_inode_whose_acl_the_kernel_has_is_held_until_it_is_invalidated() -> None:
+    async def scene(env: Env) -> None:
+        invalidated, kernel = [], Kernel()
+        kernel.invalidate_inode = lambda inode, attr_only: invalidated.append(inode)
+        told, attributes = await told_of_a_file(env, kernel)
+        others = range(1000, 6000)
+        for inode in (*others, attributes.inode):
+            told.note_acl(inode)
+        told.attributes(attributes)
+        await env.clock.sleep(60)
+        assert 0 < len(told.inodes()) < len(others) / 2
+        assert sorted([*invalidated, *told.inodes()]) == [attributes.inode, *others]
+        await told.invalidate([Changing(attributes.inode)])
+        assert (invalidated[-1], told.holds(attributes.inode)) == (attributes.inode, False)
+
+    play(scene)
+
+
+@pytest.mark.parametrize("trusts", [True, False])
+def test_only_a_kernel_that_checks_the_answer_to_a_setattr_may_cache_it(trusts: bool) -> None:
+    async def scene(env: Env) -> None:
+        told, attributes = await told_of_a_file(env)
+        told._checks_setattr = trusts
+        assert bool(told.attributes(attributes, of_setattr=True).attr_timeout) == trusts
+
+    play(scene)
+
+
 @pytest.mark.parametrize("called_off", [False, True])
 def test_who_asks_for_a_name_again_waits_for_the_kernel_too(called_off: bool) -> None:
     changing = [Changing(DIRECTORY, (NAME,))]

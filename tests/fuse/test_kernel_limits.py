@@ -3,19 +3,27 @@
 If a test here fails on a newer kernel, an exception may have become unnecessary.
 """
 
+import errno
 import os
 import signal
 import subprocess
 import sys
 from contextlib import contextmanager
 
+import pyfuse3
 import pytest
 import trio
 
 from dfs.daemon.mountinfo import mounted_at
+from dfs.errors import os_failure
 from dfs.messages.common import ROOT
+from dfs.messages.operations import SetAttributes
+from dfs.messages.sizes import NewSize
 from fuse import mountpoints
+from fuse._coherence import leases
+from fuse._coherence.notices import DropPages
 from fuse._coherence.pages import Pages
+from fuse._coherence.ranges import ALL
 from tests.coherence.mounts import NOBODY, abort
 from tests.support.silent_mount import PATIENCE_S, Silence, mounted
 
@@ -29,21 +37,34 @@ import fcntl, mmap, os, sys
 f = os.open(sys.argv[1], os.O_RDWR)
 mapping = mmap.mmap(f, 0)
 mapping[0]
+"""
+WAITS = """
 print(flush=True)
 sys.stdin.readline()
 """
 
 
 @contextmanager
-def program(path, text):
+def program(path, text, *, first=""):
     """In another process, since a page fault would block this one's event loop."""
-    words = [sys.executable, "-c", START + text, str(path)]
+    words = [sys.executable, "-c", START + first + WAITS + text, str(path)]
     with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         yield process
 
 
 async def ready(process):
     await in_thread(process.stdout.readline)
+
+
+def start(process):
+    process.stdin.write(b"\n")
+    process.stdin.flush()
+
+
+async def until_waiting(silence):
+    with trio.fail_after(PATIENCE_S):
+        while not silence.waiting:
+            await trio.lowlevel.checkpoint()
 
 
 async def output(process):
@@ -68,6 +89,185 @@ print(mapping[:].decode(), os.pread(copy, sent, 0).decode(), os.pread(f, 99, 0).
             await ready(process)
             await write_unseen(client, 0, b"new-and-longer")
             assert await output(process) == ["12345", "12345", "new-and-longer"]
+
+    trio.run(mounted, tmp_path / "m", body)
+
+
+def test_dropping_all_pages_does_not_make_the_kernel_forget_a_size(tmp_path):
+    """That is all that a mount can do when it is cut off."""
+    text = """
+import ctypes
+sent = os.sendfile(copy := os.memfd_create(""), f, 0, 9999)
+libc = ctypes.CDLL(None)
+libc.mmap.restype = ctypes.c_void_p
+at = libc.mmap(None, 8192, mmap.PROT_READ, mmap.MAP_SHARED, f, ctypes.c_long(0))
+if not os.fork():
+    ctypes.string_at(at + 4096, 1)
+    os._exit(0)
+print(os.pread(copy, sent, 0).decode(), os.WTERMSIG(os.wait()[1]))
+"""
+
+    async def body(client):
+        with program(tmp_path / "m/f", text) as process:
+            await ready(process)
+            await write_unseen(client, 0, b"n" * 8192)
+            (file,) = client.kernel_cache.files
+            await client.kernel_cache.files.drop(file.inode)
+            assert await output(process) == ["nnnnn", str(signal.SIGBUS.value)]
+
+    trio.run(mounted, tmp_path / "m", body)
+
+
+def test_the_kernel_sets_the_position_after_an_append_from_its_own_size(tmp_path):
+    text = """
+os.write(log, b"mine")
+print(os.lseek(log, 0, os.SEEK_CUR), os.pread(f, 99, 0).decode())
+"""
+    opens = "log = os.open(sys.argv[1], os.O_WRONLY | os.O_APPEND)"
+
+    async def body(client):
+        with program(tmp_path / "m/f", text, first=opens) as process:
+            await ready(process)
+            await write_unseen(client, 5, b"theirs")
+            assert await output(process) == ["9", "12345theirsmine"]
+
+    trio.run(mounted, tmp_path / "m", body)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+def test_the_kernel_decides_by_the_owner_that_it_saw_last(tmp_path):
+    """Even when the mount has told it that the attributes are invalid."""
+    text = f"""
+os.setuid({NOBODY})
+try:
+    os.fchmod(f, 0o600)
+except PermissionError:
+    print("refused")
+"""
+
+    async def body(client):
+        with program(tmp_path / "m/f", text) as process:
+            await ready(process)
+            (file,) = client.kernel_cache.files
+            await client.set_attributes(SetAttributes(file.inode, ROOT, uid=NOBODY))
+            await in_thread(pyfuse3.invalidate_inode, file.inode, True)
+            assert await output(process) == ["refused"]
+
+    trio.run(mounted, tmp_path / "m", body)
+
+
+def test_the_kernel_repeats_a_rename_only_once(tmp_path):
+    async def body(client):
+        attempts = []
+
+        async def refuse(operation):
+            attempts.append(operation)
+            raise os_failure(errno.ESTALE, "another mount has been first")
+
+        client.perform = refuse
+        with pytest.raises(OSError, match="Stale"):
+            await in_thread(os.rename, tmp_path / "m/f", tmp_path / "m/g")
+        assert len(attempts) == 2
+
+    trio.run(mounted, tmp_path / "m", body)
+
+
+TRUNCATES = "os.ftruncate(f, 9000)"
+
+
+async def hold_truncation(client, process):
+    """Start the program, and return when its truncation waits for the event that is returned."""
+    held, set_attributes = Silence(), client.set_attributes
+    held.has_come = True
+
+    async def set_later(operation):
+        await held.wait()
+        return await set_attributes(operation)
+
+    client.set_attributes = set_later
+    start(process)
+    await until_waiting(held)
+    return held.over
+
+
+def test_the_kernel_writes_no_page_back_during_a_truncation(tmp_path):
+    async def body(client):
+        with program(tmp_path / "m/f", TRUNCATES, first="mapping[:3] = b'new'") as process:
+            await ready(process)
+            (file,) = client.kernel_cache.files
+            go_on = await hold_truncation(client, process)
+            drop = DropPages(file.inode, (ALL,))
+            end = await client.kernel_cache.files.notices.until_done_or_blocked(drop)
+            arrived = file.write_backs.arrived
+            go_on.set()
+            await output(process)
+            assert (end, arrived) == (None, 0)
+
+    trio.run(mounted, tmp_path / "m", body)
+
+
+def test_a_read_fails_if_the_file_shrinks_while_a_call_here_extends_it(tmp_path, monkeypatch):
+    """The kernel takes no size during that call."""
+    extends = "os.pwrite(f, b'far', 1 << 16)"
+    reads = """
+import ctypes, errno
+libc = ctypes.CDLL(None, use_errno=True)  # Python would repeat the call
+sent = libc.sendfile(os.memfd_create(""), f, None, ctypes.c_size_t(5))
+print(sent, errno.errorcode.get(ctypes.get_errno()), flush=True)
+"""
+
+    async def body(client):
+        path, arrival = tmp_path / "m/f", Silence()
+        with program(path, extends) as writer, program(path, reads) as reader:
+            await ready(writer)
+            await ready(reader)
+            (file,) = client.kernel_cache.files
+            await client.set_attributes(SetAttributes(file.inode, ROOT, size_bytes=2))
+            await client.kernel_cache.files.drop(file.inode)
+            file.calls = Held(file.calls, arrival)
+            start(writer)
+            await until_waiting(arrival)
+            start(reader)
+            shown = await in_thread(reader.stdout.readline)
+            arrival.over.set()
+            await output(reader)
+            await output(writer)
+            assert shown == b"-1 EINTR\n"
+
+    async def size(lease):
+        return 2
+
+    monkeypatch.setattr(leases._Alone, "size", size)
+    monkeypatch.setattr(Pages, "may_write_at_once", lambda *arguments: False)
+    trio.run(mounted, tmp_path / "m", body)
+
+
+def test_a_size_arrives_although_the_program_that_has_truncated_never_sleeps(tmp_path):
+    """No exception: its processor time shows that it has applied the truncation."""
+    spins = f"{TRUNCATES}\nprint(flush=True)\nwhile True: pass"
+
+    async def body(client):
+        path, arrival = tmp_path / "m/f", Silence()
+        with program(path, spins) as spinner, program(path, "os.pwrite(f, b'x', 0)") as writer:
+            try:
+                await ready(writer)
+                await ready(spinner)
+                start(spinner)
+                await ready(spinner)
+                (file,) = client.kernel_cache.files
+                file.calls = Held(file.calls, arrival)
+                file.calls.is_wanted = True  # so the question waits, with the inode's lock
+                start(writer)
+                await until_waiting(arrival)
+                await write_unseen(client, 9000, b"more")
+                with trio.fail_after(PATIENCE_S):
+                    await client.kernel_cache.take_size(NewSize(file.inode, 9004))
+                assert client.kernel_cache.files.notices.in_flight == 1  # the barrier
+            finally:
+                spinner.kill()
+                arrival.over.set()
+                await in_thread(spinner.wait)
+                await output(writer)
 
     trio.run(mounted, tmp_path / "m", body)
 
@@ -106,13 +306,9 @@ print(ctypes.string_at(ctypes.addressof(ctypes.c_char.from_buffer(mapping)), 9).
             await write_unseen(client, 5, b"theirs")
             (file,) = client.kernel_cache.files
             file.calls = Held(file.calls, arrival)
-            appender.stdin.write(b"\n")
-            appender.stdin.flush()
-            with trio.fail_after(PATIENCE_S):
-                while not arrival.waiting:
-                    await trio.lowlevel.checkpoint()
-            reader.stdin.write(b"\n")
-            reader.stdin.flush()
+            start(appender)
+            await until_waiting(arrival)
+            start(reader)
             shown = await in_thread(reader.stdout.readline)
             arrival.over.set()
             await output(reader)
@@ -140,13 +336,9 @@ print(mapping[:].decode(), os.pread(f, 99, 0).decode(), flush=True)
             await write_unseen(client, 4, b"5")  # at a new mtime, the kernel drops all pages
             (file,) = client.kernel_cache.files
             file.calls = Held(file.calls, arrival)
-            writer.stdin.write(b"\n")
-            writer.stdin.flush()
-            with trio.fail_after(PATIENCE_S):
-                while not arrival.waiting:
-                    await trio.lowlevel.checkpoint()
-            reader.stdin.write(b"\n")
-            reader.stdin.flush()
+            start(writer)
+            await until_waiting(arrival)
+            start(reader)
             shown = await in_thread(reader.stdout.readline)
             arrival.over.set()
             await output(reader)

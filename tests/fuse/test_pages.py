@@ -194,7 +194,7 @@ def test_no_fill_is_answered_before_the_kernel_has_applied_a_truncation():
         at.file.calls.note_size_set(WRITER)
         at.file.note_truncated(4 * PAGE)
         filled = await at.start(at.fill, handle, 0)
-        assert (at.kernel.sent, filled) == ([Barrier(at.inode, (), after=WRITER)], [])
+        assert (at.kernel.sent, filled) == ([Barrier(at.inode, ())], [])
         at.kernel.finish()
         await wait_all_tasks_blocked()
         assert filled == [OLD]

@@ -91,7 +91,7 @@ def test_growth_follows_the_answer_to_a_setattr_and_is_part_of_it():
         cached = told.files.get(file.inode)
         assert (await told.sizes.set_attributes(cached, change, 7, False)).size_bytes == 5
         await told.take_size(NewSize(file.inode, 9))
-        assert kernel.sent[1:] == [Barrier(file.inode, (), after=7), RaiseSize(file.inode, 9)]
+        assert kernel.sent[1:] == [Barrier(file.inode, ()), RaiseSize(file.inode, 9)]
 
     play(story)
 

@@ -11,7 +11,6 @@ import pytest
 import trio
 
 from dfs.client import Client, OpenFile
-from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.write_back import WriteBack
 from dfs.errors import Code, Failure
@@ -19,7 +18,6 @@ from dfs.layout import BLOCK_BYTES
 from dfs.messages.chunks import Clearing, ReadChunk
 from dfs.messages.operations import CommitWrite
 from tests.simulation.cluster import Knobs
-from tests.simulation.run import innermost
 from tests.support import sim_packs
 from tests.support.scenarios import content, read_file
 from tests.support.sim_leases import truncate
@@ -230,17 +228,6 @@ def test_what_a_dead_writer_has_left_reads_the_same_after_any_change(
         assert await wrong_files(s) == []
 
     sim_packs.simulate(tmp_path, 3, scenario, knobs=KNOBS)
-
-
-def test_that_finds_the_mutant_which_reuses_a_dead_writers_chunk(
-    tmp_path: Path, monkeypatch, expected_logs
-) -> None:
-    monkeypatch.setattr(ChunkLocations, "may_have_leftovers", lambda self, location: False)
-    with pytest.raises((AssertionError, BaseExceptionGroup)) as raised:
-        test_what_a_dead_writer_has_left_reads_the_same_after_any_change(
-            tmp_path, monkeypatch, expected_logs, nothing
-        )
-    assert "without_chunk, " in str(innermost(raised.value))
 
 
 @pytest.mark.parametrize("step", ["write", "commit"])

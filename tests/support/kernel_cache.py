@@ -63,6 +63,9 @@ class Sender:
             trio.lowlevel.spawn_system_task(self._finish_soon, len(self.sent) - 1)
         return lambda: self.are_blocked
 
+    def watch(self, pid):
+        return lambda: True
+
     async def _finish_soon(self, index: int) -> None:
         self.finish(index)
 

@@ -71,7 +71,12 @@ def session_table(found: Sequence[SessionStatus]) -> list[str]:
 
 
 def _limits(status: SessionStatus) -> str:
-    return " (no lanes)" * status.lacks_lanes + " (not root)" * status.lacks_root
+    marks = {
+        "no lanes": status.lacks_lanes,
+        "not root": status.lacks_root,
+        "pid namespace": status.lacks_host_pids,
+    }
+    return "".join(f" ({mark})" for mark, applies in marks.items() if applies)
 
 
 def _state(status: SessionStatus) -> str:

@@ -49,7 +49,8 @@ async def list_command(session: CommandSession, as_json: bool) -> None:
 
     States: alive; silent, since when; awaited, by a leader that is new; ending, after a drop. Of
     inodes that it owns it may have changes that it has not handed over yet. A mount with
-    "no lanes" reads more slowly; its log says why.
+    "no lanes" reads more slowly; its log says why. "not root" and "pid namespace" add exceptions to
+    consistency: the manual's guarantees list them, after those of every mount.
     """
     found = await sessions(session)
     output.result([session_as_dict(each) for each in found], session_table(found), as_json)

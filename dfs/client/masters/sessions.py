@@ -151,6 +151,7 @@ class Sessions:
         self.patience_s = math.inf  # of callers, while the masters commit nothing
         self.lacks_lanes = False  # although this is a mount
         self.lacks_root = False  # as in `RegisterOpens`
+        self.lacks_host_pids = False  # likewise
         self.follows_sizes = False  # of open files: `dfs.client.file.sizes`
         self.leader_passes_sizes = False
         self.rate_limits = RateLimits()  # of the credential
@@ -519,6 +520,7 @@ class Sessions:
             unreached=self.unreached(),
             lacks_lanes=self.lacks_lanes,
             lacks_root=self.lacks_root,
+            lacks_host_pids=self.lacks_host_pids,
         )
         sent_at, timeout_s = self._env.clock.boottime(), self._limits.metadata_timeout_s
         turn = self.pause.asking()

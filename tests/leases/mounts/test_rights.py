@@ -13,12 +13,14 @@ from pathlib import Path
 
 import pytest
 
+from dfs.config import Mount
 from dfs.messages.common import ROOT, Credentials
 from dfs.namespace import acls, flags
+from fuse.kernel_cache import MARGIN_S
 from tests.fuse.space import KEEP_SIZE, PUNCH_HOLE, ZERO_RANGE, fallocate
 from tests.namespace.kernel_oracle import as_caller, change_flags
 from tests.support.syscalls import BOB, CAPABILITY, READ_BY_BOB, in_directory, opened, refused
-from tests.waiting import until
+from tests.waiting import pause, until
 
 pytestmark = [
     pytest.mark.mount,
@@ -51,6 +53,20 @@ def test_a_list_set_on_one_mount_holds_on_the_other(sides: Sides) -> None:
         (sides[1] / "f").chmod(0o600)  # takes the mask away
         assert opened_by_bob(sides[0] / "f") == errno.EACCES
         os.removexattr(sides[1] / "f", acls.ACCESS)
+
+
+def test_a_list_read_through_a_descriptor_is_the_present_one(sides: Sides) -> None:
+    """The kernel would keep it for longer than the attributes, and not ask for those."""
+    (sides[0] / "d").mkdir()
+    with opened(sides[1] / "d", os.O_RDONLY) as directory:
+        with pytest.raises(OSError, match="No data"):
+            os.getxattr(directory, acls.DEFAULT)
+        pause(Mount().kernel_trust_s + 2 * MARGIN_S)
+        os.setxattr(sides[0] / "d", acls.DEFAULT, READ_BY_BOB)
+        assert os.getxattr(directory, acls.DEFAULT) == READ_BY_BOB
+        os.removexattr(sides[0] / "d", acls.DEFAULT)
+        with pytest.raises(OSError, match="No data"):
+            os.getxattr(directory, acls.DEFAULT)
 
 
 def is_gone(directory: int) -> bool:

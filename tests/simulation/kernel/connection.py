@@ -6,6 +6,7 @@ A handler runs in the task that has sent its request. Errors are raised as `FUSE
 from __future__ import annotations
 
 import fcntl
+import stat
 import struct
 from collections import Counter
 from collections.abc import Awaitable, Callable
@@ -14,6 +15,7 @@ from typing import Any
 import pyfuse3
 
 from fuse import calls
+from fuse._coherence.write_calls import UNKNOWN
 from fuse.errors import handler
 from fuse.operations import Operations
 from fuse.xattrs import CAPABILITY
@@ -40,8 +42,11 @@ class LastRequest:
 class Connection:
     """Of one mount. `counts` has the number of requests by handler."""
 
-    def __init__(self, operations: Operations, scheduler: Scheduler, last: LastRequest) -> None:
+    def __init__(
+        self, operations: Operations, scheduler: Scheduler, last: LastRequest, *, shows_pids: bool
+    ) -> None:
         self._operations, self._scheduler, self._last = operations, scheduler, last
+        self._shows_pids = shows_pids
         self._arrives_at = 0.0
         self.counts = Counter[str]()
 
@@ -61,7 +66,7 @@ class Connection:
         self._arrives_at = earliest + BETWEEN_REQUESTS_S
         thread.is_runnable = False
         await clock.sleep(self._arrives_at - now)
-        self._last.fields = opcode, 0, thread.pid, raw, 0, 0, 0
+        self._last.fields = opcode, 0, self._caller().pid, raw, 0, 0, 0
         try:
             return await handle(*arguments)
         finally:
@@ -70,7 +75,7 @@ class Connection:
                 await self._scheduler.step()
 
     def _caller(self) -> pyfuse3.RequestContext:
-        return context(pid=current.get().pid)
+        return context(pid=current.get().pid if self._shows_pids else UNKNOWN)
 
     async def lookup(self, name: bytes) -> pyfuse3.EntryAttributes:
         return await self._send(self._operations.lookup, pyfuse3.ROOT_INODE, name, self._caller())
@@ -96,6 +101,16 @@ class Connection:
 
     async def open(self, inode: int, flags: int) -> pyfuse3.FileInfo:
         return await self._send(self._operations.open, inode, flags, self._caller())
+
+    async def create(
+        self, name: bytes, flags: int
+    ) -> tuple[pyfuse3.FileInfo, pyfuse3.EntryAttributes]:
+        arguments = pyfuse3.ROOT_INODE, name, stat.S_IFREG | 0o644, flags, self._caller()
+        return await self._send(self._operations.create, *arguments)
+
+    async def link(self, inode: int, name: bytes) -> pyfuse3.EntryAttributes:
+        arguments = inode, pyfuse3.ROOT_INODE, name, self._caller()
+        return await self._send(self._operations.link, *arguments)
 
     async def fill(
         self, handle: int, offset: int, length_bytes: int, *, is_background: bool

@@ -80,6 +80,9 @@ class File:
     # -- reading
 
     async def pread(self, offset: int, length_bytes: int) -> bytes:
+        if self._is_direct:
+            fill = self._connection.fill
+            return await fill(self.handle, offset, length_bytes, is_background=False)
         await self._inode.revalidate()
         return await self.sendfile(offset, length_bytes)
 

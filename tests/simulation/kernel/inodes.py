@@ -1,7 +1,7 @@
 """What a simulated kernel believes of one file: its size and its time of change.
 
 As in Linux, it silently ignores attributes and short reads if the inode has changed since their
-request, or while a call is changing the size. Only the answer to a truncation always counts.
+request, or while a call is changing the size. Answers to a truncation or a link always count.
 """
 
 from __future__ import annotations
@@ -37,6 +37,9 @@ class Traits:
     stall_before_size_s: float = 0.0
     # Before and after zeroing the last page's rest, for attributes that have changed the size.
     stall_at_new_size_s: float = 0.0
+    stall_after_answer_s: float = 0.0  # to a truncation, link or creation, before it is applied
+    is_within_reach: bool = True  # the mount can open its files: `fuse._coherence.inodes`
+    shows_pids: bool = True  # the programs are in the mount's pid namespace
 
 
 class Inode:
@@ -114,11 +117,18 @@ class Inode:
             return self.size_bytes
         return await self.ask()
 
+    async def link(self, name: bytes) -> None:
+        async with self.lock:
+            told = await self.connection.link(self.number, name)
+            await self.scheduler.stall(self.traits.stall_after_answer_s)
+            await self.take(told, self.version)
+
     async def truncate(self, handle: int, size_bytes: int) -> None:
         """The caller holds the lock."""
         with self.changing_size():
             async with self.pages.write_backs.suspended():
                 told = await self.connection.set_size(self.number, handle, size_bytes)
+                await self.scheduler.stall(self.traits.stall_after_answer_s)
                 is_changed = told.st_size != self.size_bytes
                 self._set(told)
             if is_changed:

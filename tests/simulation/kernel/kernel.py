@@ -18,6 +18,7 @@ from pyfuse3 import FUSEError
 from dfs.client import Client, open_client
 from dfs.config import Mount
 from fuse._coherence.notices import (
+    APPLIED_AFTER_S,
     BARRIER_NAME,
     Barrier,
     DropPages,
@@ -46,9 +47,10 @@ class Kernel:
     ) -> None:
         self.scheduler, self._traits = scheduler, traits
         self.cache = KernelCache(client.shared.env, Mount(), client, self, sender=self)
+        self.cache._checks_setattr = False
         operations = Operations(client, {}, self.cache)
         operations.pages._kernel_drops = traits.drops_before_direct_writes
-        self.connection = Connection(operations, scheduler, last)
+        self.connection = Connection(operations, scheduler, last, shows_pids=traits.shows_pids)
         self._inodes: dict[bytes, Inode] = {}
         self.notices = Counter[type]()
 
@@ -62,6 +64,12 @@ class Kernel:
         if not opened.keep_cache:
             await inode.pages.drop()
         return File(inode, flags, opened)
+
+    async def create(self, name: bytes, flags: int) -> File:
+        opened, told = await self.connection.create(name, flags)
+        await self.scheduler.stall(self._traits.stall_after_answer_s)
+        self._inodes[name] = Inode(told, self.connection, self.scheduler, self._traits)
+        return File(self._inodes[name], flags, opened)
 
     async def look_up(self, name: bytes) -> None:
         version = self._inodes[name].version if name in self._inodes else 0
@@ -108,19 +116,24 @@ class Kernel:
             end = End.OUT_OF_REACH
             try:
                 await self.scheduler.step(DELICATE)
-                if inode := self._known(notice.inode):
+                needs_reach = isinstance(notice, Barrier | LowerSize)
+                inode = self._known(notice.inode)
+                if inode and (self._traits.is_within_reach or not needs_reach):
                     end = await self._carry_out(notice, inode)
                 await self.scheduler.step()
             finally:  # a drop is shielded, and has to end with its node
                 on_end(end)
 
-        def is_blocked() -> bool:
-            before = isinstance(notice, Barrier) and self.scheduler.threads.get(notice.after)
-            return thread.is_blocked and not (before and before.is_runnable)
-
         self.notices[type(notice)] += 1
         thread = self.scheduler.spawn(send)
-        return is_blocked
+        return lambda: thread.is_blocked
+
+    def watch(self, pid: int) -> Callable[[], bool]:
+        if (thread := self.scheduler.threads.get(pid)) is None:
+            return lambda: True
+        now = self.scheduler.clock.monotonic
+        enough_s = thread.processor_s(now()) + APPLIED_AFTER_S
+        return lambda: not thread.is_runnable or thread.processor_s(now()) >= enough_s
 
     async def _carry_out(self, notice: Notice, inode: Inode) -> End:
         try:

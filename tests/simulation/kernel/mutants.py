@@ -1,11 +1,17 @@
-"""Planted faults, each against one rule for sharing files. The checker of histories finds them."""
+"""Planted faults, each against one rule for sharing files. The checker of histories finds them.
+
+That of a local cluster's owner needs real users: see `tests/coherence/test_local_user.py`.
+"""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from dataclasses import dataclass
 
 from dfs.client import client
+from dfs.client.chunks.locations import ChunkLocations
+from fuse import handles
 from fuse._coherence.files import CachedFile, CachedFiles
 from fuse._coherence.page_cache import PageCache
 from fuse._coherence.pages import Pages
@@ -106,6 +112,21 @@ def drop_through_unanswered_fills(taps):
     taps.edit(PageCache._sweep, "for fill in self._fills", "for fill in ()")
 
 
+# -- a program that has a file to itself keeps the kernel's cache
+
+
+@mutant("alone", Kind.UNCACHED, mounts=1)
+def drop_pages_at_each_open(taps):
+    """No open trusts the pages that an earlier one has left."""
+    taps.edit(CachedFiles.open, "if not is_unchanged:", "if True:")
+
+
+@mutant("alone", Kind.UNCACHED, mounts=1)
+def open_all_writers_directly(taps):
+    """A descriptor with O_RDWR goes past the cache, although nobody shares the file."""
+    taps.replace(handles, "passes_page_cache", lambda flags: flags & os.O_ACCMODE != os.O_RDONLY)
+
+
 # -- one call is one change
 
 
@@ -137,6 +158,15 @@ def wait_for_killed_mounts(taps):
 
 # In the log, contending appends give the file back at once, so nobody is left as its owner.
 mutant("table", Kind.ERROR, faults=("pause_idle_mount",))(idle_ownership.keep_idle_ownership)
+
+
+@mutant("sparse", Kind.UNSETTLED)
+def reuse_a_dead_writers_chunk(taps):
+    """A later write takes over a chunk, with what a dead mount has left in it."""
+    taps.replace(ChunkLocations, "may_have_leftovers", lambda self, location: False)
+
+
+# -- sizes
 
 
 @mutant("log", Kind.BACKWARDS, mounts=1, turns=30)

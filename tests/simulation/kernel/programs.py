@@ -26,7 +26,7 @@ from tests.simulation.kernel.kernel import Kernel
 TABLE, LOG, RESIZED = b"table", b"log", b"resized"
 RESIZED_KEY, RESIZED_MAX_BYTES = 1, 6 * PAGE
 WORD = struct.Struct("=II")  # a record's number and version, repeated
-PAUSE_S, IDLE_S = 0.01, 0.5
+PAUSE_S, IDLE_S, REST_S = 0.01, 0.5, 6.0
 SYNCED_SHARE, AT_ONCE_SHARE = 0.1, 0.4  # of all turns
 APPEND_MAX_BYTES, TAIL_BYTES, LOOK_BYTES = 5 * PAGE, 100, 8 * PAGE
 
@@ -38,6 +38,7 @@ class Record:
     key: int
     offset: int
     length_bytes: int
+    is_hole: bool = False  # at first
 
     def content(self, version: int) -> bytes:
         return WORD.pack(self.key + 1, version) * (self.length_bytes // WORD.size)
@@ -45,7 +46,8 @@ class Record:
     def versions(self, data: bytes) -> list[int | None]:
         """Those of its different words, in order; None for a word that is not the record's."""
         words = dict.fromkeys(WORD.iter_unpack(data))
-        return [version if mark == self.key + 1 else None for mark, version in words]
+        marks = {self.key + 1, 0} if self.is_hole else {self.key + 1}
+        return [version if mark in marks else None for mark, version in words]
 
 
 @dataclass
@@ -59,6 +61,7 @@ class Stage:
     latest: Record | None = None
     appended_bytes: int = 0
     has_faults_to_come: bool = False
+    is_alone: bool = False  # there is one program, and its kernel evicts no pages
     rests_until: float = 0.0  # no program begins a turn or a look before
     is_over: bool = False  # for programs that only look
 
@@ -193,7 +196,8 @@ async def reads(me: Program, how: str, records: Sequence[Record]) -> None:
 
 
 async def _read(me: Program, read: Reader, how: str, record: Record) -> None:
-    began = me.now()
+    began, requests = me.now(), me.kernel.connection.counts
+    fills = requests["read"]
     data = await read(record.offset, record.length_bytes)
     if len(data) < record.length_bytes:
         me.record(Act.SHORT, began, key=record.key, value=len(data))
@@ -202,7 +206,39 @@ async def _read(me: Program, read: Reader, how: str, record: Record) -> None:
     whole = [version for version in versions if version is not None]
     bounds = {"least": min(whole, default=NEVER), "most": max(whole, default=0)}
     fields = {"key": record.key, "way": _way(how), "is_garbled": None in versions}
+    fields["has_fetched"] = me.stage.is_alone and requests["read"] > fills
     me.record(Act.READ, began, value=versions[0], **fields, **bounds)
+
+
+async def works_alone(me: Program, records: Sequence[Record]) -> None:
+    """Read in every way through O_RDWR, with pauses that outlast leases. Rarely write or reopen."""
+    file, versions = await me.kernel.open(TABLE, os.O_RDWR), dict.fromkeys(records, 0)
+    async for _ in me.turns():
+        record = me.chance.choice(records)
+        match me.chance.choice(["write", "reopen", "reopen", "rest", "nothing"]):
+            case "write":
+                versions[record] += 1
+                with me.changing(Act.WRITE, key=record.key, value=versions[record], way=Way.COPY):
+                    await file.pwrite(record.offset, record.content(versions[record]))
+                    await file.fsync()
+                    await file.size()  # the kernel sees the new mtime
+            case "reopen":
+                await file.close()
+                file = await me.kernel.open(TABLE, os.O_RDWR)
+            case "rest":
+                await me.stage.clock.sleep(REST_S)
+        for how in me.chance.sample(["pread", "sendfile", "load"], 2):
+            await _read(me, getattr(file, how), how, record)
+
+
+async def writes_after_a_death(me: Program, looked_at: Sequence[Record], **writing: object) -> None:
+    """First read what the dead mount has left."""
+    while not me.stage.history.deaths:
+        await me.pause(IDLE_S)
+    read = await me.reader(TABLE, "pread")
+    for record in looked_at:
+        await _read(me, read, "pread", record)
+    await writes(me, **writing)
 
 
 async def counts(me: Program, how: str, counter: Record) -> None:

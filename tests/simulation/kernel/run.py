@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import count
 from pathlib import Path
 
 import trio
 
+from dfs.client.file.write_back import WriteBack
 from dfs.client.rows._idle_ownership import IDLE_S
 from dfs.errors import Failure
+from dfs.layout import BLOCK_BYTES
 from dfs.runtime import Env
 from fuse._coherence.ranges import PAGE
 from tests.coherence.history import CHANGES, Act, History, Stop
@@ -24,8 +28,10 @@ from tests.simulation.kernel.programs import LOG, RESIZED, TABLE, WORD, Program,
 from tests.simulation.taps import Taps
 from tests.support import sim_snapshots
 from tests.support.scenarios import simulate, write_file
+from tests.support.sim_leases import truncate
+from tests.support.write_failures import opened
 
-SCENES = ("table", "log", "resized")
+SCENES = ("table", "log", "resized")  # that seeds choose from; "alone" and "sparse" are asked for
 FAULTS = (
     "kill_leader",
     "kill_chunkserver",
@@ -74,7 +80,7 @@ def history_of(plan: Plan, directory: Path) -> History:
     histories = []
 
     async def scenario(cluster: SimCluster) -> None:
-        histories.append(await _Run(plan, cluster, chance, last).history())
+        histories.append(await _Run(plan, cluster, chance, taps, last).history())
 
     with Taps() as taps:
         last = LastRequest(taps)
@@ -85,10 +91,10 @@ def history_of(plan: Plan, directory: Path) -> History:
 
 class _Run:
     def __init__(
-        self, plan: Plan, cluster: SimCluster, chance: random.Random, last: LastRequest
+        self, plan: Plan, cluster: SimCluster, chance: random.Random, taps: Taps, last: LastRequest
     ) -> None:
         self._plan, self._cluster, self._chance, self._last = plan, cluster, chance, last
-        self._world, self._clock = cluster.world, cluster.world.clock
+        self._world, self._clock, self._taps = cluster.world, cluster.world.clock, taps
         self._stage = Stage(self._clock, plan.turns, has_faults_to_come=bool(plan.faults))
         self._stage.history.is_undisturbed = not (plan.faults or plan.preempts)
         self._kernels: list[Kernel] = []
@@ -117,8 +123,11 @@ class _Run:
         self._stage.changed.notify_all()
         if not await self._until_ended(self._programs):
             return
+        if self._stage.is_alone:
+            return
         last_look = {
             "table": partial(programs.reads, how="pread", records=self._table[1:]),
+            "sparse": partial(programs.reads, how="pread", records=self._table),
             "log": partial(programs.finds_runs),
             "resized": partial(programs.reads_to_the_end, how="pread"),
         }[self._plan.scene]
@@ -142,8 +151,14 @@ class _Run:
             table[record.offset : record.offset + record.length_bytes] = record.content(0)
         async with self._cluster.client("creator") as client:
             await self._cluster.until_registered(client, len(self._cluster.chunkservers))
-            for name, data in ((TABLE, bytes(table)), (LOG, b""), (RESIZED, b"")):
-                await write_file(client, name, data, sync=True)
+            is_sparse = any(record.is_hole for record in self._table)
+            for name, data in ((TABLE, b"" if is_sparse else table), (LOG, b""), (RESIZED, b"")):
+                await write_file(client, name, bytes(data), sync=True)
+            if is_sparse:
+                file = await opened(client, TABLE)
+                await truncate(client, file, len(table))
+                await file.sync()
+                await file.close()
 
     async def _mount(self) -> int:
         chance, number = self._chance, len(self._kernels)
@@ -154,7 +169,7 @@ class _Run:
             request_pages=chance.randint(1, 3),
             read_ahead_pages=chance.choice([1, 4, 8]),
             preempted_share=chance.choice([0.005, 0.03, 0.1]) * self._plan.preempts,
-            housekeeping_s=chance.choice([0.005, 0.05]),
+            housekeeping_s=math.inf if self._stage.is_alone else chance.choice([0.005, 0.05]),
         )
 
         async def serve(env: Env, task_status: trio.TaskStatus[Kernel]) -> None:
@@ -206,6 +221,24 @@ class _Run:
             yield self._job(programs.counts, how=how, counter=counter)
         yield from self._on_each_mount(programs.reads, READS, records=self._table[1:])
 
+    def _alone_jobs(self) -> Iterator[_Job]:
+        self._stage.is_alone = True
+        sizes = self._chance.sample([64, 1000, PAGE, 2 * PAGE + 512, 20 * PAGE], 3)
+        yield self._job(programs.works_alone, records=[self._add_record(size) for size in sizes])
+
+    def _sparse_jobs(self) -> Iterator[_Job]:
+        """The first mount dies amid a write into a hole. Another one then writes other holes."""
+        for key in range(4):
+            self._table.append(Record(key, 2 * key * BLOCK_BYTES + 96, 1000, is_hole=True))
+        self._table_bytes = 8 * BLOCK_BYTES
+        first, later = self._table[:2], self._table[2:]
+        hows = self._chance.choices(["direct", "cached"], k=2)
+        self._die_at_commit(0, number=self._chance.randint(1, 2))
+        yield _Job(0, partial(programs.writes, how=hows[0], records=first), leads=True)
+        writing = {"looked_at": first, "how": hows[1], "records": later}
+        yield _Job(1, partial(programs.writes_after_a_death, **writing), leads=True)
+        yield from self._on_each_mount(programs.reads, READS, records=self._table)
+
     def _log_jobs(self) -> Iterator[_Job]:
         for number in range(self._chance.randint(2, 4)):
             how = self._chance.choice(["direct", "direct", "cached"])
@@ -254,9 +287,26 @@ class _Run:
             self._world.heal_between(node, master)
 
     async def _kill_mount(self) -> None:
+        self._kill(self._lose_mount())
+
+    def _die_at_commit(self, mount: int, *, number: int) -> None:
+        """Its data is on the replicas then, and the leader does not know."""
+        commits = count(1)
+
+        async def commit(original, writes: WriteBack, **how: bool) -> None:
+            is_its = writes._shared.env.name == _node(mount) and bool(writes._uncommitted)
+            if is_its and next(commits) == number:
+                self._stage.history.losses[mount] = self._clock.monotonic()
+                self._kill(mount)
+                await trio.sleep_forever()
+            await original(writes, **how)
+
+        self._taps.around(WriteBack, "_commit", commit)
+
+    def _kill(self, mount: int) -> None:
         """Its programs end with it."""
-        mount = self._lose_mount()
         self._world.crash(_node(mount), power_loss=False)
+        self._stage.history.deaths[mount] = self._clock.monotonic()
         for program in self._programs:
             program.has_ended |= program.mount == mount
 

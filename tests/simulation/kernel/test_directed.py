@@ -2,57 +2,25 @@
 
 from __future__ import annotations
 
-import errno
 import os
-from contextlib import AsyncExitStack
-from functools import partial
 
 import pytest
 import trio
-from pyfuse3 import FUSEError
 
-from fuse._coherence.files import STUCK_S, CachedFiles
 from fuse._coherence.ranges import PAGE
 from fuse.sizes import Sizes
-from tests.leases.sharing import Programs
-from tests.simulation.kernel.connection import LastRequest
 from tests.simulation.kernel.inodes import Traits
-from tests.simulation.kernel.kernel import mounted
-from tests.simulation.run import innermost
+from tests.simulation.kernel.stories import (
+    CALM,
+    DATA,
+    NAME,
+    NO_EVICTIONS,
+    in_thread,
+    play,
+    size_after_a_stalled_call,
+)
 from tests.simulation.taps import Taps
-from tests.support.scenarios import content, simulate, write_file
-
-NAME, DATA = b"file", content(1, 8 * PAGE - 100)
-NO_EVICTIONS = float("inf")
-
-
-def play(directory, story, *traits):
-    """Run the story in a thread of the first kernel. It gets a kernel for each of the traits."""
-
-    async def scenario(cluster):
-        async with cluster.client() as client:
-            await write_file(client, NAME, DATA, sync=True)
-        async with AsyncExitStack() as mounts:
-            kernels = [
-                await mounts.enter_async_context(mounted(cluster, f"mount-{number}", one, last))
-                for number, one in enumerate(traits)
-            ]
-            await in_thread(kernels[0], lambda: story(*kernels))
-
-    with Taps() as taps:
-        last = LastRequest(taps)
-        simulate(directory, scenario)
-
-
-async def in_thread(kernel, work):
-    done = trio.Event()
-
-    async def run():
-        await work()
-        done.set()
-
-    kernel.scheduler.spawn(run)
-    await done.wait()
+from tests.support.scenarios import content
 
 
 def test_a_program_that_is_alone_reads_from_the_kernels_cache(tmp_path):
@@ -71,14 +39,6 @@ def test_a_program_that_is_alone_reads_from_the_kernels_cache(tmp_path):
         assert not kernel.notices
 
     play(tmp_path, story, Traits(housekeeping_s=NO_EVICTIONS))
-
-
-def test_that_finds_the_mutant_which_drops_the_cache_at_each_open(tmp_path):
-    with Taps() as taps:
-        taps.edit(CachedFiles.open, "if not is_unchanged:", "if True:")
-        with pytest.raises((AssertionError, BaseExceptionGroup)) as raised:
-            test_a_program_that_is_alone_reads_from_the_kernels_cache(tmp_path)
-    assert "was read again" in str(innermost(raised.value))
 
 
 def test_a_program_that_is_alone_keeps_its_pages_when_it_writes(tmp_path):
@@ -147,60 +107,6 @@ def test_an_open_amid_an_append_gives_the_kernel_no_size_that_stat_takes_back(tm
     play(tmp_path, story, quick, slow)
 
 
-def test_a_reader_that_stalls_with_a_dropped_page_sees_zeros_behind_the_old_end(tmp_path):
-    """Linux finds the page first, and then reads the size. The next read is right."""
-
-    async def story(reader, writer):
-        file, at = await reader.open(NAME, os.O_RDONLY), len(DATA) - 2
-        assert await file.pread(at, 10) == DATA[at:]
-
-        async def append():
-            await writer.scheduler.clock.sleep(0.1)
-            await (await writer.open(NAME, os.O_WRONLY | os.O_APPEND)).pwrite(0, b"new")
-
-        writer.scheduler.spawn(append)
-        assert await file.pread(at, 10) == DATA[at:] + bytes(3)
-        assert await file.pread(at, 10) == DATA[at:] + b"new"
-
-    play(tmp_path, story, Traits(stall_before_size_s=1.0, housekeeping_s=NO_EVICTIONS), Traits())
-
-
-@pytest.mark.parametrize("end", ["written", "killed"])
-def test_a_mount_declines_sizes_only_while_its_write_waits(tmp_path, end):
-    async def story(kernel, other):
-        clock, client = kernel.scheduler.clock, other.cache._backend
-        waiting = await kernel.open(NAME, os.O_WRONLY)
-        extending = await other.open(NAME, os.O_WRONLY)
-        inode, done, killing = waiting._inode, trio.Event(), trio.CancelScope()
-        await extending.pwrite(len(DATA), b"first")
-        assert inode.size_bytes == len(DATA) + 5
-        client.shared.leases.set_user(inode.number, programs := Programs())
-
-        async def write():
-            with killing:
-                await waiting.pwrite(0, b"x")
-            done.set()
-
-        with programs.call():
-            kernel.scheduler.spawn(write)
-            await clock.sleep(0.1)
-            assert not done.is_set()
-            file = other.connection._operations.handles.get(extending.handle).file
-            for _ in range(3):
-                await file.append(b"more")
-            assert inode.size_bytes == len(DATA) + 5
-            assert not client.shared.sizes.is_needed(inode.number)
-            if end == "killed":
-                killing.cancel()
-                await done.wait()
-        await done.wait()
-        if end == "killed":
-            await clock.sleep(0.1)
-        assert inode.size_bytes == len(DATA) + 17
-
-    play(tmp_path, story, *[Traits(preempted_share=0, housekeeping_s=NO_EVICTIONS)] * 2)
-
-
 def test_after_a_lapse_the_kernel_has_the_size_before_a_getattr_is_answered(tmp_path):
     """The kernel may ignore the answer, and would then read only up to the old end."""
 
@@ -218,10 +124,10 @@ def test_after_a_lapse_the_kernel_has_the_size_before_a_getattr_is_answered(tmp_
         await sizes.catch_up(found)
         assert inode.size_bytes == len(DATA) + len(b"missed")
 
-    play(tmp_path, story, *[Traits(preempted_share=0, housekeeping_s=NO_EVICTIONS)] * 2)
+    play(tmp_path, story, CALM, CALM)
 
 
-def test_growth_does_not_wait_for_ever_for_a_program_that_runs_on_after_its_truncation(tmp_path):
+def test_growth_does_not_wait_for_a_program_that_runs_on_after_its_truncation(tmp_path):
     """The barrier that would show the truncation's end is blocked by another call."""
 
     async def story(kernel, other):
@@ -238,69 +144,33 @@ def test_growth_does_not_wait_for_ever_for_a_program_that_runs_on_after_its_trun
         await locked.wait()
         began = clock.monotonic()
         await in_thread(other, lambda: extending.pwrite(PAGE, b"more"))
-        assert 2.9 < clock.monotonic() - began < 3.5
+        assert clock.monotonic() - began < 0.2
         assert file._inode.size_bytes == PAGE + len(b"more")
 
-    play(tmp_path, story, *[Traits(preempted_share=0, housekeeping_s=NO_EVICTIONS)] * 2)
+    play(tmp_path, story, CALM, CALM)
 
 
-def test_truncations_that_wait_for_each_others_changed_pages_end_and_lose_no_store(tmp_path):
-    """Both mounts have lost the file since the kernel's question, so that is left out here."""
-
-    async def story(*kernels):
-        clock, errors = kernels[0].scheduler.clock, []
-        files = [await kernel.open(NAME, os.O_RDWR) for kernel in kernels]
-        for number, file in enumerate(files):
-            await file.store(number * PAGE, b"stored")
-
-        async def truncate(file):
-            try:
-                async with file._inode.lock:
-                    await file._inode.truncate(file.handle, 4 * PAGE)
-            except FUSEError as error:
-                errors.append(error.errno)
-                await file.truncate(4 * PAGE)
-
-        began = clock.monotonic()
-        async with trio.open_nursery() as nursery:
-            for kernel, file in zip(kernels, files, strict=True):
-                nursery.start_soon(in_thread, kernel, partial(truncate, file))
-        assert errors == [errno.EINTR]
-        assert clock.monotonic() - began < STUCK_S + 1
-        for file in files:
-            await file.fsync()
-        for file in files:
-            assert await file.size() == 4 * PAGE
-            assert [await file.pread(at, 6) for at in (0, PAGE)] == [b"stored"] * 2
-
-    play(tmp_path, story, *[Traits(preempted_share=0, housekeeping_s=NO_EVICTIONS)] * 2)
+@pytest.mark.parametrize("call", ["truncate", "link", "create"])
+def test_growth_waits_for_a_program_that_lacks_a_processor_to_apply_an_answer(tmp_path, call):
+    """However long that takes. Its kernel would otherwise go back to the earlier size."""
+    assert size_after_a_stalled_call(tmp_path, call, stall_s=10, shows_pids=True) == 9 * PAGE + 4
 
 
-@pytest.mark.parametrize("others_call", ["read", "write"])
-def test_a_write_that_stalls_between_its_parts_loses_its_turn(tmp_path, expected_logs, others_call):
-    """That takes longer than the leader waits for one answer to a recall."""
-    expected_logs("a write has stalled")
+def test_growth_does_not_wait_for_a_barrier_whose_answer_needs_the_file(tmp_path):
+    """After an append behind the true end, the mount has the kernel ask for the size first."""
 
     async def story(kernel, other):
-        clock, stalled = kernel.scheduler.clock, trio.Event()
-        file, others = await kernel.open(NAME, os.O_RDWR), await other.open(NAME, os.O_RDWR)
-
-        async def stall():
-            async with file._inode.lock:
-                await kernel.connection.ask_for_capability(file._inode.number)
-                await file._write_some_pages(0, b"x" * PAGE)
-                stalled.set()
-                await trio.sleep_forever()
-
-        kernel.scheduler.spawn(stall)
-        await stalled.wait()
+        clock = kernel.scheduler.clock
+        file = await kernel.open(NAME, os.O_WRONLY | os.O_APPEND)
+        others = await other.open(NAME, os.O_WRONLY)
+        with Taps() as taps:
+            taps.edit(Sizes.take, "if size.truncated and", "if False and")
+            await in_thread(other, lambda: others.truncate(PAGE))
+        await file.pwrite(0, b"mine")
+        assert kernel.cache.files.get(file._inode.number).is_ahead
         began = clock.monotonic()
-        call = (
-            partial(others.pread, 0, 1)
-            if others_call == "read"
-            else partial(others.pwrite, 0, b"y")
-        )
-        await in_thread(other, call)
-        assert 2.9 < clock.monotonic() - began < 4
+        await in_thread(other, lambda: others.pwrite(PAGE + 4, b"more"))
+        assert clock.monotonic() - began < 0.5
+        assert await file.size() == PAGE + 8
 
-    play(tmp_path, story, *[Traits(preempted_share=0, housekeeping_s=NO_EVICTIONS)] * 2)
+    play(tmp_path, story, CALM, CALM)

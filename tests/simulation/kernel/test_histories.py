@@ -36,6 +36,22 @@ def test_no_append_waits_while_another_mount_has_three_turns(seed, tmp_path, exp
     assert not [str(violation) for violation in violations(history)]
 
 
+@pytest.mark.seeds(0, 1)
+def test_a_program_that_is_alone_fetches_nothing_twice(seed, tmp_path, expected_logs):
+    expected_logs("session not closed|flushed in time")  # it may have an access time to send
+    history = history_of(Plan.of(seed, scene="alone", faults=(), mounts=1), tmp_path)
+    assert not [str(violation) for violation in violations(history)]
+    assert any(call.has_fetched for call in history.calls)
+
+
+@pytest.mark.seeds(0, 1)
+def test_what_a_mount_leaves_in_a_hole_at_its_death_stays_the_same(seed, tmp_path, expected_logs):
+    expected_logs(".*")
+    history = history_of(Plan.of(seed, scene="sparse", faults=()), tmp_path)
+    assert not [str(violation) for violation in violations(history)]
+    assert history.deaths
+
+
 def test_a_seed_has_one_history(tmp_path, expected_logs):
     expected_logs(".*")
     plan = Plan.of(1, scene="table", faults=("kill_mount",), turns=4)

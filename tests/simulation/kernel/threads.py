@@ -28,6 +28,12 @@ class Thread:
     pid: int
     is_blocked: bool = False  # it sleeps uninterruptibly, as on a lock
     is_runnable: bool = True
+    stalled_s: float = 0.0  # in all, up to `stalled_until`
+    stalled_until: float = 0.0
+
+    def processor_s(self, now: float) -> float:
+        """It grows while the thread is not stalled. So a program's pause counts as work."""
+        return max(now, self.stalled_until) - self.stalled_s
 
 
 current: ContextVar[Thread] = ContextVar("kernel thread")
@@ -70,6 +76,9 @@ class Scheduler:
 
     async def stall(self, seconds: float) -> None:
         if seconds:
+            thread = current.get()
+            thread.stalled_s += seconds
+            thread.stalled_until = self.clock.monotonic() + seconds
             await self.clock.sleep(seconds)
 
 
