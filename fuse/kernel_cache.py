@@ -24,7 +24,7 @@ from __future__ import annotations
 import errno
 import math
 import stat
-from collections import OrderedDict, deque
+from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
@@ -40,6 +40,7 @@ from dfs.messages.operations import Operation, SetAttributes
 from dfs.messages.rows import Changing
 from dfs.messages.sizes import NewSize
 from dfs.runtime import Env
+from fuse._cached_acls import CachedAcls
 from fuse._coherence.files import CachedFile, CachedFiles
 from fuse._coherence.notices import Notices, Sender
 from fuse._coherence.threads import NoticeThreads
@@ -60,7 +61,6 @@ WRITTEN_BACK_S = 10.0  # not used any more
 IN_FLIGHT_S = 0.05  # seconds within which the kernel may not have read an answer yet
 AGAIN_S = 0.001  # seconds until a notice is repeated whose answer was still in flight
 EXPIRED_MAX = 4096  # inodes whose attributes have expired that may always stay noted
-_WITH_ACLS_MAX = 1024  # inodes whose ACLs the kernel may keep; their leases cannot go back
 _CHECKS_SETATTR = (6, 16)  # the kernel's release
 
 
@@ -93,7 +93,7 @@ class KernelCache:
         self.is_closed: Callable[[int], bool] | None = None
         self._attributes: dict[int, float] = {}  # inode -> when its attributes expire
         self._attributes_max = EXPIRED_MAX  # from so many on, expired ones are dropped
-        self._with_acls = OrderedDict[int, None]()  # see `note_acl`; the oldest first
+        self._acls = CachedAcls(env.clock, self.files.start_soon, self._invalidate_acls)
         self._is_over = False
         self._checks_setattr = is_at_least(_CHECKS_SETATTR)
         self._lookups: dict[
@@ -146,6 +146,8 @@ class KernelCache:
             size_bytes = entry.st_size = self._known_sizes.shown(inode, size_bytes)
             trust_s = 0.0
         self._known_sizes.note(inode, size_bytes)
+        if file := self.files.get(inode):
+            file.rights.note(attributes)
         if inode in self.generations.numbers:
             entry.generation = self.generations.numbers[inode]
         if inode in self.links_before_removal:
@@ -158,28 +160,22 @@ class KernelCache:
         timeout_s = self._allowed(trust_s)
         if timeout_s:
             entry.attr_timeout = timeout_s
-            if self._attributes.get(inode) != math.inf:
-                self._attributes[inode] = now + timeout_s + MARGIN_S
+            self._attributes[inode] = now + timeout_s + MARGIN_S
             if len(self._attributes) > self._attributes_max:
                 self._drop_expired(now)
         return entry
 
     def note_acl(self, inode: int) -> None:
-        """A request for one of the inode's ACLs is answered in this step.
+        """A request for one of the inode's ACLs is answered in this step."""
+        if self._backend.trust_s(inode):
+            self._acls.add(inode)
+        else:
+            self._invalidate_acls(inode)  # then the kernel does not keep this answer
 
-        The kernel keeps an ACL until it fetches the attributes again, which a read through a
-        descriptor does not make it do. So the inode stays listed until it is invalidated.
-        """
-        if not (self._backend.trust_s(inode) or self._backend.is_open(inode)):
-            self._invalidate_attributes(inode)  # then the kernel does not keep this answer
-            return
-        self._attributes[inode] = math.inf
-        self._with_acls.pop(inode, None)
-        self._with_acls[inode] = None
-        if len(self._with_acls) > _WITH_ACLS_MAX:
-            oldest, _ = self._with_acls.popitem(last=False)
-            if self._attributes.get(oldest) == math.inf and self._invalidate_attributes(oldest):
-                del self._attributes[oldest]
+    def _invalidate_acls(self, inode: int) -> None:
+        if not self._is_over:
+            with suppress(OSError):  # the mount is ending
+                self._invalidate_attributes(inode)
 
     def _drop_expired(self, now: float) -> None:
         """Drop the inodes whose attributes the kernel trusts no more."""
@@ -275,6 +271,7 @@ class KernelCache:
                 self.generations.forgotten(inode)
                 self.files.forget(inode)
                 self._attributes.pop(inode, None)
+                self._acls.forget(inode)
 
     def removed(self, inode: int, failure: Failure) -> Attributes | None:
         """The last attributes of a removed directory; None if there are none.
@@ -374,7 +371,7 @@ class KernelCache:
         now = self._clock.monotonic()
         self._drop_old(now)
         cached = self._attributes.get(inode, now) > now or inode in self._names
-        return not self._is_over and (cached or self._backend.is_open(inode))
+        return not self._is_over and (cached or inode in self._acls or self._backend.is_open(inode))
 
     def inodes(self) -> Collection[int]:
         """The inodes of which the kernel may have cached anything."""
@@ -382,7 +379,8 @@ class KernelCache:
             return ()
         now = self._clock.monotonic()
         self._drop_old(now)
-        return (*self._names, *(i for i, until in self._attributes.items() if until > now))
+        with_attributes = (inode for inode, until in self._attributes.items() if until > now)
+        return (*self._names, *with_attributes, *self._acls)
 
     async def invalidate(self, changing: Collection[Changing]) -> None:
         """Return when the kernel has invalidated these rows.
@@ -405,6 +403,7 @@ class KernelCache:
             for rows in changing:
                 for name, until in names.get(rows.inode, ()):
                     nursery.start_soon(self._invalidate_name, rows, name, until)
+                self._acls.invalidate(rows.inode)
                 if rows.inode in self._attributes:
                     until = self._attributes[rows.inode]
                     nursery.start_soon(self._invalidate_when_known, rows.inode, until)
@@ -519,6 +518,8 @@ class KernelCache:
         for inode in filter(self._backend.is_open, filter(chosen, self._lookups)):
             self.files.note_changed(inode)
         self.files.drop_soon(chosen)
+        for inode in list(filter(chosen, self._acls)):
+            self._acls.invalidate(inode)
         for place in names:
             self._drop_name(*place)
         self._attributes = {i: until for i, until in self._attributes.items() if not chosen(i)}

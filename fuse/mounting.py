@@ -43,8 +43,8 @@ from dfs.namespace import snapshot_inodes
 from dfs.runtime import Env
 from fuse import mountpoints, systemd, waiter
 from fuse._coherence.guard import Guard
-from fuse._coherence.inodes import may_use_handles
-from fuse._coherence.threads import NoticeThreads, sees_all_threads
+from fuse._coherence.limits import report_limits
+from fuse._coherence.threads import NoticeThreads
 from fuse._lanes.kernel_reads import NOT_BUILT, KernelReads, why_no_lanes
 from fuse.backend import Backend
 from fuse.calls import Calls, never_block, set_root
@@ -130,9 +130,7 @@ async def run(
         mounting = Mounting(env, client, config.mount, place, hurry, operations)
         client.use_caches(mounting.kernel_cache)
         mounting.want_lanes(client)
-        for of_shard in client.open_clients():
-            of_shard.shared.sessions.lacks_root = not may_use_handles()
-            of_shard.shared.sessions.lacks_host_pids = not sees_all_threads()
+        report_limits(client)
         async with trio.open_nursery() as nursery:
             await nursery.start(_monitor(env, config, client, mounting).run)
             known = None if client.shared.sessions.id else client.known

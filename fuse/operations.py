@@ -366,8 +366,13 @@ class Operations(pyfuse3.Operations):
             change = partial(self._set_attributes, operation, ctx)
             if file := self._files.get(inode):
                 truncates = operation.size_bytes is not None
-                change = partial(self._sizes.set_attributes, file, change, ctx.pid, truncates)
-            return self._kernel_cache.attributes(await change(), of_setattr=True)
+                found = await self._sizes.set_attributes(file, change, ctx.pid, truncates)
+            else:
+                found = await change()
+                if self._files.get(inode):  # it was opened meanwhile, and may have grown
+                    found = await self._backend.attributes(inode)
+                self._files.note_size_set(inode, ctx.pid)
+            return self._kernel_cache.attributes(found, of_setattr=True)
         except Failure as failure:
             _raise_stale(failure)
 

@@ -131,6 +131,9 @@ class Sizes:
         inode, file = found.inode, self._files.get(found.inode)
         if file is None:
             return found
+        if file.rights.note(found) and not self._files.notices.is_own(pid):
+            await file.renew_rights(self._files.notices)
+            found = await self._backend.attributes(inode)
         if not (lapses := file.lapses):
             return await self._with_parts(file, found, pid)
         await self._files.drop(inode)

@@ -1,8 +1,8 @@
 """The open files of one mount, each with all that concerns the kernel's cache of it.
 
 Pages of a closed file stay in the kernel, but no program can see them before an open, which the
-mount answers. So closed files need no state. An open keeps their pages only if nobody has changed
-the file and this client has a lease. Otherwise it has the kernel drop them.
+mount answers. So closed files need little state. An open keeps their pages only if nobody has
+changed the file and this client has a lease. Otherwise it has the kernel drop them.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import errno
 import math
 import os
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 
 import trio
@@ -24,10 +24,11 @@ from fuse._coherence.leases import Lease, lease_of
 from fuse._coherence.notices import Notices
 from fuse._coherence.page_cache import PageCache
 from fuse._coherence.ranges import ALL, END, Range, Ranges
+from fuse._coherence.rights import KernelRights
 from fuse._coherence.threads import NoticeThreads
 from fuse._coherence.write_backs import WriteBacks
 from fuse._coherence.write_calls import UNKNOWN, WriteCalls
-from fuse.backend import Backend
+from fuse.backend import Backend, BackendFile
 from fuse.handles import Handle
 from fuse.invalidation import Invalidation
 
@@ -51,16 +52,19 @@ class CachedFile:
         "inode",
         "is_ahead",
         "lapses",
+        "lease",
         "pages",
         "readers",
         "reads",
         "refilled",
+        "rights",
         "write_backs",
         "written_end",
     )
 
-    def __init__(self, inode: int, files: CachedFiles) -> None:
-        changed = Broadcast()
+    def __init__(self, opened: BackendFile, files: CachedFiles) -> None:
+        changed, inode = Broadcast(), opened.inode
+        self.lease = lease_of(opened)  # of the handle that was opened last
         self.inode, self._changed, self._sizes = inode, changed, files.sizes
         self.write_backs = WriteBacks(changed, files.start_soon, partial(files.on_kept, inode))
         self.pages = PageCache(inode, files.notices, self.write_backs, changed, files.revoke)
@@ -71,6 +75,7 @@ class CachedFile:
         # follows another would otherwise be able to read them before the first one has done that.
         self.has_old_pages = False
         self.refilled = Ranges()  # pages that may have been filled amid a write through the cache
+        self.rights = KernelRights(opened.attributes, is_shared=not self.lease.is_held)
         self.doubts = 0  # chances that others had to truncate it, since `check_size`
         self.lapses = 0  # of the lease, with which the kernel may not have caught up yet
         self.is_ahead = False  # the kernel has placed an append behind the true end
@@ -131,6 +136,12 @@ class CachedFile:
         finally:
             self._is_checking = False
             self._changed.notify_all()
+
+    async def renew_rights(self, notices: Notices) -> None:
+        """It takes a turn like a fill of no pages, since under a lease no notice crosses it."""
+        renew = partial(self.rights.renew, notices, self.inode, self.calls.users)
+        with suppress(Failure):  # the session is lost, or no master answers
+            await self.pages.fill((END, END), self.lease, renew, nullcontext)
 
     def note_truncated(self, size_bytes: int) -> None:
         """A truncation is answered now. The kernel has the old size until it applies that."""
@@ -197,6 +208,7 @@ class CachedFiles:
         self._files: dict[int, CachedFile] = {}
         self.get = self._files.get
         self._changed: set[int] = set()  # files without a handle here that others may have changed
+        self._resizers: dict[int, int] = {}  # `WriteCalls.resizer` of files without a handle
         self._nursery: trio.Nursery | None = None
         self.revoke_grants: Callable[[int], None] = lambda inode: None
         self.on_kept: Callable[[int, bool], None] = lambda inode, is_kept: None  # see `WriteBacks`
@@ -229,9 +241,11 @@ class CachedFiles:
         inode, lease = handle.file.inode, lease_of(handle.file)
         file = self._files.get(inode)
         if file is None:
-            file = self._files[inode] = CachedFile(inode, self)
+            file = self._files[inode] = CachedFile(handle.file, self)
             is_unchanged = handle.file.unchanged and lease.is_held and inode not in self._changed
             self._changed.discard(inode)
+            if inode in self._resizers:
+                file.calls.note_size_set(self._resizers.pop(inode))
             if not is_unchanged:
                 file.has_old_pages, file.doubts = True, 1
             elif handle.file.attributes.size_bytes:
@@ -242,6 +256,7 @@ class CachedFiles:
         file.readers += handle.flags & os.O_ACCMODE != os.O_WRONLY
         if handle.writes and not handle.is_direct:
             file.cached_writers.append(handle)
+        file.lease = lease
         lease.set_user(file)
         return file
 
@@ -268,6 +283,8 @@ class CachedFiles:
             del self._files[file.inode]
             file.write_backs.forget_loss()  # it is logged, and no descriptor is left to report it
             file.calls.note_no_writers()
+            if file.calls.resizer is not None:
+                self._resizers[file.inode] = file.calls.resizer
             if file.written_end:
                 self.sizes.note(file.inode, file.written_end)
             if not file.pages.is_open:  # they may not be dropped yet
@@ -281,6 +298,7 @@ class CachedFiles:
     def forget(self, inode: int) -> None:
         """The kernel has forgotten the inode, with its pages."""
         self._changed.discard(inode)
+        self._resizers.pop(inode, None)
         self.sizes.forget(inode)
 
     def note_locked(self, inode: int | None, pid: int = UNKNOWN) -> None:
@@ -289,9 +307,15 @@ class CachedFiles:
             file.calls.note_locked(pid)
 
     def note_size_set(self, inode: int, pid: int) -> None:
-        """See `WriteCalls.note_size_set`."""
+        """This thread holds the inode's lock, and gets an answer with the size in this step.
+
+        The file may be opened before the kernel has applied that: see `WriteCalls.note_size_set`.
+        """
         if file := self._files.get(inode):
+            file.calls.note_locked(pid)
             file.calls.note_size_set(pid)
+        else:
+            self._resizers[inode] = pid
 
     async def note_barrier(self, inode: int) -> None:
         """No append can take its position before a barrier is answered. So correct that now."""
@@ -348,6 +372,7 @@ class CachedFiles:
                 done.set()
 
         file.pages.close()
+        file.rights.is_shared = True
         self.start_soon(drop)
         return done
 

@@ -17,12 +17,13 @@ from contextlib import suppress
 from itertools import chain
 from typing import NamedTuple
 
+from fuse._coherence.notices import Rights
 from fuse.mountpoints import FILE_HANDLE, INODE_AND_GENERATION
 
 AT_FDCWD, AT_EMPTY_PATH = -100, 0x1000
 ASK_MOUNT, DO_NOT_ASK = 0x2000, 0x4000  # AT_STATX_FORCE_SYNC, AT_STATX_DONT_SYNC
-WANTED = 0x100 | 0x200  # STATX_INO, STATX_SIZE
-STATX = struct.Struct("=32xQQ88xII112x")  # stx_ino, stx_size, stx_dev_major, stx_dev_minor
+WANTED = 0x2 | 0x8 | 0x10 | 0x100 | 0x200  # STATX_MODE, _UID, _GID, _INO and _SIZE
+STATX = struct.Struct("=20xIIH2xQQ88xII112x")  # uid, gid, mode, ino, size, dev_major, dev_minor
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
@@ -33,14 +34,15 @@ class Known(NamedTuple):
     device: str
     inode: int
     size_bytes: int
+    rights: Rights
 
 
 def _statx(directory: int, path: str, flags: int) -> Known:
     buffer = ctypes.create_string_buffer(STATX.size)
     if _libc.statx(directory, os.fsencode(path), flags, WANTED, buffer):
         raise OSError(ctypes.get_errno(), "statx", path)
-    inode, size_bytes, major, minor = STATX.unpack(buffer)
-    return Known(f"{major}:{minor}", inode, size_bytes)
+    uid, gid, mode, inode, size_bytes, major, minor = STATX.unpack(buffer)
+    return Known(f"{major}:{minor}", inode, size_bytes, Rights(mode, uid, gid))
 
 
 def cached(descriptor: int) -> Known:

@@ -12,10 +12,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 import trio
 
+from dfs.messages.common import Attributes
 from dfs.runtime import Clock
 from dfs.runtime.broadcast import Broadcast
 from fuse._coherence.ranges import Range
@@ -53,6 +54,27 @@ class LowerSize:
     users: tuple[int, ...]
 
 
+class Rights(NamedTuple):
+    """What the kernel's permission checks use, apart from ACLs."""
+
+    mode: int
+    uid: int
+    gid: int
+
+    @classmethod
+    def of(cls, attributes: Attributes) -> Rights:
+        return cls(attributes.mode, attributes.uid, attributes.gid)
+
+
+@dataclass(frozen=True, slots=True)
+class RenewRights:
+    """If the kernel has other rights, have it ask the mount. It then waits for locks of pages."""
+
+    inode: int
+    rights: Rights
+    users: tuple[int, ...]
+
+
 @dataclass(frozen=True, slots=True)
 class Barrier:
     """Remove `BARRIER_NAME` from the file. The kernel takes the inode's lock for that request."""
@@ -61,13 +83,13 @@ class Barrier:
     users: tuple[int, ...]
 
 
-Notice = DropPages | RaiseSize | LowerSize | Barrier
+Notice = DropPages | RaiseSize | LowerSize | RenewRights | Barrier
 
 
 class End(Enum):
     TAKEN = auto()
     OUT_OF_REACH = auto()  # the inode is
-    IGNORED = auto()  # a `LowerSize`, while a call on this mount is changing the size
+    IGNORED = auto()  # the kernel has asked, but taken no answer, as while a call changes the size
 
 
 class Sender(Protocol):
@@ -76,6 +98,9 @@ class Sender(Protocol):
 
         `on_end` is called in a later step.
         """
+
+    def is_own(self, pid: int) -> bool:
+        """Whether that thread is one that sends notices."""
 
     def watch(self, pid: int) -> Callable[[], bool]:
         """Returns a function that says whether this thread has applied the answer that it has.
@@ -102,7 +127,7 @@ class Notices:
 
     def __init__(self, clock: Clock, sender: Sender) -> None:
         self.clock = clock
-        self._sender, self.watch = sender, sender.watch
+        self._sender, self.watch, self.is_own = sender, sender.watch, sender.is_own
         self._is_stopped = False
         self.in_flight = 0
         self.on_sent: Callable[[], None] = lambda: None

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import logging
 import os
+import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -25,18 +26,19 @@ from fuse._coherence.notices import (
     LowerSize,
     Notice,
     RaiseSize,
+    RenewRights,
+    Rights,
 )
 from fuse._coherence.ranges import END
 from fuse.invalidation import Kernel
 
 log = logging.getLogger(__name__)
 
-ASKS_MAX = 8  # for one size; the kernel ignores answers while the file is being extended here
+ASKS_MAX = 8  # for one notice; the kernel ignores answers while the file is being extended here
 SLEEPS_ON_LOCK, RUNNABLE = "D", "R"
 USER_TICKS, SYSTEM_TICKS = 11, 12  # among the fields of `stat`, counted from the state
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 ROUNDING_S = 2 * TICK_S  # of these two fields
-HOST_PID_NAMESPACE = "pid:[4026531836]"  # Linux gives it a fixed inode
 
 
 @dataclass(slots=True)
@@ -67,6 +69,7 @@ class NoticeThreads:
     def __init__(self, kernel: Kernel, mountpoint: str = "") -> None:
         self._kernel, self._mountpoint = kernel, mountpoint
         self.device = ""  # `major:minor`, once mounted
+        self._pids: set[int] = set()
         self.before_start: Callable[[], None] = lambda: None
 
     def start(self, notice: Notice, on_end: Callable[[End], None]) -> Callable[[], bool]:
@@ -74,18 +77,23 @@ class NoticeThreads:
         thread, token = _Thread(), trio.lowlevel.current_trio_token()
 
         def send() -> None:
-            end = End.OUT_OF_REACH
+            end, pid = End.OUT_OF_REACH, threading.get_native_id()
+            self._pids.add(pid)
             try:
                 end = self._send(notice, thread)
             except OSError as error:
                 if error.errno not in (errno.ENOENT, errno.ENOTCONN, errno.ECONNABORTED):
                     log.error("the kernel did not take %s: %s", notice, error)
             finally:
+                self._pids.remove(pid)
                 with suppress(trio.RunFinishedError):
                     token.run_sync_soon(on_end, end)
 
         trio.lowlevel.start_thread_soon(send, lambda result: result.unwrap(), name="kernel notice")
         return thread.is_blocked
+
+    def is_own(self, pid: int) -> bool:
+        return pid in self._pids
 
     def watch(self, pid: int) -> Callable[[], bool]:
         if (first_s := _runnable_time_s(pid)) is None:
@@ -109,6 +117,8 @@ class NoticeThreads:
             with thread.in_call():
                 if isinstance(notice, LowerSize):
                     return _lower_size(descriptor, notice.size_bytes)
+                if isinstance(notice, RenewRights):
+                    return _renew_rights(descriptor, notice.rights)
                 return End.TAKEN if _pass_barrier(descriptor) else End.OUT_OF_REACH
         finally:
             os.close(descriptor)
@@ -123,19 +133,19 @@ class NoticeThreads:
             self._kernel.invalidate_pages(notice.inode, start, stop - start if stop < END else 0)
 
 
-def sees_all_threads() -> bool:
-    """Whether this process is in the host's pid namespace, where every thread has a pid."""
-    try:
-        return os.readlink("/proc/self/ns/pid") == HOST_PID_NAMESPACE
-    except OSError:
-        return False
-
-
 def _lower_size(descriptor: int, size_bytes: int) -> End:
     for _ in range(ASKS_MAX):
         if inodes.cached(descriptor).size_bytes <= size_bytes:
             return End.TAKEN
         size_bytes = inodes.refreshed(descriptor).size_bytes
+    return End.IGNORED
+
+
+def _renew_rights(descriptor: int, rights: Rights) -> End:
+    for _ in range(ASKS_MAX):
+        if inodes.cached(descriptor).rights == rights:
+            return End.TAKEN
+        rights = inodes.refreshed(descriptor).rights
     return End.IGNORED
 
 

@@ -102,8 +102,7 @@ class WriteCalls:
             self._forget_old_questions()
         self._asked[pid] = self._notices.clock.monotonic() + QUESTION_S
         self._is_open = True
-        if self._resizer and self._resizer.pid == pid:  # another thread may ask without the lock
-            self._resizer = None
+        self._note_running(pid)  # a question may come without the lock
         self._events += 1
         return is_alone
 
@@ -133,21 +132,25 @@ class WriteCalls:
     def note_locked(self, pid: int = UNKNOWN) -> None:
         """A request of that thread has come that holds the inode's lock, and is no write."""
         self._asked.pop(pid, None)
-        self._is_open, self._resizer = False, None
+        self._resizer = None
+        self._end_call()
+
+    def _end_call(self) -> None:
+        self._is_open = False
         self._changed.notify_all()
 
     def note_closing(self, pid: int) -> None:
         """The thread closes a descriptor, so its own call is over."""
         if pid != UNKNOWN:
             self._asked.pop(pid, None)
+            self._note_running(pid)
             if pid == self.writer and not self._asked and self._is_open:
-                self.note_locked()
+                self._end_call()
 
     def note_no_writers(self) -> None:
         """The file's last handle for writing is closed."""
         self._asked.clear()
-        self._is_open = False
-        self._changed.notify_all()
+        self._end_call()
 
     # -- for recalls: `dfs.client.rows._file_users.FileUser`
 
@@ -161,7 +164,7 @@ class WriteCalls:
             while self.is_in_call():
                 events = self._events
                 if self._is_open and not self._has_barrier():
-                    self.note_locked()
+                    self._end_call()
                     continue
                 if not await self._notices.clock.wait(self._changed.next(), PAUSE_S):
                     pauses += 1
@@ -170,7 +173,7 @@ class WriteCalls:
                 self._forget_old_questions()
                 if pauses == STALLED_PAUSES:
                     log.warning("inode %d: a write has stalled, and loses its turn", self._inode)
-                    self.note_locked()
+                    self._end_call()
         finally:
             self._recalls -= 1
 
@@ -193,6 +196,15 @@ class WriteCalls:
         self._resizer = _Resizer(pid, holds_lock)
         self._events += 1
 
+    @property
+    def resizer(self) -> int | None:
+        """That thread, unless it is known to have done so."""
+        return self._resizer.pid if self._resizer else None
+
+    def _note_running(self, pid: int) -> None:
+        if pid != UNKNOWN and pid == self.resizer:
+            self._resizer = None
+
     async def until_size_is_applied(self) -> None:
         """Return when the kernel has done that. A request with the inode's lock shows it."""
         if (resizer := self._resizer) is None:
@@ -211,7 +223,14 @@ class WriteCalls:
         But a later call may block the barrier, and wait for whoever waits here.
         """
         has_run = self._notices.watch(resizer.pid)
+        if resizer.pid != UNKNOWN and has_run():
+            return lambda: True
         if not resizer.holds_lock:
             return has_run
         barrier = self._notices.send(Barrier(self._inode, self.users), self._changed)
-        return lambda: barrier.is_done or (barrier.is_blocked() and has_run())
+
+        def is_done() -> bool:
+            cannot_pass = barrier.is_done or barrier.is_blocked()
+            return barrier.end is End.TAKEN or (cannot_pass and has_run())
+
+        return is_done

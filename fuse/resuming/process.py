@@ -32,6 +32,7 @@ from dfs.daemon.process import log_as, run_process
 from dfs.errors import Failure
 from dfs.runtime.real import RealEnv
 from fuse import calls, mountpoints, options, waiter
+from fuse._coherence.limits import report_limits
 from fuse.kernel import is_at_least
 from fuse.mounting import Mounting, MountOptions
 from fuse.resuming import writers
@@ -79,6 +80,7 @@ class Resumed(Mounting):
         self._resends = True
         client.snapshots_name, client.shared.leases.caches = b"", self.kernel_cache
         self.want_lanes(client)
+        report_limits(client)
 
     async def run(self, stop: trio.Event) -> None:
         """Return when the mount is unmounted. Otherwise the process ends here."""

@@ -32,16 +32,18 @@ def test_an_inode_whose_acl_the_kernel_has_is_held_until_it_is_invalidated() -> 
     async def scene(env: Env) -> None:
         invalidated, kernel = [], Kernel()
         kernel.invalidate_inode = lambda inode, attr_only: invalidated.append(inode)
-        told, attributes = await told_of_a_file(env, kernel)
-        others = range(1000, 6000)
-        for inode in (*others, attributes.inode):
+        told, _ = await told_of_a_file(env, kernel)
+        recalled, lapsed, unused, unleased = inodes = range(1000, 1004)
+        told._backend.trust_s = lambda inode: 4.0 * (inode != unleased)
+        for inode in inodes:
             told.note_acl(inode)
-        told.attributes(attributes)
-        await env.clock.sleep(60)
-        assert 0 < len(told.inodes()) < len(others) / 2
-        assert sorted([*invalidated, *told.inodes()]) == [attributes.inode, *others]
-        await told.invalidate([Changing(attributes.inode)])
-        assert (invalidated[-1], told.holds(attributes.inode)) == (attributes.inode, False)
+        await told.invalidate([Changing(recalled)])
+        told.invalidate_all(lambda inode: inode == lapsed)
+        assert invalidated == [unleased, recalled, lapsed]
+        assert [inode for inode in inodes if told.holds(inode)] == [unused]
+        assert unused in told.inodes()
+        await env.clock.sleep(10)
+        assert (invalidated[3:], told.holds(unused)) == ([unused], False)
 
     play(scene)
 

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 from contextlib import contextmanager
+from functools import partial
 
 import pyfuse3
 import pytest
@@ -141,8 +142,11 @@ def test_the_kernel_decides_by_the_owner_that_it_saw_last(tmp_path):
 os.setuid({NOBODY})
 try:
     os.fchmod(f, 0o600)
-except PermissionError:
-    print("refused")
+except PermissionError as error:
+    print(error.errno)
+os.fstat(f)
+os.fchmod(f, 0o600)
+print("changed")
 """
 
     async def body(client):
@@ -151,9 +155,46 @@ except PermissionError:
             (file,) = client.kernel_cache.files
             await client.set_attributes(SetAttributes(file.inode, ROOT, uid=NOBODY))
             await in_thread(pyfuse3.invalidate_inode, file.inode, True)
-            assert await output(process) == ["refused"]
+            assert await output(process) == [str(errno.EPERM), "changed"]
 
-    trio.run(mounted, tmp_path / "m", body)
+    trio.run(partial(mounted, allow_other=True), tmp_path / "m", body)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+@pytest.mark.parametrize("is_open", [True, False])
+def test_the_kernel_checks_the_old_mode_if_a_notice_crosses_the_new_one(tmp_path, is_open):
+    """For an open file the mount has the kernel fetch the mode first."""
+    holds = f"""
+path = os.open(sys.argv[1], os.O_PATH)
+if not {is_open}:
+    mapping.close()
+    os.close(f)
+os.setuid({NOBODY})
+"""
+    text = "print(os.access(f'/proc/self/fd/{path}', os.R_OK))"
+
+    async def body(client):
+        with program(tmp_path / "m/f", text, first=holds) as process:
+            await ready(process)
+            inode, sizes = (await client.lookup(1, b"f")).inode, client.kernel_cache.sizes
+            with trio.fail_after(PATIENCE_S):
+                while bool(client.kernel_cache.files.get(inode)) != is_open:
+                    await trio.lowlevel.checkpoint()
+            await client.set_attributes(SetAttributes(inode, ROOT, mode=0o600))
+            await client.kernel_cache.files.drop(inode)  # as its recall does
+
+            catch_up = sizes.catch_up
+
+            async def crossed(found, pid):
+                found = await catch_up(found, pid)
+                if pid == process.pid:
+                    pyfuse3.invalidate_inode(inode, True)
+                return found
+
+            sizes.catch_up = crossed
+            assert await output(process) == [str(not is_open)]
+
+    trio.run(partial(mounted, allow_other=True), tmp_path / "m", body)
 
 
 def test_the_kernel_repeats_a_rename_only_once(tmp_path):

@@ -63,8 +63,11 @@ class Sender:
             trio.lowlevel.spawn_system_task(self._finish_soon, len(self.sent) - 1)
         return lambda: self.are_blocked
 
+    def is_own(self, pid):
+        return False
+
     def watch(self, pid):
-        return lambda: True
+        return lambda: self.are_blocked
 
     async def _finish_soon(self, index: int) -> None:
         self.finish(index)

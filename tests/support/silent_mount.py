@@ -101,13 +101,15 @@ class Silent(MemoryClient):
         return file
 
 
-async def mounted(place: Path, body: Callable[[Silent], Awaitable[None]]) -> None:
+async def mounted(
+    place: Path, body: Callable[[Silent], Awaitable[None]], *, allow_other: bool = False
+) -> None:
     """Mount in this very process; `body` must look at the mount from threads only."""
     env = RealEnv("test")
     client = Silent(env.clock)
     os.mkdir(place)
     config = Mount(stop_timeout_s=0.2, sync_timeout_s=0.2)
-    mounting = Mounting(env, client, config, MountOptions(str(place), "memory", False))
+    mounting = Mounting(env, client, config, MountOptions(str(place), "memory", allow_other))
     client.kernel_cache = mounting.kernel_cache
     ready, stop = trio.Event(), trio.Event()
     async with trio.open_nursery() as nursery:

@@ -8,7 +8,10 @@ import mmap
 import os
 import shutil
 import subprocess
+import threading
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -61,12 +64,62 @@ def test_a_list_read_through_a_descriptor_is_the_present_one(sides: Sides) -> No
     with opened(sides[1] / "d", os.O_RDONLY) as directory:
         with pytest.raises(OSError, match="No data"):
             os.getxattr(directory, acls.DEFAULT)
-        pause(Mount().kernel_trust_s + 2 * MARGIN_S)
+        pause(Mount().kernel_trust_s + 1.5 * MARGIN_S)
         os.setxattr(sides[0] / "d", acls.DEFAULT, READ_BY_BOB)
         assert os.getxattr(directory, acls.DEFAULT) == READ_BY_BOB
         os.removexattr(sides[0] / "d", acls.DEFAULT)
         with pytest.raises(OSError, match="No data"):
             os.getxattr(directory, acls.DEFAULT)
+
+
+def test_a_list_that_is_read_amid_its_change_is_not_kept(sides: Sides) -> None:
+    """The leader gives no lease meanwhile, so no recall would follow."""
+    (sides[0] / "f").write_bytes(b"x")
+    is_over = threading.Event()
+
+    def has_list(file: int) -> bool:
+        with suppress(OSError):
+            return bool(os.getxattr(file, acls.ACCESS))
+        return False
+
+    def read_on(file: int) -> None:
+        while not is_over.wait(0.0001):
+            has_list(file)
+
+    with opened(sides[1] / "f", os.O_RDONLY) as file, ThreadPoolExecutor() as pool:
+        pool.submit(read_on, file)
+        try:
+            for _ in range(10):
+                os.setxattr(sides[0] / "f", acls.ACCESS, READ_BY_BOB)
+                assert has_list(file)
+                os.removexattr(sides[0] / "f", acls.ACCESS)
+                assert not has_list(file)
+        finally:
+            is_over.set()
+
+
+def test_a_new_mode_holds_at_once_although_notices_of_growth_cross_its_answer(sides: Sides) -> None:
+    for side in sides:
+        side.chmod(0o755)
+    is_over = threading.Event()
+
+    def append(log: int) -> None:
+        while not is_over.wait(0.001):
+            os.write(log, b"line\n")
+
+    (sides[0] / "f").touch()
+    with (
+        opened(sides[0] / "f", os.O_WRONLY | os.O_APPEND) as log,
+        opened(sides[1] / "f", os.O_RDONLY),
+        ThreadPoolExecutor() as pool,
+    ):
+        pool.submit(append, log)
+        try:
+            for mode in [0o600, 0o644] * 15:
+                (sides[0] / "f").chmod(mode)
+                assert opened_by_bob(sides[1] / "f") == (errno.EACCES if mode == 0o600 else 0)
+        finally:
+            is_over.set()
 
 
 def is_gone(directory: int) -> bool:

@@ -128,6 +128,10 @@ class Kernel:
         thread = self.scheduler.spawn(send)
         return lambda: thread.is_blocked
 
+    def is_own(self, pid: int) -> bool:
+        """It is asked only about changes of rights, which no scene has."""
+        raise NotImplementedError
+
     def watch(self, pid: int) -> Callable[[], bool]:
         if (thread := self.scheduler.threads.get(pid)) is None:
             return lambda: True

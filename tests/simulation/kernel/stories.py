@@ -49,7 +49,7 @@ async def in_thread(kernel, work):
     await done.wait()
 
 
-def size_after_a_stalled_call(directory, call, *, stall_s, shows_pids):
+def size_after_a_stalled_call(directory, call, **traits):
     """The kernel's, when another mount has written up to `PAGE * 9 + 4` during that stall."""
     sizes = []
 
@@ -58,17 +58,24 @@ def size_after_a_stalled_call(directory, call, *, stall_s, shows_pids):
 
         async def extend():
             await other.scheduler.clock.sleep(0.5)
+            if call == "close, link":
+                await in_thread(kernel, lambda: kernel.open(name, os.O_RDONLY))
             await (await other.open(name, os.O_WRONLY)).pwrite(9 * PAGE, b"more")
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(in_thread, other, extend)
             file = await (kernel.create if call == "create" else kernel.open)(name, os.O_RDWR)
+            if call == "write, link":
+                await file.pwrite(0, b"x")
+            elif call == "close, link":
+                await file.close()
+                await kernel.scheduler.clock.sleep(0.1)
             if call == "truncate":
                 await file.truncate(PAGE)
-            elif call == "link":
+            elif call.endswith("link"):
                 await file._inode.link(b"link")
         sizes.append(file._inode.size_bytes)
-        assert await file.pread(9 * PAGE, 9) == b"more"
+        assert await (await kernel.open(name, os.O_RDONLY)).pread(9 * PAGE, 9) == b"more"
 
-    play(directory, story, replace(CALM, stall_after_answer_s=stall_s, shows_pids=shows_pids), CALM)
+    play(directory, story, replace(CALM, **traits), CALM)
     return sizes[0]

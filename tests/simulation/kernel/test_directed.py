@@ -150,10 +150,14 @@ def test_growth_does_not_wait_for_a_program_that_runs_on_after_its_truncation(tm
     play(tmp_path, story, CALM, CALM)
 
 
-@pytest.mark.parametrize("call", ["truncate", "link", "create"])
-def test_growth_waits_for_a_program_that_lacks_a_processor_to_apply_an_answer(tmp_path, call):
+@pytest.mark.parametrize("is_within_reach", [True, False])
+@pytest.mark.parametrize("call", ["truncate", "link", "write, link", "close, link", "create"])
+def test_growth_waits_for_a_program_that_lacks_a_processor_to_apply_an_answer(
+    tmp_path, call, is_within_reach
+):
     """However long that takes. Its kernel would otherwise go back to the earlier size."""
-    assert size_after_a_stalled_call(tmp_path, call, stall_s=10, shows_pids=True) == 9 * PAGE + 4
+    traits = {"stall_after_answer_s": 10, "is_within_reach": is_within_reach}
+    assert size_after_a_stalled_call(tmp_path, call, **traits) == 9 * PAGE + 4
 
 
 def test_growth_does_not_wait_for_a_barrier_whose_answer_needs_the_file(tmp_path):

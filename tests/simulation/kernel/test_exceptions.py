@@ -73,7 +73,10 @@ def test_a_stat_that_stalls_with_a_new_size_zeroes_what_was_appended_since(tmp_p
 
 @pytest.mark.parametrize("call", ["truncate", "link", "create"])
 def test_a_program_without_a_pid_that_stalls_with_an_answer_undoes_growth(tmp_path, call):
-    assert size_after_a_stalled_call(tmp_path, call, stall_s=1, shows_pids=False) < 9 * PAGE
+    assert (
+        size_after_a_stalled_call(tmp_path, call, stall_after_answer_s=1, shows_pids=False)
+        < 9 * PAGE
+    )
 
 
 @pytest.mark.parametrize("end", ["written", "killed"])
