@@ -15,6 +15,7 @@ from typing import Any
 import pyfuse3
 
 from fuse import calls
+from fuse._coherence.ranges import Range
 from fuse._coherence.write_calls import UNKNOWN
 from fuse.errors import handler
 from fuse.operations import Operations
@@ -49,6 +50,7 @@ class Connection:
         self._shows_pids = shows_pids
         self._arrives_at = 0.0
         self.counts = Counter[str]()
+        self.fills: list[Range] = []
 
     async def _send(
         self,
@@ -115,6 +117,8 @@ class Connection:
     async def fill(
         self, handle: int, offset: int, length_bytes: int, *, is_background: bool
     ) -> bytes:
+        self.fills.append((offset, offset + length_bytes))
+
         async def read() -> bytes:
             return bytes(await self._operations.read(handle, offset, length_bytes))
 

@@ -18,7 +18,7 @@ from pyfuse3 import FUSEError
 
 from dfs.runtime import Clock
 from dfs.runtime.broadcast import Broadcast
-from fuse._coherence.ranges import PAGE
+from fuse._coherence.ranges import PAGE, overlap
 from tests.coherence.history import NEVER, Act, Call, History, Way
 from tests.simulation.kernel.files import File
 from tests.simulation.kernel.kernel import Kernel
@@ -196,8 +196,8 @@ async def reads(me: Program, how: str, records: Sequence[Record]) -> None:
 
 
 async def _read(me: Program, read: Reader, how: str, record: Record) -> None:
-    began, requests = me.now(), me.kernel.connection.counts
-    fills = requests["read"]
+    began, fills = me.now(), me.kernel.connection.fills
+    earlier_fills = len(fills)
     data = await read(record.offset, record.length_bytes)
     if len(data) < record.length_bytes:
         me.record(Act.SHORT, began, key=record.key, value=len(data))
@@ -206,7 +206,9 @@ async def _read(me: Program, read: Reader, how: str, record: Record) -> None:
     whole = [version for version in versions if version is not None]
     bounds = {"least": min(whole, default=NEVER), "most": max(whole, default=0)}
     fields = {"key": record.key, "way": _way(how), "is_garbled": None in versions}
-    fields["has_fetched"] = me.stage.is_alone and requests["read"] > fills
+    if me.stage.is_alone:  # an earlier read's reading ahead may still fill other pages
+        span = record.offset, record.offset + record.length_bytes
+        fields["has_fetched"] = any(overlap(fill, span) for fill in fills[earlier_fills:])
     me.record(Act.READ, began, value=versions[0], **fields, **bounds)
 
 
