@@ -25,6 +25,7 @@ from dfs.errors import Code, Failure
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.registry import refusal
 from dfs.gateway.people._own_keys import OwnKeys
+from dfs.gateway.s3.auth._key_policies import buckets_left_open
 from dfs.gateway.s3.auth._key_ring import KeyRing, Limits, StoredKey, expiry_ns
 from dfs.gateway.s3.auth.accounts import follow
 from dfs.gateway.s3.auth.keys import Identity, Key, Keys, User, is_key_name
@@ -103,6 +104,15 @@ def run_command(
 
 # -- keys
 
+_RENAMED = (
+    "warning: the user {old} is called {new} now, with all keys, so policies that name {old} no"
+    " longer apply. --label names a key; `--name {old}` restores the user's name"
+)
+_LEFT_OPEN = (
+    "warning: unlike in MinIO, the Deny for {arn}/* does not cover listings or settings."
+    " For that, make a key whose Deny also names {arn}"
+)
+
 
 @command.group("key")
 def key_group() -> None:
@@ -159,18 +169,22 @@ async def create_command(
         read_only=read_only,
         policy="" if policy is None else _policy_text(policy),
     )
-    user = None
+    user, old_name = None, await _ring_of(session).keys.name_of(owner)
     if account := await _enabled_account(session, owner):
         key.gid = account.gid if gid is None else gid
     elif name or email:
         await _must_be_no_accounts(session, name)
-        user = User(name or f"uid-{owner}", email)
+        user = User(name or old_name, email)
     with _reporting_refusals():
         made = await _ring_of(session).create(key, limits, user=user, access_key=access_key)
     if made is None:
         raise click.ClickException(f"there is a key {access_key} already")
     if account:
         await _follow_account(session, account, name, email)
+    elif user and old_name not in (user.name, f"uid-{owner}"):
+        output.remark(_RENAMED.format(old=old_name, new=user.name))
+    for arn in buckets_left_open(limits.policy) if limits.policy else ():
+        output.remark(_LEFT_OPEN.format(arn=arn))
     secrets = {"access_key": made, "secret_key": key.secret, "uid": owner}
     lines = [f"access key  {made}", f"secret key  {key.secret}"]
     if limits.expires_ns:

@@ -217,3 +217,11 @@ def test_a_home_is_handed_over_unless_others_have_theirs_in_it(dfs: Dfs) -> None
     assert (dfs(*handing, "--group=0"), "in no group" in dfs.err) == (Exit.USAGE, True)
     assert dfs.json(*handing, "--group=heirs") == {"path": f"{dfs.here}/Files of leaving"}
     assert (dfs(*handing), "nothing to hand over" in dfs.err) == (Exit.USAGE, True)
+
+
+def test_a_new_key_says_when_it_renames_its_user(dfs) -> None:
+    assert dfs("s3", "key", "create", "--uid", 4741, "--name", "olga") == 0
+    assert dfs("s3", "key", "create", "--uid", 4741, "--email", "olga@a.test") == 0
+    assert not dfs.err
+    assert dfs("s3", "key", "create", "--uid", 4741, "--name", "gallery") == 0
+    assert "the user olga is called gallery now" in dfs.err

@@ -10,33 +10,16 @@ import pytest
 
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.auth.mount_access import Admitted
-from dfs.messages.common import ROOT, Attributes, Credentials
+from dfs.messages.common import ROOT
 from dfs.messages.operations import SetAttributes, SetXattr
 from dfs.namespace import acls
-from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
 from tests.gateway.s3.inside import BUCKET, USERS, Inside, access_key, play_inside, policy
+from tests.support.s3_directories import directory, rights
 
 BOB = USERS["bob"]
 ALL = ["s3:GetObject", "s3:PutObject", "s3:DeleteObject"]
 ALLOWED: dict[str, Any] = {"Effect": "Allow", "Action": ALL}
 OBJECTS = "arn:aws:s3:::bucket/"
-
-
-async def directory(s: Inside, *names: bytes) -> Attributes:
-    found = await s.client.attributes((await s.parts.buckets.find("bucket")).directory)
-    for name in names:
-        found = await s.client.lookup(found.inode, name)
-    return found
-
-
-def rights(found: Attributes) -> dict[str, str]:
-    """What users but the owner and root may do there."""
-    told = {"r": READ, "w": WRITE, "x": EXECUTE}
-    return {
-        user: "".join(c for c, want in told.items() if may(found, Credentials(uid, uid), want))
-        for user, uid in USERS.items()
-        if user in ("bob", "carol")
-    }
 
 
 @pytest.mark.parametrize(

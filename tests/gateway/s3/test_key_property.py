@@ -16,6 +16,7 @@ import pytest
 
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth._key_ring import KeyRing
+from dfs.gateway.s3.auth._policy.parser import parse
 from tests.gateway.s3.inside import USERS, Inside, play_inside
 from tests.gateway.s3.simulated import VERSIONED
 from tests.support.s3_keys import DENIED, OK, field, new_key, outcome, policy_of, statement
@@ -29,8 +30,11 @@ LINES, REQUESTS = 12, 14
 
 def draw_statements(random: Random) -> list[dict]:
     def draw(effect: str, count: int) -> dict:
-        actions = [f"s3:{one}" for one in random.sample(ACTIONS, count)]
-        return statement(actions, *random.sample(RESOURCES, count), effect=effect)
+        while True:  # an action that fits none of the resources is refused
+            actions = [f"s3:{one}" for one in random.sample(ACTIONS, count)]
+            drawn = statement(actions, *random.sample(RESOURCES, count), effect=effect)
+            if not parse({"Statement": drawn}, None).faults:
+                return drawn
 
     return [draw("Allow", 4), draw("Allow", 3), draw("Deny", 1)]
 
@@ -98,6 +102,8 @@ async def compare_lines(seed: int, s: Inside) -> None:
         allowed, _, denied = draw_statements(random)
         allowed["Resource"] = "*"
         denied["Resource"] = f"arn:aws:s3:::{bucket}/{random.choice(FOLDERS)}/*"
+        if denied["Action"] == ["s3:ListBucket"]:
+            denied["Resource"] = f"arn:aws:s3:::{bucket}"
         await s.set_policy(allowed, denied, bucket=f"/{bucket}")
 
         uid = USERS[random.choice(["root", "alice", "bob"])]

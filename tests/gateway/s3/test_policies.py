@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from dfs.gateway.s3.auth import authorization
+from dfs.gateway.s3.auth._policy import texts
 from dfs.gateway.s3.errors import S3Error
 from tests.gateway.s3.inside import BUCKET, Headers, Inside, play_inside
 from tests.gateway.s3.requests import anonymous
@@ -118,8 +119,9 @@ def test_where_the_bucket_owner_owns_all_no_list_counts(tmp_path: Path) -> None:
 )
 def test_which_policies_are_public(condition: dict[str, Any], is_public: bool) -> None:
     statement = {"Effect": "Allow", "Principal": "*", "Action": "s3:*", "Condition": condition}
-    authorization.check_policy({"Statement": statement}, "bucket")
-    assert authorization.is_public_policy({"Statement": statement}) == is_public
+    stored = texts.of_bucket({"Statement": statement | {"Resource": "*"}}, "bucket")
+    assert stored.policy["Statement"]
+    assert authorization.is_public_policy(stored.policy) == is_public
 
 
 def test_addresses_are_the_same_where_both_kinds_are_served() -> None:
@@ -137,7 +139,7 @@ def test_addresses_are_the_same_where_both_kinds_are_served() -> None:
 
 @pytest.mark.parametrize("key", ["s3:x-amz-server-side-encryptoin", "aws:PrincipalArn", "nonsense"])
 def test_what_no_condition_can_ask_for_is_refused(key: str) -> None:
-    statement = {"Effect": "Deny", "Principal": "*", "Action": "s3:*"}
+    statement = {"Effect": "Deny", "Principal": "*", "Action": "s3:*", "Resource": "*"}
     told = {"Statement": statement | {"Condition": {"StringEquals": {key: "x"}}}}
     with pytest.raises(S3Error) as caught:
         authorization.check_policy(told, "bucket")

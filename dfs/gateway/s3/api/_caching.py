@@ -9,7 +9,7 @@ from __future__ import annotations
 from dfs.gateway.s3.api import cors
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth import authorization
-from dfs.gateway.s3.auth.policy_conditions import items
+from dfs.gateway.s3.auth._policy import texts, variables
 from dfs.gateway.s3.http import Request, Response
 from dfs.gateway.s3.store.buckets import _CACHE_SETTING
 from dfs.http._caching import made_private, shared_for
@@ -51,11 +51,13 @@ def _is_public(call: Call) -> bool:
         return False
     action = "s3:GetObjectVersion" if call.version_id else "s3:GetObject"
     resource = f"{call.bucket.name}/{call.key}"
-    for statement in items((call.bucket.policy or {}).get("Statement")):
+    for statement in texts.of_bucket(call.bucket.policy, call.bucket.name).policy["Statement"]:
+        if variables.has_any(str(statement)):
+            return False
         tested = (key for keys in statement.get("Condition", {}).values() for key in keys)
         if all(key.lower().startswith(_ALIKE_FOR_ALL) for key in tested):
             continue
-        unconditional = {"Statement": statement | {"Condition": {}}}
+        unconditional: authorization.Policy = {"Statement": statement | {"Condition": {}}}
         if authorization.decide(unconditional, call.identity, action, resource, {}) is not None:
             return False
     return True

@@ -12,6 +12,7 @@ from dfs.gateway.common.ancestors import AncestryFinder
 from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.auth import _key_policies, authorization
 from dfs.gateway.s3.auth._key_ring import KeyRing
+from dfs.gateway.s3.auth._policy import texts
 from dfs.gateway.s3.auth.keys import Identity, Keys, canonical_id
 from dfs.gateway.s3.auth.policy_context import Asked, Context, object_headers, of_tags
 from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
@@ -346,12 +347,13 @@ class Call:
         bucket = self.bucket
         if bucket.policy is None:
             return None
-        self.parts.warnings.policy_judges(self.request, bucket.policy, bucket.name)
+        policy = texts.of_bucket(bucket.policy, bucket.name).policy
+        self.parts.warnings.policy_judges(self.request, policy, bucket.name)
         resource = self._resource(key)
         context = {**self._context(), **(more or {})}
-        verdict = authorization.decide(bucket.policy, self.identity, action, resource, context)
+        verdict = authorization.decide(policy, self.identity, action, resource, context)
         restricted = bucket.settings.get(_BLOCK, {}).get("RestrictPublicBuckets") == "true"
-        if verdict and restricted and authorization.is_public_policy(bucket.policy):
+        if verdict and restricted and authorization.is_public_policy(policy):
             return None
         return verdict
 

@@ -7,8 +7,9 @@ from collections.abc import Callable
 import msgspec
 
 from dfs.gateway.s3 import xml
+from dfs.gateway.s3.api._finding import find_allowed
 from dfs.gateway.s3.api.call import Call
-from dfs.gateway.s3.api.object_calls import DOCUMENT_MAX_BYTES, document, find
+from dfs.gateway.s3.api.object_calls import DOCUMENT_MAX_BYTES, document
 from dfs.gateway.s3.auth.policy_context import Context, of_lock
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Response
@@ -19,7 +20,7 @@ from dfs.gateway.s3.times import iso_time
 
 async def _locked(call: Call, action: str, more: Context | None = None) -> Found:
     """The object, if its bucket supports locks. Raises S3Error."""
-    found = call.must_object(action, "", await find(call), more)
+    found = await find_allowed(call, action, "", more)
     if not call.bucket.locks:
         raise S3Error("InvalidRequest", "Bucket is missing Object Lock Configuration")
     return found

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import os
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import dataclass, replace
@@ -11,10 +10,10 @@ from functools import partial
 from typing import Any
 from urllib.parse import unquote, unquote_plus
 
-from dfs.client import origin
 from dfs.errors import Failure
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import headers
+from dfs.gateway.s3.api._finding import find_allowed, look_up, note_use_of_version
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth import acls, authorization
 from dfs.gateway.s3.auth.policy_context import of_tags
@@ -27,7 +26,6 @@ from dfs.gateway.s3.store.notifications import Notice
 from dfs.gateway.s3.store.objects import Rules
 from dfs.gateway.s3.store.record import Found, Record, decode
 from dfs.gateway.s3.store.restored import opened, to_read
-from dfs.gateway.s3.store.versions import NULL
 from dfs.gateway.s3.times import http_time, iso_time
 from dfs.messages.common import Attributes
 from dfs.runtime import Buffer
@@ -50,37 +48,15 @@ _CHANGING = (  # headers that justify a copy of an object onto itself
 
 
 async def find(call: Call, key: str = "", version_id: str = "") -> Found | None:
-    """The object in the requested version, or None. Raises S3Error for a delete marker."""
-    key, version_id = key or call.key, version_id or call.version_id
-    bucket = call.bucket
-    current = await call.parts.objects.find(call.files, bucket, key)
-    if not version_id or (current is not None and version_id == (current.record.id or NULL)):
-        if current is None and bucket.keeps_versions:
-            _check_marker(await call.parts.versions.of_key(bucket, key), key)
-        return current
-    for version in await call.parts.versions.of_key(bucket, key):
-        if version.id == version_id:
-            if version.is_marker:
-                fields = {"x-amz-delete-marker": "true", "Allow": "DELETE"}
-                raise S3Error("MethodNotAllowed", "that version is a delete marker", fields)
-            _note_use_of_version(call, version.found, version_id)
-            return version.found
-    return None
+    """The object in the requested version, or None. Raises S3Error for a delete marker.
 
-
-def _note_use_of_version(call: Call, found: Found, version_id: str) -> None:
-    """Old versions have hidden names, of which the audit trail would record nothing."""
-    directory, name = call.bucket.directory, os.fsencode(found.key)
-    if call.operation.startswith(("Put", "Delete")):
-        origin.note("xattr", directory, name, f"{call.operation} asked of version {version_id}")
-    else:
-        origin.note_read_of_version(found.attributes.inode, directory, name)
-
-
-def _check_marker(versions: list[Any], key: str) -> None:
-    if versions and versions[0].is_marker:
-        fields = {"x-amz-delete-marker": "true", "x-amz-version-id": versions[0].id}
-        raise S3Error("NoSuchKey", f"{key!r} was deleted", fields)
+    It checks no permission, and stays for older programs.
+    """
+    version_id = version_id or call.version_id
+    found, is_old = await look_up(call, key or call.key, version_id)
+    if found is not None and is_old:
+        note_use_of_version(call, found, version_id)
+    return found
 
 
 # -- reading
@@ -89,7 +65,7 @@ def _check_marker(versions: list[Any], key: str) -> None:
 async def get_object(call: Call) -> Response:
     """GetObject. The answer is one object to its end, whatever happens to it meanwhile."""
     for _ in range(READ_ATTEMPTS):
-        found = call.must_object("s3:GetObject", "READ", await find(call))
+        found = await find_allowed(call, "s3:GetObject", "READ")
         _refuse_missing_part(call, found)
         found, sealer = await to_read(call, found)
         response, start, stop = described(call, found)
@@ -140,7 +116,7 @@ async def _plain(call: Call, found: Found, sealer: Sealer | None, start: int, st
 
 async def head_object(call: Call) -> Response:
     """HeadObject."""
-    found = call.must_object("s3:GetObject", "READ", await find(call))
+    found = await find_allowed(call, "s3:GetObject", "READ")
     found, _ = await to_read(call, found)
     response = described(call, found)[0]
     response.headers |= await _class_headers(call, found)
@@ -155,7 +131,7 @@ async def _class_headers(call: Call, found: Found) -> dict[str, str]:
 
 async def restore_object(call: Call) -> Response:
     """RestoreObject. Every class can be read at once, so each object counts as restored."""
-    call.must_object("s3:RestoreObject", "READ", await find(call))
+    await find_allowed(call, "s3:RestoreObject", "READ")
     body = await call.payload.whole(TAGS_MAX_BYTES)
     if body and xml.read(body, "RestoreRequest").keys() & {"SelectParameters", "OutputLocation"}:
         raise S3Error("NotImplemented", "there is no S3 Select: read the object with GetObject")
@@ -206,7 +182,7 @@ def _part(found: Found, number: str, fields: dict[str, str]) -> tuple[int, int] 
 
 async def get_attributes(call: Call) -> Response:
     """GetObjectAttributes."""
-    found = call.must_object("s3:GetObject", "READ", await find(call))
+    found = await find_allowed(call, "s3:GetObject", "READ")
     call.must_object("s3:GetObjectAttributes", "READ", found)
     found, _ = await to_read(call, found)
     asked = {name.strip() for name in call.header("x-amz-object-attributes").split(",")}
@@ -388,7 +364,7 @@ async def source_of(call: Call) -> Source:
     origin.version = version_id
     await origin.open_bucket("x-amz-source-expected-bucket-owner")
     origin.key = key = await non_utf8_keys.meant(origin.files, origin.bucket, key)
-    found = origin.must_object("s3:GetObject", "READ", await find(origin, key, version_id))
+    found = await find_allowed(origin, "s3:GetObject", "READ")
     if found.record.tags and _copies_tags(call):
         origin.must_object("s3:GetObjectTagging", "READ", found)
         call.must_not_be_denied("s3:PutObjectTagging", of_tags(found.record.tags))
@@ -535,7 +511,7 @@ async def _directory(call: Call) -> int:
 
 async def get_acl(call: Call) -> Response:
     """GetObjectAcl."""
-    found = call.must_object("s3:GetObjectAcl", "READ_ACP", await find(call))
+    found = await find_allowed(call, "s3:GetObjectAcl", "READ_ACP")
     owner = call.owner_of(found)
     acl = found.record.acl
     if acl is None or call.bucket.ownership == "BucketOwnerEnforced":
@@ -546,7 +522,7 @@ async def get_acl(call: Call) -> Response:
 
 async def put_acl(call: Call) -> Response:
     """PutObjectAcl."""
-    found = call.must_object("s3:PutObjectAcl", "WRITE_ACP", await find(call))
+    found = await find_allowed(call, "s3:PutObjectAcl", "WRITE_ACP")
     owner = found.attributes.uid
     acl = await acls.of_headers(call, owner, call.bucket.owner)
     if acl is None:
@@ -564,7 +540,7 @@ async def put_acl(call: Call) -> Response:
 
 async def get_tagging(call: Call) -> Response:
     """GetObjectTagging."""
-    found = call.must_object("s3:GetObjectTagging", "READ", await find(call))
+    found = await find_allowed(call, "s3:GetObjectTagging", "READ")
     return document("Tagging", tag_set(found.record.tags), _version(call, found))
 
 
@@ -587,7 +563,7 @@ async def put_tagging(call: Call) -> Response:
     """PutObjectTagging."""
     # The limit protects against large bodies, since anybody may send them.
     tags = tags_in(await call.payload.whole(TAGS_MAX_BYTES))
-    found = call.must_object("s3:PutObjectTagging", "WRITE", await find(call), of_tags(tags))
+    found = await find_allowed(call, "s3:PutObjectTagging", "WRITE", of_tags(tags))
     return await _tag(call, found, tags, 200)
 
 
@@ -601,7 +577,7 @@ async def _tag(call: Call, found: Found, tags: dict[str, str], status: int) -> R
 
 async def delete_tagging(call: Call) -> Response:
     """DeleteObjectTagging."""
-    found = call.must_object("s3:DeleteObjectTagging", "WRITE", await find(call))
+    found = await find_allowed(call, "s3:DeleteObjectTagging", "WRITE")
     return await _tag(call, found, {}, 204)
 
 

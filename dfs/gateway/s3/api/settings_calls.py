@@ -17,7 +17,7 @@ from dfs.gateway.s3.api import cors
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.object_calls import DOCUMENT_MAX_BYTES, document, tag_set, tags_in
 from dfs.gateway.s3.auth import acls, authorization
-from dfs.gateway.s3.auth._key_policies import json_fault
+from dfs.gateway.s3.auth._policy import texts
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Response
 from dfs.gateway.s3.store import encryption, events, lifecycle, locks
@@ -179,14 +179,7 @@ async def put_policy(call: Call) -> Response:
     call._must_be_within_limits("s3:PutBucketPolicy")
     if call.identity.uid != call.bucket.owner or call.identity.is_anonymous:
         call.must("s3:PutBucketPolicy")  # the owner can always correct the policy
-    body = await call.payload.whole(POLICY_MAX_BYTES)
-    try:
-        policy = json.loads(body)
-    except json.JSONDecodeError as error:
-        text = f"Policies must be valid JSON: {json_fault(error)}"
-        raise S3Error("MalformedPolicy", text) from None
-    except (ValueError, RecursionError):
-        raise S3Error("MalformedPolicy", "Policies must be valid JSON") from None
+    policy = texts.decoded(await call.payload.whole(POLICY_MAX_BYTES))
     authorization.check_policy(policy, call.bucket.name)
     block = call.bucket.settings.get("PublicAccessBlockConfiguration", {})
     if block.get("BlockPublicPolicy") == "true" and authorization.is_public_policy(policy):
@@ -207,9 +200,9 @@ async def delete_policy(call: Call) -> Response:
 async def get_policy_status(call: Call) -> Response:
     """GetBucketPolicyStatus."""
     call.must("s3:GetBucketPolicyStatus")
-    policy = call.bucket.policy
+    policy = texts.of_bucket(call.bucket.policy, call.bucket.name).policy
     is_public = authorization.is_public(call.bucket.acl or ())
-    is_public = is_public or (policy is not None and authorization.is_public_policy(policy))
+    is_public = is_public or authorization.is_public_policy(policy)
     return document("PolicyStatus", {"IsPublic": is_public})
 
 

@@ -6,11 +6,12 @@ Pure. These rules can only restrict. They cannot grant what the file system refu
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import Any
 
-from dfs.gateway.s3.auth import policy_conditions
+from dfs.gateway.s3.auth._policy import operators, texts
+from dfs.gateway.s3.auth._policy.operators import items, matches
 from dfs.gateway.s3.auth.keys import Identity, canonical_id
-from dfs.gateway.s3.auth.policy_conditions import items, matches
 from dfs.gateway.s3.auth.policy_context import Context
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.record import Grant
@@ -77,25 +78,7 @@ def without_public(acl: Iterable[Grant]) -> tuple[Grant, ...]:
 
 def check_policy(policy: Any, bucket: str) -> None:
     """Check a new policy. Raises S3Error MalformedPolicy."""
-    if not isinstance(policy, dict):
-        raise S3Error("MalformedPolicy", "a policy is a JSON object")
-    statements = items(policy.get("Statement"))
-    if not statements:
-        raise S3Error("MalformedPolicy", "a policy has statements")
-    for statement in statements:
-        if not isinstance(statement, dict) or statement.get("Effect") not in ("Allow", "Deny"):
-            raise S3Error("MalformedPolicy", "the Effect of a statement is Allow or Deny")
-        if not ("Principal" in statement or "NotPrincipal" in statement):
-            raise S3Error("MalformedPolicy", "a statement of a bucket's policy has a Principal")
-        if "NotPrincipal" in statement and statement["Effect"] == "Allow":
-            raise S3Error("MalformedPolicy", "NotPrincipal is for a Deny")
-        if not ("Action" in statement or "NotAction" in statement):
-            raise S3Error("MalformedPolicy", "a statement has an Action")
-        for resource in items(statement.get("Resource", statement.get("NotResource"))):
-            name = str(resource).removeprefix("arn:aws:s3:::").partition("/")[0]
-            if not matches(name, bucket):
-                raise S3Error("MalformedPolicy", f"{resource} is not of this bucket")
-        policy_conditions.check(statement.get("Condition", {}))
+    texts.must_be_understood(policy, bucket)
 
 
 def decide(
@@ -104,14 +87,16 @@ def decide(
     """The decision of a policy: True for allowed, False for denied, None if it does not say.
 
     `action` is a name like `s3:GetObject`. `resource` is the bucket, or bucket/key.
+    A Deny for an object also covers its versions, of which the object is one.
     """
     allowed: bool | None = None
+    denied = dict.fromkeys([action, action.replace("ObjectVersion", "Object")])
     for statement in items(policy.get("Statement")):
-        if not _applies(statement, identity, action, resource, context):
-            continue
         if statement.get("Effect") == "Deny":
-            return False
-        allowed = True
+            if any(_applies(statement, identity, one, resource, context) for one in denied):
+                return False
+        elif _applies(statement, identity, action, resource, context):
+            allowed = True
     return allowed
 
 
@@ -120,7 +105,7 @@ def is_public_policy(policy: Policy) -> bool:
     return any(
         statement.get("Effect") == "Allow"
         and "*" in principals(statement.get("Principal"))
-        and not policy_conditions.are_narrow(statement.get("Condition", {}))
+        and not operators.are_narrow(statement.get("Condition", {}))
         for statement in items(policy.get("Statement"))
     )
 
@@ -137,9 +122,10 @@ def _applies(
         return False
     arn = f"arn:aws:s3:::{resource}"
     has_resource = "Resource" in statement or "NotResource" in statement
-    if has_resource and not _includes(statement, "Resource", lambda wanted: matches(wanted, arn)):
+    is_meant = partial(operators.is_like, arn, context=context)
+    if has_resource and not _includes(statement, "Resource", is_meant):
         return False
-    return policy_conditions.hold(statement.get("Condition", {}), context)
+    return operators.hold(statement.get("Condition", {}), context)
 
 
 def _includes(statement: Policy, name: str, is_meant: Callable[[str], bool]) -> bool:
@@ -172,6 +158,8 @@ def _is_principal(value: Any, identity: Identity) -> bool:
 
 
 def names_of(principal: str) -> list[str]:
-    """The names in a principal by which a user may be known."""
+    """The names in a principal by which a user may be known. Only `*` alone is everybody."""
+    if principal == "*":
+        return [principal]
     account, _, last = principal.removeprefix("arn:aws:iam::").partition(":")
-    return [name for name in (account, last.removeprefix("user/")) if name]
+    return [name for name in (account, last.removeprefix("user/")) if name not in ("", "*")]

@@ -11,6 +11,15 @@ from dataclasses import dataclass
 from datetime import datetime
 from urllib.parse import parse_qsl, unquote
 
+from dfs.gateway.s3.auth._policy.condition_keys import (
+    ALWAYS_MISSING,
+    IN_QUERY,
+    LOCK,
+    OF_OBJECT,
+    OF_REQUEST,
+    PRESENT,
+    WITH_TAG,
+)
 from dfs.gateway.s3.auth.keys import Identity, canonical_id
 from dfs.gateway.s3.http import Request
 from dfs.gateway.s3.times import seconds_of
@@ -18,89 +27,20 @@ from dfs.gateway.s3.times import seconds_of
 Context = Mapping[str, tuple[str, ...]]
 
 DAY_S = 24 * 3600
-_LOCK = "x-amz-object-lock-"
 _TAGS = "x-amz-tagging"
-_OF_OBJECT = (  # headers that describe a new object
-    "x-amz-acl",
-    "x-amz-grant-read",
-    "x-amz-grant-write",
-    "x-amz-grant-read-acp",
-    "x-amz-grant-write-acp",
-    "x-amz-grant-full-control",
-    f"{_LOCK}mode",
-    f"{_LOCK}legal-hold",
-    f"{_LOCK}retain-until-date",
-    "x-amz-server-side-encryption",
-    "x-amz-server-side-encryption-aws-kms-key-id",
-    "x-amz-server-side-encryption-customer-algorithm",
-    "x-amz-storage-class",
-    "x-amz-website-redirect-location",
-)
-_OF_REQUEST = (
-    "if-match",
-    "if-none-match",
-    "x-amz-content-sha256",
-    "x-amz-metadata-directive",
-    "x-amz-object-ownership",
-)
-_IN_QUERY = ("prefix", "delimiter", "max-keys")
+_LISTINGS = ("ListObjects", "ListObjectsV2", "ListObjectVersions", "ListMultipartUploads")
 _MAKES_OBJECTS = ("PutObject", "PostObject", "CopyObject", "CompleteMultipartUpload")
-_NAMED = frozenset(f"s3:{name}" for name in (*_OF_OBJECT, *_OF_REQUEST, *_IN_QUERY)) | {
-    "aws:currenttime",
-    "aws:epochtime",
-    "aws:principaltype",
-    "aws:referer",
-    "aws:securetransport",
-    "aws:sourceip",
-    "aws:useragent",
-    "aws:userid",
-    "aws:username",
-    "s3:authtype",
-    "s3:object-lock-legal-hold",
-    "s3:object-lock-mode",
-    "s3:object-lock-remaining-retention-days",
-    "s3:object-lock-retain-until-date",
-    "s3:objectcreationoperation",
-    "s3:requestobjecttagkeys",
-    "s3:signatureage",
-    "s3:signatureversion",
-    "s3:tlsversion",
-    "s3:versionid",
-    "s3:x-amz-copy-source",
-}
-# These concern Amazon's own networks, organizations and services; no request has them.
-_NOBODYS = frozenset(
-    f"aws:{name}"
-    for name in (
-        "federatedprovider",
-        "multifactorauthage",
-        "multifactorauthpresent",
-        "principalisawsservice",
-        "principalorgid",
-        "principalorgpaths",
-        "principalservicename",
-        "sourceaccount",
-        "sourcearn",
-        "sourceorgid",
-        "sourceorgpaths",
-        "sourcevpc",
-        "sourcevpce",
-        "viaawsservice",
-        "vpcsourceip",
-    )
-)
-_WITH_TAG = ("s3:existingobjecttag/", "s3:requestobjecttag/")
 
 
 def is_known(key: str) -> bool:
     """Whether conditions may test this key."""
     key = key.lower()
-    return key in _NAMED or key in _NOBODYS or key.startswith(_WITH_TAG)
+    return key in PRESENT or key in ALWAYS_MISSING or key.startswith(WITH_TAG)
 
 
 def object_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """The headers that describe the new object. For an upload only the first request has them."""
-    return {name: headers[name] for name in (*_OF_OBJECT, _TAGS) if headers.get(name)}
+    return {name: headers[name] for name in (*OF_OBJECT, _TAGS) if headers.get(name)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,16 +58,17 @@ class Asked:
         """All keys with their values."""
         headers, query, said = self.request.headers, self.request.query, self.said
         found = self._circumstances() | self._signature()
-        found |= {f"s3:{name}": said.get(name, "") for name in _OF_OBJECT}
-        found |= {f"s3:{name}": headers.get(name, "") for name in _OF_REQUEST}
+        found |= {f"s3:{name}": said.get(name, "") for name in OF_OBJECT}
+        found |= {f"s3:{name}": headers.get(name, "") for name in OF_REQUEST}
         source = unquote(headers.get("x-amz-copy-source", "").partition("?")[0])
         found["s3:x-amz-copy-source"] = source.removeprefix("/")
         context = dict[str, tuple[str, ...]]()
         context |= {key: (value,) for key, value in found.items() if value}
-        context |= {f"s3:{name}": (query[name],) for name in _IN_QUERY if name in query}
+        if self.operation in _LISTINGS:  # others ignore these, so a caller could choose any
+            context |= {f"s3:{name}": (query[name],) for name in IN_QUERY if name in query}
         context |= of_tags(dict(parse_qsl(said.get(_TAGS, ""), keep_blank_values=True)))
         names = "mode", "retain-until-date", "legal-hold"
-        context |= of_lock(self.now_ns, *(said.get(_LOCK + name, "") for name in names))
+        context |= of_lock(self.now_ns, *(said.get(LOCK + name, "") for name in names))
         return context
 
     def _circumstances(self) -> dict[str, str]:

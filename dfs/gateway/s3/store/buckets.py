@@ -16,6 +16,7 @@ If `/s3` is a spread directory, each new bucket is a volume.
 from __future__ import annotations
 
 import errno
+import logging
 import re
 import stat
 from collections.abc import Callable
@@ -32,6 +33,7 @@ from dfs.client.shards.isolation import unless_away
 from dfs.client.tree import Place
 from dfs.errors import Code, Failure, ignoring
 from dfs.gateway.s3.api.payload import DECODED
+from dfs.gateway.s3.auth._policy import texts
 from dfs.gateway.s3.auth.authorization import is_public_policy
 from dfs.gateway.s3.auth.keys import Identity, Keys
 from dfs.gateway.s3.auth.mount_access import Admitted, by_policy, now_into, permissions
@@ -49,12 +51,18 @@ from dfs.namespace.shard_inodes import shard_of
 from dfs.periodic import Periodic
 from dfs.runtime import Env
 
+log = logging.getLogger(__name__)
+
 REPAIR_S = 3600.0
 DAY_NS = 24 * 3600 * 10**9
 TOP = b"s3"
 CLOSED = 0o700
 # In `settings`, from level 16: the seconds for which caches may keep the public objects.
 _CACHE_SETTING = "PublicCacheSeconds"
+_NOT_UNDERSTOOD = (
+    "the policy of bucket %s is not understood, so it may allow less or deny more than was meant."
+    " Correct it and put it again: %s"
+)
 _NAME = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _ODD_DOTS = re.compile(r"\.[.-]|-\.")
 _ADDRESS = re.compile(r"\d+\.\d+\.\d+\.\d+")
@@ -188,7 +196,10 @@ class Buckets:
             if bucket.owner == identity.uid and (bucket.acl, bucket.locks) == (acl, locks):
                 return bucket  # like in Amazon's first region
             if bucket.owner == identity.uid:
-                raise S3Error("BucketAlreadyExists", f"{name!r} is yours already, and different")
+                # Programs take BucketAlreadyOwnedByYou for success, so they must have their wish.
+                is_other = (not bucket.as_mounted and bucket.acl != acl) or locks > bucket.locks
+                code = "BucketAlreadyExists" if is_other else "BucketAlreadyOwnedByYou"
+                raise S3Error(code, f"{name!r} is yours already, and different")
             raise S3Error("BucketAlreadyExists", f"somebody else has a bucket {name!r}")
         gone = await self.documents.read(name)
         if gone is not None and gone.keeps_versions:
@@ -269,6 +280,8 @@ class Buckets:
 
     async def _repair(self, name: str) -> None:
         bucket = await self._known(name)
+        if bucket is not None and (faults := texts.of_bucket(bucket.policy, name).faults):
+            log.warning(_NOT_UNDERSTOOD, name, faults[0])
         if bucket is not None and bucket.born_ns:
             await self._open(bucket)
         elif bucket is not None:
@@ -302,7 +315,7 @@ class Buckets:
             await self._client.commit()
 
     async def _admitted(self, bucket: Bucket) -> Admitted:
-        policy = bucket.policy or {}
+        policy = texts.of_bucket(bucket.policy, bucket.name).policy
         block = bucket.settings.get("PublicAccessBlockConfiguration", {})
         if block.get("RestrictPublicBuckets") == "true" and is_public_policy(policy):
             policy = {}  # like for requests

@@ -1,0 +1,1 @@
+"""Reads the policies of buckets, keys and sessions. `authorization.decide` evaluates them. Pure."""
