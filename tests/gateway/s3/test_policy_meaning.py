@@ -8,7 +8,7 @@ from itertools import product
 import pytest
 
 from dfs.gateway.s3.auth import _key_policies, authorization, policy_conditions
-from dfs.gateway.s3.auth._policy import operators, texts
+from dfs.gateway.s3.auth._policy import actions, operators, texts
 from dfs.gateway.s3.auth._policy.parser import parse
 from dfs.gateway.s3.auth.keys import ANYBODY, Identity
 from dfs.gateway.s3.errors import S3Error
@@ -151,6 +151,27 @@ def test_a_refusal_names_the_place_and_the_remedy(statement, told):
     assert told in raised.value.message
 
 
+def test_large_policies_take_no_more_than_linear_work(monkeypatch):
+    """Any user can send one. With a pattern that backtracks, the first would take hours."""
+    assert parse(document(deny("s3:*", "/${" + " " * 20_000)), "bucket").faults
+    calls, meant_by = [], actions.meant_by
+    monkeypatch.setattr(actions, "meant_by", lambda action: calls.append(0) or meant_by(action))
+    tags = {f"s3:ExistingObjectTag/{number}": "x" for number in range(30)}
+    assert not parse(document(deny(["*"] * 30, Condition={"StringEquals": tags})), "bucket").faults
+    assert len(calls) < 100
+
+
+def test_amazons_usual_restriction_to_an_office_holds(tmp_path):
+    async def scene(s):
+        elsewhere = {"NotIpAddress": OFFICE["IpAddress"], "Bool": {"aws:ViaAWSService": "false"}}
+        await s.set_policy(deny("s3:PutObject", Condition=elsewhere))
+        assert await s.refusal("PUT", f"{BUCKET}/a", b"x") == "AccessDenied"
+        s.peer = "192.0.2.7:4567"
+        await s.do("PUT", f"{BUCKET}/a", b"x")
+
+    play_inside(tmp_path, scene)
+
+
 def test_a_repeated_element_is_refused():
     with pytest.raises(S3Error, match="'Resource' occurs twice"):
         texts.decoded('{"Statement": {"Resource": "a", "Resource": "b"}}')
@@ -189,7 +210,11 @@ def test_a_variable_has_its_value_and_is_never_a_wildcard(pattern, name, matched
 
 def test_a_stored_key_keeps_what_is_understood():
     listing = {"Effect": "Allow", "Action": ["s3:ListBucket", "s3:*Object"], "Resource": f"{ARN}/*"}
-    denial = {"Effect": "Deny", "Action": ["s3:DeleteObjects", "admin:*"], "Resource": "*"}
+    denial = {
+        "Effect": "Deny",
+        "Action": ["s3:DeleteObjects", "admin:*", "ec2:*", "s3:CreateJob"],
+        "Resource": "*",
+    }
     never = denial | {"Action": "*", "Condition": {"StringEquals": {"aws:SourceVpc": "vpc-1"}}}
     stored = _key_policies.parsed(json.dumps({"Statement": [listing, denial, never]}))
     assert _key_policies.allows(stored, "s3:PutObject", "bucket/a", {})

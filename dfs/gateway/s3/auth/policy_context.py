@@ -77,6 +77,7 @@ class Asked:
         return {
             "aws:currenttime": now_s,
             "aws:epochtime": now_s,
+            "aws:principalisawsservice": "" if is_anonymous else "false",
             "aws:principaltype": "Anonymous" if is_anonymous else "User",
             "aws:referer": request.headers.get("referer", ""),
             "aws:securetransport": "true" if request.is_secure else "false",
@@ -84,6 +85,7 @@ class Asked:
             "aws:useragent": request.headers.get("user-agent", ""),
             "aws:userid": "anonymous" if is_anonymous else canonical_id(identity.uid),
             "aws:username": identity.name,
+            "aws:viaawsservice": "" if is_anonymous else "false",
             "s3:objectcreationoperation": str(self.operation in _MAKES_OBJECTS).lower(),
             "s3:tlsversion": request.tls_version,
             "s3:versionid": self.version_id,

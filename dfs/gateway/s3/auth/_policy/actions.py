@@ -25,12 +25,13 @@ _OF_OBJECTS = """
     GetObjectVersionTagging GetObjectVersionTorrent InitiateReplication ListMultipartUploadParts
     ObjectOwnerOverrideToBucketOwner PutObject PutObjectAcl PutObjectLegalHold PutObjectRetention
     PutObjectTagging PutObjectVersionAcl PutObjectVersionTagging ReplicateDelete ReplicateObject
-    ReplicateTags RestoreObject
+    PutObjectFanOut ReplicateTags RestoreObject
 """
 _OF_BUCKETS = """
     CreateBucket DeleteBucket DeleteBucketPolicy DeleteBucketWebsite ForceDeleteBucket
     GetBucketLocation GetBucketPolicyStatus ListBucket ListBucketMultipartUploads
     ListBucketVersions ListenBucketNotification ResetBucketReplicationState
+    HeadBucket ListTagsForResource TagResource UntagResource
 """
 _SETTINGS = """
     AccelerateConfiguration AnalyticsConfiguration BucketAcl BucketCORS BucketLogging
@@ -41,7 +42,9 @@ _SETTINGS = """
 """
 _OF_SERVICE = """
     s3:GetAccountPublicAccessBlock s3:ListAccessPoints s3:ListAllMyBuckets s3:ListenNotification
-    s3:PutAccountPublicAccessBlock sts:AssumeRole
+    s3:PutAccountPublicAccessBlock sts:AssumeRole s3:CreateAccessPoint s3:DeleteAccessPoint
+    s3:DeleteAccessPointPolicy s3:GetAccessPoint s3:GetAccessPointPolicy s3:PutAccessPointPolicy
+    s3:CreateJob s3:DescribeJob s3:ListJobs s3:UpdateJobPriority s3:UpdateJobStatus
 """
 
 TARGETS: Mapping[str, Target] = {

@@ -30,6 +30,7 @@ IN_QUERY = ("prefix", "delimiter", "max-keys")
 PRESENT = frozenset(f"s3:{name}" for name in (*OF_OBJECT, *OF_REQUEST, *IN_QUERY)) | {
     "aws:currenttime",
     "aws:epochtime",
+    "aws:principalisawsservice",
     "aws:principaltype",
     "aws:referer",
     "aws:securetransport",
@@ -37,6 +38,7 @@ PRESENT = frozenset(f"s3:{name}" for name in (*OF_OBJECT, *OF_REQUEST, *IN_QUERY
     "aws:useragent",
     "aws:userid",
     "aws:username",
+    "aws:viaawsservice",
     "s3:authtype",
     "s3:object-lock-legal-hold",
     "s3:object-lock-mode",
@@ -57,7 +59,6 @@ ALWAYS_MISSING = frozenset(
         "federatedprovider",
         "multifactorauthage",
         "multifactorauthpresent",
-        "principalisawsservice",
         "principalorgid",
         "principalorgpaths",
         "principalservicename",
@@ -67,7 +68,6 @@ ALWAYS_MISSING = frozenset(
         "sourceorgpaths",
         "sourcevpc",
         "sourcevpce",
-        "viaawsservice",
         "vpcsourceip",
     )
 )

@@ -124,7 +124,7 @@ def fault_of_variables(text: str) -> str:
     if variables.has_any(variables.VARIABLE.sub("", text)):
         return f"{shown(text)} has an incomplete variable: write it like ${{aws:username}}"
     for found in variables.VARIABLE.finditer(text):
-        key = found["key"]
+        key = found["key"].strip()
         if key.lower() == _MANY_VALUES:
             return f"{key} has several values, so it cannot be a variable"
         if key not in variables.CHARACTERS and (fault := _fault_of_key(key)):

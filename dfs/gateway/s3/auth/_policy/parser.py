@@ -30,7 +30,9 @@ _OF_BUCKETS = (*_OF_KEYS, "Principal", "NotPrincipal")
 _PRINCIPAL_KINDS = ("AWS", "CanonicalUser")
 _USER_ARN = re.compile(r"arn:aws:iam::(?:[^:*?]+:root|(?:\*|[^:*?]*):user/[^*?]+)")
 _BUCKET_START = re.compile(r"[a-z0-9.-]*(?:[*?]|\$\{)|[a-z0-9.-]+(?:/.|\Z)", re.DOTALL)
-_OTHER_SERVICES = ("admin:", "iam:", "kms:", "lambda:", "logs:", "sns:", "sqs:", "sts:get")
+_OF_OTHER_SERVICE = re.compile(
+    r"(?!arn:|aws:)(?:[a-z0-24-9]{3}|[a-z0-9-]{4,}):"
+)  # and no slip of s3
 _EXAMPLES = {"Principal": '{"AWS": "NAME"}', "Action": "s3:GetObject", "Resource": f"{ARN}photos/*"}
 
 Statement = dict[str, Any]
@@ -143,7 +145,9 @@ class _Reader:
     def _principals(self) -> Statement:
         if self._allows and "NotPrincipal" in self._given:
             self._note_lost_restriction("NotPrincipal is for a Deny")
-        return self._element("Principal", _fault_of_principal, values_of=_listed_principals)
+        return self._element(
+            "Principal", _fault_of_principal, _meant_principals, _listed_principals
+        )
 
     # -- actions and resources
 
@@ -193,6 +197,12 @@ class _Reader:
         if not isinstance(given, dict):
             self._note_lost_restriction("a Condition has operators, and they have keys")
             return {}
+        patterns = statement.get("Action", ["*"])
+        has_listing = any(
+            matches(pattern, action, fold=True)
+            for pattern in patterns
+            for action in actions.LISTINGS
+        )
         for operator, tests in given.items():
             if fault := conditions.fault_of_operator(operator):
                 self._note_lost_restriction(fault)
@@ -200,7 +210,7 @@ class _Reader:
                 self._note_lost_restriction(f"{operator} needs a key with its values")
             else:
                 for key, values in tests.items():
-                    if fault := self._fault_of_test(operator, key, values, statement):
+                    if fault := self._fault_of_test(operator, key, values, has_listing=has_listing):
                         self._note_lost_restriction(fault)
                         continue
                     understood.setdefault(operator, {})[key] = values
@@ -208,20 +218,22 @@ class _Reader:
                         self.faults.append(f"it can never apply, since no request has {key} here")
         return understood
 
-    def _fault_of_test(self, operator: str, key: str, values: Any, statement: Statement) -> str:
+    def _fault_of_test(self, operator: str, key: str, values: Any, *, has_listing: bool) -> str:
         if fault := conditions.fault_of_test(operator, key, values):
             return fault
-        meant = [one for action in statement.get("Action", "*") for one in actions.meant_by(action)]
-        if key.lower() in conditions.OF_LISTINGS and set(meant).isdisjoint(actions.LISTINGS):
+        if key.lower() in conditions.OF_LISTINGS and not has_listing:
             return f"only listings have {key}: for objects, put the prefix into the Resource"
         faults = (self._fault_of_variables(str(value)) for value in items(values))
         return next(filter(None, faults), "")
 
 
 def _similar_actions(action: str) -> list[str]:
-    if action.lower().startswith(_OTHER_SERVICES):
-        return []
-    return spelling.similar(action if ":" in action else f"s3:{action}", actions.TARGETS) or ["*"]
+    found = spelling.similar(action if ":" in action else f"s3:{action}", actions.TARGETS)
+    return found if found or _OF_OTHER_SERVICE.match(action) else ["*"]
+
+
+def _meant_principals(principal: str) -> list[str]:
+    return [] if "amazonaws.com" in principal else ["*"]  # Amazon's services send no requests here
 
 
 def _widened(resource: str, target: Target) -> str:

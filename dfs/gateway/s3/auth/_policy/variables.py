@@ -10,7 +10,7 @@ import re
 
 from dfs.gateway.s3.auth.policy_context import Context
 
-VARIABLE = re.compile(r"\$\{\s*(?P<key>[^{},']+?)\s*(?:,\s*'(?P<default>[^']*)'\s*)?\}")
+VARIABLE = re.compile(r"\$\{(?P<key>[^{},']++)(?:,\s*+'(?P<default>[^']*+)'\s*+)?\}")
 CHARACTERS = ("*", "?", "$")
 # Neither a request nor a policy can contain these lone surrogates.
 _WITHOUT_WILDCARDS = str.maketrans("*?", "\ud800\ud801")
@@ -29,7 +29,7 @@ def expanded(text: str, context: Context, *, is_pattern: bool) -> str | None:
     """None if a variable has no value."""
     parts, end = [], 0
     for found in VARIABLE.finditer(text):
-        key = found["key"].lower()
+        key = found["key"].strip().lower()
         value = key if key in CHARACTERS else next(iter(context.get(key, ())), found["default"])
         if value is None:
             return None
