@@ -220,8 +220,8 @@ def test_a_home_is_handed_over_unless_others_have_theirs_in_it(dfs: Dfs) -> None
 
 
 def test_a_new_key_says_when_it_renames_its_user(dfs) -> None:
-    assert dfs("s3", "key", "create", "--uid", 4741, "--name", "olga") == 0
-    assert dfs("s3", "key", "create", "--uid", 4741, "--email", "olga@a.test") == 0
+    assert dfs("s3", "key", "create", "--uid", 4897, "--name", "ottilie") == 0
+    assert dfs("s3", "key", "create", "--uid", 4897, "--email", "ottilie@a.test") == 0
     assert not dfs.err
-    assert dfs("s3", "key", "create", "--uid", 4741, "--name", "gallery") == 0
-    assert "the user olga is called gallery now" in dfs.err
+    assert dfs("s3", "key", "create", "--uid", 4897, "--name", "gallery") == 0
+    assert "the user ottilie is called gallery now" in dfs.err
