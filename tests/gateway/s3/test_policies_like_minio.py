@@ -131,12 +131,13 @@ def asks_for_a_missing_referer(policy, request):
     return not request.referer and any("Null" in condition for condition in conditions)
 
 
-@pytest.mark.long(covered_by="test_a_refusal_names_the_place_and_the_remedy")
-def test_thousands_of_requests_get_minios_answer(minio, tmp_path):
+@pytest.mark.long_except("20")
+@pytest.mark.parametrize("policies", [20, 400])
+def test_requests_get_minios_answer(minio, tmp_path, policies):
     random, same = Random(1), Counter()
     cases = [
         (draw_policy(random), [draw_request(random) for _ in range(REQUESTS_EACH)])
-        for _ in range(400)
+        for _ in range(policies)
     ]
     both = zip(cases, our_answers(tmp_path, cases), minios_answers(minio, cases), strict=True)
     for (policy, requests), ours, theirs in both:
@@ -146,5 +147,5 @@ def test_thousands_of_requests_get_minios_answer(minio, tmp_path):
         for request, our, their in zip(requests, ours, theirs, strict=True):
             assert our == their or asks_for_a_missing_referer(policy, request), (policy, request)
             same[our] += our == their
-    assert min(same[True], same[False]) > 500
-    assert same.total() > 2000
+    assert min(same[True], same[False]) > policies
+    assert same.total() > 5 * policies
