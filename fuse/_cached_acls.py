@@ -18,6 +18,8 @@ KEPT_S = 2.0  # at least, and at most twice as long
 
 
 class CachedAcls:
+    """`on_change` gets an inode and whether it is listed now."""
+
     def __init__(
         self,
         clock: Clock,
@@ -28,6 +30,7 @@ class CachedAcls:
         self._young: dict[int, None] = {}
         self._old: dict[int, None] = {}
         self._is_sweeping = False
+        self.on_change: Callable[[int, bool], None] = lambda _inode, _is_listed: None
 
     def __contains__(self, inode: int) -> bool:
         return inode in self._young or inode in self._old
@@ -38,19 +41,22 @@ class CachedAcls:
     def add(self, inode: int) -> None:
         self._old.pop(inode, None)
         self._young[inode] = None
+        self.on_change(inode, True)
         if not self._is_sweeping:
             self._is_sweeping = True
             self._start_soon(self._sweep)
 
     def forget(self, inode: int) -> None:
-        self._young.pop(inode, None)
-        self._old.pop(inode, None)
+        if inode in self:
+            self._young.pop(inode, None)
+            self._old.pop(inode, None)
+            self.on_change(inode, False)
 
     def invalidate(self, inode: int) -> None:
         """Do nothing if the inode is not listed."""
         if inode in self:
-            self.forget(inode)
             self._invalidate(inode)
+            self.forget(inode)
 
     async def _sweep(self) -> None:
         while self._young or self._old:

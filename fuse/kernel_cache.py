@@ -93,7 +93,7 @@ class KernelCache:
         self.is_closed: Callable[[int], bool] | None = None
         self._attributes: dict[int, float] = {}  # inode -> when its attributes expire
         self._attributes_max = EXPIRED_MAX  # from so many on, expired ones are dropped
-        self._acls = CachedAcls(env.clock, self.files.start_soon, self._invalidate_acls)
+        self.acls = CachedAcls(env.clock, self.files.start_soon, self._invalidate_acls)
         self._is_over = False
         self._checks_setattr = is_at_least(_CHECKS_SETATTR)
         self._lookups: dict[
@@ -168,7 +168,7 @@ class KernelCache:
     def note_acl(self, inode: int) -> None:
         """A request for one of the inode's ACLs is answered in this step."""
         if self._backend.trust_s(inode):
-            self._acls.add(inode)
+            self.acls.add(inode)
         else:
             self._invalidate_acls(inode)  # then the kernel does not keep this answer
 
@@ -271,7 +271,7 @@ class KernelCache:
                 self.generations.forgotten(inode)
                 self.files.forget(inode)
                 self._attributes.pop(inode, None)
-                self._acls.forget(inode)
+                self.acls.forget(inode)
 
     def removed(self, inode: int, failure: Failure) -> Attributes | None:
         """The last attributes of a removed directory; None if there are none.
@@ -371,7 +371,7 @@ class KernelCache:
         now = self._clock.monotonic()
         self._drop_old(now)
         cached = self._attributes.get(inode, now) > now or inode in self._names
-        return not self._is_over and (cached or inode in self._acls or self._backend.is_open(inode))
+        return not self._is_over and (cached or inode in self.acls or self._backend.is_open(inode))
 
     def inodes(self) -> Collection[int]:
         """The inodes of which the kernel may have cached anything."""
@@ -380,7 +380,7 @@ class KernelCache:
         now = self._clock.monotonic()
         self._drop_old(now)
         with_attributes = (inode for inode, until in self._attributes.items() if until > now)
-        return (*self._names, *with_attributes, *self._acls)
+        return (*self._names, *with_attributes, *self.acls)
 
     async def invalidate(self, changing: Collection[Changing]) -> None:
         """Return when the kernel has invalidated these rows.
@@ -403,7 +403,7 @@ class KernelCache:
             for rows in changing:
                 for name, until in names.get(rows.inode, ()):
                     nursery.start_soon(self._invalidate_name, rows, name, until)
-                self._acls.invalidate(rows.inode)
+                self.acls.invalidate(rows.inode)
                 if rows.inode in self._attributes:
                     until = self._attributes[rows.inode]
                     nursery.start_soon(self._invalidate_when_known, rows.inode, until)
@@ -518,8 +518,8 @@ class KernelCache:
         for inode in filter(self._backend.is_open, filter(chosen, self._lookups)):
             self.files.note_changed(inode)
         self.files.drop_soon(chosen)
-        for inode in list(filter(chosen, self._acls)):
-            self._acls.invalidate(inode)
+        for inode in list(filter(chosen, self.acls)):
+            self.acls.invalidate(inode)
         for place in names:
             self._drop_name(*place)
         self._attributes = {i: until for i, until in self._attributes.items() if not chosen(i)}

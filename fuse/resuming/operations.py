@@ -7,6 +7,7 @@ The facts:
     ("appended", INODE)           the number of the last request that appends, and where, or DONE
     ("failed", INODE)             data of an open file is lost, and no sync has reported that
     ("kept", INODE)               write-backs of mappings are answered, and not in the journal yet
+    ("acl", INODE)                the kernel may have cached an ACL, which does not expire
     ("exchanged", DIRECTORY)      the last request that exchanges a name of it, and its inode
     ("generation", DIRECTORY)     see `fuse.generations`
     ("creating", SLOT)            the last request with XATTR_CREATE for an inode of that slot
@@ -120,6 +121,9 @@ class ResumableOperations(Operations):
         for (inode,) in facts.keys("generation"):
             generations.numbers[inode] = facts.get(int, "generation", inode) or 0
         generations.on_change = lambda inode, number: facts.put(("generation", inode), number)
+        self._kernel_cache.acls.on_change = lambda inode, is_cached: facts.put(
+            ("acl", inode), is_cached or None
+        )
 
     def restore(self, number: int, file: OpenFile, flags: int) -> None:
         """Serve a handle of the last process again."""

@@ -146,8 +146,17 @@ class Resumed(Mounting):
     async def _when_started(self, *arguments: object) -> None:
         if not self._resends:
             threading.Thread(target=_refuse_earlier, args=(self._descriptor,), daemon=True).start()
+        await self.operations.started.wait()
+        self._invalidate_earlier_acls()
         await super()._when_started(lambda: None, None)
         self.kernel_cache.doubt_sizes()
+
+    def _invalidate_earlier_acls(self) -> None:
+        """They came under the last session's leases, so nobody would recall them."""
+        acls = self.kernel_cache.acls
+        for (inode,) in self._facts.keys("acl"):
+            acls.add(inode)
+            acls.invalidate(inode)
 
     async def _leave_on(self, stop: trio.Event) -> NoReturn:
         await stop.wait()

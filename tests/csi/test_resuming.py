@@ -18,8 +18,10 @@ from random import Random
 
 import pytest
 
+from dfs.namespace import acls
 from fuse.kernel import is_at_least
 from tests.csi.driver import MIB, NEEDS, Driver, pid_of
+from tests.support.syscalls import READ_BY_BOB, opened, refused
 from tests.waiting import pause, until
 
 pytestmark = NEEDS
@@ -68,6 +70,20 @@ def test_a_killed_process_leaves_files_locks_and_unwritten_data(driver: Driver) 
             fcntl.lockf(other, fcntl.LOCK_EX | fcntl.LOCK_NB)
     os.close(folder)
     assert pid_of(volume) != pid
+    driver.unpublish(id)
+
+
+def test_the_kernel_keeps_no_acl_that_a_killed_process_gave_it(driver: Driver) -> None:
+    volume = driver.publish(id := driver.create("acl"))
+    (volume / "folder").mkdir()
+    with opened(volume / "folder", os.O_RDONLY) as folder:
+        pid = pid_of(volume)
+        with refused(errno.ENODATA):
+            os.getxattr(folder, acls.DEFAULT)
+        os.kill(pid, signal.SIGKILL)
+        until(lambda: pid_of(volume) != pid)
+        os.setxattr(outside(driver, id) / "folder", acls.DEFAULT, READ_BY_BOB)
+        assert os.getxattr(folder, acls.DEFAULT) == READ_BY_BOB
     driver.unpublish(id)
 
 
