@@ -189,7 +189,13 @@ def _makes_the_folder(me: Program) -> None:
 
 
 def _removes_the_folder(me: Program) -> None:
-    shutil.rmtree(me.directory)
+    for entry in list(me.directory.iterdir()):  # of which there may be thousands
+        if entry.is_dir():
+            shutil.rmtree(entry)
+        else:
+            entry.unlink()
+        me.advance()
+    me.directory.rmdir()
 
 
 def _stacks(pid: int) -> str:
