@@ -58,6 +58,7 @@ nav:
       - operate/audit.md
       - operate/erasure.md
       - operate/security.md
+      - operate/access.md
       - operate/key-management.md
       - operate/tenants.md
       - operate/volumes.md

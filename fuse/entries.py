@@ -44,7 +44,7 @@ def entry_of(attributes: Attributes) -> pyfuse3.EntryAttributes:
     entry.st_nlink = attributes.nlink
     entry.st_uid = attributes.uid
     entry.st_gid = attributes.gid
-    if attributes.rdev and not stat.S_ISREG(attributes.mode):
+    if attributes.rdev and stat.S_IFMT(attributes.mode) not in (stat.S_IFREG, stat.S_IFDIR):
         entry.st_rdev = attributes.rdev
     entry.st_size = attributes.size_bytes
     entry.st_blksize = PREFERRED_IO_BYTES

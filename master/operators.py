@@ -45,6 +45,7 @@ from dfs.messages.erasure import ErasureStatus
 from dfs.messages.kms import GatewayKeys
 from dfs.messages.mirror import MirrorStatus
 from dfs.messages.search import SearchStatus
+from dfs.namespace import _gateway_notes
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import OURS
 from master.chunks import margins, repair_plan
@@ -173,6 +174,7 @@ class Operators:
             if heard
             else None,
             shard=shard_status(self._shared),
+            gateway_notes=_gateway_notes.read(self._tables),
         )
 
     def _servers(self, heard: Chunkservers | None) -> tuple[ServerStatus, ...]:

@@ -26,13 +26,22 @@ def restrict(nodes: Sequence[Node], caller: Credentials, managed: Container[int]
         if reason := _obstacle(node, caller):
             node.leave(reason)
         elif node.permissions and node.known.inode in managed:
-            node.permissions, node.problem = False, Reason.MANAGED
+            node.permissions = False
+            node.problem = node.problem if _is_only_closed(node) else Reason.MANAGED
         elif node.permissions and not _may_restore_permissions(node, caller):
             node.permissions, node.problem = False, Reason.NOT_OWNER
         if node.contents and not _may_change_name(node.target, node, caller):
             node.in_place = True
     _leave_databases(nodes)
     _leave_dependants(nodes)
+
+
+def _is_only_closed(node: Node) -> bool:
+    """Snapshots show a bucket's directory as closed to others, whatever its permissions were."""
+    frozen, present = node.frozen, node.present
+    if frozen is None or present is None or (frozen.uid, frozen.gid) != (present.uid, present.gid):
+        return False
+    return frozen.mode == present.mode & ~(stat.S_IRWXG | stat.S_IRWXO)
 
 
 def _obstacle(node: Node, caller: Credentials) -> Reason | None:

@@ -67,6 +67,7 @@ def judge(answers: Sequence[Answer]) -> Health:
         found += [*service_health.of_audit(status.audit), *service_health.of_search(status.search)]
         found += service_health.of_erasures(status.erasures)
         found += service_health.of_alerts(status)
+        found += (Finding(State.SAFE, code, text) for code, text in status.gateway_notes)
         for server in chunkservers.joined(status, repair):
             found += _server(server, is_stuck=bool(repair and repair.stuck))
     if view is not None:

@@ -105,6 +105,7 @@ SECTIONS: dict[str, dict[str, str]] = {
     "Keys, audit and erasure": {
         "key": "The cluster's keys: which process uses which.",
         "kms": "Keys that Vault or OpenBao wraps: add, rotate, status.",
+        "access": "Who may do what to a path, and what is open to everybody.",
         "audit": "Who did what to which path, when and from where.",
         "erase": "Remove a path or a person from the present and all history, for good.",
         "erasure": "What erasures have done, and what is left.",
@@ -124,7 +125,8 @@ PACKAGES = {
     "S3": "dfs.cli.operators",
     "In the browser": "dfs.cli.operators",
 }
-MODULES = {"class": "classes", "rewind": "_rewind"}  # where a module is not named like its command
+# Where a module is not named like its command.
+MODULES = {"access": "_access", "class": "classes", "rewind": "_rewind"}
 # The small installation has these sections.
 EVERYWHERE = ("Files, without a mount", "On a laptop", "The shell")
 # Commands with these words must survive SIGHUP. If such a word is only a file's name, that is

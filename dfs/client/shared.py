@@ -151,7 +151,7 @@ class Shared:
         updater = cache.updater
         updater.health.server_read_s = self.hedger.server_read_s
         self.sessions.on_cleaning = updater.clean
-        self.sessions.cleaned = lambda: updater.cleaned
+        self.sessions.cleaned = lambda: updater.confirmed
         return cache
 
     def _watch_servers(self) -> None:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
+from dfs.client._restoring import note_origin
 from dfs.client.paging import Pages
 from dfs.client.tree import Place, Tree, join, naming, require
 from dfs.errors import Failure, ignoring, os_failure, quoted
@@ -96,7 +97,8 @@ class TrashCan:
             files[now.inode] = ()
         for file, removed in files.items():
             with naming(path), _unless_closed():
-                found += await self._of(_Directory(file, removed), b"", path, evicted=evicted)
+                holder, place = _Directory(file, removed), directories[0].inode
+                found += await self._of(holder, b"", path, evicted=evicted, place=place)
         return sorted(found, key=lambda one: (-one.lost.lost_ns, -one.lost.id))
 
     async def below(self, path: bytes, *, recursive: bool) -> AsyncIterator[LostPath]:
@@ -180,7 +182,9 @@ class TrashCan:
         ask = partial(self._client.cluster_call, asked, may_last=True)
         with naming(place.path):
             answer: BroughtBack = await self._client.shared.quotas.patiently(ask)
-            return answer
+        if place.path != found.path:
+            await note_origin(self._client, asked)
+        return answer
 
     async def empty(self, path: bytes | None, *, recursive: bool = False) -> BroughtBack:
         """Purge what was lost in a directory, or also below it; None: the whole trash."""
@@ -251,9 +255,17 @@ class TrashCan:
         return found[:DIRECTORIES_MAX]
 
     async def _of(
-        self, directory: _Directory, name: bytes, path: bytes, *, evicted: bool = False
+        self,
+        directory: _Directory,
+        name: bytes,
+        path: bytes,
+        *,
+        evicted: bool = False,
+        place: int = 0,
     ) -> list[LostPath]:
-        asked = ListLost(directory.inode, self._caller, name, evicted=evicted, moved=True)
+        asked = ListLost(
+            directory.inode, self._caller, name, evicted=evicted, moved=True, place=place
+        )
         answer = await self._client.cluster_call(asked, LostNames)
         return [LostPath(path, directory.inode, lost, directory.removed) for lost in answer.lost]
 

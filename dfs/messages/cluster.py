@@ -481,6 +481,7 @@ class ClusterStatus(Message, tag=173):
     gateway_keys: tuple[GatewayKeys, ...] = ()  # from release 0.13.0 on
     erasures: ErasureStatus | None = None  # None: none is unfinished
     shard: ShardStatus | None = None  # None in a cluster that has neither shards nor a region
+    gateway_notes: tuple[tuple[str, str], ...] = ()  # code and sentence; from release 0.20.0 on
 
 
 class GetStateDigest(Message, tag=174):

@@ -158,6 +158,7 @@ class ErasurePlan(Message, tag=1434):
     source_digest: bytes = b""  # of what the other site has erased under this id
     references: tuple[Reference, ...] = ()  # a page of shard 0's, or those given that are erased
     staged: tuple[tuple[int, int], ...] = ()  # as in `Elsewhere`
+    cached_until_ns: int = 0  # for so long an edge cache may serve some of it
 
 
 class BeginErasure(Message, tag=1435):
@@ -202,6 +203,7 @@ class ErasureReport(Message, tag=1438):
     kept: tuple[KeptFile, ...] = ()
     kept_count: int = 0
     cleaning_ns: int = 0
+    cached_until_ns: int = 0  # as in `ErasurePlan`
 
     @property
     def is_pending(self) -> bool:

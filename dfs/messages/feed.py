@@ -35,7 +35,7 @@ class ChangedName(Message, tag=271):
 
     `inode` is then the one that it led to. Without a name it is an inode that has changed or is
     gone. `attributes` are those of an inode that exists. `entries` counts the names in it, if it is
-    a directory.
+    a directory. `gone_ns` is when a name went; 0 from leaders before 0.20.0.
     """
 
     directory: int
@@ -44,6 +44,7 @@ class ChangedName(Message, tag=271):
     gone: bool
     attributes: Attributes | None = None
     entries: int = 0
+    gone_ns: int = 0
 
 
 class Changed(Message, tag=272):

@@ -488,6 +488,17 @@ class SetBirthTimes(Message, tag=1740):
     times: tuple[tuple[int, int], ...]
 
 
+class ChargeDirectory(Message, tag=1800):
+    """Have a directory take so many more bytes, for data that is stored elsewhere on its behalf.
+
+    From level 19 on; not for credentials. The total never falls below 0. It counts for `du` and
+    for quotas, which do not refuse it. `Inode.rdev` has it exactly, and `Inode.blocks` rounded up.
+    """
+
+    inode: int
+    more_bytes: int
+
+
 Operation = (
     Create
     | MakeNode
@@ -514,6 +525,7 @@ Operation = (
     | MakeJunction
     | RemoveJunction
     | SetBirthTimes
+    | ChargeDirectory
 )
 
 
@@ -570,6 +582,7 @@ _OF_INODE = (
     InheritQuota,
     SetClass,
     SetBirthTimes,
+    ChargeDirectory,
 )
 _OF_NAME = (
     *CREATING,

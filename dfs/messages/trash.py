@@ -33,7 +33,7 @@ class ListLost(Message, tag=260):
     `evicted`: also names that are not kept any more, with the inode 0. `moved`: also versions that
     have followed their file from another directory, if the caller owns them or has lost them.
     `below`: only what was lost while the directory `place` was below that one, and from `since_ns`
-    on. `place` is `directory`, or the directory of that file.
+    on. `place` is `directory`, or the directory of that file. For a file, name it in any case.
     """
 
     directory: int

@@ -162,7 +162,8 @@ def _shown(found: Attributes) -> tuple[object, ...]:
     """A file may have further names outside of S3's old versions, so links are not counted."""
     size_bytes = 0 if stat.S_ISDIR(found.mode) else found.size_bytes
     owner = found.uid, found.gid, found.mode, found.acl
-    return owner, size_bytes, found.rdev, found.mtime_ns, found.flags & flags.KNOWN
+    device = 0 if stat.S_ISDIR(found.mode) else found.rdev  # see `ChargeDirectory`
+    return owner, size_bytes, device, found.mtime_ns, found.flags & flags.KNOWN
 
 
 async def _xattrs(client: Client, inode: int) -> dict[bytes, bytes]:

@@ -31,6 +31,7 @@ RULES: dict[type, Callable[[Rows, Any], Attributes | Done]] = {
     messages.RemoveDirectory: removal.remove_directory,
     messages.Rename: renaming.rename,
     messages.SetAttributes: attributes.set_attributes,
+    messages.ChargeDirectory: quotas.charge_directory,
     messages.SetBirthTimes: attributes.set_birth_times,
     messages.SetXattr: xattrs.set_xattr,
     messages.RemoveXattr: xattrs.remove_xattr,

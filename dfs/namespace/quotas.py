@@ -20,9 +20,16 @@ from itertools import islice
 from typing import NamedTuple
 
 from dfs.errors import Code, Failure
-from dfs.layout import ROOT_INODE
+from dfs.layout import BLOCK_BYTES, FILE_MAX_BYTES, ROOT_INODE
 from dfs.messages.common import Done
-from dfs.messages.operations import InheritQuota, QuotaState, SetQuota, TemporaryStep
+from dfs.messages.operations import (
+    ChargeDirectory,
+    InheritQuota,
+    QuotaState,
+    SetQuota,
+    TemporaryStep,
+)
+from dfs.namespace.flags import JUNCTION
 from dfs.namespace.records import Inode, decode_index, key2
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
@@ -102,6 +109,17 @@ def set_quota(rows: Rows, operation: SetQuota) -> Done:
     if directory.quota != quota:
         directory.quota = quota
         rows.changed(directory)
+    return Done()
+
+
+def charge_directory(rows: Rows, operation: ChargeDirectory) -> Done:
+    """See `ChargeDirectory`. No time changes."""
+    directory = rows.inode(operation.inode)
+    if not stat.S_ISDIR(directory.mode) or directory.flags & JUNCTION:
+        raise refusal(errno.ENOTDIR, f"charge for inode {directory.number}")
+    directory.rdev = min(max(directory.rdev + operation.more_bytes, 0), FILE_MAX_BYTES)
+    directory.blocks = -(-directory.rdev // BLOCK_BYTES)
+    rows.changed(directory)
     return Done()
 
 

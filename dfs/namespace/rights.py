@@ -14,6 +14,7 @@ from dfs.layout import ROOT_INODE
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.credentials import Credential
 from dfs.messages.operations import (
+    ChargeDirectory,
     InheritQuota,
     MakeJunction,
     Operation,
@@ -103,7 +104,7 @@ def check_writable(credential: Credential) -> None:
 def check_operation(credential: Credential, operation: Operation) -> None:
     """Raise EROFS or EPERM for an operation that the credential allows on no inode."""
     check_writable(credential)
-    if isinstance(operation, (SetQuota, InheritQuota, SetClass)):
+    if isinstance(operation, (SetQuota, InheritQuota, ChargeDirectory, SetClass)):
         raise insufficient(credential, "change quotas or storage classes")
     if isinstance(operation, SetBirthTimes):
         raise insufficient(credential, "change birth times")

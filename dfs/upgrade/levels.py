@@ -67,6 +67,7 @@ LEVELS = (
     Level("0.19.0", 4),
     Level("0.19.0", 4),
     Level("0.19.0", 4),
+    Level("0.20.0", 4),
 )
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
 RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
@@ -102,6 +103,7 @@ GATEWAY_LIMITS = 16  # the level of links that are cached or limited, and of rat
 LAST_DELETION = 17  # the level from which the trash does not thin out the last deletion of a name
 ERASED_BACKUPS = 17  # the level from which an erasure takes versions with the names of backups
 WEBDAV_NOTES = 18  # the level from which an erasure drops WebDAV's notes in read-only folders
+ACCESS_RULES = 19  # the level of `ChargeDirectory`, revoked temporary keys, and short names of keys
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -144,7 +144,8 @@ class _Pass:
             yield from contents.check_xattrs(number, inode, xattrs.take(number))
         if stat.S_ISLNK(own.mode) or targets.at == number:
             yield from contents.check_target(number, inode, targets.take(number))
-        if own.extents or own.blocks or chunks.at == number:
+        has_blocks = own.blocks and not stat.S_ISDIR(own.mode)  # see `ChargeDirectory`
+        if own.extents or has_blocks or chunks.at == number:
             yield from extents.check(number, inode, chunks.take(number))
         if own.contents or inline.at == number:
             yield from contents.check_contents(number, inode, self._measured(inline.take(number)))

@@ -14,9 +14,10 @@ from itertools import product
 from dfs.chunk import item_sets
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages.erasure import Reason, names_in
+from dfs.namespace import _restored_from
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import Extent, Inode, decode_blob, is_identity_key, key, key_number
-from dfs.namespace.tables import EXTENTS, INODES, SYMLINKS, Readable
+from dfs.namespace.tables import EXTENTS, INODES, SYMLINKS, XATTRS, Readable
 from master.erasure.names import History, every_value, paced, paged
 from master.erasure.selection import Selection
 from master.state import packs, past, trash
@@ -61,6 +62,17 @@ async def add_related(history: History, selection: Selection, identities: set[in
     for inode in versions:
         if inode not in selection.taken:
             selection.kept.setdefault(inode, Reason.VERSION)
+
+
+async def add_restored(tables: Readable, selection: Selection) -> None:
+    """Add what was restored from an erased path to another one."""
+    spots = (*selection.spots, *(name.spot for name in selection.earlier))
+    origins = {_restored_from.encode(*spot) async for spot in paced(spots)}
+    async for at, value in every_value(tables, XATTRS):
+        if at[8:] == _restored_from.NAME:
+            origin = bytes(decode_blob(value))
+            if origin in origins or _restored_from.holder_in(origin) in selection.taken:
+                selection.kept.setdefault(key_number(at), Reason.VERSION)
 
 
 def add_other_spellings(history: History, selection: Selection, paths: Iterable[bytes]) -> None:

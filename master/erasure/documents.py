@@ -234,6 +234,9 @@ class Finder:
     def _filter(self, folder: str, name: str, change: Callable[[Any], object]) -> None:
         self._cleanup.changes.append(partial(self._folders.of(folder).change, name, change))
 
+    def ends_share(self, id: str) -> bool:
+        return id in self._ended[SHARES]
+
     def is_erased(self, one: Reference) -> bool:
         """Answer a reference of shard 0 to this shard."""
         if one.asked == Asked.NAME:

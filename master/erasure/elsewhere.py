@@ -26,6 +26,10 @@ class OtherShards:
         self._asked: dict[Reference, None] = {}
         self.staged = dict.fromkeys(found.staged if found else ())  # in any shard
 
+    @property
+    def are_asked(self) -> bool:
+        return self._found is not None
+
     def have(self, inode: int) -> bool:
         return inode != 0 and self._own == 0 and shard_of(inode) != 0
 

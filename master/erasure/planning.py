@@ -34,7 +34,7 @@ from dfs.messages.shards import Hold
 from dfs.namespace import snapshot_inodes
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.tables import Readable
-from master.erasure import copies
+from master.erasure import _edge_caches, copies
 from master.erasure._same_contents import with_same_contents
 from master.erasure._saved_over import possible_backups
 from master.erasure.documents import Cleanup, Finder, Folders
@@ -46,6 +46,7 @@ from master.shared import Shared
 from master.state import past, volume_holds, volumes
 from master.state.erasure import records
 from master.state.mirror.records import is_mirror
+from master.state.quotas import EXEMPT_PURPOSE
 from master.tables import SETTINGS
 
 MAGIC, VERSION = "dfs-erasure", 1
@@ -122,7 +123,7 @@ def _is_in_old_copy(tables: Readable, inode: int) -> bool:
 
 @asynccontextmanager
 async def open_planner(shared: Shared) -> AsyncIterator[Planner]:
-    async with open_own_client(shared, "erasure", PATIENCE_S) as client:
+    async with open_own_client(shared, EXEMPT_PURPOSE, PATIENCE_S) as client:
         with damage_as_failure():
             yield Planner(shared, Folders(shared.env, client, History(shared.tables)))
 
@@ -164,6 +165,7 @@ class Planner:
         await copies.add_related(self.history, selection, identities)
         for inode in await with_same_contents(self.history, self.folders.files, selection.taken):
             selection.kept.setdefault(inode, Reason.VERSION)
+        await copies.add_restored(self._tables, selection)
         copies.add_other_spellings(self.history, selection, scope.paths)
         if person is not None:
             await copies.add_owned(self.history, selection, person.uid)
@@ -220,4 +222,11 @@ class Planner:
             kept=await described(history, selection.kept, leaving),
             kept_count=len(selection.kept),
             refusal=await self.refusal(selection),
+            cached_until_ns=await _edge_caches.served_until_ns(
+                self.folders,
+                selection,
+                plan.finder,
+                self._shared.raft.clock.now_ns(),
+                reaches_others=plan.others.are_asked,
+            ),
         )

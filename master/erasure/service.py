@@ -38,6 +38,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import NUMBER_END, key, key_number
 from dfs.rpc import Handlers, Request
 from dfs.rpc.service import at_work
+from dfs.upgrade.levels import ACCESS_RULES
 from master.connections import required
 from master.erasure import planning, report
 from master.erasure.cleaning import PLACES, Cleaner, Parts
@@ -178,6 +179,7 @@ class ErasureService:
         events = RecordEvents(
             key(asked.token), asked.via, (Event(asked.uid, "erase", detail=what),)
         )
+        cached_until_ns = max(plan.cached_until_ns, before.cached_until_ns if before else 0)
         erasure = Erasure(
             id=id,
             number=before.number if before else asked.token,
@@ -192,6 +194,7 @@ class ErasureService:
             source_digest=plan.source_digest,
             audit_days=self._audit_days(),
             elsewhere=asked.plan.elsewhere,
+            cached_until_ns=cached_until_ns if level_at_least(self._tables, ACCESS_RULES) else 0,
         )
         await self._ledger.commit(PutErasure(erasure, events))
         log.info("%s: erasure %s has begun", self._env.name, what)
@@ -252,6 +255,7 @@ class ErasureService:
             places=tuple(report.places_of(self._tables, erasure, waits)),
             kept_count=erasure.kept,
             cleaning_ns=self._due_ns(erasure) if is_resting else 0,
+            cached_until_ns=erasure.cached_until_ns,
         )
 
     def _due_ns(self, erasure: Erasure) -> int:

@@ -150,7 +150,8 @@ class FeedReader:
             return self._inode(0, b"", number)
         entry = self._tables.get(DENTRIES, change.thing[1:])
         if entry is None:
-            return ChangedName(number, change.thing[9:], change.inode, True)
+            gone_ns = feed.gone_ns(self._tables, change.thing)
+            return ChangedName(number, change.thing[9:], change.inode, True, gone_ns=gone_ns)
         return self._inode(number, change.thing[9:], decode_entry(entry)[0])
 
     def _inode(self, directory: int, name: bytes, number: int) -> ChangedName:

@@ -31,6 +31,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.quotas import PROMISED
 from dfs.namespace.records import FIRST_COOKIE, NUMBER_END, Inode, decode_entry, key, range_of
 from dfs.namespace.tables import DENTRIES
+from master.history._private import Sight, sight
 from master.history._restore_names import RestoreNames
 from master.history.restore_choice import Choice, Scope, choose, is_needed
 from master.state import trash
@@ -58,6 +59,7 @@ class StepWork:
     before_ns: list[int] = field(default_factory=list)  # when names went shortly before the tree
     waits_for_quota: bool = False
     _meanings: RestoreNames = field(init=False)
+    _sight: Sight = field(init=False)
 
     def __post_init__(self) -> None:
         self._meanings = RestoreNames(self.tables, self.asked)
@@ -88,6 +90,7 @@ class StepWork:
         if directory is None or not directory.nlink:
             self.missing.append(Missing(b"", Why.REFUSED, errno.ENOENT))
             return [], None
+        self._sight = sight(self.tables, self.asked.caller, step.directory, step.source)
         tree = Restored(*step.tree) if len(step.tree) == len(Restored._fields) else None
         scope = Scope(tree, self.asked.since_ns, self.asked.removed_only)
         plan = self._plan_names if step.phase == Phase.NAMES else self._plan_entries
@@ -230,7 +233,7 @@ class StepWork:
             self.before_ns.append(lost.lost_ns)
 
     def _may_see(self, lost: Lost) -> bool:
-        is_within = lost.lost_ns >= self.asked.earliest_ns
+        is_within = lost.lost_ns >= self.asked.earliest_ns and self._sight.includes(lost)
         return is_within and may_see(self.tables, lost, self.asked.caller)
 
     def _born_ns(self, number: int) -> int:

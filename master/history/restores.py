@@ -33,6 +33,7 @@ from dfs.messages.trash import (
 )
 from dfs.rpc import Handlers, Request
 from dfs.rpc.service import at_work
+from master.history._private import sight
 from master.history.restore_choice import Scope
 from master.history.restore_steps import Restoring, StepWork, inode_at
 from master.leases.leases import Leases
@@ -72,7 +73,9 @@ class Restores:
     async def _bring_back(self, request: Request) -> BroughtBack:
         asked: BringBack = request.message
         versions = trash.of_name(self._tables, asked.directory, asked.name)
-        if (lost := dict(versions).get(asked.id)) is not None:
+        holders = (asked.directory,) if asked.name else (asked.directory, asked.to_directory)
+        visible = sight(self._tables, asked.caller, *holders)
+        if (lost := dict(versions).get(asked.id)) is not None and visible.includes(lost):
             await self._restore_one(asked, lost)
             asked = replace(asked, inode=lost.inode, lost_ns=lost.lost_ns)
         elif not self._is_back(asked):  # a leader may have begun this, and then lost its leadership

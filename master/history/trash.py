@@ -41,6 +41,7 @@ from dfs.namespace.queries import find_inode
 from dfs.namespace.records import NUMBER_END, TIME_MAX_NS, Inode, key, key_number
 from dfs.rpc import Handlers, Request
 from master.chunks.servers import Chunkservers
+from master.history._private import Sight, sight
 from master.history.restore_steps import Restoring as Restoring
 from master.history.restore_steps import entries, may_see
 from master.history.restores import Restores
@@ -117,7 +118,8 @@ class Trash:
         for name, file in page:
             versions = [] if file.parent else trash.of_name(self._tables, file.number, b"")
             if versions and may(file, asked.caller, READ):
-                shown = self._showing(ListLost(file.number, asked.caller, moved=True))
+                of_file = ListLost(file.number, asked.caller, moved=True, place=asked.directory)
+                shown = self._showing(of_file)
                 found += (replace(one, file=file.number) for one in shown(name, versions))
         return LostNames(tuple(found), len(page) < PAGE, page[-1][0] if page else b"")
 
@@ -125,10 +127,12 @@ class Trash:
         """Return a filter for the records of a name that were requested, and may be seen."""
         extension = trees.extension(self._tables, asked.directory)
         since_ns = max(asked.since_ns, self._arrived_ns(asked))
+        visible = sight(self._tables, asked.caller, asked.directory, asked.place)
 
         def shown(name: bytes, versions: list[Found]) -> Iterable[LostName]:
             for id, lost in versions:
-                if lost.lost_ns >= since_ns and self._is_shown(asked, name, lost):
+                is_within = lost.lost_ns >= since_ns and visible.includes(lost)
+                if is_within and self._is_shown(asked, name, lost):
                     yield from self._listed(asked, name, (id, lost), extension.end_of(id, lost))
 
         return shown
@@ -180,7 +184,7 @@ class Trash:
     async def _show(self, request: Request) -> Done:
         asked: ShowLost = request.message
         lost = dict(trash.of_name(self._tables, asked.directory, asked.name)).get(asked.id)
-        if lost is None:
+        if lost is None or not sight(self._tables, asked.caller, asked.directory).includes(lost):
             raise os_failure(errno.ENOENT, f"name {asked.name!r} is not in the trash any more")
         self._require(lost.inode, asked.caller, READ)
         if trash.is_kept(self._tables, lost.inode):
@@ -266,10 +270,10 @@ class Trash:
     async def _empty_below(self, request: Request) -> int:
         """Purge what a directory and its files have lost, and what removed directories had."""
         top, caller = request.message.directory, request.message.caller
-        forgotten = 0
+        forgotten, visible = 0, sight(self._tables, caller, top)
         async for inodes in self._inodes_in(top):
             mine = (inode.number for inode in inodes if _may_write(inode, caller))
-            forgotten += await self._purge(request, self._contents_of(mine))
+            forgotten += await self._purge(request, self._contents_of(mine, visible))
         return forgotten + await self._purge_trees(request, [top], caller)
 
     async def _purge_named(self, request: Request) -> BroughtBack:
@@ -322,16 +326,17 @@ class Trash:
 
         `only_last`: a file that still has a name keeps its earlier contents.
         """
+        visible = sight(self._tables, caller, directory)
         names = {
             key(directory) + name + b"\0" + key(id): lost.inode
             for name, versions in page
             for id, lost in versions
-            if self._may_purge(directory, lost, caller)
+            if visible.includes(lost) and self._may_purge(directory, lost, caller)
         }
         files = (n for n in dict.fromkeys(names.values()) if self._is_given_up(n, names, caller))
         if only_last:
             files = (n for n in files if not ((inode := self._inode(n)) and inode.nlink))
-        return [*self._contents_of(files), *names]
+        return [*self._contents_of(files, visible), *names]
 
     def _is_given_up(self, file: int, purged: Container[bytes], caller: Credentials) -> bool:
         """Whether the caller may write the file, or only the records in `purged` lead to it."""
@@ -341,10 +346,15 @@ class Trash:
         names = trash.records_of(self._tables, file, AT_ONCE + 1)
         return not inode.nlink and all(at in purged for at in names)
 
-    def _contents_of(self, files: Iterable[int]) -> list[bytes]:
+    def _contents_of(self, files: Iterable[int], visible: Sight) -> list[bytes]:
         """Return the records of what these files had before they were emptied."""
         found = ((file, trash.of_name(self._tables, file, b"", notes=True)) for file in files)
-        return [key(file) + b"\0" + key(id) for file, versions in found for id, _ in versions]
+        return [
+            key(file) + b"\0" + key(id)
+            for file, versions in found
+            for id, lost in versions
+            if visible.includes(lost)
+        ]
 
     def _may_purge(self, directory: int, lost: Lost, caller: Credentials) -> bool:
         """Whether the caller could have removed that name, with all that was in it."""

@@ -96,7 +96,7 @@ class Validation:
                 self._renamed[child] = None
 
     def _check_inode(self, inode: Inode, before: Inode | None) -> None:
-        has_data = inode.extents or inode.blocks or inode.contents
+        has_data = inode.extents or _own_blocks(inode) or inode.contents
         if has_data and not stat.S_ISREG(inode.mode):
             raise _wrong(inode.number, "has data, but is no file")
         if not stat.S_ISDIR(inode.mode):
@@ -172,8 +172,13 @@ def _own_counts(inode: Inode, *, is_kept: bool) -> Counts:
         counts[number, "attribute bytes"] = -inode.xattr_values_bytes
         counts[number, "targets"], counts[number, "contents"] = -is_link, -inode.contents
         counts[number, "target bytes"] = -inode.size_bytes * is_link
-        counts[number, "chunks"], counts[number, "blocks"] = -inode.extents, -inode.blocks
+        counts[number, "chunks"], counts[number, "blocks"] = -inode.extents, -_own_blocks(inode)
     return counts
+
+
+def _own_blocks(inode: Inode) -> int:
+    """Those of a directory are only charged to it (`ChargeDirectory`)."""
+    return 0 if stat.S_ISDIR(inode.mode) else inode.blocks
 
 
 def _wrong(inode: int, what: str) -> Failure:

@@ -97,6 +97,12 @@ def since(tables: Tables, number: int, limit: int) -> list[Change]:
     ]
 
 
+def gone_ns(tables: Tables, thing: bytes) -> int:
+    """Return when the thing went; 0 if it has not."""
+    stored = tables.get(SETTINGS, BY_THING + thing) or b""
+    return int.from_bytes(stored[9:], "big")
+
+
 def oldest_gone(tables: Tables, limit: int, before_ns: int = 2**64 - 1) -> tuple[bytes, ...]:
     """Return the keys of up to `limit` entries of what went before that time, for `PruneFeed`."""
     found = tables.scan(SETTINGS, GONE, GONE + key(max(0, before_ns)))

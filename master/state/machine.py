@@ -191,7 +191,7 @@ def _perform(
             transaction.check_rows(rows)
         if ops.reassigns(operation):
             _quota_moves.check(transaction.tables, rows, operation, transaction.sender)
-        elif not transaction.is_answered:
+        elif not transaction.is_answered and type(operation) is not ops.ChargeDirectory:
             quotas.check(transaction, rows)
     except Failure as failure:
         return _refused(failure)

@@ -20,6 +20,7 @@ from dfs.namespace.records import NUMBER_END, Inode, key
 from dfs.namespace.refusals import refusal
 from dfs.namespace.rows import Rows
 from dfs.namespace.tables import INODES
+from dfs.upgrade.levels import ACCESS_RULES
 from master import tables as names
 from master.state import _temporary_quotas, effects, quota_use, volumes
 from master.state.quota_use import Quota
@@ -27,14 +28,24 @@ from master.state.transaction import Transaction
 from master.tables import Tables
 
 ESTIMATE_ERROR_BYTES = 4 << 20  # writes to chunks may use more than their client has reserved
+EXEMPT_PURPOSE = "erasure"  # of `master.own_client`; from level 19 on
 MORE_OF_FREE = 8  # beyond its need, a session gets at most 1/8 of the free quota
 
 
 def check(transaction: Transaction, rows: Rows) -> None:
     """Raises EDQUOT if the changes of an operation would exceed a quota."""
     for use in uses_of(transaction.tables, rows):
-        if use.files > 0 or use.bytes > 0:
+        if (use.files > 0 or use.bytes > 0) and not _is_exempt(transaction):
             _remaining(transaction.tables, use)
+
+
+def _is_exempt(transaction: Transaction) -> bool:
+    """An erasure rewrites records of the gateways, which count against a quota on the root."""
+    sender = transaction.sender if transaction.level >= ACCESS_RULES else 0
+    session = transaction.find_session(sender) if sender else None
+    if session is None or not session.client.startswith(f"{EXEMPT_PURPOSE}, "):
+        return False
+    return transaction.check_rows is None  # which a credential's session has
 
 
 def uses_of(tables: Tables, rows: Rows) -> list[Use]:
@@ -105,7 +116,10 @@ def reserve_quota(transaction: Transaction, operation: TakeRoom) -> RoomTaken:
         some = (files, size) if files or size else None
         quota_use.give_back(transaction, transaction.sender, operation.quota, some)
         return RoomTaken(0, 0)
-    left = _remaining(transaction.tables, Use(operation.quota, files, size))
+    wanted = (
+        Use(operation.quota, 0, 0) if _is_exempt(transaction) else Use(operation.quota, files, size)
+    )
+    left = _remaining(transaction.tables, wanted)
     files += min(more_files, left.files // MORE_OF_FREE)
     size += min(more_bytes, left.bytes // MORE_OF_FREE)
     if quota_use.find(transaction.tables, operation.quota) is not None:

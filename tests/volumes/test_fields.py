@@ -44,7 +44,8 @@ async def test_every_message_has_a_rule_and_every_field_a_kind(rig: Rig):
     at_leader = roles.ALLOWED[Role.VOLUME].intersection(leadership._handlers)
     assert at_leader == set(leadership.access.rules) <= set(fields.FIELDS)
     refused = {ops.SetQuota, ops.InheritQuota, ops.SetClass, ops.MakeJunction, ops.RemoveJunction}
-    assert set(get_args(ops.Operation)) - set(fields.FIELDS) == refused | {ops.SetBirthTimes}
+    refused |= {ops.SetBirthTimes, ops.ChargeDirectory}
+    assert set(get_args(ops.Operation)) - set(fields.FIELDS) == refused
     for message, kinds in fields.FIELDS.items():
         assert sorted(kinds) == sorted(message.__struct_fields__), message
         sessions = [name for name, kind in kinds.items() if kind is fields.SESSION]

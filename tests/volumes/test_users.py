@@ -86,6 +86,7 @@ async def test_root_of_a_volume_changes_no_limits_and_no_records_of_gateways(rig
         ops.InheritQuota(rig.ours, 0, 9),
         ops.SetBirthTimes(rig.ours, ((rig.ours, 0),)),
         ops.SetClass(rig.ours, 0, ROOT),
+        ops.ChargeDirectory(rig.ours, -1),
     ):
         assert await outcome(raw.submit(operation)) == "EPERM"
     await raw.submit(ops.SetXattr(rig.ours, b"trusted.overlay.opaque", b"y", 0, ROOT))

@@ -19,6 +19,7 @@ from dfs.cli.target import CommandSession
 from dfs.client.snapshots import has_level
 from dfs.gateway.accounts.registry import Registry, refusal
 from dfs.gateway.common import _rates
+from dfs.gateway.common._cache_limit import CacheLimits
 from dfs.gateway.common._rates import LIMIT_MAX, UNLIMITED, RateLimiter, Rates
 from dfs.gateway.s3.auth._key_ring import KeyRing
 from dfs.gateway.s3.errors import S3Error
@@ -183,6 +184,30 @@ async def limit_link(
     output.result(terms.as_json(), [text], as_json)
 
 
+@click.command("cache-limit")
+@managing
+@click.argument("time", type=Seconds(min=0, max=CACHE_MAX_S), required=False)
+@click.option("--none", "removes", is_flag=True, help="Remove the limit.")
+@_json_option
+async def limit_caches(
+    session: CommandSession, _registry: Registry, time: float | None, removes: bool, as_json: bool
+) -> None:
+    """Let shared caches keep links and public S3 objects for at most TIME; 0 forbids it.
+
+    It overrides the times of links, buckets and objects. What caches have already stays there.
+    """
+    if removes and time is not None:
+        raise click.UsageError("Give either TIME or --none.")
+    limits = CacheLimits(session.env, session.client)
+    if removes or time is not None:
+        await limits.set(None if time is None else int(time))
+    seconds = await limits.seconds()
+    text = (
+        "there is no limit" if seconds is None else f"caches keep answers for at most {seconds} s"
+    )
+    output.result({"cache_limit_s": seconds}, [text], as_json)
+
+
 @click.command("cache")
 @managing
 @click.argument("name")
@@ -202,6 +227,9 @@ async def cache_bucket(
         bucket = await buckets.find(name)
         if time is not None:
             await _must_have_level(session)
+            limits = CacheLimits(session.env, session.client)
+            old_s = bucket.settings.get(_CACHE_SETTING, 0)
+            await limits.note_shortened(bucket.directory, old_s=old_s, new_s=int(time))
             setting = {_CACHE_SETTING: int(time)}
             bucket = await buckets.change(name, lambda one: one.settings.update(setting))
     except S3Error as error:

@@ -70,6 +70,13 @@ def plan_lines(paths: Sequence[bytes], plan: ErasurePlan) -> Iterator[str]:
     if plan.kept:
         yield "to keep:"
         yield from _kept_lines(plan.kept, plan.kept_count)
+    yield from _cache_lines(plan.cached_until_ns)
+
+
+def _cache_lines(until_ns: int) -> Iterator[str]:
+    if until_ns:
+        until = output.timestamp(until_ns)
+        yield f"an edge cache or CDN may serve public files of it until {until}: purge that cache"
 
 
 def cleaning_lines(report: ErasureReport) -> list[str]:
@@ -87,6 +94,7 @@ def report_lines(report: ErasureReport) -> Iterator[str]:
     ]
     yield from table(rows)
     yield from cleaning_lines(report)
+    yield from _cache_lines(report.cached_until_ns)
     if report.kept:
         yield "kept:"
         yield from _kept_lines(report.kept, report.kept_count)
@@ -122,6 +130,7 @@ def plan_json(paths: Sequence[bytes], plan: ErasurePlan) -> dict[str, Any]:
         "earlier_count": plan.earlier_count,
         **_kept_json(plan.kept, plan.kept_count),
         "refusal": plan.refusal or None,
+        "cached_until_ns": plan.cached_until_ns or None,
     }
 
 
@@ -131,6 +140,7 @@ def report_json(report: ErasureReport) -> dict[str, Any]:
         "state": state_of(report),
         "begun_ns": report.begun_ns,
         "cleaning_ns": report.cleaning_ns or None,
+        "cached_until_ns": report.cached_until_ns or None,
         **_amount_json(report.amount),
         "places": [
             {"place": one.place.value, "state": _word(one.outcome), "text": one.text}

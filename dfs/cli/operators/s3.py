@@ -11,15 +11,15 @@ from functools import partial
 from pathlib import PurePosixPath
 
 import click
-from msgspec.structs import replace
 
 from dfs.cli import output
 from dfs.cli.numbers import Seconds
-from dfs.cli.operators import _gateway_limits
+from dfs.cli.operators import _gateway_limits, _s3_access
 from dfs.cli.operators.accounts import registry_of
 from dfs.cli.operators.gateways import certificate_of, gateway_options, networks, run_gateway
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, Target, cluster_options, in_session
+from dfs.client.shards.isolation import unless_away
 from dfs.config import text_file, units
 from dfs.errors import Code, Failure
 from dfs.gateway.accounts.accounts import Account
@@ -27,9 +27,13 @@ from dfs.gateway.accounts.registry import refusal
 from dfs.gateway.people._own_keys import OwnKeys
 from dfs.gateway.s3.auth._key_policies import buckets_left_open
 from dfs.gateway.s3.auth._key_ring import KeyRing, Limits, StoredKey, expiry_ns
+from dfs.gateway.s3.auth._policy.texts import of_bucket
+from dfs.gateway.s3.auth._session_tokens import looks_temporary
 from dfs.gateway.s3.auth.accounts import follow
-from dfs.gateway.s3.auth.keys import Identity, Key, Keys, User, is_key_name
+from dfs.gateway.s3.auth.keys import Identity, Key, Keys, User, is_key_name, switched
 from dfs.gateway.s3.errors import S3Error
+from dfs.gateway.s3.store._access_settings import STRICT
+from dfs.gateway.s3.store._upkeep import Upkeep
 from dfs.gateway.s3.store.buckets import Buckets
 from dfs.gateway.s3.store.notifications import Notices, Webhook
 from dfs.http.proxies import Network, Proxies
@@ -108,6 +112,10 @@ _RENAMED = (
     "warning: the user {old} is called {new} now, with all keys, so policies that name {old} no"
     " longer apply. --label names a key; `--name {old}` restores the user's name"
 )
+_NOT_THEIRS = (
+    "warning: the bucket {name} belongs to uid {owner}, and --bucket grants nothing. Make the key"
+    " with `--uid {owner}`, or have the bucket's policy admit this user"
+)
 _LEFT_OPEN = (
     "warning: unlike in MinIO, the Deny for {arn}/* does not cover listings or settings."
     " For that, make a key whose Deny also names {arn}"
@@ -120,6 +128,8 @@ def key_group() -> None:
 
 
 key_group.add_command(_gateway_limits.limit_key)
+key_group.add_command(_s3_access.import_keys)
+key_group.add_command(_s3_access.revoke_key)
 
 
 @key_group.command("create")
@@ -158,7 +168,8 @@ async def create_command(
     """
     _must_be_root(session)
     if access_key and not is_key_name(access_key):
-        raise click.UsageError("An access key has 16 to 128 letters and digits.")
+        text = "An access key has 3 to 128 letters, digits and ._@+-, and begins with one of the"
+        raise click.UsageError(f"{text} first two kinds, but not with `limited-`.")
     owner = session.caller.uid if uid is None else uid
     group = gid if gid is not None else session.caller.gid if uid is None else owner
     key = Key(secret_key, owner, group, created_ns=session.env.clock.wall_ns())
@@ -185,12 +196,22 @@ async def create_command(
         output.remark(_RENAMED.format(old=old_name, new=user.name))
     for arn in buckets_left_open(limits.policy) if limits.policy else ():
         output.remark(_LEFT_OPEN.format(arn=arn))
+    await _warn_of_closed_buckets(session, key, buckets)
     secrets = {"access_key": made, "secret_key": key.secret, "uid": owner}
     lines = [f"access key  {made}", f"secret key  {key.secret}"]
     if limits.expires_ns:
         secrets["expires"] = output.timestamp(limits.expires_ns)
         lines.append(f"expires     {secrets['expires']}")
     output.result(secrets, lines, as_json)
+
+
+async def _warn_of_closed_buckets(
+    session: CommandSession, key: Key, names: tuple[str, ...]
+) -> None:
+    for name in names if key.uid else ():
+        bucket = await Buckets(session.env, session.client).documents.read(name)
+        if bucket and not bucket.as_mounted and bucket.owner != key.uid and not bucket.policy:
+            output.remark(_NOT_THEIRS.format(name=name, owner=bucket.owner))
 
 
 def _ring_of(session: CommandSession) -> KeyRing:
@@ -283,6 +304,7 @@ def _key_fields(stored: StoredKey, user: str, now_ns: int) -> dict[str, object]:
         "buckets": limits.buckets,
         "read_only": limits.read_only,
         "policy": json.loads(limits.policy) if limits.policy else None,
+        "policy_fault": limits.fault or None,
     }
 
 
@@ -291,7 +313,7 @@ def _limits_text(limits: Limits, now_ns: int) -> str:
     if limits.read_only:
         texts.append("read-only")
     if limits.policy:
-        texts.append("policy")
+        texts.append(f"policy (not understood: {limits.fault})" if limits.fault else "policy")
     if limits.expires_ns:
         word = "expired" if limits.has_expired(now_ns) else "until"
         texts.append(f"{word} {output.timestamp(limits.expires_ns)}")
@@ -309,16 +331,18 @@ def _switch(name: str, text: str, *, enabled: bool) -> None:
         if stored is None:
             raise click.ClickException(f"there is no key {access_key}")
         account = await _enabled_account(session, stored.key.uid) if enabled else None
-        await ring.keys.documents.change(
-            stored.document, lambda old: replace(old, enabled=enabled, suspended=False)
-        )
+        await ring.keys.documents.change(stored.document, partial(switched, enabled=enabled))
         if account is not None:
             await follow(ring.keys, registry_of(session).accounts, account.uid)
         if enabled and not await ring.working(access_key):
             raise refusal(f"{access_key} has expired, or ended with its maker: create a new key")
 
 
-_switch("disable", "Disable a key until it is enabled again.", enabled=False)
+_switch(
+    "disable",
+    "Disable a key until it is enabled again. Its temporary keys end for good.",
+    enabled=False,
+)
 _switch("enable", "Enable a disabled key.", enabled=True)
 
 
@@ -329,7 +353,9 @@ async def delete_command(session: CommandSession, access_key: str) -> None:
     """Delete a key, and end its temporary keys. Its user's buckets and files stay."""
     _must_be_root(session)
     if not await _ring_of(session).remove(access_key):
-        raise click.ClickException(f"there is no key {access_key}")
+        hint = ": `dfs s3 key revoke` ends a temporary one" if looks_temporary(access_key) else ""
+        raise click.ClickException(f"there is no key {access_key}{hint}")
+    await Upkeep(session.env, session.client).publish_notes()
 
 
 @key_group.command("self-service")
@@ -437,6 +463,7 @@ def bucket_group() -> None:
 
 
 bucket_group.add_command(_gateway_limits.cache_bucket)
+bucket_group.add_command(_s3_access.strict_bucket)
 
 
 @bucket_group.command("add")
@@ -478,7 +505,14 @@ async def buckets_command(session: CommandSession, as_json: bool) -> None:
         }
         for bucket in found
     ]
-    _show(listed, ["bucket", "uid", "inode", "versions", "created"], as_json)
+    rows = [[str(value) for value in one.values()] for one in listed]
+    lines = list(output.table([["bucket", "uid", "inode", "versions", "created"], *rows]))
+    for bucket, fields in zip(found, listed, strict=True):
+        fault = next(iter(of_bucket(bucket.policy, bucket.name).faults), None)
+        fields |= {"strict": bool(bucket.settings.get(STRICT)), "policy_fault": fault}
+        if fault:
+            lines.append(f"the policy of {bucket.name} is not understood: {fault}")
+    output.result(listed, lines, as_json)
 
 
 @bucket_group.command("remove")
@@ -487,5 +521,9 @@ async def buckets_command(session: CommandSession, as_json: bool) -> None:
 async def remove_command(session: CommandSession, name: str) -> None:
     """Remove a bucket from S3. Its directory stays as it is."""
     _must_be_root(session)
-    if not await Buckets(session.env, session.client).documents.remove(name):
+    buckets = Buckets(session.env, session.client)
+    bucket = await buckets.documents.read(name)
+    if bucket is None or not await buckets.documents.remove(name):
         raise click.ClickException(f"there is no bucket {name}")
+    await unless_away(session.client, bucket.directory, partial(buckets.release, bucket), None)
+    await Upkeep(session.env, session.client, buckets).publish_notes()

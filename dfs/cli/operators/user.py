@@ -265,8 +265,9 @@ async def delete_command(
 ) -> None:
     """Delete an account, its sessions and tokens, and disable its S3 keys. Its files stay."""
     account = await registry.named(name)
-    for skipped in await people_of(session).delete(account.uid):
-        output.remark(f"warning: {skipped}")
+    skipped = await people_of(session).delete(account.uid)
+    for warning in (*skipped, *await handover.warnings_after_leaving(registry)):
+        output.remark(f"warning: {warning}")
     if as_json:
         output.emit_json(await _as_dict(registry, account) | {"enabled": False})
 
@@ -283,11 +284,14 @@ async def hand_over_command(
     """Give the files of somebody who has left to a colleague.
 
     The account is disabled, unless it is deleted already. Its home
-    becomes the receiver's team folder "Files of NAME".
+    becomes the receiver's team folder "Files of NAME". What NAME alone has taken over from
+    others goes along.
     """
     leaver, receiver = await handover.find_leaver(registry, name), await registry.named(to)
     path = await handover.hand_over(people_of(session), leaver, receiver, group)
     output.result({"path": path}, [f"{to} has the team folder {path} now"], as_json)
+    for warning in await handover.warnings_after_leaving(registry):
+        output.remark(f"warning: {warning}")
 
 
 @command.command("invite")

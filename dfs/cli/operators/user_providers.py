@@ -15,6 +15,7 @@ from dfs.cli.target import CommandSession
 from dfs.config import text_file
 from dfs.errors import Code, Failure
 from dfs.gateway.accounts.registry import Registry, refusal
+from dfs.gateway.people import _tokens
 from dfs.gateway.people.identities import Identities
 from dfs.gateway.people.providers import Provider
 from dfs.http.json_client import is_private
@@ -60,6 +61,9 @@ def read_secret(what: str) -> str:
 @click.option("--admin-group", "admins", multiple=True, help="Just its members are administrators.")
 @click.option("--groups-claim", default="groups", show_default=True, help="Where groups are named.")
 @click.option("--scopes", default="openid profile email", show_default=True)
+@click.option(
+    "--keys", "keys_file", metavar="FILE", help="Its public keys (JWKS); it is not asked."
+)
 async def add_command(
     session: CommandSession,
     registry: Registry,
@@ -67,6 +71,7 @@ async def add_command(
     name: str,
     secret_stdin: bool,
     pairs: tuple[str, ...],
+    keys_file: str | None = None,
     **given: Any,
 ) -> None:
     """Add a provider, or replace the options of one. Its secret stays unless a new one is given."""
@@ -86,12 +91,26 @@ async def add_command(
     secret = read_secret("The client's secret") if secret_stdin else old.secret if old else ""
     if not all(all(pair.rpartition("=")) for pair in pairs):
         raise refusal("--group takes the provider's name and ours, as in Design=design")
-    await identities.open_id.discover(Provider(name, **given))
+    if keys_file is not None:
+        given |= {"keys": _key_set_in(keys_file), "for_programs": True}
+    else:
+        found = await identities.open_id.discover(Provider(name, **given))
+        given["for_programs"] = not (found.authorization_endpoint and found.token_endpoint)
     for theirs, _, ours in (pair.rpartition("=") for pair in pairs):
         groups[theirs] = await registry.gid_for(ours)
     provider = Provider(name, secret=secret, groups=groups, **given)
     await identities.providers.documents.put(name, lambda _: provider)
-    output.remark(f"at the provider, allow the redirect to GATEWAY/login/with/{name}/back")
+    if provider.for_programs:
+        output.remark(f"{name} has no login: programs exchange its tokens for S3 keys")
+    else:
+        output.remark(f"at the provider, allow the redirect to GATEWAY/login/with/{name}/back")
+
+
+def _key_set_in(path: str) -> str:
+    try:
+        return _tokens.public_key_set(text_file.decode(text_file.read(path, "the keys")))
+    except ValueError as error:
+        raise refusal(f"the keys {path}: {error}") from None
 
 
 @command.command("list")

@@ -38,6 +38,7 @@ def command() -> None:
 
 
 command.add_command(web_mail.command)
+command.add_command(_gateway_limits.limit_caches)
 
 
 @command.command("run")

@@ -65,6 +65,8 @@ class Updater:
         self._taken = self._finished = 0  # numbers of batches
         self._progress = Broadcast()
         self._cleaning = self.cleaned = 0  # the last one that is asked for, and that is done
+        self.confirmed = 0  # like `cleaned`, or the last one that found the cache to be another's
+        self._has_opened = False
         self._first_cleaning: int | None = None  # this client cannot have read what that concerns
         self._unfrozen = Throttle(config.limits.cache_dir_fresh_bytes_per_s)
 
@@ -168,9 +170,12 @@ class Updater:
             update = await self._in_turn(batch, cleaning)
         except OSError as error:
             self._failed(error)
+            if isinstance(error, PermissionError) and not self._has_opened:
+                self.confirmed = cleaning  # this client has added nothing; its owner empties it
             self.meter.skipped_bytes += batch.data_bytes
         else:
-            self.problem, self.cleaned = "", cleaning
+            self.problem = ""
+            self.cleaned = self.confirmed = cleaning
             self.meter.stored_bytes += update.stored_bytes
             self.meter.skipped_bytes += update.skipped_bytes
             self.meter.used_bytes = writing.used_bytes(update.header)
@@ -201,6 +206,7 @@ class Updater:
         if cache is None or cache.file.is_deleted():
             cache = self.file = None
             cache = self.file = CacheFile(disk, config.cache_dir)
+            self._has_opened = True
         with writing.locked(cache):
             if cleaning != self.cleaned:
                 self._empty_for(cache, cleaning)

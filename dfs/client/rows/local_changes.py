@@ -29,6 +29,7 @@ from dfs.messages.operations import (
     CREATING,
     GROWING,
     AllocateChunks,
+    ChargeDirectory,
     CloneChunks,
     CommitWrite,
     InheritQuota,
@@ -61,6 +62,7 @@ REMOVING = (Unlink, RemoveDirectory)
 # These need more than rows.
 _FOR_THE_LEADER = (
     SetBirthTimes,
+    ChargeDirectory,
     CloneChunks,
     SetQuota,
     InheritQuota,

@@ -171,6 +171,7 @@ def _merged_plan(plans: Sequence[ErasurePlan]) -> ErasurePlan:
         is_repeated=any(one.is_repeated for one in plans),
         refusal=next((one.refusal for one in plans if one.refusal), ""),
         missing=tuple(path for one in plans for path in one.missing),
+        cached_until_ns=max(one.cached_until_ns for one in plans),
     )
     return replace(merged, **{name: sum(getattr(one, name) for one in plans) for name in _SUMS})
 
@@ -234,6 +235,7 @@ def _merged_report(by_shard: Mapping[int, ErasureReport]) -> ErasureReport:
         kept=tuple(kept for one in each for kept in one.kept),
         kept_count=sum(one.kept_count for one in each),
         cleaning_ns=max(one.cleaning_ns for one in each),
+        cached_until_ns=max(one.cached_until_ns for one in each),
     )
 
 

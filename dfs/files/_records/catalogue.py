@@ -165,6 +165,7 @@ KINDS = (
     Kind("providers"),
     Kind("samples", is_sharded=True),
     Kind("search", is_sharded=True),
+    Kind("revoked-keys"),
     Kind("rewound-files"),
     Kind("settings"),
     Kind("state"),

@@ -29,6 +29,7 @@ from dfs.files.documents import Documents
 from dfs.gateway.accounts._link_terms import LinkTerms, Terms
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.tokens import Tokens, digest_of
+from dfs.gateway.common._cache_limit import CacheLimits
 from dfs.runtime import Env
 from dfs.upgrade import levels
 
@@ -108,6 +109,7 @@ class Shares:
         self._lists = Documents(env, client, tuple[str, ...], f"{kind}-lists")
         self.uploaded = Documents(env, client, Uploaded, "link-uploads")
         self._terms = LinkTerms(env, client, self.find)
+        self._cache_limits = CacheLimits(env, client)
         self._settings = Documents(env, client, bool, "settings")
         self.tokens = Tokens(env, client)
 
@@ -144,6 +146,8 @@ class Shares:
         await self._shares.add(share.id, share)
 
     async def remove(self, share: Share) -> None:
+        if share.digest:
+            await self._note_cache_time(share, 0)
         await self._shares.remove(share.id)
         if share.files_max:
             await self.uploaded.remove(share.id)
@@ -182,6 +186,8 @@ class Shares:
 
     async def _set_terms(self, link: Share, **fields: int) -> None:
         """Change a link's terms. Older gateways stop serving it before it has a download limit."""
+        if "cache_s" in fields:
+            await self._note_cache_time(link, fields["cache_s"])
         digest = link.digest.removesuffix(_LIMITED)
         if fields.get("max_downloads") and link.digest == digest:
             await self.set(link.id, digest=digest + _LIMITED)
@@ -189,6 +195,11 @@ class Shares:
             await self._terms.set(link.id, **fields)
         if fields.get("max_downloads") == 0 and link.digest != digest:
             await self.set(link.id, digest=digest)
+
+    async def _note_cache_time(self, link: Share, new_s: int) -> None:
+        old_s = (await self._terms.of(link.id)).cache_s
+        # A file may have been replaced by the time of an erasure, so its folder stands for it.
+        await self._cache_limits.note_shortened(link.folder or link.inode, old_s=old_s, new_s=new_s)
 
     async def _terms_of(self, share: Share) -> Terms:
         return await self._terms.to_show(share.id) if share.digest else Terms()

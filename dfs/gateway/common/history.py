@@ -149,10 +149,9 @@ class History:
     async def _listed(self, holder: int, name: bytes | None, after: bytes = b"") -> LostNames:
         right, since_ns = self._right, await self.since_ns()
         asked = ListLost(holder, self.caller, name, after, moved=self._is_unlimited)
+        asked = replace(asked, place=self.folder.inode)
         if right.share_id:
-            asked = replace(
-                asked, below=right.shared_inode, since_ns=since_ns, place=self.folder.inode
-            )
+            asked = replace(asked, below=right.shared_inode, since_ns=since_ns)
         page = await self._client.cluster_call(asked, LostNames)
         after = page.after or (page.lost[-1].name if page.lost else b"")  # as from an older leader
         return LostNames(

@@ -4,7 +4,8 @@ Each identity has one stored key as that parent, whose secret nobody is shown. I
 account like any key. Deleting it ends its temporary keys, and the next token makes a new one.
 
 Anybody can send tokens, so a provider's public keys are cached. A token that they do not verify
-has them fetched again, but at most once in `REFETCH_S`.
+has them fetched again, but at most once in `REFETCH_S`. While it is away, its last keys still
+count for `STALE_S`.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from dfs.client import Client, origin
 from dfs.errors import Failure
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.system_users import Machine
+from dfs.gateway.people import _tokens
 from dfs.gateway.people.claims import Claims
 from dfs.gateway.people.identities import Identities
 from dfs.gateway.people.management import People
@@ -37,6 +39,7 @@ from dfs.runtime import Env
 TOKEN_MAX_BYTES = 20_000
 CACHED_S = 60.0
 REFETCH_S = 2.0
+STALE_S = 12 * 3600.0
 
 
 @dataclass
@@ -44,6 +47,7 @@ class _PublicKeys:
     """The result of the last request for a provider's keys."""
 
     lock: trio.Lock = field(default_factory=trio.Lock)
+    asked_s: float = -math.inf
     fetched_s: float = -math.inf
     keys: Claims = field(default_factory=dict)
     problem: str = ""
@@ -92,34 +96,41 @@ class WebIdentities:
         if not of_issuer:
             text = "no provider here has the token's issuer: see `dfs user provider list`"
             raise S3Error("InvalidIdentityToken", text)
-        client = claims.get("azp", claims.get("aud"))
-        of_client = (one for one in of_issuer if client in (one.client_id, [one.client_id]))
+        audience = claims.get("aud")
+        audiences = audience if isinstance(audience, list) else [audience]
+        of_issuer.sort(key=lambda one: one.client_id != claims.get("azp"))
+        of_client = (one for one in of_issuer if one.client_id in audiences)
         return next(of_client, of_issuer[0])
 
     async def _verified(self, token: str, provider: Provider) -> Claims:
-        with suppress(RefusedError):
-            keys = await self._keys_of(provider, max_age_s=CACHED_S)
-            return verified(token, keys, provider, None, self._now_s())
-        try:
-            keys = await self._keys_of(provider, max_age_s=REFETCH_S)
-            return verified(token, keys, provider, None, self._now_s())
-        except RefusedError as error:
-            raise S3Error("InvalidIdentityToken", f"{provider.name}: {error.message}") from None
-
-    async def _keys_of(self, provider: Provider, max_age_s: float) -> Claims:
-        cached, clock = self._public_keys[provider.issuer], self._env.clock
-        async with cached.lock:
-            age_s = clock.monotonic() - cached.fetched_s
-            if age_s >= (REFETCH_S if cached.problem else max_age_s):
-                try:
-                    cached.keys = await self._identities.open_id.public_keys(provider)
-                    cached.problem = ""
-                except Failure as failure:
-                    cached.problem = f"{provider.name} cannot be asked: {failure.message}"
-                cached.fetched_s = clock.monotonic()
+        cached = self._public_keys[provider.issuer]
+        for max_age_s in (CACHED_S, REFETCH_S):
+            await self._refresh(cached, provider, max_age_s)
+            try:
+                return verified(
+                    token, cached.keys, provider, None, self._now_s(), is_of_program=True
+                )
+            except RefusedError as error:
+                reason = error.message
         if cached.problem:
             raise S3Error("IDPCommunicationError", cached.problem)
-        return cached.keys
+        raise S3Error("InvalidIdentityToken", f"{provider.name}: {reason}")
+
+    async def _refresh(self, cached: _PublicKeys, provider: Provider, max_age_s: float) -> None:
+        clock = self._env.clock
+        if clock.monotonic() - cached.asked_s < max_age_s:
+            return
+        async with cached.lock:
+            if clock.monotonic() - cached.asked_s < max_age_s:
+                return
+            try:
+                cached.keys = await self._identities.open_id.public_keys(provider)
+                cached.problem, cached.fetched_s = "", clock.monotonic()
+            except Failure as failure:
+                cached.problem = f"{provider.name} cannot be asked: {failure.message}"
+                if clock.monotonic() - cached.fetched_s > STALE_S:
+                    cached.keys = {}
+            cached.asked_s = clock.monotonic()
 
     async def _uid_of(self, provider: Provider, claims: Claims) -> int:
         if await self._identities.providers.identities.read(name_of(provider, claims["sub"])):
@@ -151,7 +162,9 @@ def _is_up_to_date(stored: StoredKey, account: Account) -> bool:
 def _unverified_claims(token: str) -> Claims:
     if len(token) <= TOKEN_MAX_BYTES:
         with suppress(JoseError, ValueError, TypeError, RecursionError):
-            claims = json.loads(jws.extract_compact(token.encode()).payload)
+            claims = json.loads(
+                jws.extract_compact(token.encode(), registry=_tokens.registry()).payload
+            )
             if isinstance(claims, dict):
                 return claims
     text = f"WebIdentityToken is no JWT of up to {TOKEN_MAX_BYTES} bytes: send an ID token"

@@ -14,6 +14,7 @@ Claims = dict[str, Any]
 
 STEM_MAX = 28  # letters of a name, before the number that makes it unique
 PROFILE = ("preferred_username", "email", "name")
+_SERVICE_ACCOUNT = "system:serviceaccount:"  # of Kubernetes; NAMESPACE:NAME follows
 _OPAQUE = re.compile(r"[0-9a-f-]{20,}")  # such as a UUID
 
 
@@ -53,6 +54,8 @@ def trusted_email(claims: Claims, provider: Provider) -> str:
 def name_stem(claims: Claims) -> str:
     """Return the first name that colleagues would know: one in Latin letters, and no number."""
     wishes = [_without_domain(str(claims.get(claim) or "")) for claim in PROFILE]
+    if (subject := str(claims.get("sub"))).startswith(_SERVICE_ACCOUNT):
+        wishes.append(subject.removeprefix(_SERVICE_ACCOUNT).replace(":", "."))
     wishes.sort(key=lambda wish: not _is_latin(wish))
     stems = [re.sub(r"[^a-z0-9_.-]", "", anyascii(wish).lower()).lstrip(".-") for wish in wishes]
     for stem in stems:

@@ -7,22 +7,29 @@ handover can be repeated. Afterwards a new account can have the old name.
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import stat
+from functools import partial
 from itertools import count
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
+from dfs.client.shards.isolation import unless_away
 from dfs.client.tree import Tree
+from dfs.errors import ignoring, quoted
 from dfs.files.user_files import listed
 from dfs.gateway.accounts._team_trees import TeamGrant
 from dfs.gateway.accounts._trashed_files import change_trash
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.registry import Registry, refusal
 from dfs.gateway.accounts.team_folders import open_to_group
+from dfs.gateway.common.ancestors import AncestryFinder
 from dfs.gateway.people.management import People
 from dfs.messages.common import ROOT, Attributes
+
+_GROUP_PREFIX = "handover-"
 
 
 class Leaver(NamedTuple):
@@ -75,6 +82,7 @@ async def hand_over(people: People, leaver: Leaver, receiver: Account, group: st
     gid = await _team_of(people, receiver, group, home)
     if await people.accounts.find(leaver.uid):
         await people.disable(leaver.uid)
+    await _pass_on_inherited(people, leaver, receiver)
     await _give_contents(registry, home, leaver.uid, receiver.uid, gid)
     await open_to_group(files, home, gid)
     await registry.teams.put(str(home.inode), lambda _: gid)
@@ -83,6 +91,49 @@ async def hand_over(people: People, leaver: Leaver, receiver: Account, group: st
     await files.commit()
     await people.accounts.set(leaver.uid, home="")
     return str(PurePosixPath(leaver.home).with_name(name))
+
+
+async def _teams_without_members(registry: Registry) -> dict[int, int]:
+    """Return the gids of the team folders that no enabled account is a member of, by inode."""
+    if registry.accounts.machine and registry.accounts.machine.rules:
+        return {}  # most members have no document
+    accounts = [one for one in await registry.accounts.all() if one.enabled]
+    gids = {gid for one in accounts for gid in (one.gid, *one.groups)}
+    return {
+        int(inode): gid for inode, gid in (await registry.teams.all()).items() if gid not in gids
+    }
+
+
+async def warnings_after_leaving(registry: Registry) -> list[str]:
+    finder, found = AncestryFinder(registry.files.client), []
+    for inode, gid in (await _teams_without_members(registry)).items():
+        if path := await unless_away(
+            registry.files.client, inode, partial(finder.path_of, inode), b""
+        ):
+            group = await registry.accounts.groups.name_of(gid)
+            text = f"the team folder {quoted(path)} has no enabled member"
+            found.append(f"{text}: add somebody to the group {group}")
+    return found
+
+
+async def _pass_on_inherited(people: People, leaver: Leaver, receiver: Account) -> None:
+    """What only the leaver had taken over from others goes to the receiver, too."""
+    registry = people.registry
+    for inode, gid in (await _teams_without_members(registry)).items():
+        if not (await people.accounts.groups.name_of(gid)).startswith(_GROUP_PREFIX):
+            continue
+        with ignoring(errno.ENOENT):
+            folder = await registry.files.attributes(inode)
+            if folder.uid == leaver.uid:
+                await _give_contents(registry, folder, leaver.uid, receiver.uid, gid)
+                await _join(people, receiver, gid)
+                await registry.files.give(inode, receiver.uid, gid)
+
+
+async def _join(people: People, account: Account, gid: int) -> None:
+    account = await people.accounts.find(account.uid) or account
+    if gid not in account.groups:
+        await people.change(account, {"groups": (*account.groups, gid)})
 
 
 def _is_new_name(name: str, login: str) -> bool:
@@ -121,9 +172,8 @@ async def _team_of(people: People, receiver: Account, group: str, home: Attribut
         return gid
     if people.machine.rules:
         raise refusal(f'with people = "system" no group is made: name one of {receiver.name}')
-    gid = await people.registry.gid_for(f"handover-{home.inode}")
-    if gid not in receiver.groups:
-        await people.change(receiver, {"groups": (*receiver.groups, gid)})
+    gid = await people.registry.gid_for(f"{_GROUP_PREFIX}{home.inode}")
+    await _join(people, receiver, gid)
     return gid
 
 

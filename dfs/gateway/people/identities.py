@@ -207,7 +207,7 @@ class Identities:
 
     async def _check_all(self, older_ns: int, is_elected: bool) -> dict[str, str]:
         problems = dict[str, str]()
-        for provider in (await self.providers.documents.all()).values():
+        for provider in await self.providers.for_logins():
             if problem := await self._check_people(provider, older_ns, is_elected):
                 problems[provider.name] = problem
         return problems

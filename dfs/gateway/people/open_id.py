@@ -19,20 +19,16 @@ import msgspec
 from joserfc import jwt
 from joserfc.errors import JoseError
 from joserfc.jwk import KeySet
-from joserfc.jws import JWSRegistry
 
 from dfs.errors import Code, Failure, printable
+from dfs.gateway.people import _tokens
 from dfs.gateway.people.claims import Claims as Claims
 from dfs.gateway.people.claims import has_too_many_groups
 from dfs.gateway.people.providers import Provider
 from dfs.http import json_client
 from dfs.runtime import Env
 
-ALGORITHMS = (
-    *(kind + bits for kind in ("RS", "PS", "ES") for bits in ("256", "384", "512")),
-    "Ed25519",
-    "EdDSA",
-)
+ALGORITHMS = _tokens.ALGORITHMS
 SKEW_S, DISCOVERED_S, SUBJECT_MAX = 60, 300.0, 255
 # Answers to a refresh that ask for a new login, and say nothing against the person. "Expired or
 # revoked" is none of them: Google and Okta say that of people who have left, too.
@@ -67,9 +63,9 @@ class Discovery(msgspec.Struct):
     """What we use of a provider's description of itself."""
 
     issuer: str
-    authorization_endpoint: str
-    token_endpoint: str
-    jwks_uri: str
+    authorization_endpoint: str = ""  # an issuer that has no login lacks both
+    token_endpoint: str = ""
+    jwks_uri: str = ""
     userinfo_endpoint: str = ""
     scopes_supported: list[str] = []
     token_endpoint_auth_methods_supported: tuple[str, ...] = ("client_secret_basic",)
@@ -93,14 +89,23 @@ class Vouched(NamedTuple):
 
 
 def verified(
-    token: str, keys: Claims, provider: Provider, nonce: str | None, now_s: float
+    token: str,
+    keys: Claims,
+    provider: Provider,
+    nonce: str | None,
+    now_s: float,
+    *,
+    is_of_program: bool = False,
 ) -> Claims:
-    """Return the claims of an ID token. That of a refresh has no nonce. Pure."""
-    registry = JWSRegistry(algorithms=ALGORITHMS, strict_check_header=False)
+    """Return the claims of an ID token. That of a refresh has no nonce. Pure.
+
+    A program asks for a token with our audience, so the token names another party than us.
+    """
     try:
-        claims = jwt.decode(token, KeySet.import_key_set(keys), registry=registry).claims  # type: ignore[arg-type]
+        decoded = jwt.decode(token, KeySet.import_key_set(keys), registry=_tokens.registry())  # type: ignore[arg-type]
     except (JoseError, ValueError, KeyError, TypeError, AttributeError):
         raise RefusedError("the signature of its token is wrong") from None
+    claims = decoded.claims
     audience, subject, ends_s = claims.get("aud"), claims.get("sub"), claims.get("exp")
     audiences, begins_s = (
         audience if isinstance(audience, list) else [audience],
@@ -110,7 +115,9 @@ def verified(
     are_times = isinstance(ends_s, int | float) and isinstance(begins_s, int | float)
     checks = {
         "issuer": claims.get("iss") == provider.issuer,
-        "audience": provider.client_id in audiences and party == provider.client_id,
+        "kind": _tokens.may_identify(decoded.header, claims),
+        "audience": provider.client_id in audiences
+        and (is_of_program or party == provider.client_id),
         "expiry": are_times and begins_s - SKEW_S <= now_s < claims["exp"] + SKEW_S,
         "nonce": nonce is None or hmac.compare_digest(ascii(claims.get("nonce")), ascii(nonce)),
         "subject": isinstance(subject, str)
@@ -148,14 +155,17 @@ class OpenId:
         try:
             found = msgspec.convert(answer, Discovery)
         except msgspec.ValidationError:
-            raise _away(
-                f"{url} answers {status}, and describes no provider: check the issuer"
-            ) from None
+            found = None
+        if found is None or not found.jwks_uri:
+            remedy = "give its keys with --keys" if status in (401, 403) else "check the issuer"
+            raise _away(f"{url} answers {status}, and describes no provider: {remedy}")
         if found.issuer != provider.issuer:
             raise _away(
                 f"the provider calls itself {found.issuer[:200]!r}: give exactly that issuer"
             )
-        if not json_client.is_private(found.authorization_endpoint):
+        if found.authorization_endpoint and not json_client.is_private(
+            found.authorization_endpoint
+        ):
             raise _away("the provider's login page has no HTTPS")
         self._discovered[provider.issuer] = found, now_s
         return found
@@ -259,6 +269,8 @@ class OpenId:
 
     async def public_keys(self, provider: Provider) -> Claims:
         """Fetch the key set that verifies the provider's tokens."""
+        if provider.keys:
+            return msgspec.json.decode(provider.keys, type=Claims)
         status, keys = await self._ask((await self.discover(provider)).jwks_uri)
         if status != 200:
             raise _away(f"the provider answers {status} for its keys")

@@ -19,7 +19,8 @@ class Provider(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `groups` leads from its names to gids. Members of `admins` get that role, and others lose it.
     If there are `required` groups, a person has to be in one. It `creates` missing accounts.
-    If it `trusts_email`, addresses count that it does not call verified.
+    If it `trusts_email`, addresses count that it does not call verified. From level 19 on, one may
+    be `for_programs`, without a login, and have `keys`: a key set as JSON, which replaces its own.
     """
 
     name: str
@@ -34,6 +35,8 @@ class Provider(msgspec.Struct, frozen=True, omit_defaults=True):
     required: tuple[str, ...] = ()
     creates: bool = False
     trusts_email: bool = False
+    for_programs: bool = False
+    keys: str = ""
 
 
 class Identity(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -66,6 +69,9 @@ class Providers:
     def __init__(self, env: Env, client: Client) -> None:
         self.documents = Documents(env, client, Provider, "providers")
         self.identities = Documents(env, client, Identity, "identities")
+
+    async def for_logins(self) -> list[Provider]:
+        return [one for one in (await self.documents.all()).values() if not one.for_programs]
 
     async def of(self, uid: int) -> list[Identity]:
         return [one async for _, one in self.identities.each() if one.uid == uid]

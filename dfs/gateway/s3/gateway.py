@@ -13,11 +13,12 @@ from dfs.client import Client, origin
 from dfs.client.shards.isolation import one_request
 from dfs.daemon.memory_budget import OverloadedError
 from dfs.errors import Failure
+from dfs.gateway.common._cache_limit import CacheLimits
 from dfs.gateway.common._rates import Pace
 from dfs.gateway.common.mirror import must_be_current, unless_behind
 from dfs.gateway.common.revocation import TransferGuard
 from dfs.gateway.s3 import xml
-from dfs.gateway.s3.api import _caching, _sts, cors, routing
+from dfs.gateway.s3.api import _caching, _sts, _unsupported, cors, routing
 from dfs.gateway.s3.api.call import Call, Parts
 from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.auth import _session_tokens, sigv2, sigv4
@@ -51,6 +52,9 @@ _IN_URLS = (
     "x-amz-tagging",
     "x-amz-server-side-encryption",
     "x-amz-object-lock-",
+    "x-amz-storage-class",
+    "x-amz-website-redirect-location",
+    "x-amz-bypass-governance-retention",
 )
 
 # Operations on an existing object; also PutObjectAcl and the like.
@@ -81,6 +85,7 @@ class Gateway:
         self._sts = _sts.TokenService(
             env, self.parts._key_ring, self.parts._rate_limiter, verify_token
         )
+        self._cache_limits = CacheLimits(env, client)
         self.meter = GatewayMeter()
         self._no_payload = Payload.none(env)
 
@@ -110,6 +115,7 @@ class Gateway:
     async def _respond(self, request: Request) -> tuple[str, Response]:
         operation, refusal = "?", _refusal
         begun: Call | None = None
+        limit_s: int | None = None
         try:
             must_be_current(self._client)
             bucket, key = routing.place_of(request, self._domains)
@@ -122,6 +128,9 @@ class Gateway:
                 if "origin" in request.headers:
                     request.for_pages = await self._for_pages(request, bucket)
                 operation, handler = routing.operation_of(request, bucket, key)
+                _unsupported.refuse(request, operation)
+                if _caching.may_be_public(request, operation):
+                    limit_s = await self._cache_limits.seconds()
                 guard = TransferGuard(self._env, lambda: call.is_still_allowed())
                 guard.guard_request(request)  # before the call takes the body
                 call: Call = await self._call(request, operation, bucket, key)
@@ -142,7 +151,7 @@ class Gateway:
             log.exception("%s: answering %s %s", self._env.name, request.method, request.raw_path)
             response = refusal(request, S3Error("InternalError", "this program failed to answer"))
         response.headers = request.for_pages | response.headers
-        _caching.mark(request, begun, response)
+        _caching.mark(request, begun, response, limit_s)
         return operation, response
 
     async def _call(self, request: Request, operation: str, bucket: str, key: str) -> Call:

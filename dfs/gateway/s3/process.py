@@ -15,6 +15,7 @@ from dfs.gateway.common.process import Listening, Service, serve
 from dfs.gateway.s3.api._sts import VerifyToken
 from dfs.gateway.s3.gateway import Gateway
 from dfs.gateway.s3.server import Server
+from dfs.gateway.s3.store._upkeep import Upkeep
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.expiry import DAY_S, Expiry
 from dfs.gateway.s3.store.notifications import Delivery
@@ -55,7 +56,8 @@ async def run(
         gateway = Gateway(env, client, wanted.domains, verify_token)
         parts, holders = gateway.parts, Documents(env, client, Holder, "state")
         expiry = Expiry(parts, holders, wanted.day_s)
-        jobs = parts.buckets.job, expiry.job, Delivery(env, parts.notices, holders).job
+        delivery, upkeep = Delivery(env, parts.notices, holders), Upkeep(env, client, parts.buckets)
+        jobs = parts.buckets.job, upkeep.job, expiry.job, delivery.job
         server = Server(env, gateway, certificate, proxies=wanted.proxies)
         keys = parts.data_keys
         return Service(

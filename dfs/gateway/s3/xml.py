@@ -14,6 +14,7 @@ from typing import Any
 from xml.etree import ElementTree
 from xml.sax.saxutils import escape, quoteattr
 
+from dfs.gateway.s3 import _elements
 from dfs.gateway.s3.errors import S3Error
 
 NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/"
@@ -60,7 +61,7 @@ def _text(value: str) -> str:
 def read(body: bytes, root: str) -> dict[str, Any]:
     """The children of the root element: text, a dict, or a list if an element is repeated.
 
-    Raises S3Error MalformedXML.
+    Raises S3Error MalformedXML, also for an element that the gateway would ignore.
     """
     if b"<!" in body or b"\0" in body:  # the second check is for UTF-16, which could hide "<!"
         raise S3Error("MalformedXML", "documents with declarations or comments are not read")
@@ -73,6 +74,7 @@ def read(body: bytes, root: str) -> dict[str, Any]:
         raise S3Error("MalformedXML", f"the document cannot be read: {error}") from None
     if _name(element) != root:
         raise S3Error("MalformedXML", f"the document is {_name(element)}, expected {root}")
+    _elements.check(root, found)
     return found if isinstance(found, dict) else {}
 
 

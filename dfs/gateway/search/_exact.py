@@ -28,6 +28,7 @@ from dfs.client.shards.volume_index import VolumeIndex
 from dfs.daemon import memory_budget
 from dfs.errors import Code, Failure, ignoring
 from dfs.files.user_files import attribute_of
+from dfs.gateway.common import _tag_readers
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
 from dfs.gateway.common.rights import Finder, Node, Right
 from dfs.gateway.search import finding, words
@@ -186,7 +187,10 @@ class ExactSearcher(Searcher):
     async def _has_tags(self, node: Node) -> bool:
         if not (self._query.tags or self._query.metadata):
             return True
-        if node.right_to(READ) is not None:
+        readers = node.callers_for(READ)
+        if readers and self._query.tags:
+            readers = await _tag_readers.among(self._client, node.ancestry, readers)
+        if readers:
             with ignoring(errno.ENOENT):
                 return (await read_tags(self._client, node.inode)).satisfy(self._query)
         return False

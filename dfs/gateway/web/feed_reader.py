@@ -56,6 +56,7 @@ class Page:
     renamed: frozenset[Name] = frozenset()  # those of `changed` that have changed themselves
     trees: frozenset[int] = frozenset()
     inodes: dict[int, Permissions | None] = field(default_factory=dict)
+    first_losses_ns: dict[int, int] = field(default_factory=dict)  # by the directory
 
 
 class _Pages:
@@ -192,6 +193,8 @@ class Feed:
         page.renamed = frozenset(changed)
         named = {one.inode for one in changes if one.name and not one.gone}
         for one in changes:
+            if one.gone_ns:  # they come in order
+                page.first_losses_ns.setdefault(one.directory, one.gone_ns)
             is_named = one.inode in named and one.attributes and one.attributes.nlink == 1
             if not (one.name or one.gone or is_named):
                 changed |= dict.fromkeys(await self._names(one.inode, located), one.inode)

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from dfs.audit.records import path_text
 from dfs.client import OpenFile
+from dfs.client._restoring import note_origin
 from dfs.errors import Failure, ignoring, os_failure
 from dfs.files import trees
 from dfs.files.copying import Copier
@@ -395,6 +396,8 @@ class Work:
         ]
         bring_back = partial(self._call.parts.client.cluster_call, may_last=True)
         answer: BroughtBack = await first_allowed(asked, bring_back)
+        if (history.folder.inode, version.name) != (place.folder.inode, place.name):
+            await note_origin(self._call.parts.client, asked[0])
         if answer.failed:
             text = f"The folder is back, but {answer.failed} of its files are still in the trash."
             raise WebError(

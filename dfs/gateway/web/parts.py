@@ -24,6 +24,7 @@ from dfs.gateway.accounts.sessions import Sessions
 from dfs.gateway.accounts.shares import Share, Shares
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.accounts.tokens import Tokens
+from dfs.gateway.common._cache_limit import CacheLimits
 from dfs.gateway.common._rates import RateLimiter
 from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
 from dfs.gateway.common.rights import Finder, Node, Right
@@ -70,6 +71,7 @@ class Parts:
         self._rate_limiter = RateLimiter(env, client)
 
         self.shares = Shares(env, client)
+        self.cache_limits = CacheLimits(env, client)
         self.share_rights = ShareRights(env, client, self.ancestries, self.accounts, self.shares)
         self.teams = Documents(env, client, int, TEAMS)
         self.shared_names = SharedNames(env, client)

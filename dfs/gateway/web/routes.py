@@ -8,7 +8,7 @@ from typing import get_origin
 from urllib.parse import unquote, unquote_plus
 
 from dfs.gateway.web import assets
-from dfs.gateway.web.admin import cluster, storage, tenants, trail, usage
+from dfs.gateway.web.admin import _access, cluster, storage, tenants, trail, usage
 from dfs.gateway.web.admin import people as managing
 from dfs.gateway.web.api import (
     _exact_search,
@@ -84,7 +84,7 @@ ROUTES: tuple[Route, ...] = (
     # -- administrators
     *(
         route
-        for one in (cluster, tenants, usage, managing, storage)
+        for one in (cluster, tenants, usage, managing, storage, _access)
         for page in one.PAGES
         for route in page.routes()
     ),

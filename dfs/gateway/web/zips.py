@@ -25,6 +25,7 @@ from dfs.errors import Code, Failure
 from dfs.files.content import ChangedError, Version, claim_reading
 from dfs.files.encrypted import RECORD, record_if_encrypted
 from dfs.files.user_files import READ_BYTES
+from dfs.gateway.common.encrypted_folders import is_marked
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import zip_format
 from dfs.gateway.web.api.schemas import text_of
@@ -138,6 +139,7 @@ class _Archive:
         if (
             right is None
             or len(path.encode()) >= PATH_MAX_BYTES
+            or await self._is_closed_to_links(node)
             or not (node.is_folder or await self._is_plain(found, right.caller))
         ):
             self._left_out.append(path)
@@ -148,6 +150,13 @@ class _Archive:
             entry = ZipEntry(path.encode(), mode, found.size_bytes, found.mtime_ns)
             self._add(entry, (node.inode, right.caller))
         return None
+
+    async def _is_closed_to_links(self, node: Node) -> bool:
+        """The wrapped key in an encrypted folder would let strangers try passphrases."""
+        is_for_link = "token" in self._call.segments
+        return (
+            is_for_link and node.is_folder and await is_marked(self._call.parts.client, node.inode)
+        )
 
     async def _is_plain(self, found: Attributes, reader: Credentials) -> bool:
         files = self._call.files(reader)

@@ -4,6 +4,7 @@ Clients see only snapshots that are shown. These rows differ from what was store
 
 - Files have no set-id bits and no `security.capability`: an old program may have known holes.
   A regular file has the bits in `rdev` instead, so that a copy can warn of their loss.
+- A directory whose history is private is closed to all but its owner.
 - No inode counts against a quota. The access time is the time of the last change.
 - `clones` is the number of the snapshot. It distinguishes inodes when a slot is used again.
 
@@ -19,7 +20,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from dfs.layout import ROOT_INODE
-from dfs.namespace import queries, records, snapshot_inodes
+from dfs.namespace import _private_history, queries, records, snapshot_inodes
 from dfs.namespace.records import FIRST_COOKIE, Inode, key, key2, key_number
 from dfs.namespace.tables import (
     DENTRIES,
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from master.history.snapshots.scans import Scans
 
 CAPABILITY = b"security.capability"
+_OF_OTHERS = stat.S_IRWXG | stat.S_IRWXO
 _FIRST_KEY = key(snapshot_inodes.HISTORY)
 
 
@@ -127,7 +129,7 @@ class _Snapshot:
     """The inodes of one snapshot."""
 
     def __init__(self, tables: Readable, record: Record, scans: Scans | None, top: int) -> None:
-        self._top = top
+        self._top, self._present = top, tables
         self._rows, self._record = AsOf(tables, record.number), record
         self._scan = self._rows.scan if scans is None else partial(scans.scan, self._rows)
         self._first = snapshot_inodes.in_slot(record.slot, 0)
@@ -163,12 +165,20 @@ class _Snapshot:
         if not stat.S_ISDIR(row.mode):
             bits = row.mode & (stat.S_ISUID | stat.S_ISGID)
             row.mode, row.rdev = row.mode & ~bits, bits if stat.S_ISREG(row.mode) else row.rdev
-        elif row.number == self._first + self._top:
-            row.parent = snapshot_inodes.SNAPSHOTS
         else:
-            row.parent += self._first
+            is_top = row.number == self._first + self._top
+            row.parent = snapshot_inodes.SNAPSHOTS if is_top else row.parent + self._first
+            if row.mode & _OF_OTHERS and self._is_private(row):
+                row.mode, row.acl = row.mode & ~_OF_OTHERS, b""
         row.atime_ns, row.quota, row.clones = row.mtime_ns, 0, self._record.number % 2**32
         return row.encode()
+
+    def _is_private(self, directory: Inode) -> bool:
+        """A snapshot may be older than the mark, and may outlast the directory."""
+        states = (self._present, self._rows) if directory.xattr_names_bytes else (self._present,)
+        number = directory.number - self._first
+        times = (_private_history.until_ns(state, number) for state in states)
+        return _private_history.ALWAYS in times
 
 
 class _Links:

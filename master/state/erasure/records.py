@@ -67,6 +67,7 @@ class Erasure(Message, tag=1460):
     audit_days: int = 0  # for which the audit trail kept records when it began
     mirror_kept: int | None = None  # how much the mirror keeps; None until it has confirmed
     elsewhere: Elsewhere | None = None
+    cached_until_ns: int = 0  # as in `ErasurePlan`; from level 19 on
 
 
 class Cleaning(Message, tag=1461):

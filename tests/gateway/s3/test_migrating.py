@@ -24,7 +24,7 @@ from tests.support.real_bucket import running
 pytestmark = pytest.mark.mount
 
 PAGE = (ROOT / "docs/use/migrating.md").read_text()
-RSYNC, RCLONE_CONFIG, RCLONE = re.findall(r"(?ms)^```\w+\n(.*?)^```$", PAGE)
+RSYNC, RCLONE_CONFIG, RCLONE, DETAILS = re.findall(r"(?ms)^```\w+\n(.*?)^```$", PAGE)
 LONG_AGO_NS = 1_000_000_000_123_456_789
 FAR_AHEAD_NS = 2 * LONG_AGO_NS  # as an access time, `relatime` leaves it alone
 HOLE_BYTES = 4 << 20
@@ -231,3 +231,28 @@ def test_only_rclone_decrypts_and_only_rsync_takes_links(old_service, site, alic
     with_rsync(site, directory, home / "copy", home=home).run("First copy")
     assert (home / "copy/secret").read_bytes() != secret
     assert (home / "copy/link").is_symlink()
+
+
+def test_the_last_step_brings_tags_metadata_and_settings(old_service, site, alice, home):
+    bucket, old, (key, secret) = "moving-details", old_service.client(), site.keys["alice"]
+    photo, settings = make_bucket(old, bucket), old_service.settings
+    Migration(RCLONE, source=f"old:{bucket}", target=f"dfs:{bucket}", home=home).run("First copy")
+    later = {"ContentType": "text/html", "Metadata": {"state": "approved"}, "Expires": "2040-01-01"}
+    changed = {"Bucket": bucket, "Key": "changed"}
+    old.copy_object(**changed, CopySource=changed, MetadataDirective="REPLACE", **later)
+    profile = "[profile {}]\nendpoint_url={}\nregion={}\naws_access_key_id={}\n"
+    profile += "aws_secret_access_key={}\n"
+    of_old = settings.endpoint, settings.region, settings.access_key, settings.secret_key
+    (home / ".aws").mkdir()
+    (home / ".aws/config").write_text(
+        profile.format("old", *of_old)
+        + profile.format("dfs", site.endpoints[0], "us-east-1", key, secret)
+    )
+    command = [sys.executable, "-c", DETAILS, bucket]
+    assert subprocess.check_output(command, env={"HOME": str(home)}) == b""
+    head = alice.head_object(**changed)
+    assert (head["ContentType"], head["Metadata"]) == ("text/html", later["Metadata"])
+    assert head["Expires"].year == 2040
+    assert alice.get_object_tagging(**photo)["TagSet"] == [{"Key": "a", "Value": "b"}]
+    assert alice.get_bucket_versioning(Bucket=bucket)["Status"] == "Enabled"
+    assert site.client("").get_object(**photo)["Body"].read() == b"second"

@@ -162,13 +162,14 @@ def test_the_example_passes_logins_large_files_and_addresses(edge) -> None:
     assert path not in (edge.directory / "access.log").read_text()
 
 
-def test_a_hundred_downloads_reach_dfs_once(edge):
+def test_a_hundred_downloads_of_a_cached_file_do_not_reach_dfs(edge):
     edge.s3().put_object(Bucket="box", Key="popular", Body=DATA, ACL="public-read")
     _, link = edge.link("popular", cache_s=600)
     for path, headers in (link, {}), ("/box/popular", {"Host": PUBLIC}):
+        answers = [edge.ask(path, **headers)]
         with ThreadPoolExecutor(10) as pool:
             downloads = [pool.submit(edge.ask, path, **headers) for _ in range(100)]
-        answers = [one.result() for one in downloads]
+        answers += [one.result() for one in downloads]
         assert {one.data for one in answers} == {DATA}
         part = edge.ask(path, Range="bytes=7-", **headers)
         assert part.data == DATA[7:]

@@ -10,7 +10,7 @@ from joserfc.jwk import ECKey
 
 from dfs.files._records.upkeep import Records
 from dfs.gateway.accounts.system_users import Machine
-from dfs.gateway.people._web_identities import REFETCH_S, WebIdentities
+from dfs.gateway.people._web_identities import CACHED_S, REFETCH_S, WebIdentities
 from dfs.gateway.s3.gateway import Gateway
 from dfs.gateway.web.api import _s3_keys
 from tests.gateway.web.site import ANN, BOB, GUEST, Site, on_site
@@ -82,10 +82,13 @@ def test_nobody_gets_a_key_that_is_stronger_than_the_login(tmp_path, monkeypatch
         await people.own_keys.turn(on=False)
         assert (await ann.ask("POST", "s3-keys", wanted)).status == 403
 
-        key = await Holder(s3_of(site), made["access_key"], made["secret_key"]).assume()
+        parent = Holder(s3_of(site), made["access_key"], made["secret_key"])
+        key = await parent.assume()
         await people.disable(BOB.uid)
         assert await key.tries("GET", "/") == ENDED
         await people.change(BOB, {"enabled": True})
+        assert await key.tries("GET", "/") == "InvalidToken"
+        key = await parent.assume()
         assert await key.tries("GET", "/") == OK
         await bob.good("DELETE", f"tokens/{made['made_by']}")
         assert await key.tries("GET", "/") == ENDED
@@ -162,12 +165,12 @@ def test_keys_for_id_tokens_follow_the_account(tmp_path, idp, monkeypatch):
         (parent,) = await people.own_keys.of(zoe.uid)
         limits = Records(site.mount).documents("key-limits")
         assert await limits.remove(parent.access_key)  # as if its creation had been interrupted
-        short = await program.key(Policy=policy_of(statement("s3:*", "one")))
+        short = await program.key(Policy=policy_of(statement("s3:*", "one")), DurationSeconds=900)
         key = await program.key(DurationSeconds=3600)
         assert await key.tries("PUT", "/one") == DENIED
         await people.own_keys.ring.set_self_made_buckets(allowed=True)
         assert [await short.tries("PUT", name) for name in ("/one", "/two")] == [OK, DENIED]
-        set_clock_ahead(monkeypatch, key.gateway, 601)
+        set_clock_ahead(monkeypatch, key.gateway, 901)
         assert (await short.tries("GET", "/"), await key.buckets()) == ("ExpiredToken", ["one"])
 
         await people.disable(zoe.uid)
@@ -204,5 +207,23 @@ def test_only_a_new_id_token_ends_a_suspension(tmp_path, idp, monkeypatch):
         set_clock_ahead(monkeypatch, key.gateway, 120)
         assert await program.tries(groups=["staff", "sales"]) == OK
         assert (await parts.accounts.active(uid)).groups == (3000,)
+
+    on_site(tmp_path, work)
+
+
+def test_tokens_of_service_accounts_are_exchanged_and_others_are_not(tmp_path, idp, monkeypatch):
+    async def work(site: Site) -> None:
+        await add(site, idp, for_programs=True)
+        program = Program(site, idp)
+        assert await program.tries(aud=["api", "dfs"]) == await program.tries(azp="7") == OK
+        assert await program.tries(events={"logout": {}}) == "InvalidIdentityToken"
+        assert b"/login/with/" not in (await site.stranger().ask("GET", "/login")).data
+        key = await program.key(program.token(exp=int(program.holder.now_s) + 300))
+        idp.is_away = True
+        await site.scene.clock.sleep(CACHED_S)
+        assert await program.tries("a.b.c") == "InvalidIdentityToken"
+        assert await program.tries() == OK
+        set_clock_ahead(monkeypatch, key.gateway, 3000)
+        assert await key.tries("GET", "/") == OK
 
     on_site(tmp_path, work)

@@ -12,31 +12,44 @@ from dfs.gateway.s3.auth import authorization
 from dfs.gateway.s3.auth._policy import texts, variables
 from dfs.gateway.s3.http import Request, Response
 from dfs.gateway.s3.store.buckets import _CACHE_SETTING
-from dfs.http._caching import made_private, shared_for
+from dfs.http._caching import made_private, says_how_long, shared_for, shared_lifetime_s
 
 CUSTOMER_KEY = "x-amz-server-side-encryption-customer-key"
 # Conditions that give the same result for everybody who asks for one URL.
 _ALIKE_FOR_ALL = ("aws:securetransport", "s3:existingobjecttag/", "s3:versionid")
 
 
-def mark(request: Request, call: Call | None, response: Response) -> None:
+def may_be_public(request: Request, operation: str) -> bool:
+    return operation in ("GetObject", "HeadObject") and "authorization" not in request.headers
+
+
+def mark(request: Request, call: Call | None, response: Response, limit_s: int | None) -> None:
     """Set the headers for caches. `call` is None if the request was refused before it began."""
     if request.method not in ("GET", "HEAD"):
         return
     headers = response.headers
-    has_own_time = "Cache-Control" in headers or "Expires" in headers
     if "authorization" in request.headers or _has_chosen_header(request, response):
         # These programs take `Cache-Control` for the object's metadata, so it must stay as it is.
-        if has_own_time:
+        if "Cache-Control" in headers or "Expires" in headers or "Vary" not in headers:
             headers["Vary"] = "*"
     elif call is None or response.status not in (200, 206, 304) or not _is_public(call):
         headers["Cache-Control"] = made_private(headers.get("Cache-Control", ""))
     else:
-        settings = call.bucket.settings
-        if not has_own_time and settings.get(_CACHE_SETTING):
-            headers["Cache-Control"] = shared_for(settings[_CACHE_SETTING])
-        if cors.CONFIGURATION in settings:  # or a page would get an answer without its permission
-            headers.setdefault("Vary", "Origin")
+        if value := _for_public_object(call, headers, limit_s):
+            headers["Cache-Control"] = value
+        if cors.CONFIGURATION in call.bucket.settings:
+            headers.setdefault("Vary", "Origin")  # or a page would get an answer without permission
+
+
+def _for_public_object(call: Call, headers: dict[str, str], limit_s: int | None) -> str:
+    """Return "" if the object's own headers can stay."""
+    own, expires = headers.get("Cache-Control", ""), headers.get("Expires", "")
+    if says_how_long(own) or expires:
+        wanted_s = shared_lifetime_s(own, expires, call.parts.env.clock.wall_ns() / 1e9)
+        return "" if limit_s is None or wanted_s <= limit_s else shared_for(limit_s)
+    if wanted_s := call.bucket.settings.get(_CACHE_SETTING, 0):
+        return shared_for(wanted_s if limit_s is None else min(wanted_s, limit_s))
+    return f"{own}, no-cache" if own else "no-cache"
 
 
 def _has_chosen_header(request: Request, response: Response) -> bool:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 
 from dfs.client import origin
+from dfs.gateway.s3.api._added_buckets import versions_shown
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth.policy_context import Context
 from dfs.gateway.s3.errors import S3Error
@@ -46,11 +47,13 @@ async def look_up(call: Call, key: str, version_id: str) -> tuple[Found | None, 
                 fields = {"x-amz-delete-marker": "true", "x-amz-version-id": versions[0].id}
                 raise _Deleted("NoSuchKey", f"{key!r} was deleted", fields)
         return current, False
-    for version in await call.parts.versions.of_key(bucket, key):
+    for version in await versions_shown(call, key):
         if version.id == version_id:
             if version.is_marker:
                 fields = {"x-amz-delete-marker": "true", "Allow": "DELETE"}
                 raise _Deleted("MethodNotAllowed", "that version is a delete marker", fields)
+            if current is not None and not call.is_readable(current):
+                raise S3Error("AccessDenied", f"you may not read {key!r}")
             return version.found, True
     return None, False
 

@@ -18,7 +18,7 @@ from dfs.gateway.common._rates import Pace, RateLimiter
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.auth import _key_policies, _session_tokens, sigv4
-from dfs.gateway.s3.auth._key_ring import KeyRing, Signer, StoredKey
+from dfs.gateway.s3.auth._key_ring import TEMPORARY_MAX_S, KeyRing, Signer, StoredKey
 from dfs.gateway.s3.auth._session_tokens import Session
 from dfs.gateway.s3.auth.keys import Identity, canonical_id
 from dfs.gateway.s3.auth.policy_context import Asked
@@ -33,7 +33,7 @@ FIELDS_MAX = 200
 NONCE_BYTES = 8
 DURATION_MIN_S = 900
 DURATION_DEFAULT_S = 3600
-DURATION_MAX_S = 365 * 86_400
+DURATION_MAX_S = TEMPORARY_MAX_S
 WEB_DURATION_MAX_S = 12 * 3600  # the provider has to vouch for the person again by then
 
 _SESSION_NAME = re.compile(r"[\w+=,.@-]{1,64}", re.ASCII)
@@ -160,7 +160,8 @@ class TokenService:
         person = await self._verify_token(token)
         identity = await self._admit(request, Signer(person.parent.key.secret, person.parent))
         now_ns = self._env.clock.wall_ns()
-        wanted_ns = now_ns + terms.duration_s * 10**9 if terms.duration_s else person.expires_ns
+        default_ns = max(person.expires_ns, now_ns + DURATION_DEFAULT_S * 10**9)
+        wanted_ns = now_ns + terms.duration_s * 10**9 if terms.duration_s else default_ns
         expires_ns = min(wanted_ns, now_ns + WEB_DURATION_MAX_S * 10**9)
         return await self._issue(person.parent, identity, terms, expires_ns) | {
             "SubjectFromWebIdentityToken": person.subject,

@@ -7,17 +7,23 @@ from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field, replace
 from urllib.parse import quote
 
+import msgspec
+
 from dfs.gateway.common._rates import Pace, RateLimiter
 from dfs.gateway.common.ancestors import AncestryFinder
+from dfs.gateway.s3.api import _reasons
 from dfs.gateway.s3.api.payload import Payload
 from dfs.gateway.s3.auth import _key_policies, authorization
 from dfs.gateway.s3.auth._key_ring import KeyRing
 from dfs.gateway.s3.auth._policy import texts
-from dfs.gateway.s3.auth.keys import Identity, Keys, canonical_id
+from dfs.gateway.s3.auth.authorization import Policy
+from dfs.gateway.s3.auth.keys import ANYBODY, Identity, Keys, canonical_id
 from dfs.gateway.s3.auth.policy_context import Asked, Context, object_headers, of_tags
 from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Request, number_in
+from dfs.gateway.s3.store import _object_grants
+from dfs.gateway.s3.store._access_settings import STRICT
 from dfs.gateway.s3.store.buckets import Bucket, Buckets
 from dfs.gateway.s3.store.cipher import Secret
 from dfs.gateway.s3.store.data_keys import DataKeys
@@ -103,6 +109,7 @@ class Call:
     # The first check that has passed, which `is_still_allowed` repeats.
     _admission: Callable[[Call], object] | None = field(default=None)
     _pace: Pace = field(default_factory=Pace)
+    reasons: list[str] | None = None  # if it is a list, each check adds what has decided it
 
     @property
     def bucket(self) -> Bucket:
@@ -116,14 +123,16 @@ class Call:
         Raises S3Error NoSuchBucket, or AccessDenied if the header names another owner.
         """
         self.take_bucket(await self.parts.buckets.find(self.bucket_name), owner_header)
-        await self._must_reach_bucket()
+        if self.operation != "PostObject":  # whose caller is named only in the form
+            await self._must_reach_bucket()
 
     async def _must_reach_bucket(self) -> None:
-        """Raise S3Error AccessDenied if a self-made key would get into a closed directory.
+        """Raise S3Error AccessDenied if the caller would get into a closed directory.
 
-        Every account can have such a key, and an added bucket may lie in somebody's private home.
+        An added bucket may lie in somebody's private home.
         """
-        if self.identity.has_self_made_key and self.bucket.as_mounted:
+        is_checked = self.bucket.settings.get(STRICT) or self.identity.has_self_made_key
+        if self.bucket.as_mounted and is_checked and self.identity.uid != 0:
             path = await self.parts._ancestries.first(self.bucket.directory)
             caller, enter = self.identity.credentials, permissions.EXECUTE
             if not path or not all(permissions.may(one.attributes, caller, enter) for one in path):
@@ -191,11 +200,15 @@ class Call:
             then = self.identity.credentials
             if key is None or not {then.gid, *then.groups} <= {key.gid, *key.groups}:
                 return False
+            if await self.parts._key_ring.is_revoked(self.identity.temporary_key):
+                return False
         if self._admission is not None:
             try:
                 bucket = await self.parts.buckets.find(self.bucket_name)
+                now = replace(self, _bucket=bucket)
+                await now._must_reach_bucket()
                 if bucket != self._bucket:
-                    self._admission(replace(self, _bucket=bucket))
+                    self._admission(now)
             except S3Error as error:
                 return error.code != "AccessDenied"  # the request meets other errors by itself
         return True
@@ -258,9 +271,7 @@ class Call:
 
     def must_not_be_denied(self, action: str, more: Context | None = None) -> None:
         """Raise S3Error AccessDenied if a policy forbids this for the new object."""
-        if not self._is_root(action, self.key, more) and (
-            self._verdict(action, self.key, more) is False
-        ):
+        if not self._is_root(action, self.key, more) and self._is_denied(action, self.key, more):
             raise S3Error("AccessDenied", f"{action} of {self.key!r} is not permitted")
 
     def must_object(
@@ -281,16 +292,34 @@ class Call:
             more = {**of_tags(found.record.tags, "existing"), **(more or {})}
         owners = self.bucket.owner, self.owner_of(found)
         # Access control lists grant no rights for tags.
-        acl = () if action.endswith("Tagging") else found.record.acl or ()
-        if not self._may(action, permission, acl, owners, found.key, more):
+        acl = () if action.endswith("Tagging") else _object_grants.acl_of(found, self.bucket) or ()
+        is_allowed = self._may(action, permission, acl, owners, found.key, more)
+        if is_allowed and permission == "READ" and not self.is_readable(found):
+            is_allowed = self._because(_reasons.CLOSED_FILE, allows=False)
+        if not is_allowed:
             self._must_be_within_limits(self._named(action), more)
             raise S3Error("AccessDenied", f"{action} of {found.key!r} is not permitted")
         if self._admission is None:
             self._admission = lambda call: call.must_object(action, permission, found, more)
         return found
 
+    def is_readable(self, found: Found) -> bool:
+        """False if file permissions decide here, and keep the caller from reading the file."""
+        caller = self.identity.credentials
+        return not self.bucket.as_mounted or permissions.may(
+            found.attributes, caller, permissions.READ
+        )
+
+    def as_seen(self, found: Found) -> Found:
+        """Who may not read a file gets no hash of it, which would confirm a guess."""
+        if self.is_readable(found):
+            return found
+        return replace(found, record=msgspec.structs.replace(found.record, etag="", sums={}))
+
     def owner_of(self, found: Found) -> int:
         """The owner of the object, by S3's rules."""
+        if not self.bucket.as_mounted and _object_grants.is_foreign(found, self.bucket):
+            return self.bucket.owner
         return self.owner_among(found.attributes.uid, found.record)
 
     def owner_among(self, writer: int, record: Record) -> int:
@@ -314,21 +343,34 @@ class Call:
         is_somebody = not identity.is_anonymous
         action = self._named(action)
         if not self._is_within_limits(action, key, more):
-            return False
+            return self._because(self._why_not_within_limits(action, key, more), allows=False)
         if self._is_root(action, key, more):
-            return True
-        verdict = self._verdict(action, key, more)
-        if verdict is not None:
-            return verdict
+            return self._because(_reasons.BY_ROOT, allows=True)
+        if statement := self._statement(action, key, more):
+            reason = _reasons.by_statement(statement, action, "the bucket's")
+            return self._because(reason, allows=statement["Effect"] == "Allow")
         if is_somebody and identity.uid in owners:
-            return True
+            return self._because(_reasons.BY_OWNERSHIP, allows=True)
         if bucket.ownership == "BucketOwnerEnforced":
             acl = ()
         if bucket.settings.get(_BLOCK, {}).get("IgnorePublicAcls") == "true":
             acl = authorization.without_public(acl)
         if permission and authorization.grants(acl, identity, permission):
-            return True
-        return bucket.as_mounted and is_somebody and permission in ("READ", "WRITE")
+            return self._because(_reasons.BY_ACL, allows=True)
+        if bucket.as_mounted and is_somebody and permission in ("READ", "WRITE"):
+            return self._because(_reasons.BY_FILE, allows=True)
+        return self._because(_reasons.NOTHING, allows=False)
+
+    def _because(self, reason: str, *, allows: bool) -> bool:
+        if self.reasons is not None:
+            self.reasons.append(reason)
+        return allows
+
+    def _why_not_within_limits(self, action: str, key: str, more: Context | None) -> str:
+        asked = ANYBODY, action, self._resource(key), {**self._context(), **(more or {})}
+        statements = (authorization.deciding(one, *asked) for one in self.identity.policies)
+        denial = next((one for one in statements if one and one["Effect"] == "Deny"), None)
+        return _reasons.by_limits(denial, action)
 
     def _is_root(self, action: str, key: str, more: Context | None) -> bool:
         """Whether the caller is root.
@@ -338,12 +380,16 @@ class Call:
         if self.identity.credentials.uid != 0 or self.identity.is_anonymous:
             return False
         warnings = self.parts.warnings
-        if not warnings.has_met_root and self._verdict(action, key, more) is False:
+        if not warnings.has_met_root and self._is_denied(action, key, more):
             warnings.root_passes(action, self._resource(key))
         return True
 
-    def _verdict(self, action: str, key: str, more: Context | None) -> bool | None:
-        """The decision of the bucket's policy; None if it does not say."""
+    def _is_denied(self, action: str, key: str, more: Context | None) -> bool:
+        statement = self._statement(action, key, more)
+        return statement is not None and statement["Effect"] == "Deny"
+
+    def _statement(self, action: str, key: str, more: Context | None) -> Policy | None:
+        """The statement of the bucket's policy that decides; None if the policy does not say."""
         bucket = self.bucket
         if bucket.policy is None:
             return None
@@ -351,11 +397,12 @@ class Call:
         self.parts.warnings.policy_judges(self.request, policy, bucket.name)
         resource = self._resource(key)
         context = {**self._context(), **(more or {})}
-        verdict = authorization.decide(policy, self.identity, action, resource, context)
+        statement = authorization.deciding(policy, self.identity, action, resource, context)
+        allows = statement is not None and statement["Effect"] == "Allow"
         restricted = bucket.settings.get(_BLOCK, {}).get("RestrictPublicBuckets") == "true"
-        if verdict and restricted and authorization.is_public_policy(policy):
+        if allows and restricted and authorization.is_public_policy(policy):
             return None
-        return verdict
+        return statement
 
     def _named(self, action: str) -> str:
         """The action's name. If the request names a version, some actions have another name."""

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from urllib.parse import urlencode
 
 from dfs.gateway.s3 import xml
-from dfs.gateway.s3.api import forms, headers
+from dfs.gateway.s3.api import _unsupported, forms, headers
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.object_calls import describe, sealed, store, tags_in
 from dfs.gateway.s3.auth import _session_tokens
@@ -27,6 +27,7 @@ async def post_object(call: Call) -> Response:
     form = await forms.read(call.header("content-type"), call.payload.pieces())
     if not form.fields.get("key"):
         raise S3Error("InvalidArgument", "a form has a field named key")
+    _unsupported.refuse_fields(form.fields, "the field", changes=True)
     form.fields["key"] = form.fields["key"].replace("${filename}", form.filename)
     call.identity = ANYBODY
     allowed = forms.Allowed()
@@ -55,7 +56,7 @@ async def post_object(call: Call) -> Response:
 def _as_headers(fields: dict[str, str]) -> dict[str, str]:
     """The form's description of its object, as the headers that other uploads use."""
     header_values = {name: value for name, value in fields.items() if name in _AS_HEADERS}
-    prefixes = headers.META, encryption.HEADER
+    prefixes = headers.META, encryption.HEADER, "x-amz-object-lock-", "x-amz-grant-", "x-amz-acl"
     header_values |= {name: value for name, value in fields.items() if name.startswith(prefixes)}
     if "acl" in fields:
         header_values["x-amz-acl"] = fields["acl"]

@@ -140,6 +140,7 @@ def check_write(call: Call, found: Found | None) -> None:
     matches, differs = call.header("if-match"), call.header("if-none-match")
     if matches and found is None:
         raise S3Error("NoSuchKey", f"there is no object {call.key!r}")
+    found = found and call.as_seen(found)
     if matches and found is not None and not _names(matches, found.etag):
         raise _unmet("If-Match")
     if differs and found is not None and _names(differs, found.etag):

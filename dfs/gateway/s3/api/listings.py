@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
+from dfs.gateway.s3.api._added_buckets import versions_shown
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.object_calls import document
 from dfs.gateway.s3.auth import acls
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Response, number_in
 from dfs.gateway.s3.store import record as records
+from dfs.gateway.s3.store.cipher import CUSTOMER
 from dfs.gateway.s3.store.record import Found
 from dfs.gateway.s3.store.sections import Section
 from dfs.gateway.s3.store.versions import NULL, Version
@@ -21,6 +25,7 @@ from dfs.gateway.s3.times import iso_time
 
 KEYS_MAX = 1000
 BUCKETS_MAX = 10_000
+_ELEMENT = re.compile(r"[A-Za-z0-9._-]+")  # other names of metadata cannot be those of elements
 
 
 def raw(key: str) -> bytes:
@@ -195,6 +200,7 @@ async def _contents(call: Call, page: Page, names: Names, *, with_owner: bool) -
     contents = []
     for found in page.objects:
         shown = {"Key": names(found.key), **await _described(call, found)}
+        shown |= _for_minio(call, found)
         if with_owner:
             shown["Owner"] = await acls.owner_of(call, call.owner_of(found))
         contents.append(shown)
@@ -203,6 +209,7 @@ async def _contents(call: Call, page: Page, names: Names, *, with_owner: bool) -
 
 
 async def _described(call: Call, found: Found) -> dict[str, Any]:
+    found = call.as_seen(found)
     kinds = [kind.upper() for kind in found.sums]
     return {
         "LastModified": iso_time(found.attributes.mtime_ns),
@@ -213,6 +220,24 @@ async def _described(call: Call, found: Found) -> dict[str, Any]:
             call.bucket, found
         ),
     }
+
+
+def _for_minio(call: Call, found: Found, version_id: str = "") -> dict[str, Any]:
+    """MinIO's `metadata=true` adds the metadata and tags that the caller may read."""
+    shown: dict[str, Any] = {}
+    if call.query("metadata") != "true":
+        return shown
+    record, alone = found.record, replace(call, key=found.key, version=version_id)
+    with suppress(S3Error):
+        alone.must_object("s3:GetObject", "READ", found)
+        if record.sealed is None or record.sealed.kind != CUSTOMER:
+            meta = {f"X-Amz-Meta-{name.title()}": value for name, value in record.meta.items()}
+            pairs = (record.headers | meta).items()
+            shown["UserMetadata"] = {name: one for name, one in pairs if _ELEMENT.fullmatch(name)}
+    with suppress(S3Error):
+        alone.must_object("s3:GetObjectTagging", "READ", found)
+        shown["UserTags"] = urlencode(record.tags) or None
+    return shown
 
 
 # -- versions
@@ -237,7 +262,7 @@ async def _versions(call: Call, wanted: Asked) -> AsyncIterator[tuple[bytes, lis
 
 
 async def _old(call: Call, key: str, current: Found | None) -> list[Any]:
-    kept: list[Any] = await call.parts.versions.of_key(call.bucket, key)
+    kept: list[Any] = await versions_shown(call, key)
     if current is None:
         return kept
     # It may also be stored as an old version already, because it is about to be replaced.
@@ -315,6 +340,7 @@ async def _shown_version(call: Call, one: _Listed, names: Names) -> dict[str, An
         shown["LastModified"] = iso_time(found.attributes.mtime_ns)
     else:
         shown |= await _described(call, found)
+        shown |= _for_minio(call, found, one.id)
     shown["Owner"] = await acls.owner_of(call, call.owner_of(found))
     return shown
 

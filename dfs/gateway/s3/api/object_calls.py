@@ -20,14 +20,22 @@ from dfs.gateway.s3.auth.policy_context import of_tags
 from dfs.gateway.s3.checksums import HEADER, KINDS, Sums
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Pieces, Response, number_in
-from dfs.gateway.s3.store import classes, encryption, lifecycle, locks, non_utf8_keys
+from dfs.gateway.s3.store import (
+    _object_grants,
+    classes,
+    encryption,
+    lifecycle,
+    locks,
+    non_utf8_keys,
+)
 from dfs.gateway.s3.store.cipher import Sealer
 from dfs.gateway.s3.store.notifications import Notice
 from dfs.gateway.s3.store.objects import Rules
 from dfs.gateway.s3.store.record import Found, Record, decode
 from dfs.gateway.s3.store.restored import opened, to_read
 from dfs.gateway.s3.times import http_time, iso_time
-from dfs.messages.common import Attributes
+from dfs.messages.common import ROOT, Attributes
+from dfs.messages.operations import SetAttributes
 from dfs.runtime import Buffer
 
 Handler = Callable[[Call], Awaitable[Response]]
@@ -36,8 +44,6 @@ DOCUMENT_MAX_BYTES = 4 << 20
 TAGS_MAX_BYTES = 64 << 10  # limit for the tags of an object in any encoding
 _RESPONSES = tuple(f"response-{name}" for name in headers.KEPT if not name.startswith("x-amz-"))
 READ_ATTEMPTS = 10  # attempts to read an object that is being replaced
-# Not supported; ignoring them would be wrong.
-_MISSING = ("x-amz-write-offset-bytes", "x-amz-object-lock-event-hold")
 _CHANGING = (  # headers that justify a copy of an object onto itself
     "x-amz-tagging-directive",
     classes.HEADER,
@@ -259,11 +265,9 @@ async def put_object(call: Call) -> Response:
 async def describe(call: Call) -> Record:
     """The record for the object that the request makes. Raises S3Error."""
     call.must_be_free_to_say()
-    for name in _MISSING:
-        if call.header(name):
-            raise S3Error("NotImplemented", f"{name} asks for what there is not")
     record = headers.described(call)
     record.acl = await acls.of_headers(call, call.identity.uid, call.bucket.owner)
+    record.bucket = call.bucket.name
     record.lock = locks.of_headers(call)
     asked = call.header(classes.HEADER)
     known = await call.parts.objects.classes_at(call.bucket, call.key)
@@ -513,7 +517,7 @@ async def get_acl(call: Call) -> Response:
     """GetObjectAcl."""
     found = await find_allowed(call, "s3:GetObjectAcl", "READ_ACP")
     owner = call.owner_of(found)
-    acl = found.record.acl
+    acl = _object_grants.acl_of(found, call.bucket)
     if acl is None or call.bucket.ownership == "BucketOwnerEnforced":
         acl = authorization.canned("private", owner, call.bucket.owner)
     body = await acls.document(call, owner, acl)
@@ -523,7 +527,8 @@ async def get_acl(call: Call) -> Response:
 async def put_acl(call: Call) -> Response:
     """PutObjectAcl."""
     found = await find_allowed(call, "s3:PutObjectAcl", "WRITE_ACP")
-    owner = found.attributes.uid
+    is_taken_over = not call.bucket.as_mounted and _object_grants.is_foreign(found, call.bucket)
+    owner = call.bucket.owner if is_taken_over else found.attributes.uid
     acl = await acls.of_headers(call, owner, call.bucket.owner)
     if acl is None:
         named, acl = await acls.of_document(call, await call.payload.whole(DOCUMENT_MAX_BYTES))
@@ -532,8 +537,10 @@ async def put_acl(call: Call) -> Response:
     granted = acl
 
     def change(record: Record) -> None:
-        record.acl = granted
+        record.acl, record.bucket = granted, call.bucket.name
 
+    if owner != found.attributes.uid:  # or its writer would own it again
+        await call.files.change(SetAttributes(found.attributes.inode, ROOT, uid=owner))
     await call.parts.objects.describe_anew(call.files, found, change)
     return Response(200, _version(call, found))
 

@@ -34,7 +34,7 @@ async def delete_object(call: Call) -> Response:
         "Size": call.header("x-amz-if-match-size"),
         "LastModifiedTime": call.header("x-amz-if-match-last-modified-time"),
     }
-    id_, is_marker = await remove(call, call.key, call.version_id, _expected(about))
+    id_, is_marker = await remove(call, call.key, call.version_id, _expected(call, about))
     headers = {"x-amz-version-id": id_} if id_ else {}
     if is_marker:
         headers["x-amz-delete-marker"] = "true"
@@ -192,7 +192,7 @@ async def _delete_one(call: Call, one: dict[str, Any]) -> tuple[str, dict[str, A
         alone.version = version_id
         alone.key = key = await meant(call.files, call.bucket, key)
         alone.must("s3:DeleteObject", "WRITE")
-        id_, is_marker = await remove(alone, key, version_id, _expected(one))
+        id_, is_marker = await remove(alone, key, version_id, _expected(call, one))
     except (S3Error, Failure) as error:
         refused = error if isinstance(error, S3Error) else of_failure(error)
         return "Error", fields | {"Code": refused.code, "Message": refused.message}
@@ -201,7 +201,7 @@ async def _delete_one(call: Call, one: dict[str, Any]) -> tuple[str, dict[str, A
     return "Deleted", fields
 
 
-def _expected(one: dict[str, Any]) -> Check | None:
+def _expected(call: Call, one: dict[str, Any]) -> Check | None:
     """The check for an entry that names the object by its ETag, size or time; None if it does not.
 
     With an ETag the object has to exist. So of two clients that delete the same object, only one
@@ -218,7 +218,7 @@ def _expected(one: dict[str, Any]) -> Check | None:
         if found is None:
             return
         same = (
-            str(etag or found.etag).strip('"') in ("*", found.etag)
+            str(etag or "*").strip('"') in ("*", call.as_seen(found).etag)
             and str(size or found.size_bytes) == str(found.size_bytes)
             and modified in (None, found.attributes.mtime_ns // 10**9)
         )

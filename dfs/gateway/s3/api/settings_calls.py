@@ -15,12 +15,14 @@ from typing import Any
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import cors
 from dfs.gateway.s3.api.call import Call
+from dfs.gateway.s3.api.headers import checked_tags
 from dfs.gateway.s3.api.object_calls import DOCUMENT_MAX_BYTES, document, tag_set, tags_in
 from dfs.gateway.s3.auth import acls, authorization
 from dfs.gateway.s3.auth._policy import texts
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Response
-from dfs.gateway.s3.store import encryption, events, lifecycle, locks
+from dfs.gateway.s3.store import _upkeep, encryption, events, lifecycle, locks
+from dfs.gateway.s3.store._access_settings import LIFECYCLE_CALLER, encode_caller
 from dfs.gateway.s3.store.buckets import Bucket
 
 REGION = "us-east-1"  # region of buckets whose creator has named none
@@ -36,7 +38,9 @@ async def create(call: Call) -> Response:
     if call.identity.is_anonymous:
         raise S3Error("AccessDenied", "only who has a key can have buckets")
     call._must_be_within_limits("s3:CreateBucket")
-    region = _region_in(await call.payload.whole(DOCUMENT_MAX_BYTES))
+    region, tags = _wishes_in(await call.payload.whole(DOCUMENT_MAX_BYTES))
+    if tags:
+        call._must_be_within_limits("s3:PutBucketTagging")
     uid = call.identity.uid
     granted = await acls.of_headers(call, uid, uid)
     acl = granted or authorization.canned("private", uid, uid)
@@ -59,12 +63,14 @@ async def create(call: Call) -> Response:
     ):
         await _must_exist(call)
     bucket = await call.parts.buckets.create(call.bucket_name, call.identity, acl, locks=has_locks)
-    if ownership or region:
+    if ownership or region or tags:
 
         def change(bucket: Bucket) -> None:
             bucket.ownership = ownership or bucket.ownership
             if region:
                 bucket.settings.setdefault(_LOCATION, region)
+            if tags:
+                bucket.settings.setdefault("Tagging", tags)
 
         await call.parts.buckets.change(bucket.name, change)
     return Response(200, {"Location": f"/{bucket.name}"})
@@ -80,10 +86,15 @@ async def _must_exist(call: Call) -> None:
         raise S3Error("AccessDenied", text) from None
 
 
-def _region_in(body: bytes) -> str:
-    """The region in a request; "" for none or an invalid one."""
-    parsed = xml.read(body, "CreateBucketConfiguration").get(_LOCATION) if body else None
-    return parsed if isinstance(parsed, str) and _REGION.fullmatch(parsed) else ""
+@xml.expected("CreateBucketConfiguration")
+def _wishes_in(body: bytes) -> tuple[str, dict[str, str]]:
+    """The region and the tags in a request. An invalid region counts as none."""
+    parsed = xml.read(body, "CreateBucketConfiguration") if body else {}
+    listed = xml.items((parsed.get("Tags") or {}).get("Tag"))
+    pairs = [(str(tag["Key"]), str(tag.get("Value", ""))) for tag in listed]
+    region = parsed.get(_LOCATION)
+    is_valid = isinstance(region, str) and _REGION.fullmatch(region)
+    return str(region) if is_valid else "", checked_tags(pairs, BUCKET_TAGS_MAX)
 
 
 async def head(call: Call) -> Response:
@@ -102,6 +113,7 @@ async def delete(call: Call) -> Response:
         for upload in await call.parts.uploads.all(call.bucket):
             await call.parts.uploads.purge(call.bucket, upload)
     await call.parts.buckets.delete(call.bucket)
+    await _update_status(call)
     return Response(204)
 
 
@@ -133,7 +145,7 @@ async def put_versioning(call: Call) -> Response:
     status = body.get("Status")
     if status not in ("Enabled", "Suspended"):
         raise S3Error("MalformedXML", "the Status of versioning is Enabled or Suspended")
-    if body.get("MfaDelete") == "Enabled":
+    if "Enabled" in (body.get("MfaDelete"), body.get("MFADelete")):
         raise S3Error("NotImplemented", "there are no MFA devices here")
     if call.bucket.locks and status != "Enabled":
         raise S3Error("InvalidBucketState", "a bucket with object lock keeps versions")
@@ -265,6 +277,14 @@ async def delete_tagging(call: Call) -> Response:
 async def _assign(call: Call, field: str, value: object) -> None:
     """Change one field of the bucket."""
     await call.parts.buckets.change(call.bucket.name, lambda bucket: setattr(bucket, field, value))
+    await _update_status(call)
+
+
+async def _update_status(call: Call) -> None:
+    """Call it after a change of the bucket. `call.bucket` is still as it was before."""
+    if _upkeep.may_be_named(call.bucket):
+        parts = call.parts
+        await _upkeep.Upkeep(parts.env, parts.objects.client, parts.buckets).publish_notes()
 
 
 async def _set(call: Call, name: str, value: Any) -> None:
@@ -282,7 +302,10 @@ async def _set(call: Call, name: str, value: Any) -> None:
 def _block(body: bytes) -> dict[str, Any]:
     names = ("BlockPublicAcls", "IgnorePublicAcls", "BlockPublicPolicy", "RestrictPublicBuckets")
     parsed = xml.read(body, "PublicAccessBlockConfiguration")
-    return {name: str(parsed.get(name, "false")).lower() for name in names}
+    block = {name: str(parsed.get(name) or "false").strip().lower() for name in names}
+    if not set(block.values()) <= {"true", "false"}:
+        raise S3Error("MalformedXML", f"each of {', '.join(names)} is true or false")
+    return block
 
 
 @dataclass(frozen=True, slots=True)
@@ -361,8 +384,10 @@ async def put_lifecycle(call: Call) -> Response:
     for name in lifecycle.classes_in(value):
         await call.parts.objects.classes_of(call.bucket.directory).named(name, call.bucket)
     least = call.header(_LEAST, _LEAST_DEFAULT)
-    await _set(call, LIFECYCLE.root, value)
-    await _set(call, _LEAST, least)
+    settings = {LIFECYCLE.root: value, _LEAST: least}
+    if call.bucket.as_mounted:
+        settings[LIFECYCLE_CALLER] = encode_caller(call.identity.credentials)
+    await call.parts.buckets.change(call.bucket.name, lambda one: one.settings.update(settings))
     return Response(200, {_LEAST: least})
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from dfs.gateway.s3 import xml
 from dfs.gateway.s3.api import headers
+from dfs.gateway.s3.api._added_buckets import may_list
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.api.listings import Asked, Names, page_of, raw
 from dfs.gateway.s3.api.object_calls import (
@@ -71,10 +72,17 @@ async def _must_go_on(call: Call) -> None:
         upload = await call.parts.uploads.find(call.bucket, call.key, call.query("uploadId"))
         call.said = upload.said
     except S3Error:
-        if await _done(call) is not None:
+        done = await _done(call)
+        if done is not None and _may_have_written(call, done):
             call._must_be_within_limits("s3:PutObject")
             return  # the upload is complete, so only its answer is repeated
     call.must("s3:PutObject", "WRITE")
+
+
+def _may_have_written(call: Call, found: Found) -> bool:
+    is_given_away = call.bucket.ownership == "BucketOwnerPreferred"
+    is_writer = found.attributes.uid == call.identity.uid
+    return is_writer or (is_given_away and not call.identity.is_anonymous)
 
 
 async def _own(call: Call) -> Upload:
@@ -212,6 +220,8 @@ async def list_parts(call: Call) -> Response:
     """ListParts."""
     call.must("s3:ListMultipartUploadParts", "READ")
     upload = await call.parts.uploads.find(call.bucket, call.key, call.query("uploadId"))
+    if not await may_list(call, call.key, [upload.owner]):
+        raise S3Error("AccessDenied", f"you may not list the directory of {call.key!r}")
     after, limit = call.number("part-number-marker", 0), call.number("max-parts", PAGE_MAX)
     limit = min(limit, PAGE_MAX)
     found = await call.parts.uploads.parts(call.bucket, upload, after)
@@ -275,7 +285,8 @@ async def _behind(call: Call, key: str, id_: str) -> AsyncIterator[tuple[bytes, 
     # That upload has ended meanwhile.
     seen = bool(id_) and id_ not in {upload.id for upload in all_}
     for upload in all_:
-        if raw(upload.key) > raw(key) or (upload.key == key and seen):
+        is_behind = raw(upload.key) > raw(key) or (upload.key == key and seen)
+        if is_behind and await may_list(call, upload.key, [upload.owner]):
             yield raw(upload.key), upload
         seen = seen or upload.id == id_
 

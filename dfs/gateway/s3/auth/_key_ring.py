@@ -5,7 +5,7 @@ From level 16 on, a limited key has two JSON documents:
     keys/limited-KEY    a `Key`, like that of a plain key at `keys/KEY`
     key-limits/KEY      its `Limits`, which never change
 
-Older gateways accept no access key with a hyphen, so they do not find it. Older commands still make
+No access key begins with `limited-`, so older gateways do not find it. Older commands still make
 it follow its account, and cannot drop its limits by rewriting it. Without its limits a key does not
 work, so it is safe to interrupt its creation or removal.
 
@@ -13,6 +13,8 @@ Two more documents begin at that level:
 
     state/session-secret            signs temporary keys; random bytes, made with the first of them
     settings/s3-self-made-buckets   `true` if keys that people have made themselves create buckets
+
+From level 19 on, `revoked-keys/KEY` has the time in ns by which that temporary key expires anyway.
 """
 
 from __future__ import annotations
@@ -28,20 +30,32 @@ from dfs.gateway.accounts.tokens import Tokens
 from dfs.gateway.common import _rates
 from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.s3.auth import _key_policies, _session_tokens
+from dfs.gateway.s3.auth._policy import texts
 from dfs.gateway.s3.auth._session_tokens import Session, TemporaryKey
 from dfs.gateway.s3.auth.authorization import Policy
-from dfs.gateway.s3.auth.keys import KEY_BYTES, SECRET_BYTES, Identity, Key, Keys, User, is_key_name
+from dfs.gateway.s3.auth.keys import (
+    KEY_BYTES,
+    SECRET_BYTES,
+    Identity,
+    Key,
+    Keys,
+    User,
+    is_key_name,
+    is_long_key_name,
+)
 from dfs.gateway.s3.auth.sigv4 import is_same
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.buckets import check_name
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.times import iso_time
 from dfs.runtime import Env
-from dfs.upgrade.levels import LIMITED_KEYS
+from dfs.upgrade.levels import ACCESS_RULES, LIMITED_KEYS
 
 LIMITED = "limited-"
 BUCKETS_MAX = 50
 LABEL_MAX = 100
+REVOKED_MAX = 10_000
+TEMPORARY_MAX_S = 365 * 86_400
 LAST_EXPIRY_NS = 7_258_118_400 * 10**9  # the start of the year 2200
 _SIGNING_SECRET = "session-secret"
 _SELF_MADE_BUCKETS = "s3-self-made-buckets"
@@ -70,6 +84,11 @@ class Limits(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
             found.append(_key_policies.for_buckets(self.buckets, read_only=self.read_only))
         return tuple(found)
 
+    @property
+    def fault(self) -> str:
+        """What is not understood in a policy that an earlier release has stored; or ""."""
+        return next(iter(texts.of_text(self.policy, None).faults), "") if self.policy else ""
+
     def has_expired(self, now_ns: int) -> bool:
         return 0 < self.expires_ns <= now_ns
 
@@ -92,6 +111,7 @@ class Signer(NamedTuple):
     secret: str
     stored: StoredKey
     session: Session | None = None
+    temporary_key: str = ""
 
 
 class _LinkedIdentity(msgspec.Struct):
@@ -110,6 +130,7 @@ class KeyRing:
         self._identities = Documents(env, client, _LinkedIdentity, "identities")
         self._secrets = Documents(env, client, bytes, "state")
         self._settings = Documents(env, client, bool, "settings")
+        self._revoked = Documents(env, client, int, "revoked-keys")
         self._tokens = Tokens(env, client)
         self._rates = _rates.RateLimiter(env, client).documents
 
@@ -118,12 +139,19 @@ class KeyRing:
             text = "limited and temporary keys need dfs 0.19.0 on all masters and chunkservers"
             raise S3Error("NotImplemented", f"{text}: see `dfs status`")
 
+    def _require_access_rules(self, what: str) -> None:
+        if self._client.level < ACCESS_RULES:
+            text = f"{what} needs dfs 0.20.0 on all masters and chunkservers: see `dfs status`"
+            raise S3Error("NotImplemented", text)
+
     # -- stored keys
 
     async def create(
         self, key: Key, limits: Limits, *, user: User | None = None, access_key: str = ""
     ) -> str | None:
         """Like `Keys.create`."""
+        if access_key and not is_long_key_name(access_key):
+            self._require_access_rules("a key with under 16 characters, or with punctuation,")
         if access_key and await self.read(access_key):
             return None
         if limits == NO_LIMITS:
@@ -153,7 +181,7 @@ class KeyRing:
         was_limited = await self.keys.documents.remove(LIMITED + access_key)
         was_plain = await self.keys.documents.remove(access_key)
         for name in await self._rates.names():  # so a repeated removal finds it without the uid
-            if name.endswith(f"-{access_key}"):
+            if name.partition("-")[2] == access_key:
                 await self._rates.remove(name)
         return was_plain or was_limited
 
@@ -198,6 +226,23 @@ class KeyRing:
         if stored is None or stored.limits.has_expired(self._env.clock.wall_ns()):
             return None
         return stored.key if stored.key.enabled else None
+
+    # -- revoked temporary keys
+
+    async def revoke(self, access_key: str) -> None:
+        """End a temporary key. Nothing shows whether it has been issued."""
+        self._require_access_rules("revoking a temporary key")
+        now_ns, revoked = self._env.clock.wall_ns(), await self._revoked.all()
+        expired = [name for name, until_ns in revoked.items() if until_ns < now_ns]
+        for name in expired:
+            await self._revoked.remove(name)
+        if len(revoked) - len(expired) >= REVOKED_MAX:
+            text = f"{REVOKED_MAX:,} temporary keys are revoked already: disable its parent instead"
+            raise S3Error("InvalidRequest", text)
+        await self._revoked.add(access_key, now_ns + TEMPORARY_MAX_S * 10**9)
+
+    async def is_revoked(self, temporary_key: str) -> bool:
+        return bool(temporary_key) and temporary_key in await self._revoked.all()
 
     # -- new buckets, which lie outside the quota of a person's home
 
@@ -246,17 +291,24 @@ class KeyRing:
         if signing_secret := await self._secrets.read(_SIGNING_SECRET):
             expected = _session_tokens.key_of(token, parent.key, signing_secret)
             if is_same(expected.access_key, access_key):
-                return Signer(expected.secret, parent, session)
-        raise S3Error("InvalidToken", "the session token is not that of this access key")
+                if await self.is_revoked(access_key):
+                    raise S3Error("InvalidAccessKeyId", "this temporary key has been revoked")
+                return Signer(expected.secret, parent, session, access_key)
+        text = "the session token is not that of this access key, or its parent was disabled since"
+        raise S3Error("InvalidToken", text)
 
     async def admit(self, signer: Signer) -> Identity:
         """Return the identity behind a correct signature, and name it to the audit trail."""
+        origin.identify(signer.stored.key.uid)
+        if signer.stored.limits is not NO_LIMITS or signer.session is not None:
+            origin._identify_device(signer.stored.access_key)
+        return await self.identity_of(signer)
+
+    async def identity_of(self, signer: Signer) -> Identity:
         stored, session = signer.stored, signer.session
         identity = await self.keys.identity(stored.access_key, stored.key)
-        origin.identify(identity.uid)
         if stored.limits is NO_LIMITS and session is None:
             return identity
-        origin._identify_device(stored.access_key)
         now_ns = self._env.clock.wall_ns()
         if stored.limits.has_expired(now_ns):
             raise _expired(stored.limits.expires_ns)
@@ -265,7 +317,12 @@ class KeyRing:
         policies = stored.limits.policies
         if session and session.policy:
             policies += (_key_policies.parsed(session.policy),)
-        return replace(identity, policies=policies, has_self_made_key=stored.limits.is_self_made)
+        return replace(
+            identity,
+            policies=policies,
+            has_self_made_key=stored.limits.is_self_made,
+            temporary_key=signer.temporary_key,
+        )
 
 
 def expiry_ns(time_s: float) -> int:

@@ -68,13 +68,13 @@ class TemporaryKey(NamedTuple):
 
 
 def key_of(token: str, parent: Key, signing_secret: bytes) -> TemporaryKey:
-    """A parent that is deleted and made again with the same secret gives another result."""
+    """A parent that was disabled, or made again with the same secret, gives another result."""
 
     def derive(purpose: str) -> bytes:
-        message = msgspec.json.encode(
-            (purpose, parent.secret, parent.uid, parent.created_ns, token)
-        )
-        return hmac.digest(signing_secret, message, "sha256")
+        parts = [purpose, parent.secret, parent.uid, parent.created_ns, token]
+        if parent.times_enabled:
+            parts.append(parent.times_enabled)
+        return hmac.digest(signing_secret, msgspec.json.encode(parts), "sha256")
 
     return TemporaryKey(
         access_key=_KEY_PREFIX + base64.b32encode(derive("access key")[:_KEY_BYTES]).decode(),

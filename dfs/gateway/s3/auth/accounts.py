@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from dfs.errors import os_failure
 from dfs.files.documents import ATTEMPTS, BUSY
 from dfs.gateway.accounts.accounts import Account, Accounts
-from dfs.gateway.s3.auth.keys import Key, Keys, User
+from dfs.gateway.s3.auth.keys import Key, Keys, User, switched
 
 
 async def follow(keys: Keys, accounts: Accounts, uid: int) -> None:
@@ -72,9 +72,8 @@ async def _name(keys: Keys, uid: int, user: User) -> None:
 def _following(account: Account, key: Key) -> Key:
     """Return the key as the account wants it. One that was disabled by itself stays so."""
     is_wanted = key.enabled or key.suspended
-    return replace(
-        key,
-        groups=tuple(sorted({account.gid, *account.groups} - {key.gid})),
+    return switched(
+        replace(key, groups=tuple(sorted({account.gid, *account.groups} - {key.gid}))),
         enabled=is_wanted and account.enabled,
         suspended=is_wanted and not account.enabled,
     )

@@ -11,7 +11,7 @@ from typing import Any
 
 from dfs.gateway.s3.auth._policy import operators, texts
 from dfs.gateway.s3.auth._policy.operators import items, matches
-from dfs.gateway.s3.auth.keys import Identity, canonical_id
+from dfs.gateway.s3.auth.keys import Identity, canonical_id, is_long_key_name
 from dfs.gateway.s3.auth.policy_context import Context
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.store.record import Grant
@@ -89,15 +89,24 @@ def decide(
     `action` is a name like `s3:GetObject`. `resource` is the bucket, or bucket/key.
     A Deny for an object also covers its versions, of which the object is one.
     """
-    allowed: bool | None = None
+    statement = deciding(policy, identity, action, resource, context)
+    return None if statement is None else statement.get("Effect") != "Deny"
+
+
+def deciding(
+    policy: Policy, identity: Identity, action: str, resource: str, context: Context
+) -> Policy | None:
+    """The statement behind `decide`: the first Deny that applies, or else the first Allow."""
+    allowing: Policy | None = None
     denied = dict.fromkeys([action, action.replace("ObjectVersion", "Object")])
     for statement in items(policy.get("Statement")):
         if statement.get("Effect") == "Deny":
             if any(_applies(statement, identity, one, resource, context) for one in denied):
-                return False
-        elif _applies(statement, identity, action, resource, context):
-            allowed = True
-    return allowed
+                found: Policy = statement
+                return found
+        elif allowing is None and _applies(statement, identity, action, resource, context):
+            allowing = statement
+    return allowing
 
 
 def is_public_policy(policy: Policy) -> bool:
@@ -151,7 +160,9 @@ def _is_principal(value: Any, identity: Identity) -> bool:
             return True
         if identity.is_anonymous:
             continue
-        known = (canonical_id(identity.uid), str(identity.uid), identity.name, identity.access_key)
+        known = [canonical_id(identity.uid), str(identity.uid), identity.name]
+        if is_long_key_name(identity.access_key):
+            known.append(identity.access_key)
         if any(name in known for name in names_of(principal)):
             return True
     return False

@@ -18,7 +18,8 @@ from dfs.runtime import Env
 
 NOBODY, NO_UID = 65534, 2**32 - 1
 KEY_BYTES, SECRET_BYTES = 10, 30
-_KEY = re.compile(r"[A-Za-z0-9]{16,128}")
+_KEY = re.compile(r"(?!limited-)[A-Za-z0-9][A-Za-z0-9._@+-]{2,127}")
+_LONG_KEY = re.compile(r"[A-Za-z0-9]{16,128}")  # others are possible from level 19 on
 
 
 class Key(msgspec.Struct, omit_defaults=True):
@@ -31,6 +32,7 @@ class Key(msgspec.Struct, omit_defaults=True):
     created_ns: int = 0
     enabled: bool = True
     suspended: bool = False  # it is disabled only as long as its holder's account is
+    times_enabled: int = 0  # after it was disabled; each time ends its temporary keys for good
 
 
 class User(msgspec.Struct, omit_defaults=True):
@@ -52,6 +54,7 @@ class Identity:
     name: str = ""
     policies: tuple[Mapping[str, Any], ...] = field(default=(), hash=False)
     has_self_made_key: bool = False
+    temporary_key: str = ""
 
     @property
     def is_anonymous(self) -> bool:
@@ -135,7 +138,7 @@ class Keys:
         """The uids of the users that a name may mean: a uid, canonical id, access key
         or user name."""
         found = [uid_of(name), number_in(name)]
-        key = await self.documents.read(name) if _KEY.fullmatch(name) else None
+        key = await self.documents.read(name) if is_long_key_name(name) else None
         found.append(None if key is None else key.uid)
         for uid in await self.users.names():
             user = await self.users.read(uid)
@@ -149,6 +152,17 @@ class Keys:
             if user is not None and email and user.email.lower() == email.lower():
                 return int(name)
         return None
+
+
+def switched(key: Key, *, enabled: bool, suspended: bool = False) -> Key:
+    """The key, enabled or disabled."""
+    times = key.times_enabled + (enabled and not key.enabled)
+    return msgspec.structs.replace(key, enabled=enabled, suspended=suspended, times_enabled=times)
+
+
+def is_long_key_name(name: str) -> bool:
+    """Only such a key names its user in a policy. A shorter one could be somebody else's name."""
+    return _LONG_KEY.fullmatch(name) is not None
 
 
 def is_key_name(name: str) -> bool:

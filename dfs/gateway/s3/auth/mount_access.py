@@ -1,7 +1,7 @@
-"""Which users may use a bucket's directory on a mount: those who may read all objects in it.
+"""Which users may use a bucket's directory on a mount: those who may list and read all objects.
 
-A user who can enter the directory can read the files in it. So the permission to read a single
-object does not open it, nor does the permission to list or put objects. S3 alone enforces these.
+A user who can enter the directory can read the files in it, and list the directories below it. So
+neither permission opens it alone, nor does that to read a single object. S3 alone enforces these.
 What counts is what the bucket's policy permits for all keys, without a condition. An action that
 the policy denies to anybody opens the directory for nobody. Named users get entries in the
 directory's ACL. Everybody else is covered by its mode.
@@ -14,6 +14,7 @@ from collections.abc import Mapping, Set
 from dataclasses import dataclass
 from typing import Any
 
+from dfs.gateway.s3.auth._policy.actions import TARGETS, Target
 from dfs.gateway.s3.auth.authorization import Policy, names_of, principals
 from dfs.gateway.s3.auth.policy_conditions import items, matches
 from dfs.messages.common import Attributes
@@ -53,6 +54,14 @@ class Admitted:
         }
         return Admitted(self.others & other.others, users)
 
+    def exceeds(self, other: Admitted) -> bool:
+        """Whether anybody has a permission here, and lacks it there."""
+        pairs = [
+            (self.users.get(uid, self.others), other.users.get(uid, other.others))
+            for uid in (*self.users, *other.users)
+        ]
+        return any(here & ~there for here, there in (*pairs, (self.others, other.others)))
+
     def packed(self) -> bytes:
         """As an ACL for the directory, which includes its mode."""
         named = [AclEntry(acls.USER, may, uid) for uid, may in sorted(self.users.items())]
@@ -79,18 +88,18 @@ def permissions(actions: Set[str]) -> int:
     return READ if actions >= READING else 0
 
 
-def by_policy(policy: Policy, bucket: str) -> dict[str, set[str]]:
-    """The actions that a policy permits with all objects, by the name that it gives the user."""
+def by_policy(policy: Policy, bucket: str, actions: Set[str] = WRITING) -> dict[str, set[str]]:
+    """Which of the actions a policy permits everywhere, by the name that it gives the user."""
     statements = items(policy.get("Statement"))
     denials = [statement for statement in statements if statement.get("Effect") == "Deny"]
-    possible = {a for a in WRITING if not any(_is_about(denial, a) for denial in denials)}
+    possible = {a for a in actions if not any(_is_about(denial, a) for denial in denials)}
     found = defaultdict[str, set[str]](set)
     for statement in statements:
-        if statement.get("Effect") == "Allow" and _is_for_all_objects(statement, bucket):
-            actions = {action for action in possible if _is_about(statement, action)}
+        if statement.get("Effect") == "Allow":
+            allowed = {one for one in possible if _allows_everywhere(statement, one, bucket)}
             for principal in principals(statement.get("Principal")):
                 for name in names_of(principal):
-                    found[name] |= actions
+                    found[name] |= allowed
     return found
 
 
@@ -100,11 +109,12 @@ def _is_about(statement: Mapping[str, Any], action: str) -> bool:
     return any(matches(str(one), action, fold=True) for one in wanted) != is_other
 
 
-def _is_for_all_objects(statement: Mapping[str, Any], bucket: str) -> bool:
-    """Whether the statement allows this for every key, without a condition."""
-    if statement.get("Condition") or "NotResource" in statement:
+def _allows_everywhere(statement: Mapping[str, Any], action: str, bucket: str) -> bool:
+    """Whether the statement allows the action for the bucket or every key, without a condition."""
+    if statement.get("Condition") or "NotResource" in statement or not _is_about(statement, action):
         return False
+    arn, named = f"arn:aws:s3:::{bucket}", map(str, items(statement.get("Resource", "*")))
+    if TARGETS[action] is Target.BUCKET:
+        return any(matches(one, arn) for one in named)
     # A pattern that ends with * and matches this matches all keys.
-    least = f"arn:aws:s3:::{bucket}/"
-    named = [str(one) for one in items(statement.get("Resource", "*"))]
-    return any(one.endswith("*") and matches(one, least) for one in named)
+    return any(one.endswith("*") and matches(one, f"{arn}/") for one in named)

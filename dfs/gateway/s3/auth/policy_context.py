@@ -1,7 +1,6 @@
-"""The values that conditions of policies can test: Amazon's keys, and their values for a request.
+"""The values that a request has for the keys of conditions (`_policy.condition_keys`).
 
-A policy with another key is refused, since nobody would notice that its condition is never
-fulfilled. Keys are in lower case here. A key without values counts as missing.
+Keys are in lower case here. A key without values counts as missing.
 """
 
 from __future__ import annotations

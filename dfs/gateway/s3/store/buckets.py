@@ -3,7 +3,7 @@
 New buckets are made below `/s3`. Any other directory can be made a bucket, too. The user who makes
 a bucket owns it and its directory. On a mount the directory is open only to users who may read
 everything in the bucket (`mount_access`). It is closed before a change that takes permissions away,
-and opened after one that grants them.
+and opened after one that grants them. Its past stays closed (`dfs.namespace._private_history`).
 
 If the directory of a bucket is removed on a mount, the bucket is gone. If the bucket kept versions,
 its owner gets these back by creating it again. Otherwise its name is free. If a directory of that
@@ -32,21 +32,34 @@ from dfs.client.shards.crossings import must_be_usable
 from dfs.client.shards.isolation import unless_away
 from dfs.client.tree import Place
 from dfs.errors import Code, Failure, ignoring
+from dfs.files.user_files import attribute_of
+from dfs.gateway.common import _tag_readers
+from dfs.gateway.common._cache_limit import CacheLimits
 from dfs.gateway.s3.api.payload import DECODED
 from dfs.gateway.s3.auth._policy import texts
 from dfs.gateway.s3.auth.authorization import is_public_policy
 from dfs.gateway.s3.auth.keys import Identity, Keys
-from dfs.gateway.s3.auth.mount_access import Admitted, by_policy, now_into, permissions
+from dfs.gateway.s3.auth.mount_access import (
+    READ,
+    WRITES,
+    WRITING,
+    Admitted,
+    by_policy,
+    now_into,
+    permissions,
+)
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store import directories
+from dfs.gateway.s3.store import _access_settings, directories
 from dfs.gateway.s3.store import record as records
+from dfs.gateway.s3.store._access_settings import STRICT
+from dfs.gateway.s3.store._charges import Charges
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.files import Files
 from dfs.gateway.s3.store.record import Grant
 from dfs.gateway.s3.store.sections import Section, Sections
 from dfs.messages.common import ROOT, Attributes, Credentials
-from dfs.messages.operations import SetXattr
-from dfs.namespace import acls
+from dfs.messages.operations import RemoveXattr, SetXattr
+from dfs.namespace import _private_history, acls
 from dfs.namespace.shard_inodes import shard_of
 from dfs.periodic import Periodic
 from dfs.runtime import Env
@@ -63,6 +76,8 @@ _NOT_UNDERSTOOD = (
     "the policy of bucket %s is not understood, so it may allow less or deny more than was meant."
     " Correct it and put it again: %s"
 )
+_LIST, _PURGE, _GET_TAGS = "s3:ListBucket", "s3:DeleteObjectVersion", "s3:GetObjectTagging"
+_CLOSED = Admitted(0, {})
 _NAME = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _ODD_DOTS = re.compile(r"\.[.-]|-\.")
 _ADDRESS = re.compile(r"\d+\.\d+\.\d+\.\d+")
@@ -94,6 +109,10 @@ class Bucket(msgspec.Struct, omit_defaults=True):
         return Section(self.name, self.directory)
 
 
+def _has_writers(below: Admitted) -> bool:
+    return bool(below.users or below.others & WRITES)
+
+
 class Buckets:
     """All buckets of a cluster."""
 
@@ -103,6 +122,7 @@ class Buckets:
         self._keys = Keys(env, client)
         self.documents = Documents(env, client, Bucket, "buckets", "settings", decoded=DECODED)
         self.sections = Sections(env, client)
+        self.charges = Charges(self._files, self.sections)
         # Gateways of earlier versions may still run beside this one, and leave buckets open.
         self.job = Periodic(
             env,
@@ -248,6 +268,10 @@ class Buckets:
         if known is not None and not known.keeps_versions and not await self._has_directory(known):
             await self._purge(known)
         bucket.born_ns = (await self._client.attributes(bucket.directory)).btime_ns
+        if bucket.as_mounted:  # its files may have the ACLs of an earlier release
+            bucket.settings = {STRICT: True}
+        else:
+            bucket.settings = _access_settings.of_new_bucket(bucket.created_ns)
         if not await self.documents.add(bucket.name, bucket):
             raise S3Error("BucketAlreadyExists", f"there is a bucket {bucket.name!r}")
         await self._open(bucket)
@@ -304,39 +328,91 @@ class Buckets:
         if bucket.as_mounted:
             return
         before = now_into(await self._client.attributes(bucket.directory))
-        after = await self._admitted(bucket)
+        after = await self.admitted(bucket, is_strict=bool(bucket.settings.get(STRICT)))
+        is_unmarked = False
         if only_less:
             after = before.also(after)
-        if before != after:
+        else:
+            mark = await attribute_of(self._client, bucket.directory, _private_history.NAME, ROOT)
+            is_unmarked = not mark and after != _CLOSED  # an earlier release has opened it
+            if is_unmarked or after.exceeds(before):
+                now = _private_history.encode(self._client.now_ns())
+                await self._set_marks(bucket, _private_history.OPENED, now)
+            await self._mark(bucket, is_open=after != _CLOSED)
+        if before != after or is_unmarked:
             await self._set_list(bucket.directory, acls.ACCESS, after.packed())
             below = after.below(bucket.owner)
-            if before.below(bucket.owner) != below:
+            if before.below(bucket.owner) != below or (is_unmarked and _has_writers(below)):
                 await self._open_below(bucket.directory, below)
             await self._client.commit()
 
-    async def _admitted(self, bucket: Bucket) -> Admitted:
+    async def _set_marks(self, bucket: Bucket, name: bytes, value: bytes) -> None:
+        """Mark the bucket's directory and its volumes, since each shard sees only its own."""
+        await self._set_mark(bucket.directory, name, value)
+        for volume in await self.sections.volumes_in(bucket.section):
+            await self._set_mark(volume.top, name, value)
+
+    async def _mark(self, bucket: Bucket, *, is_open: bool) -> None:
+        """Keep from those who may enter the directory what the policy does not give them."""
+        always = _private_history.encode(_private_history.ALWAYS)
+        if is_open:
+            await self._set_marks(bucket, _private_history.NAME, always)
+        else:  # closing a bucket does not wait for the shards of its volumes
+            await self._set_mark(bucket.directory, _private_history.NAME, always)
+        readers = b""
+        if bucket.settings.get(STRICT) and bucket.policy is not None:
+            everybody, users = await self._permitted(bucket)
+            uids = [uid for uid, actions in users.items() if _GET_TAGS in actions]
+            readers = b"" if _GET_TAGS in everybody else _tag_readers.encode(uids)
+        await self._set_mark(bucket.directory, _tag_readers.NAME, readers)
+
+    async def _set_mark(self, directory: int, name: bytes, value: bytes) -> None:
+        """b"" removes it. An immutable or moving directory gets it in a later repair."""
+        if (await attribute_of(self._client, directory, name, ROOT) or b"") != value:
+            change = SetXattr(directory, name, value, 0, ROOT)
+            with ignoring(errno.EPERM, errno.EROFS, errno.ENODATA):
+                await self._client.perform(change if value else RemoveXattr(directory, name, ROOT))
+                await self._client.commit()
+
+    async def admitted(self, bucket: Bucket, *, is_strict: bool) -> Admitted:
+        """The permissions for the directory of a bucket that was made through S3."""
+
+        def granted(actions: set[str]) -> int:
+            if is_strict and _LIST not in actions:
+                return 0
+            would_purge = is_strict and bucket.keeps_versions  # a mount keeps no version
+            return permissions(actions) & (READ if would_purge and _PURGE not in actions else ~0)
+
+        everybody, users = await self._permitted(bucket)
+        others = granted(everybody)
+        named = {uid: granted(actions) for uid, actions in users.items()}
+        return Admitted(others, {uid: may for uid, may in named.items() if may != others})
+
+    async def _permitted(self, bucket: Bucket) -> tuple[set[str], dict[int, set[str]]]:
+        """The actions that the policy permits everywhere: to everybody, and to other users."""
         policy = texts.of_bucket(bucket.policy, bucket.name).policy
         block = bucket.settings.get("PublicAccessBlockConfiguration", {})
         if block.get("RestrictPublicBuckets") == "true" and is_public_policy(policy):
             policy = {}  # like for requests
-        permitted = by_policy(policy, bucket.name)
+        permitted = by_policy(policy, bucket.name, WRITING | {_LIST, _PURGE, _GET_TAGS})
         everybody, users = permitted.pop("*", set()), dict[int, set[str]]()
         for name, actions in permitted.items():
             for uid in await self._keys.uids_of(name):
                 users[uid] = users.get(uid, everybody) | actions
         users.pop(bucket.owner, None)
-        others = permissions(everybody)
-        named = {uid: permissions(actions) for uid, actions in users.items()}
-        return Admitted(others, {uid: may for uid, may in named.items() if may != others})
+        return everybody, users
 
     async def _open_below(self, directory: int, admitted: Admitted) -> None:
         """Give directories that were made for objects the permissions that new ones would get."""
         packed = admitted.packed()
         default = packed if admitted.users else b""
+        until_now = _private_history.encode(self._client.now_ns())
         await self._set_list(directory, acls.DEFAULT, default)
         walk = await self._files.walk(directory)
         async for entry in walk:
             if stat.S_ISDIR(entry.attributes.mode) and records.decode(entry.xattr).implicit:
+                if _has_writers(admitted):  # they could move it out of the bucket, with its trash
+                    await self._set_list(entry.attributes.inode, _private_history.NAME, until_now)
                 await self._set_list(entry.attributes.inode, acls.ACCESS, packed)
                 await self._set_list(entry.attributes.inode, acls.DEFAULT, default)
             else:
@@ -355,7 +431,20 @@ class Buckets:
             await self._remove_directory(bucket)
         for section in volumes:
             await self.sections.remove(section)
+        await self.release(bucket)
         await self._purge(bucket)
+
+    async def release(self, bucket: Bucket) -> None:
+        """Make the directory an ordinary one, if it stays. Its past remains closed."""
+        if not await self._has_directory(bucket):
+            return
+        await self.charges.clear(bucket.section)
+        cache_s = bucket.settings.get(_CACHE_SETTING, 0)
+        await CacheLimits(self._env, self._client).note_shortened(bucket.directory, old_s=cache_s)
+        if not bucket.as_mounted:
+            until_now = _private_history.encode(self._client.now_ns())
+            await self._set_marks(bucket, _private_history.NAME, until_now)
+            await self._set_mark(bucket.directory, _tag_readers.NAME, b"")
 
     async def _purge(self, bucket: Bucket) -> None:
         made = bucket.directory, bucket.created_ns

@@ -3,8 +3,8 @@ last.
 
 Each is marked in its record before it gets its name. So everybody who sees it knows that it was
 made for objects. Other directories belong to users. They stay until someone deletes the key of the
-directory itself, or the bucket. For S3 a bucket without objects is empty, even if it has
-directories.
+directory itself, puts an object in its place, or deletes the bucket. For S3 a bucket without
+objects is empty, even if it has directories.
 """
 
 from __future__ import annotations
@@ -119,6 +119,21 @@ async def remove(files: Files, bucket: int, names: list[bytes]) -> None:
     found = await files.child(at, names[-1])
     if found is not None and stat.S_ISDIR(found.mode):
         await files.remove_directory(at, names[-1], found)
+
+
+async def give_way(files: Files, at: int, name: bytes) -> bool:
+    """Remove a tree of empty directories, which no listing shows. Returns whether it is gone."""
+    found = await files.child(at, name)
+    if found is None or not stat.S_ISDIR(found.mode):
+        return True
+    is_object = records.decode(await files.record(found.inode)).is_object
+    if is_object or await first_file(files, found.inode) is not None:
+        return False
+    walk = await files.walk(found.inode, revisits=True)
+    async for entry in walk:
+        if walk.is_leaving:
+            await files.remove_directory(walk.parent.attributes.inode, entry.name)
+    return await files.remove_directory(at, name)
 
 
 async def first_file(files: Files, directory: int) -> bytes | None:

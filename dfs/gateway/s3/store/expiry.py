@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import logging
 import stat
+from dataclasses import replace
 
+from dfs.client import Client
 from dfs.client.shards.isolation import is_away, one_request
 from dfs.client.shards.moves import MOVES
 from dfs.errors import Failure
@@ -17,6 +19,7 @@ from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Request
 from dfs.gateway.s3.store import lifecycle
+from dfs.gateway.s3.store._access_settings import lifecycle_caller
 from dfs.gateway.s3.store.buckets import Bucket
 from dfs.gateway.s3.store.classes import Classes
 from dfs.gateway.s3.store.directories import remove_if_made
@@ -86,6 +89,14 @@ class Expiry:
                 log.warning(text, self._env.name, bucket.name, error)
         for shard in await client.clients(on_failure=lambda _: None):
             await self._tidy_documents(shard.shard)
+            await self._recount(shard)
+
+    async def _recount(self, shard: Client) -> None:
+        buckets, sections = self._parts.buckets, []
+        for bucket in await buckets.owned_by(Identity(ROOT, NAME)):
+            if bucket.keeps_versions:
+                sections += [bucket.section, *await buckets.sections.volumes_in(bucket.section)]
+        await buckets.charges.recount(shard, [one for one in sections if one.shard == shard.shard])
 
     async def _tidy_documents(self, shard: int) -> None:
         """Remove documents that gateways have begun to write before they died."""
@@ -210,6 +221,9 @@ class Expiry:
             if judged is not None and (current is None or current.stamp != judged.stamp):
                 raise S3Error("PreconditionFailed", "it was replaced meanwhile")
 
+        if call.bucket.as_mounted:  # the rules do no more than their author could on a mount
+            author = replace(call.identity, credentials=lifecycle_caller(call.bucket.settings))
+            call = replace(call, identity=author, files=self._parts.objects.files(author))
         try:
             await remove(call, key, version_id, check)
         except (Failure, S3Error) as error:

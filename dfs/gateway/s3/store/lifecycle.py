@@ -40,6 +40,9 @@ def configuration_in(body: bytes) -> dict[str, Any]:
 def _check(rule: dict[str, Any]) -> None:
     if len(rule["ID"]) > ID_MAX:
         raise S3Error("InvalidArgument", f"a rule's ID has {ID_MAX} characters at most")
+    chosen = rule.get("Filter") or {}
+    if chosen.get("And") and any(value for name, value in chosen.items() if name != "And"):
+        raise S3Error("MalformedXML", "a Filter with And has all its conditions inside of that")
     expiration = rule.get("Expiration") or {}
     for name, holder in (
         ("Days", expiration),

@@ -350,15 +350,26 @@ class Objects:
             await files.change(SetAttributes(new.attributes.inode, ROOT, uid=rules.taker))
         if rules.notice is not None:
             await rules.notice.begin()
-        if await self._is_idle(files, bucket, new.directory, name, rules):
-            await files.give_name(new.directory, new.name, new.directory, name)
-        else:
-            await self._replace(files, bucket, new, name, rules)
+        try:
+            await self._rename(files, bucket, new, name, rules)
+        except Failure as failure:
+            is_in_way = is_errno(failure, errno.EISDIR)
+            if not is_in_way or not await directories.give_way(files, new.directory, name):
+                raise
+            await self._rename(files, bucket, new, name, rules)
         if rules.notice is not None:
             rules.notice.made(named)
         if new.record.lock != Lock():
             await self.guard(files, new.attributes.inode)
         return named
+
+    async def _rename(
+        self, files: Files, bucket: Bucket, new: Found, name: bytes, rules: Rules
+    ) -> None:
+        if await self._is_idle(files, bucket, new.directory, name, rules):
+            await files.give_name(new.directory, new.name, new.directory, name)
+        else:
+            await self._replace(files, bucket, new, name, rules)
 
     async def _is_idle(
         self, files: Files, bucket: Bucket, directory: int, name: bytes, rules: Rules

@@ -76,6 +76,7 @@ class Record(msgspec.Struct, omit_defaults=True):
     implicit: bool = False
     storage_class: int | None = None  # that the request has named; the file may have another now
     class_name: str = ""  # of `storage_class`, which has another number at a second site
+    bucket: str = ""  # in which `acl` and the ownership count (`_object_grants`); from level 19 on
 
     def encode(self) -> bytes:
         return msgspec.json.encode(self)
@@ -200,6 +201,7 @@ def of_restored(
     record = found.handed_on()
     if not found.is_doubtful:
         record.belongs_to(file)
-    record.acl = now.acl if present else record.acl
+    if present:
+        record.acl, record.bucket = now.acl, now.bucket
     record.id, record.lock = now.id, now.lock
     return record.encode()

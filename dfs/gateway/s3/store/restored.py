@@ -23,6 +23,7 @@ import msgspec
 
 from dfs.errors import ignoring
 from dfs.files.encrypted import SAMPLE_BYTES, TEXT, is_plain
+from dfs.gateway.s3.api._fitting_headers import fitted
 from dfs.gateway.s3.api.call import Call
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
@@ -49,6 +50,7 @@ async def opened(call: Call, found: Found, source: str = "") -> tuple[Found, Sea
     """
     sealed = found.record.sealed
     if sealed is None or not found.is_doubtful:
+        found = await fitted(call.parts.objects, found)
         return found, await encryption.for_old(call, found.sealed, source)
     sample = await call.parts.objects.beginning(found.attributes, SAMPLE_BYTES)
     if not is_plain(sealed.begin, sample):

@@ -117,6 +117,7 @@ class Versions:
     async def _copy(
         self, files: Files, bucket: Bucket, found: Found, directory: int, name: bytes
     ) -> None:
+        is_new = await files.child(directory, name) is None
         async with await NewFile.begin(files, directory, MODE) as new:
             await new.take_class(found.attributes.storage_class)
             is_sure = await self._objects.copy_bytes(files, found, new.file)
@@ -125,6 +126,11 @@ class Versions:
             await take_after(files, attributes, found.attributes, is_peoples=bucket.as_mounted)
             await version_identities.note_copy(files, found.attributes.inode, attributes.inode)
             await files.give_name(directory, new.temporary, directory, name)
+        if is_new:
+            await self._charge(bucket, found.key, attributes.allocated_bytes)
+
+    async def _charge(self, bucket: Bucket, key: str, more_bytes: int) -> None:
+        await self._buckets.charges.add(await self._section(bucket, key), key, more_bytes)
 
     def _name(self, id_: str, letter: bytes) -> bytes:
         return MARK + (id_ or self.new_id()).encode() + letter
@@ -143,7 +149,7 @@ class Versions:
         """Remove old null versions after a put, when the bucket no longer keeps versions."""
         nulls = [v for v in await self.of_key(bucket, key) if v.id == NULL]
         for version in nulls[1:] if but else nulls:
-            await self._files.unlink(version.found.directory, version.name)
+            await self._unlink(bucket, version)
         await self._tidy(bucket, key)
 
     async def drop(
@@ -160,12 +166,12 @@ class Versions:
                 is_free = lock == judged or not lock.holds(now_ns)
                 # Another link to the current file; the file itself stays.
                 is_free = is_free or inode == current.attributes.inode
-                if not is_free or await self._purge(version) is None:
+                if not is_free or await self._purge(bucket, version) is None:
                     stays = True
         await self._tidy(bucket, current.key)
         return not stays
 
-    async def _purge(self, version: Version) -> bool | None:
+    async def _purge(self, bucket: Bucket, version: Version) -> bool | None:
         """Remove a version. Returns whether it existed; None if its lock has changed."""
         found = version.found
         inode, judged = found.attributes.inode, found.record.lock
@@ -173,8 +179,14 @@ class Versions:
             is_there = await self._files.child(found.directory, version.name) is not None
             return None if is_there else False
         with ignoring(errno.EPERM):
-            return await self._files.unlink(found.directory, version.name)
+            return await self._unlink(bucket, version)
         return None
+
+    async def _unlink(self, bucket: Bucket, version: Version) -> bool:
+        found = version.found
+        if was_there := await self._files.unlink(found.directory, version.name):
+            await self._charge(bucket, found.key, -found.attributes.allocated_bytes)
+        return was_there
 
     # -- finding versions
 
@@ -250,7 +262,7 @@ class Versions:
         key = version.found.key
         if version.is_marker and (await self.of_key(bucket, key))[:1] == [version]:
             await self.bring_back(bucket, key, None, version)
-        is_gone = await self._purge(version)
+        is_gone = await self._purge(bucket, version)
         await self._tidy(bucket, key)
         await self._client.commit()
         return is_gone is True
@@ -280,7 +292,8 @@ class Versions:
         record = newest.found.handed_on()
         record.id = "" if newest.id == NULL else newest.id
         like, files = newest.found.attributes, self._files.anew()
-        own = await number_in(self._client, like, (await self._section(bucket, key)).shard)
+        section = await self._section(bucket, key)
+        own = await number_in(self._client, like, section.shard)
         is_given = own == await self._objects.classes.given(bucket, key)
         storage_class = None if is_given else own
         prepare = None
@@ -290,8 +303,9 @@ class Versions:
         origin.note_read_of_version(like.inode, bucket.directory, os.fsencode(key))
         identities = IdentityFinder(self._client)
         identity = await version_identities.identity_of(files, like.inode)
+        copy = partial(self._objects.copy, files, newest.found, bucket, key, record, rules)
         try:
-            back = await self._objects.copy(files, newest.found, bucket, key, record, rules)
+            back = await self._buckets.charges.exempting(section, key, copy)
         except S3Error as error:
             if error.code != "OperationAborted":
                 raise
@@ -300,7 +314,7 @@ class Versions:
             if not is_errno(failure, *_NO_PLACE):
                 raise
             return False
-        was_there = await self._replaced(newest, back)
+        was_there = await self._replaced(bucket, newest, back)
         await identities.pass_if_deleted(identity, back.attributes.inode, back.directory)
         await self._tidy(bucket, key)
         if not was_there and not await self.bring_back(bucket, key, back, but):
@@ -308,13 +322,13 @@ class Versions:
             await self._objects.delete(self._files, bucket, back)
         return True
 
-    async def _replaced(self, old: Version, copy: Found) -> bool:
+    async def _replaced(self, bucket: Bucket, old: Version, copy: Found) -> bool:
         """Remove an old version after it was copied back. The copy gets the version's present lock.
 
         Returns False if other clients have removed the version.
         """
         for _ in range(ATTEMPTS):
-            is_gone = await self._purge(old)
+            is_gone = await self._purge(bucket, old)
             if is_gone is not None:
                 return is_gone
             raw = await self._files.record(old.found.attributes.inode)

@@ -37,6 +37,7 @@ TABS = {
     "credentials": "Credentials",
     "people": "People",
     "teams": "Team folders",
+    "access": "Access",
     "snapshots": "Snapshots",
     "classes": "Storage",
     "mirror": "Second site",

@@ -216,7 +216,9 @@ async def _hand_over(call: Call, form: Form) -> Values:
         raise invalid("These files are no longer there.", "Look among the team folders.")
     receiver = await people.registry.named(form["to"])
     path = await handover.hand_over(people, leavers[0], receiver, form["group"].strip())
-    return {"notice": f"{receiver.name} has the team folder {path} now."}
+    notices = [f"{receiver.name} has the team folder {path} now."]
+    notices += (f"But {one}." for one in await handover.warnings_after_leaving(people.registry))
+    return {"notice": " ".join(notices)}
 
 
 async def _log_out(call: Call, _form: Form) -> None:

@@ -24,6 +24,7 @@ from dfs.errors import Code, ignoring
 from dfs.files.documents import noting_reads
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import authentication
+from dfs.gateway.web._private_changes import must_be_open
 from dfs.gateway.web.api.files import described
 from dfs.gateway.web.api.schemas import File, claimed_for, text_of
 from dfs.gateway.web.call import API, Call, Route
@@ -222,6 +223,7 @@ async def _visible(call: Call, page: Page, top: int) -> list[tuple[Node, bytes, 
         if directory not in folders:
             is_meant = not top or await call.parts.feed.is_below(page, directory, top)
             folders[directory] = await _listable(call, directory) if is_meant else None
+    await must_be_open(call.parts.client, page, folders)
     found = ((folders[at], name, inode) for (at, name), inode in page.changed.items())
     return [(folder, name, inode) for folder, name, inode in found if folder is not None]
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import hmac
 
+from msgspec.structs import replace
+
 from dfs.gateway.accounts._link_terms import ExhaustedError, Terms
 from dfs.gateway.accounts.shares import Share
 from dfs.gateway.common._rates import Limit
@@ -58,6 +60,12 @@ async def _count(call: Call, link: Share, terms: Terms, node: Node, response: Re
         await counts.reserve(link.id, visit[:VISIT_BYTES].hex(), is_partial=not is_from_start)
     elif is_from_start:
         counts.count(link.id)
+
+
+async def within_cache_limit(call: Call, terms: Terms) -> Terms:
+    """Return the terms with no more time in caches than the operator allows."""
+    limit_s = await call.parts.cache_limits.seconds() if terms.cache_s else None
+    return terms if limit_s is None else replace(terms, cache_s=min(terms.cache_s, limit_s))
 
 
 def allow_caching(call: Call, link: Share, terms: Terms, response: Response) -> Response:

@@ -78,7 +78,7 @@ async def _page(
         s3=await _s3_keys.list_s3_keys(call),
         days=_DAYS,
         form=refused or Form(),
-        providers=(await providers.documents.all()).values(),
+        providers=await providers.for_logins(),
         linked=[one.provider for one in await providers.of(call.principal.account.uid)],
         has_mail=await call.parts.notices.outbox.server(),
         **values,

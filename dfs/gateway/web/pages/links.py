@@ -19,6 +19,7 @@ from dfs.files.encrypted import EncryptedError
 from dfs.files.user_files import is_errno
 from dfs.gateway.accounts._link_terms import ExhaustedError
 from dfs.gateway.accounts.shares import Share
+from dfs.gateway.common.encrypted_folders import EncryptedFolders
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import authentication, folders
 from dfs.gateway.web.api import previews
@@ -84,6 +85,7 @@ async def _answer(call: Call) -> Response:
     terms = await call.parts.shares._terms_in_force(share)
     if terms is None:
         raise os_failure(errno.ENOENT)
+    terms = await _link_downloads.within_cache_limit(call, terms)
     await _link_downloads.admit(call, share, terms)
     if call.request.method == "POST":
         return await _unlock(call, share)
@@ -113,6 +115,8 @@ async def _answer(call: Call) -> Response:
         if node is None or not _is_shown(node):
             raise os_failure(errno.ENOENT)
         ancestry.append(node)
+    if await EncryptedFolders(call.parts.client).cover(ancestry[-1]):
+        raise os_failure(errno.ENOENT)  # its wrapped key would let strangers try passphrases
     if call.request.query.keys() & {"download", "inline"}:
         response = await _link_downloads.send(call, share, terms, ancestry[-1])
         return _link_downloads.allow_caching(call, share, terms, response)
@@ -151,6 +155,8 @@ async def _page(call: Call, share: Share, ancestry: list[Node], *, has_previews:
     after = bytes_of(call.request.query.get("after", ""))
     found, ends = await folders.page(call, node, after, ROWS) if node.is_folder else ([], True)
     shown = [one for one in found if _is_shown(one) and not _CLUTTER.fullmatch(one.name)]
+    encrypted = EncryptedFolders(call.parts.client)
+    shown = [one for one in shown if not await encrypted.cover(one)]
     rows = [_row_in(call, steps[-1], one) for one in shown]
     if not has_previews:
         rows = [row._replace(thumbnail="") for row in rows]

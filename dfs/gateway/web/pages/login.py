@@ -46,7 +46,7 @@ def _query_for(path: str) -> str:
 
 
 async def _providers(call: Call) -> list[Provider]:
-    return list((await call.parts.identities.providers.documents.all()).values())
+    return await call.parts.identities.providers.for_logins()
 
 
 def _page(call: Call, template: str, error: WebError | None = None, **values: object) -> Response:

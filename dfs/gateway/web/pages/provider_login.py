@@ -62,7 +62,7 @@ def _back(call: Call, provider: Provider) -> str:
 
 async def _provider(call: Call) -> Provider:
     found = await call.parts.identities.providers.documents.read(call.segments["provider"])
-    if found is None:
+    if found is None or found.for_programs:
         raise WebError(404, "not_found", "There is no such provider.", "Go back to the login.")
     return found
 

@@ -26,6 +26,7 @@ from dfs.gateway.common.encrypted_folders import EncryptedFolders, is_marked
 from dfs.gateway.common.mirror import must_be_source
 from dfs.gateway.common.rights import Node
 from dfs.gateway.web import folders
+from dfs.gateway.web._private_changes import must_be_open
 from dfs.gateway.web.api.sync import as_too_old, too_old
 from dfs.gateway.web.call import API, Call, Route
 from dfs.gateway.web.feed_reader import Page
@@ -255,6 +256,7 @@ async def _entries(scope: Scope, page: Page) -> list[Entry]:
         elif node is not None and node.inode != scope.top.inode:
             name = node.ancestry[-2].attributes.inode, node.name
             found[name] = Entry(*name, described(node))
+    await must_be_open(scope.call.parts.client, page, listable)
     for name in page.changed:
         if name[0] in listable:
             node = await scope.finder.child_as_listed(listable[name[0]], name[1])

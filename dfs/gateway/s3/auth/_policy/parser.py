@@ -23,6 +23,7 @@ from dfs.gateway.s3.auth._policy.spelling import shown
 
 ARN = "arn:aws:s3:::"
 WITH_VARIABLES = "2012-10-17"
+PLACE = "Place"  # in a parsed statement: its number and Sid in the text, for messages
 _VERSIONS = (WITH_VARIABLES, "2008-10-17")
 _OF_POLICY = ("Version", "Id", "Statement")
 _OF_KEYS = ("Sid", "Effect", "Action", "NotAction", "Resource", "NotResource", "Condition")
@@ -54,7 +55,9 @@ def parse(document: Any, bucket: str | None) -> Parsed:
     has_variables = document.get("Version") == WITH_VARIABLES
     for number, given in enumerate(items(document.get("Statement")), 1):
         reader = _Reader(given, bucket, has_variables=has_variables)
-        statements += reader.read()
+        sid = given.get("Sid") if isinstance(given, dict) else None
+        place = f"statement {number}" + (f" ({shown(sid)})" if sid else "")
+        statements += [statement | {PLACE: place} for statement in reader.read()]
         faults += [f"statement {number}: {fault}" for fault in reader.faults]
     return Parsed({"Statement": statements}, tuple(faults))
 

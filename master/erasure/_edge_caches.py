@@ -1,0 +1,89 @@
+"""Finds until when a shared cache may serve what an erasure takes.
+
+It goes by the links, buckets and objects as they are set now, and by the operator's limits since
+the oldest of the files was made. In doubt it names the later time: an object may have been public
+before, and in a cluster with shards every cached bucket and link to a folder counts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from dfs.files._records import cache_limit
+from dfs.files._records.cache_limit import CacheLimit
+from dfs.files.encrypted import RECORD
+from dfs.http._caching import shared_lifetime_s
+from dfs.namespace.records import decode_blob, key
+from dfs.namespace.tables import XATTRS, Readable
+from master.erasure.documents import Finder, Folders
+from master.erasure.names import paced
+from master.erasure.selection import Selection
+
+
+class _Terms(msgspec.Struct):
+    cache_s: int = 0
+
+
+class _Link(msgspec.Struct):
+    inode: int
+    folder: int = 0
+
+
+class _Bucket(msgspec.Struct):
+    directory: int = 0
+    settings: dict[str, Any] = {}
+
+
+class _Object(msgspec.Struct):
+    headers: dict[str, str] = {}
+
+
+async def served_until_ns(
+    folders: Folders, selection: Selection, finder: Finder, now_ns: int, *, reaches_others: bool
+) -> int:
+    """Return 0 if no cache may have any of it."""
+    above = {directory for directory, _ in selection.ancestors} | {folders.client.root_inode}
+
+    def covers(directory: int) -> bool:
+        return reaches_others or directory in above or directory in selection.taken
+
+    all_buckets = folders.each(_Bucket, "buckets", "settings")
+    buckets = [bucket async for _, bucket in all_buckets if covers(bucket.directory)]
+    wanted_s = [bucket.settings.get("PublicCacheSeconds", 0) for bucket in buckets]
+    wanted_s += [one async for one in _of_links(folders, finder, covers)]
+    longest_s, oldest_ns = max(wanted_s, default=0), now_ns
+    async for inode in paced(selection.taken):
+        if (row := folders.history.newest_row(inode)) is not None:
+            oldest_ns = min(oldest_ns, row.btime_ns)
+            own_s = _of_object(folders.history.tables, inode, now_ns)
+            longest_s = max(longest_s, own_s)
+    stored = await folders.of("settings").read(cache_limit.NAME)
+    limit = msgspec.convert(stored or {}, CacheLimit)
+    since_ns = 0 if reaches_others else oldest_ns
+    until_ns = limit.served_until_ns(longest_s, since_ns=since_ns, now_ns=now_ns)
+    until_ns = max([until_ns, *(at_ns for inode, at_ns in limit.leftovers if covers(inode))])
+    return until_ns if until_ns > now_ns else 0
+
+
+async def _of_links(
+    folders: Folders, finder: Finder, covers: Callable[[int], bool]
+) -> AsyncIterator[int]:
+    async for id, terms in folders.each(_Terms, "link-terms"):
+        stored = await folders.of("shares").read(id) if terms.cache_s else None
+        if stored is not None:
+            link = msgspec.convert(stored, _Link)
+            if finder.ends_share(id) or (not link.folder and covers(link.inode)):
+                yield terms.cache_s
+
+
+def _of_object(tables: Readable, inode: int, now_ns: int) -> int:
+    if (stored := tables.get(XATTRS, key(inode) + RECORD)) is not None:
+        with suppress(msgspec.DecodeError, UnicodeDecodeError):
+            record = msgspec.json.decode(decode_blob(stored), type=_Object)
+            own = record.headers.get("cache-control", ""), record.headers.get("expires", "")
+            return shared_lifetime_s(*own, now_ns / 1e9)
+    return 0

@@ -1,0 +1,94 @@
+"""Nobody gets more than a small model gives, whichever way they come in."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from dfs.gateway.common import _tag_readers, rights
+from dfs.gateway.s3.api import routing
+from dfs.gateway.s3.api.call import Call
+from dfs.gateway.s3.store import _object_grants
+from dfs.gateway.s3.store.buckets import Buckets
+from dfs.gateway.web.call import API
+from dfs.gateway.web.routes import ROUTES
+from master.history._private import Sight
+from master.history.snapshots import view
+from tests.access import routes
+from tests.access.world import World
+from tests.gateway.web.site import on_site
+
+ROUNDS, CHANGES = 3, 5
+SEEDS_FOR_MUTANTS = 25
+
+
+def differences(directory, seed):
+    found = []
+
+    async def work(site):
+        world = World(site, Random(seed))
+        await world.begin()
+        for _ in range(ROUNDS):
+            for _ in range(CHANGES):
+                await world.change()
+            await world.try_all()
+        await world.sweep_routes()
+        await world.try_other_operations()
+        found.extend(world.differences)
+
+    on_site(directory, work, chunkservers=1)
+    return found
+
+
+@pytest.mark.seeds(1)
+def test_every_way_in_agrees_with_the_model(tmp_path, seed):
+    assert differences(tmp_path, seed)[:3] == []
+
+
+def test_every_route_is_known():
+    tables = routes.READING, routes.WRITING, routes.ALIKE, routes.WITHOUT_FILES
+    known = {route for table in tables for route in routes.listed(table)}
+    others = (route for route in ROUTES if not route.path.startswith(routes.PAGES))
+    present = {(route.method, route.path.removeprefix(API)) for route in others}
+    assert {
+        (method, "/dav/{path*}" if path == "/dav" else path) for method, path in present
+    } == known
+    operations = {
+        name for table in (routing._BUCKET, routing._OBJECT) for name, _ in table.values()
+    }
+    assert operations >= routes.S3_TRIED | routes.S3_ALIKE
+
+
+async def nothing(*_):
+    pass
+
+
+async def all_callers(_client, _file, callers):
+    return callers
+
+
+_admitted = Buckets.admitted
+MUTANTS = {
+    "s3-acl": ("s3", _object_grants, "acl_of", lambda found, _: found.record.acl),
+    "s3-path": ("s3", Call, "_must_reach_bucket", nothing),
+    "mount": ("mount", Buckets, "admitted", lambda *both, **_: _admitted(*both, is_strict=False)),
+    "browser": ("browser", rights, "may", lambda *_: True),
+    "webdav": ("webdav", rights, "may", lambda *_: True),
+    "search": ("search", _tag_readers, "among", all_callers),
+    "trash": ("trash", Sight, "includes", lambda *_: True),
+    "versions": ("versions", Sight, "includes", lambda *_: True),
+    "snapshots": ("snapshots", view._Snapshot, "_is_private", lambda *_: False),
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", MUTANTS)
+def test_a_mutant_of_each_way_is_found(tmp_path, monkeypatch, name):
+    way, *fault = MUTANTS[name]
+    monkeypatch.setattr(*fault)
+    for seed in range(SEEDS_FOR_MUTANTS):
+        (directory := tmp_path / str(seed)).mkdir()
+        if any(one[0] == way for one in differences(directory, seed)):
+            return
+    pytest.fail(f"no seed shows the fault in {way}")
