@@ -32,10 +32,13 @@ class Seconds(click.FloatRange):
     def convert(
         self, value: Any, param: click.Parameter | None, ctx: click.Context | None
     ) -> float:
-        found = float(super().convert(_in_seconds(value), param, ctx))
-        if math.isnan(found):
-            self.fail(f"{value!r} is no number of seconds.", param, ctx)
-        return found
+        try:
+            seconds = float(_in_seconds(value))
+        except ValueError:
+            seconds = math.nan
+        if math.isnan(seconds):
+            self.fail(f"{value!r} is no number of seconds, or time such as 10m.", param, ctx)
+        return float(super().convert(seconds, param, ctx))
 
 
 def _in_seconds(value: Any) -> Any:

@@ -10,8 +10,10 @@ import pytest
 
 from dfs.admin.quota_trees import quota_of, set_quota
 from dfs.client import snapshots
+from dfs.gateway.people._access.questions import Action
 from dfs.gateway.s3.store._access_settings import STRICT
 from dfs.gateway.s3.store._upkeep import Upkeep
+from dfs.gateway.web._access import Access
 from dfs.gateway.web.admin.frame import Root
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.common import ROOT
@@ -193,3 +195,15 @@ async def test_a_revoked_temporary_key_ends_alone(rig):
     await rig.s3.parts._key_ring.revoke(first.access_key)
     assert field(await first.ask("GET", "/"), "Code") == "InvalidAccessKeyId"
     assert await second.tries("GET", "/") == await parent.tries("GET", "/") == OK
+
+
+@simulated
+async def test_a_question_about_a_deleted_file_is_answered_by_the_trash(rig):
+    await rig.do("PUT", "/box/k", b"x")
+    await rig.age()
+    await rig.do("DELETE", "/box/k")
+    await rig.allow(READING)
+    access = Access(rig.site.gateways[0].parts)
+    for who, is_allowed in ("ann", True), ("bob", False), ("anonymous", False):
+        (verdict,) = await access.verdicts(who, Action.READ, b"/s3/box/k")
+        assert verdict[:2] == ("trash", is_allowed)

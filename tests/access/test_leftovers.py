@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import errno
 import io
 import zipfile
 
 from dfs.admin.quota_trees import set_quota
 from dfs.client import erasure
+from dfs.client.disk_cache import updater
 from dfs.client.trash import TrashCan
 from dfs.gateway.common.encrypted_folders import MARK
 from dfs.gateway.people import handover
@@ -17,6 +19,7 @@ from dfs.messages.operations import SetXattr
 from tests.access.rig import simulated
 from tests.erasure.rig import play
 from tests.gateway.web.site import ANN, BOB, EVE
+from tests.support.sim_disk_cache import cached
 
 
 @simulated
@@ -58,6 +61,22 @@ def test_an_erasure_lists_a_version_that_was_restored_elsewhere(tmp_path):
         await can.bring_back((await can.versions(b"/case"))[0], await can.place_of(b"/elsewhere"))
         assert [one.path for one in (await s.plan(b"/case")).kept] == [b"/elsewhere"]
 
+    play(tmp_path, scene, chunkservers=1)
+
+
+def test_an_erasure_does_not_wait_for_a_cache_of_another_user(tmp_path, monkeypatch, expected_logs):
+    def refuse(*_):
+        raise PermissionError(errno.EACCES, "it belongs to another user")
+
+    async def scene(s):
+        await s.write(b"/case")
+        async with cached(s.cluster) as reader:
+            await reader.known()
+            await s.erase(b"/case")
+            assert "another user" in reader.shared.disk_cache.updater.problem
+
+    expected_logs("another user")
+    monkeypatch.setattr(updater, "CacheFile", refuse)
     play(tmp_path, scene, chunkservers=1)
 
 

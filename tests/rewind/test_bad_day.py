@@ -20,6 +20,7 @@ from tests.across.ways import S3, Dav, Device, Mount
 from tests.drive.laptops import files_below
 from tests.gateway.web import browser
 from tests.local.driver import Local
+from tests.support.s3_keys import policy_of, statement
 from tests.waiting import until
 
 FILES = 60  # enough for an alert, and for laptops to hold the changes
@@ -159,6 +160,8 @@ def test_an_object_returns_with_its_metadata_and_versions_keep_their_bytes(offic
     s3.put_bucket_versioning(Bucket="versioned", VersioningConfiguration={"Status": "Enabled"})
     how = {"Metadata": {"state": "good"}, "ServerSideEncryption": "AES256"}
     good = s3.put_object(**at, Body=b"good" * 9000, **how)
+    public = statement(["s3:GetObject", "s3:ListBucket"], "versioned", "versioned/*", Principal="*")
+    s3.put_bucket_policy(Bucket="versioned", Policy=policy_of(public))  # snapshots show it closed
     office.dfs("snapshot", "create", "objects")
     bad = s3.put_object(**at, Body=b"bad")
     s3.put_object(Bucket="versioned", Key="new", Body=b"new")

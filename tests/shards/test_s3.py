@@ -6,12 +6,14 @@ from dfs.admin import volumes
 from dfs.client import classes
 from dfs.client.shards import isolation
 from dfs.client.shards.erasures import Erasing
+from dfs.client.trash import TrashCan
 from dfs.gateway.common.election import Holder
+from dfs.gateway.s3.store.buckets import Buckets
 from dfs.gateway.s3.store.documents import Documents
 from dfs.gateway.s3.store.expiry import Expiry
 from dfs.gateway.s3.store.objects import Objects
 from dfs.gateway.s3.store.sections import Sections
-from dfs.messages.common import ROOT
+from dfs.messages.common import ROOT, Credentials
 from dfs.messages.erasure import PlanErasure
 from dfs.messages.operations import Rename
 from dfs.namespace.shard_inodes import shard_of
@@ -29,11 +31,11 @@ from tests.shards.gateways import (
 )
 from tests.shards.rig import AWAY, Rig, case, erase, names
 from tests.support import sim_recovery, sim_shards
-from tests.support.s3_keys import DENIED, OK, new_key
+from tests.support.s3_keys import DENIED, OK, new_key, policy_of, statement
 from tests.support.scenarios import content
 from tests.support.short_waits import short_retries
 from tests.support.sim_snapshots import take
-from tests.volumes.rig import get, mkdir
+from tests.volumes.rig import discard, get, mkdir, put
 
 LARGE = content(1, 70_000)
 
@@ -235,3 +237,17 @@ async def test_a_locked_old_version_refuses_an_erasure_under_its_s3_name(rig: Ri
     bypass = {"x-amz-bypass-governance-retention": "true"}
     await s3.do("DELETE", f"{key}?versionId={first}", headers=bypass)
     assert await refusal() == ""
+
+
+@case((Buckets._set_marks, "await self._set_mark(volume.top, name, value)", "pass"))
+async def test_a_grant_opens_no_trash_of_a_volume_in_the_bucket(rig: Rig):
+    s3 = await s3_on(rig)
+    await all_of_v(rig, s3)  # it stands for a bucket that was made before there were shards
+    await s3.parts.buckets.change("all", lambda one: setattr(one, "as_mounted", False))
+    await put(rig.client, rig.roots[1], b"secret")
+    await discard(rig.client, rig.roots[1], b"secret")
+    everybody = statement(["s3:GetObject", "s3:ListBucket"], "all", "all/*", Principal="*")
+    await s3.do("PUT", "/all?policy", policy_of(everybody).encode(), user="root")
+    for uid, count in (0, 1), (USERS["bob"], 0):
+        can = TrashCan(rig.client, Credentials(uid, uid))
+        assert len(await can.versions(b"/v/1/secret")) == count

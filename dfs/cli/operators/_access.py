@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from ipaddress import ip_address
 
 import click
@@ -13,6 +14,7 @@ from dfs.cli.target import CommandSession
 from dfs.errors import printable
 from dfs.gateway.accounts.registry import Registry
 from dfs.gateway.people._access.questions import Action, Opening
+from dfs.gateway.people._access.s3 import SCHEME
 from dfs.gateway.web._access import Access
 from dfs.gateway.web.parts import Parts
 
@@ -57,9 +59,11 @@ async def check_command(
 ) -> None:
     """Say whether WHO may do that to PATH by each way in, and what decides.
 
-    WHO is an account, a uid, an S3 access key, or `anonymous`.
+    WHO is an account, a uid, an S3 access key, or `anonymous`. PATH may be s3://BUCKET/KEY.
     """
-    named = await in_cluster(session, path, "any")
+    named = os.fsencode(path)
+    if not named.startswith(SCHEME):
+        named = await in_cluster(session, path, "any")
     verdicts = await _access_of(session).verdicts(
         who, Action(action), named, address=address, is_secure=not no_tls
     )

@@ -194,7 +194,7 @@ async def limit_caches(
 ) -> None:
     """Let shared caches keep links and public S3 objects for at most TIME; 0 forbids it.
 
-    It overrides the times of links, buckets and objects. What caches have already stays there.
+    It caps the times of links, buckets and objects. What caches have already stays there.
     """
     if removes and time is not None:
         raise click.UsageError("Give either TIME or --none.")

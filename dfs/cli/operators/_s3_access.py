@@ -39,6 +39,9 @@ async def revoke_key(session: CommandSession, _registry: Registry, access_key: s
         await KeyRing(session.env, session.client).revoke(access_key)
     except S3Error as error:
         raise refusal(error.message) from None
+    output.remark(
+        f"{access_key} is refused from now on; dfs cannot tell whether it was ever issued"
+    )
 
 
 @click.command("strict")

@@ -42,7 +42,7 @@ class Access:
     ) -> list[Verdict]:
         """Raises Failure for an unknown name or path."""
         asker = await asker_named(who, self._parts.accounts, self._s3.ring)
-        place = await place_at(self._client, path, action)
+        place = await place_at(self._client, await self._s3.path_of(path), action)
         if place.missing and action is Action.READ:
             return await self._of_the_past(asker, place)
         question = Question(asker, action, place, address, is_secure)

@@ -30,6 +30,7 @@ def test_access_names_the_statement_and_lists_what_is_public(site, alice, bucket
     alice.put_bucket_policy(Bucket=bucket, Policy=policy_of(public))
     said = verdicts(site, "bob", "read", f"/s3/{bucket}/open/k")
     assert (said["mount"][0], said[f"S3 {bucket}"][0]) == (False, True)
+    assert verdicts(site, "bob", "read", f"s3://{bucket}/open/k") == said
     assert "Gallery" in said[f"S3 {bucket}"][1]
     listed = json.loads(site.dfs("access", "public", "--json"))
     assert any(f"{bucket}/open/" in one["what"] for one in listed)

@@ -109,3 +109,15 @@ def test_parts_are_copied_from_objects(alice: Client, bucket: str) -> None:
     done = alice.complete_multipart_upload(**about, MultipartUpload={"Parts": sent})
     assert base64.b64decode(done["ChecksumCRC32"]) == zlib.crc32(data).to_bytes(4)
     assert alice.get_object(Bucket=bucket, Key="k")["Body"].read() == data
+
+
+def test_a_composite_checksum_may_lack_the_number_of_parts(alice: Client, bucket: str) -> None:
+    at = {"Bucket": bucket, "Key": "k"}
+    at["UploadId"] = alice.create_multipart_upload(**at, ChecksumAlgorithm="CRC32")["UploadId"]
+    one = alice.upload_part(**at, PartNumber=1, Body=b"x", ChecksumAlgorithm="CRC32")
+    part = {"PartNumber": 1, "ETag": one["ETag"], "ChecksumCRC32": one["ChecksumCRC32"]}
+    whole = base64.b64encode(zlib.crc32(zlib.crc32(b"x").to_bytes(4)).to_bytes(4)).decode()
+    done = alice.complete_multipart_upload(
+        **at, MultipartUpload={"Parts": [part]}, ChecksumCRC32=whole
+    )
+    assert done["ChecksumCRC32"] == f"{whole}-1"

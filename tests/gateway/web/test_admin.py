@@ -268,3 +268,16 @@ def test_a_new_disk_is_accepted(tmp_path: Path, expected_logs) -> None:
         assert b"Everything works" in (await ann.ask("GET", "/admin")).data
 
     on_site(tmp_path, work, chunkservers=3)
+
+
+def test_the_page_on_access_says_what_decides(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        ann, file = await browser(site, ANN), await site.put(BOB, "/bob/<b>")
+        await (await site.user(BOB)).good("POST", f"files/{file}/share", {"link": {}})
+        asked = urlencode({"who": "eve", "action": "read", "path": "/bob/<b>"})
+        page = (await ann.ask("GET", f"/admin/access?{asked}")).data.decode()
+        assert ("mode 0700" in page, "for whoever has the link" in page) == (True, True)
+        page = (await ann.ask("GET", "/admin/access?public=1")).data.decode()
+        assert "/bob/&lt;b&gt;" in page
+
+    on_site(tmp_path, work)

@@ -117,10 +117,10 @@ class Program:
     def __init__(self, site: Site, provider: Idp) -> None:
         self.holder, self._idp = Holder(s3_of(site)), provider
 
-    def token(self, **claims: object) -> str:
+    def token(self, head=(), **claims: object) -> str:
         now_s, signer = int(self.holder.now_s), self._idp.signer
         usual = {"iss": self._idp.url, "aud": "dfs", "sub": "17", "iat": now_s, "exp": now_s + 600}
-        return jwt.encode({"alg": "ES256", "kid": signer.kid}, usual | claims, signer)
+        return jwt.encode(dict(head, alg="ES256", kid=signer.kid), usual | claims, signer)
 
     async def tries(self, token: str = "", **claims: object) -> str:
         return outcome(await self.holder.sts(WEB, WebIdentityToken=token or self.token(**claims)))
@@ -216,6 +216,7 @@ def test_tokens_of_service_accounts_are_exchanged_and_others_are_not(tmp_path, i
         await add(site, idp, for_programs=True)
         program = Program(site, idp)
         assert await program.tries(aud=["api", "dfs"]) == await program.tries(azp="7") == OK
+        assert await program.tries(program.token(head={"x5c": ["A" * 2000]})) == OK
         assert await program.tries(events={"logout": {}}) == "InvalidIdentityToken"
         assert b"/login/with/" not in (await site.stranger().ask("GET", "/login")).data
         key = await program.key(program.token(exp=int(program.holder.now_s) + 300))

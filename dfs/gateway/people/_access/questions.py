@@ -16,6 +16,7 @@ from dfs.gateway.accounts.groups import ID_MAX
 from dfs.gateway.accounts.registry import refusal
 from dfs.gateway.common.ancestors import Ancestry, Step
 from dfs.gateway.s3.auth._key_ring import KeyRing, StoredKey
+from dfs.gateway.s3.auth._session_tokens import looks_temporary
 from dfs.http.connection import number_in
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
@@ -97,6 +98,8 @@ async def asker_named(name: str, accounts: Accounts, ring: KeyRing) -> Asker:
         return Asker(Credentials(stored.key.uid, stored.key.gid, stored.key.groups), key=stored)
     uid = 0 if name == "root" else number_in(name)
     uid = next(iter(await ring.keys.uids_of(name)), None) if uid is None else uid
+    if uid is None and looks_temporary(name):
+        raise refusal("a temporary key has at most the rights of its parent: ask about that")
     if uid is None or uid > ID_MAX:
         raise refusal(f"{name[:80]!r} is no account, uid or access key: name one, or {ANONYMOUS}")
     account = await accounts.find(uid)

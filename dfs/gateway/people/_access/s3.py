@@ -14,6 +14,8 @@ from dfs.client.shards.isolation import is_away
 from dfs.client.tree import require
 from dfs.errors import Failure
 from dfs.files.user_files import CHANGE
+from dfs.gateway.accounts.registry import refusal
+from dfs.gateway.common.ancestors import AncestryFinder
 from dfs.gateway.people._access.questions import Action, Asker, Opening, Question, Verdict
 from dfs.gateway.s3.api._reasons import BY_ACL
 from dfs.gateway.s3.api.call import Call
@@ -33,6 +35,7 @@ from dfs.messages.common import ROOT
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
 from dfs.runtime import Env
 
+SCHEME = b"s3://"
 ANY_KEY = "-"  # no key has this name
 EVERYBODY, USERS = "everybody", "everybody with a key"
 _ROOT = Identity(ROOT, ANY_KEY)
@@ -63,6 +66,17 @@ class S3Access:
         self.ring = KeyRing(env, client, self._parts.keys)
 
     # -- one question
+
+    async def path_of(self, named: bytes) -> bytes:
+        """Turn s3://BUCKET/KEY into a path. Raises Failure."""
+        if not named.startswith(SCHEME):
+            return named
+        name, _, key = named.removeprefix(SCHEME).partition(b"/")
+        try:
+            bucket = await self._parts.buckets.find(text(name))
+        except S3Error as error:
+            raise refusal(f"{error.message}: `dfs s3 bucket list` shows all") from None
+        return await AncestryFinder(self._client).path_of(bucket.directory) + b"/" + key
 
     async def verdicts(self, question: Question) -> list[Verdict]:
         """One for each bucket that has the path."""

@@ -221,7 +221,8 @@ class Call:
         """
         if not self.may(action, permission):
             self._must_be_within_limits(self._named(action))
-            raise S3Error("AccessDenied", f"{action} on {self.bucket_name} is not permitted")
+            text = f"{self._named(action)} on {self.bucket_name} is not permitted"
+            raise S3Error("AccessDenied", text)
         if self._admission is None:
             self._admission = lambda call: call.must(action, permission)
 

@@ -86,7 +86,7 @@ def _permitted(call: Call, grants: tuple[Grant, ...]) -> tuple[Grant, ...]:
     if bucket is None:
         return grants
     if bucket.ownership == "BucketOwnerEnforced":
-        text = "the bucket's owner owns all that is in it; use policies"
+        text = "the bucket's owner owns all that is in it: send no ACL, and use a policy"
         raise S3Error("AccessControlListNotSupported", text)
     blocks = bucket.settings.get(_BLOCK, {}).get("BlockPublicAcls") == "true"
     if blocks and authorization.is_public(grants):

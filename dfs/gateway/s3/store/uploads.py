@@ -481,7 +481,8 @@ class Uploads:
                 value = checksums.composite(kind, [value for value, _ in each])
             else:
                 value = checksums.of_parts(kind, each)
-            if sums.get(kind, value) != value:
+            without_count = value.partition("-")[0]  # as MinIO's clients send it
+            if sums.get(kind, value) not in (value, without_count):
                 raise S3Error("BadDigest", f"the {kind} of the whole is {value}")
             record.sums = {kind: value}
             record.part_sums = tuple(part.sums[kind] for part in parts[:SUMS_MAX])
