@@ -32,6 +32,23 @@ async def test_extensions_are_refused_wherever_they_are_sent(rig):
     assert await rig.stranger.tries("POST", "/box", *held) == "InvalidRequest"
     assert await rig.ann.tries("GET", "/box/k") == "NoSuchKey"
     assert await rig.ann.tries("PUT", "/box/k", b"", {"x-amz-tagging-count": "2"}) == OK
+    assert await rig.ann.tries("PUT", "/box/k", b"", {"x-amz-foo": "asks for nothing"}) == OK
+
+
+@simulated
+async def test_conditions_beside_and_count_too(rig):
+    for key, tags in ("a/both", "t=1"), ("a/untagged", ""), ("ab", "t=1"):
+        await rig.do("PUT", f"/box/{key}", b"", {"x-amz-tagging": tags})
+    beside = "<Prefix>a/</Prefix><Tag><Key>t</Key><Value>1</Value></Tag>"
+    for prefix, outcome in ("b", "InvalidArgument"), ("a", OK):
+        chosen = f"<Filter>{beside}<And><Prefix>{prefix}</Prefix></And></Filter>"
+        rule = f"<Status>Enabled</Status>{chosen}<Expiration><Days>1</Days></Expiration>"
+        rules = f"<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>"
+        assert await rig.ann.tries("PUT", "/box?lifecycle", rules.encode()) == outcome
+    await rig.age()
+    await rig.expire(day_s=1)
+    left = [await rig.ann.tries("GET", f"/box/{key}") for key in ("a/both", "a/untagged", "ab")]
+    assert left == ["NoSuchKey", OK, OK]
 
 
 @simulated

@@ -16,6 +16,7 @@ A share that was made with a token ends with that token.
 
 from __future__ import annotations
 
+import errno
 import hmac
 from collections.abc import AsyncIterator
 from typing import Any, Literal
@@ -24,6 +25,7 @@ import msgspec
 
 from dfs.client import Client, _services
 from dfs.daemon import memory_budget
+from dfs.errors import ignoring
 from dfs.files._records.catalogue import share_keys
 from dfs.files.documents import Documents
 from dfs.gateway.accounts._link_terms import LinkTerms, Terms
@@ -147,7 +149,8 @@ class Shares:
 
     async def remove(self, share: Share) -> None:
         if share.digest:
-            await self._note_cache_time(share, 0)
+            with ignoring(errno.EIO):  # a damaged record does not keep a link from ending
+                await self._note_cache_time(share, 0)
         await self._shares.remove(share.id)
         if share.files_max:
             await self.uploaded.remove(share.id)

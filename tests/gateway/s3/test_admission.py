@@ -17,7 +17,8 @@ from tests.gateway.s3.inside import BUCKET, USERS, Inside, access_key, play_insi
 from tests.support.s3_directories import directory, rights
 
 BOB = USERS["bob"]
-ALL = ["s3:GetObject", "s3:PutObject", "s3:DeleteObject"]
+READING = ["s3:GetObject", "s3:ListBucket"]
+ALL = [*READING, "s3:PutObject", "s3:DeleteObject"]
 ALLOWED: dict[str, Any] = {"Effect": "Allow", "Action": ALL}
 OBJECTS = "arn:aws:s3:::bucket/"
 
@@ -63,7 +64,7 @@ def test_who_may_only_write_does_so_through_s3_alone(tmp_path: Path) -> None:
 BLOCK = xml.write("PublicAccessBlockConfiguration", {"RestrictPublicBuckets": "true"})
 Step = tuple[str, str, bytes, dict[str, str]]
 PUBLIC = {"x-amz-acl": "public-read"}
-ANYBODY = {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject"}
+ANYBODY = {"Effect": "Allow", "Principal": "*", "Action": READING}
 DENIED = {"Effect": "Deny", "Principal": {"AWS": "bob"}, "Action": "s3:Get*"}
 
 
@@ -82,7 +83,7 @@ def with_policy(*statements: dict[str, Any]) -> Step:
         [with_policy(ANYBODY), ("PUT", "?publicAccessBlock", BLOCK, {})],
         [with_policy(ANYBODY), with_policy(ANYBODY, DENIED)],
         [with_policy(ANYBODY), with_policy(ANYBODY, DENIED | {"Resource": f"{OBJECTS}private"})],
-        [with_policy(ANYBODY), with_policy(ANYBODY | {"Resource": f"{OBJECTS}logo*"})],
+        [with_policy(ANYBODY), with_policy(ANYBODY | {"Resource": [OBJECTS[:-1], f"{OBJECTS}l*"]})],
         [with_policy(ANYBODY | {"Condition": {"StringEquals": {"aws:UserAgent": "mine"}}})],
         [with_policy(ANYBODY | {"Action": "s3:ListBucket"})],
         [with_policy(ANYBODY), ("DELETE", "?policy", b"", {})],

@@ -31,7 +31,7 @@ def test_public_objects_have_their_own_time_or_the_buckets(tmp_path):
         await one.good("PUT", "/a", b"a", x_amz_acl="public-read")
         await one.good("PUT", "/b", b"b", x_amz_acl="public-read", cache_control="no-store")
         await one.good("PUT", "/private", b"c", cache_control=STORED)
-        assert await seen(two, "/a") == (200, None)
+        assert await seen(two, "/a") == (200, "no-cache")
         await cache_for(one, 60)
         for headers, status in ({}, 200), ({"if-none-match": "*"}, 304):
             assert await seen(two, "/a", **headers) == (status, SHARED)

@@ -68,6 +68,8 @@ def test_the_command_manages_limited_keys(site, bucket, tmp_path):
     site.dfs("s3", "key", "disable", key[0])
     assert refused(sts.get_caller_identity) == (403, "InvalidClientTokenId")
     site.dfs("s3", "key", "enable", key[0])
+    assert refused(sts.get_caller_identity) == (403, "InvalidClientTokenId")
+    s3, sts = (client_of(name, site.endpoints[1], assume(site, key)) for name in ("s3", "sts"))
     s3.list_objects_v2(Bucket=bucket, ExpectedBucketOwner=sts.get_caller_identity()["Account"])
     assert refused(s3.get_bucket_acl, Bucket=bucket) == (403, "AccessDenied")
     for option, value, cause in (

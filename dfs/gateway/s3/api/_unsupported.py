@@ -15,36 +15,28 @@ from dfs.gateway.s3.http import Request
 _AMAZON = "x-amz-"
 _SOURCE = "x-amz-copy-source"
 _UNDERSTOOD_NAMES = """
-    acl algorithm api-version bucket-object-lock-enabled bucket-object-lock-token bucket-region
-    bypass-governance-retention checksum-algorithm checksum-mode checksum-type client-token
-    confirm-remove-self-bucket-access content-sha256 copy-source copy-source-if-match
-    copy-source-if-modified-since copy-source-if-none-match copy-source-if-unmodified-since
-    copy-source-range credential date decoded-content-length expected-bucket-owner expires
+    bucket-object-lock-enabled bucket-object-lock-token bucket-region checksum-algorithm
+    checksum-mode checksum-type copy-source copy-source-if-match copy-source-if-modified-since
+    copy-source-if-none-match copy-source-if-unmodified-since copy-source-range
     if-match-last-modified-time if-match-size metadata-directive mp-object-size
     object-lock-legal-hold object-lock-mode object-lock-retain-until-date object-ownership
-    region-set request-payer security-token signature signedheaders skip-destination-validation
-    source-expected-bucket-owner storage-class tagging tagging-directive te trailer
-    transition-default-minimum-object-size user-agent website-redirect-location
+    storage-class tagging-directive website-redirect-location
 """
 # Of answers. Programs that copy objects send back what they have got.
-_ECHOED_NAMES = "expiration id-2 mp-parts-count request-id restore tagging-count version-id"
+_ECHOED_NAMES = "mp-parts-count tagging-count"
 _UNDERSTOOD = frozenset(
     (
         *(_AMAZON + name for name in f"{_UNDERSTOOD_NAMES} {_ECHOED_NAMES}".split()),
         *(HEADER + kind for kind in KINDS),
     )
 )
-_UNDERSTOOD_STARTS = tuple(
-    _AMAZON + start
-    for start in (
-        "meta-",
-        "grant-",
-        "server-side-encryption",
-        "copy-source-server-side-encryption-",
-        "sdk-",
-        "cf-",  # CloudFront
-    )
-)
+_UNDERSTOOD_STARTS = "x-amz-server-side-encryption", "x-amz-copy-source-server-side-encryption-"
+# Amazon's features have headers that begin like this. Like Amazon, we ignore all other names.
+_FEATURE_NAMES = """
+    annotation append bucket- checksum- copy- create- encryption- if- metadata- mfa mp- object-
+    rename- replication- server-side- storage- tagging- website- write-
+"""
+_FEATURES = tuple(_AMAZON + name for name in _FEATURE_NAMES.split())
 # Of other stores. MinIO has its tar uploads among the metadata.
 _EXTENSIONS = (
     "x-amz-meta-snowball-auto-extract",
@@ -97,7 +89,7 @@ def refuse_fields(fields: Mapping[str, str], kind: str, *, changes: bool) -> Non
 
 
 def _is_unknown(header: str) -> bool:
-    if header in _UNDERSTOOD or not header.startswith(_AMAZON):
+    if header in _UNDERSTOOD or not header.startswith(_FEATURES):
         return False
     return not header.startswith(_UNDERSTOOD_STARTS)
 

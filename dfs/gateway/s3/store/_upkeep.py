@@ -37,7 +37,7 @@ log = logging.getLogger(__name__)
 _ORDINARY = (errno.EROFS, errno.ENOENT)  # at a mirror, or without a directory
 NAMED_MAX = 20  # buckets or keys in one note
 _ROOT = Identity(ROOT)
-_NOTES = {
+NOTES = {
     "BUCKET_POLICY_UNCLEAR": (
         "the policies of these buckets are not understood, so they may allow less or deny more than"
         " was meant: {}. `dfs s3 bucket list` names the fault; correct it and put the policy again"
@@ -134,7 +134,7 @@ def may_be_named(bucket: Bucket) -> bool:
 
 
 def _notes(*names_by_note: list[str]) -> Iterator[tuple[str, str]]:
-    for (code, text), names in zip(_NOTES.items(), names_by_note, strict=True):
+    for (code, text), names in zip(NOTES.items(), names_by_note, strict=True):
         more = f" and {len(names) - NAMED_MAX:,} more" if len(names) > NAMED_MAX else ""
         if names:
             yield code, text.format(", ".join(names[:NAMED_MAX]) + more)

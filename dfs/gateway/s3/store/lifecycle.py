@@ -12,6 +12,7 @@ from dfs.gateway.s3.times import http_time, seconds_of
 
 CONFIGURATION = "LifecycleConfiguration"
 RULES_MAX = 1000
+_NO_KEY = "\0"  # as a prefix
 ID_MAX = 255
 DAYS_MAX = 1_000_000  # larger numbers mean never, since calendars end there
 _DAY_S = 24 * 3600
@@ -40,9 +41,8 @@ def configuration_in(body: bytes) -> dict[str, Any]:
 def _check(rule: dict[str, Any]) -> None:
     if len(rule["ID"]) > ID_MAX:
         raise S3Error("InvalidArgument", f"a rule's ID has {ID_MAX} characters at most")
-    chosen = rule.get("Filter") or {}
-    if chosen.get("And") and any(value for name, value in chosen.items() if name != "And"):
-        raise S3Error("MalformedXML", "a Filter with And has all its conditions inside of that")
+    if _selection(rule)[0] == _NO_KEY:
+        raise S3Error("InvalidArgument", "no object can have all prefixes and tags of this rule")
     expiration = rule.get("Expiration") or {}
     for name, holder in (
         ("Days", expiration),
@@ -192,19 +192,34 @@ def rules_of(settings: dict[str, Any]) -> list[Rule]:
     return [_rule(rule) for rule in rules if rule.get("Status") == "Enabled"]
 
 
-def _rule(parsed: dict[str, Any]) -> Rule:
+def _conditions(parsed: dict[str, Any], name: str) -> list[Any]:
+    """All of that name count, whether they stand inside of And or beside it."""
     chosen = parsed.get("Filter") or {}
-    both = chosen.get("And") or chosen
-    tags = {str(tag["Key"]): str(tag.get("Value", "")) for tag in xml.items(both.get("Tag"))}
+    holders = parsed, chosen, chosen.get("And") or {}
+    return [value for holder in holders for value in xml.items(holder.get(name))]
+
+
+def _selection(parsed: dict[str, Any]) -> tuple[str, dict[str, str]]:
+    """The prefix and the tags. The prefix is `_NO_KEY` if they contradict each other."""
+    prefixes = [str(one) for one in _conditions(parsed, "Prefix")]
+    prefix = max(prefixes, key=len, default="")
+    pairs = [(str(tag["Key"]), str(tag.get("Value", ""))) for tag in _conditions(parsed, "Tag")]
+    tags = dict(pairs)
+    is_possible = all(map(prefix.startswith, prefixes)) and len(tags) == len(set(pairs))
+    return prefix if is_possible else _NO_KEY, tags
+
+
+def _rule(parsed: dict[str, Any]) -> Rule:
+    prefix, tags = _selection(parsed)
     expiration = parsed.get("Expiration") or {}
     old = parsed.get("NoncurrentVersionExpiration") or {}
     uploads = parsed.get("AbortIncompleteMultipartUpload") or {}
     return Rule(
         parsed["ID"],
-        str(parsed.get("Prefix") or both.get("Prefix") or ""),
+        prefix,
         tags,
-        int(both.get("ObjectSizeGreaterThan", -1)),
-        int(both.get("ObjectSizeLessThan", 2**63)),
+        max(map(int, _conditions(parsed, "ObjectSizeGreaterThan")), default=-1),
+        min(map(int, _conditions(parsed, "ObjectSizeLessThan")), default=2**63),
         _days(expiration, "Days"),
         seconds_of(str(expiration.get("Date", ""))),
         _days(old, "NoncurrentDays"),
