@@ -7,21 +7,26 @@ before, and in a cluster with shards every cached bucket and link to a folder co
 
 from __future__ import annotations
 
+import errno
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
+from dfs.errors import ignoring
 from dfs.files._records import cache_limit
 from dfs.files._records.cache_limit import CacheLimit
+from dfs.files._records.upkeep import naming_damage
 from dfs.files.encrypted import RECORD
-from dfs.http._caching import shared_lifetime_s
+from dfs.http._caching import CACHE_MAX_S, shared_lifetime_s
 from dfs.namespace.records import decode_blob, key
 from dfs.namespace.tables import XATTRS, Readable
 from master.erasure.documents import Finder, Folders
 from master.erasure.names import paced
 from master.erasure.selection import Selection
+
+T = TypeVar("T")
 
 
 class _Terms(msgspec.Struct):
@@ -61,8 +66,8 @@ async def served_until_ns(
             oldest_ns = min(oldest_ns, row.btime_ns)
             own_s = _of_object(folders.history.tables, inode, now_ns)
             longest_s = max(longest_s, own_s)
-    stored = await folders.of("settings").read(cache_limit.NAME)
-    limit = msgspec.convert(stored or {}, CacheLimit)
+    no_limit = CacheLimit()
+    limit = await _read(folders, "settings", cache_limit.NAME, no_limit, if_damaged=no_limit)
     since_ns = 0 if reaches_others else oldest_ns
     until_ns = limit.served_until_ns(longest_s, since_ns=since_ns, now_ns=now_ns)
     until_ns = max([until_ns, *(at_ns for inode, at_ns in limit.leftovers if covers(inode))])
@@ -72,12 +77,21 @@ async def served_until_ns(
 async def _of_links(
     folders: Folders, finder: Finder, covers: Callable[[int], bool]
 ) -> AsyncIterator[int]:
-    async for id, terms in folders.each(_Terms, "link-terms"):
-        stored = await folders.of("shares").read(id) if terms.cache_s else None
-        if stored is not None:
-            link = msgspec.convert(stored, _Link)
-            if finder.ends_share(id) or (not link.folder and covers(link.inode)):
+    for id in await folders.of("link-terms").names():
+        terms = await _read(folders, "link-terms", id, _Terms(), if_damaged=_Terms(CACHE_MAX_S))
+        if terms.cache_s:
+            link = await _read(folders, "shares", id, _Link(0), if_damaged=_Link(0))
+            is_above = link.inode and not link.folder and covers(link.inode)
+            if is_above or finder.ends_share(id):
                 yield terms.cache_s
+
+
+async def _read(folders: Folders, folder: str, name: str, default: T, *, if_damaged: T) -> T:
+    """A damaged record does not hold up an erasure, which only reports this time."""
+    with ignoring(errno.EIO), naming_damage(folder, name):
+        stored = await folders.of(folder).read(name)
+        return default if stored is None else msgspec.convert(stored, type(default))
+    return if_damaged
 
 
 def _of_object(tables: Readable, inode: int, now_ns: int) -> int:
