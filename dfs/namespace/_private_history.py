@@ -34,3 +34,8 @@ def until_ns(tables: Readable, directory: int) -> int:
     """Return 0 without a mark."""
     stored = tables.get(XATTRS, key(directory) + NAME)
     return 0 if stored is None else decode(bytes(decode_blob(stored)))
+
+
+def closes_snapshots(directory: int, *states: Readable) -> bool:
+    """Pass the present and the snapshot, which may be older than the mark, or outlast it."""
+    return any(until_ns(state, directory) == ALWAYS for state in states)

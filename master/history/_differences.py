@@ -14,6 +14,7 @@ from itertools import islice
 from dfs.layout import NAME_MAX_BYTES, ROOT_INODE
 from dfs.messages._rewind import Change, Difference, Differences, ListDifferences
 from dfs.messages.common import Credentials
+from dfs.namespace import _private_history
 from dfs.namespace._rewinding import can_list
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import NUMBER_END, Inode, decode_entry, key, key_number
@@ -32,7 +33,7 @@ class OpenTree:
 
     def __init__(self, tables: Readable, number: int, top: int, caller: Credentials) -> None:
         self._tables, self._top, self._caller = tables, top, caller
-        self._side = diff._Side(tables, number)
+        self._side, self._is_snapshot = diff._Side(tables, number), bool(number)
         self.inode = self._side.inode
         self._known: dict[int, bool] = {0: False}
 
@@ -53,7 +54,13 @@ class OpenTree:
     def _is_open(self, inode: Inode) -> bool:
         names = name_index.names_of(self._tables, inode.number, 1)
         is_hidden = any(name.startswith(HIDDEN) for _, name in names)
-        return stat.S_ISDIR(inode.mode) and not is_hidden and can_list(inode, self._caller)
+        is_listable = stat.S_ISDIR(inode.mode) and can_list(inode, self._caller)
+        return is_listable and not is_hidden and not self._has_private_past(inode)
+
+    def _has_private_past(self, directory: Inode) -> bool:
+        if not self._is_snapshot or self._caller.uid in (0, directory.uid):
+            return False
+        return _private_history.closes_snapshots(directory.number, self._tables, self._side.rows)
 
     def directories(self) -> list[int]:
         """Return those for which `has` was true, and all above them."""

@@ -17,6 +17,7 @@ from dfs.namespace.tables import CONTENTS, EXTENTS, SYMLINKS, XATTRS, Readable
 from master.history._differences import OpenTree
 from master.history.restore_steps import inode_at
 from master.history.snapshots.view import View
+from master.history._private import sight
 from master.state import name_index, trash
 from master.state.erasure import records as erasures
 from master.state.identities import records as identities
@@ -42,7 +43,8 @@ def trace(tables: Tables, asked: TraceFiles) -> Traces:
         if inode is None or inode.nlink:
             continue
         for directory, name, (id, lost), _ in _records(tables, number):
-            if any(tree.has(directory) for tree in trees):
+            is_shown = sight(tables, asked.caller, directory).includes(lost)
+            if is_shown and any(tree.has(directory) for tree in trees):
                 trashed = TrashedFile(directory, name, id, lost.lost_ns, inode.attributes())
                 found.trashed[number] = trashed
     return Traces(found.successors, found.trashed, tuple(private))

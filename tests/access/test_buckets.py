@@ -80,6 +80,9 @@ async def test_a_grant_opens_nothing_that_was_deleted_before(rig):
     assert (await bob.ask("GET", f"sync/delta?cursor={cursor}")).status == 410
     ann = await rig.site.user(ANN)
     assert b"secret" in (await ann.ask("GET", f"sync/delta?cursor={cursor}")).data
+    activity = f"files/{(await rig.find('/s3')).inode}/activity"
+    told = [str(await one.good("GET", activity)) for one in (ann, bob)]
+    assert ["secret" in one for one in told] == [True, False]
 
     await rig.do("PUT", "/box/later", b"x")
     cursor = (await bob.good("GET", "sync/delta"))["next_cursor"]

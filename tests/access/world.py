@@ -10,7 +10,7 @@ from urllib.parse import quote
 
 from dfs.client import snapshots
 from dfs.client.trash import TrashCan
-from dfs.client.tree import Tree
+from dfs.client.tree import Tree, require
 from dfs.errors import Failure
 from dfs.gateway.people._access.questions import Action
 from dfs.gateway.s3.api import routing
@@ -19,6 +19,7 @@ from dfs.gateway.web._access import Access
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import Create, Rename, SetAttributes, Unlink
 from dfs.messages.trash import ShowLost
+from dfs.namespace.permissions import READ
 from tests.access import routes
 from tests.access.model import (
     ADDED,
@@ -194,8 +195,9 @@ class World:
         return next(one.is_allowed for one in verdicts if one.way == way)
 
     async def try_other_operations(self):
-        """No drawn policy allows any of these."""
-        found = next((one for one in self.model.objects if one.bucket in MADE), None)
+        """No drawn policy allows any of these. An ACL could."""
+        private = (one for one in self.model.objects if one.public_in != one.bucket)
+        found = next((one for one in private if one.bucket in MADE), None)
         tables = [(routing._BUCKET, ""), (routing._OBJECT, found.key)] if found else []
         for table, key in tables:
             for (method, part), (name, _) in table.items():
@@ -204,7 +206,9 @@ class World:
                     self._note("s3", answer.status >= 400, name)
 
     async def _read(self, user, inode):
-        file = await self.client.open_file(inode, Credentials(user, user), write=False)
+        caller = Credentials(user, user)
+        require(await self.client.attributes(inode), caller, READ, b"")  # as the kernel does
+        file = await self.client.open_file(inode, caller, write=False)
         try:
             return bytes(await file.read(0, 100)).decode()
         finally:

@@ -174,11 +174,8 @@ class _Snapshot:
         return row.encode()
 
     def _is_private(self, directory: Inode) -> bool:
-        """A snapshot may be older than the mark, and may outlast the directory."""
         states = (self._present, self._rows) if directory.xattr_names_bytes else (self._present,)
-        number = directory.number - self._first
-        times = (_private_history.until_ns(state, number) for state in states)
-        return _private_history.ALWAYS in times
+        return _private_history.closes_snapshots(directory.number - self._first, *states)
 
 
 class _Links:
