@@ -84,9 +84,11 @@ def _first_endpoint(local: Local) -> str:
     return next(f"http://{row['address']}" for row in rows if row["role"] == "s3")
 
 
-def start_gateway(local: Local) -> tuple[subprocess.Popen[str], str]:
-    """One more, and its address."""
-    command = [sys.executable, "-m", "dfs.cli.main", "s3", "run", "--listen", "127.0.0.1:0"]
+def start_gateway(
+    local: Local, program: tuple[str, str] = ("-m", "dfs.cli.main")
+) -> tuple[subprocess.Popen[str], str]:
+    """One more, and its address. `program` tells Python what to run."""
+    command = [sys.executable, *program, "s3", "run", "--listen", "127.0.0.1:0"]
     command += ["--config", str(local.root / "client.toml")]
     gateway = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
     assert gateway.stderr is not None

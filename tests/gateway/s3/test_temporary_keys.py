@@ -23,6 +23,13 @@ from tests.waiting import until
 pytestmark = pytest.mark.mount
 ROLE = {"RoleArn": "arn:aws:iam:::role/dfs", "RoleSessionName": "job"}
 PART_BYTES, TOKEN_LIFE_S = 5 << 20, 10
+# A key lasts for an hour at least, unless the caller asks for less, which boto3 does not.
+WITH_SHORT_KEYS = """
+import runpy
+from dfs.gateway.s3.api import _sts
+_sts.DURATION_DEFAULT_S = 1
+runpy.run_module("dfs.cli.main", run_name="__main__")
+"""
 
 
 @pytest.fixture(autouse=True)
@@ -151,14 +158,14 @@ class VaultProvider:
 
 @pytest.fixture
 def provider(site, tmp_path, monkeypatch, new_interpreters) -> Iterator[VaultProvider]:
-    """`AWS_ENDPOINT_URL` is a gateway that trusts its certificate."""
+    """`AWS_ENDPOINT_URL` is a gateway that trusts its certificate. Keys end with their tokens."""
     with running_vault(tmp_path / "vault") as vault:
         made = VaultProvider(vault)
         monkeypatch.setenv("SSL_CERT_FILE", str(vault.ca_file))
         options = "--issuer", made.issuer, "--client-id", made.client_id, "--create-accounts"
         site.dfs("user", "provider", "add", "vault", *options)
         site.dfs("s3", "key", "self-service", "--create-buckets")
-        gateway, endpoint = start_gateway(site.local)
+        gateway, endpoint = start_gateway(site.local, program=("-c", WITH_SHORT_KEYS))
         monkeypatch.setenv("AWS_ENDPOINT_URL", endpoint)
         monkeypatch.setenv("AWS_ENDPOINT_URL_STS", endpoint)
         yield made
