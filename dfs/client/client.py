@@ -775,9 +775,11 @@ async def open_client(
                     await client.stop()
                 nursery.cancel_scope.cancel()
     except BaseExceptionGroup as group:
-        if len(group.exceptions) > 1:
+        # A cancellation beside an error is raised again at the caller's next checkpoint.
+        errors = group.split(trio.Cancelled)[1] or group
+        if len(errors.exceptions) > 1:
             raise
-        alone = group.exceptions[0]  # mostly from the user's own block
+        alone = errors.exceptions[0]  # mostly from the user's own block
         raise alone from alone.__cause__
 
 
