@@ -173,7 +173,9 @@ class Leadership:
         parts = self.sessions, self.leases, self.chunkservers, self.resync
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
-        self.alerts = AlertService(shared, self.leases, self.snapshots.wake)
+        self.alerts = AlertService(
+            shared, self.leases, self.snapshots.wake, self.snapshots.rewinding
+        )
         self.mirror = MirrorService(shared, self.leases, self.snapshots, self.trash.limits)
         self.maintenance = Maintenance(
             shared, self.chunkservers, self.resync, self.repair, self.deletions

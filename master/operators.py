@@ -15,6 +15,7 @@ import msgspec
 from dfs.daemon.setup_report import setup_of
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import CHUNK_BYTES
+from dfs.messages._alerts import Alert
 from dfs.messages.audit import AuditStatus
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import (
@@ -60,9 +61,11 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers, statuses
 from master.chunks.work_queue import WorkKind
 from master.connections import required
-from master.history._mass_changes.service import open_alerts
+from master.history._mass_changes.scopes import open_alerts
 from master.history.snapshots import scheduling
+from master.history.snapshots._fallbacks import fallbacks
 from master.history.snapshots.summary import summary
+from master.history.trash_limits import FREE_LEAST
 from master.mirror.site import status_of
 from master.shards.status import shard_status
 from master.shared import Shared
@@ -206,10 +209,23 @@ class Operators:
             found = summary(tables, now_ns)
             alerts = open_alerts(tables, with_paths=request.connection.credential is None)
             late_s = scheduling.late_s(tables, now_ns, self._limits.clock_doubt_s)
+            last_good = self._last_good(alerts)
         except Failure as failure:  # a record is damaged, and the rest of the status is of use
             return History(0, 0.0, 0, 0.0, 0, failure.message)
         problem = self._meter.schedule_problem if self._raft.is_leader() else ""
-        return msgspec.structs.replace(found, late_s=late_s, problem=problem, alerts=alerts)
+        return msgspec.structs.replace(
+            found, late_s=late_s, problem=problem, alerts=alerts, last_good=last_good
+        )
+
+    def _last_good(self, alerts: tuple[Alert, ...]) -> tuple[bytes, ...]:
+        """Return the snapshots that alerts protect, and the fallbacks, if space is short."""
+        servers = self._chunkservers()
+        total, free = (0, 0) if servers is None else servers.space()
+        if free >= FREE_LEAST * total:
+            return ()
+        kept = fallbacks(snapshots.up_to(self._tables), self._shared.retention_ns())
+        names = (*(one.protected_name for one in alerts), *(one.name for one in kept))
+        return tuple(dict.fromkeys(filter(None, names)))
 
     def _time(self) -> ClusterTime:
         clock_ns = self._raft.clock.now_ns()

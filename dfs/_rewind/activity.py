@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import posixpath
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import aclosing
 from datetime import datetime
+from typing import Literal
 
 from msgspec import Struct, field
 
@@ -24,22 +25,30 @@ from dfs._rewind.summary import text_of, time_of
 from dfs.audit import reading
 from dfs.audit.records import path_text
 from dfs.daemon import memory_budget
+from dfs.messages._alerts import Alert
 from dfs.messages._rewind import Change, Difference, ListDifferences
-from dfs.messages.snapshots import BEFORE_REWIND, ON_ALERT, Snapshot
+from dfs.messages.snapshots import BEFORE_REWIND, Snapshot
 from dfs.namespace.snapshot_inodes import present_of
 
 HOUR_NS = 3600 * 10**9
 SNAPSHOTS_MAX = 64
+OF_REWINDS_MAX = 16  # among these, so that other people's rewinds do not hide the older ones
 NAMES_MAX = 50_000  # between two snapshots
 LOOK_S = 10.0  # for the snapshots, and again for the audit trail
 EXAMPLES, ACTORS = 5, 5  # of one period
 
-NameOf = Callable[[int, int], Awaitable[str]]  # gets a uid and a time
+NameOf = Callable[[int, int], Awaitable[tuple[str, str]]]  # a uid's name and full name, at a time
+Kind = Literal["added", "removed", "changed", "renamed"]
+_KINDS: dict[Change, Kind] = {
+    Change.ADDED: "added",
+    Change.REMOVED: "removed",
+    Change.CHANGED: "changed",
+}
 
 
 class ChangedPath(Struct):
     path: str
-    change: Change
+    change: Kind
 
 
 class Actor(Struct):
@@ -49,19 +58,25 @@ class Actor(Struct):
     device: str
     by: str
     operations: int
+    full_name: str = ""
 
 
 class Period(Struct):
-    """An hour, or its part after a snapshot. A rewind to `snapshot` undoes it the rest."""
+    """An hour, or its part after a snapshot. A rewind to `snapshot` undoes it and the rest.
+
+    A mass change began in one that `has_alert`. The snapshot of one that `continues_alert` already
+    has a part of it.
+    """
 
     start: datetime
     snapshot: str
     snapshot_time: datetime
-    counts: dict[Change, int] = field(default_factory=dict)
+    counts: dict[Kind, int] = field(default_factory=dict)
     examples: list[ChangedPath] = field(default_factory=list)
     actors: list[Actor] = field(default_factory=list)
     has_alert: bool = False
     undoes_rewind: bool = False  # `snapshot` has the state from before an earlier rewind
+    continues_alert: bool = False
 
 
 class Activity(Struct):
@@ -88,8 +103,8 @@ class Counting:
         self._directories = set[bytes]()  # the paths of those with changes
         self._is_complete = True
 
-    async def run(self, alerts_ns: Sequence[int]) -> Activity:
-        """`alerts_ns` are the times of mass changes in the folder."""
+    async def run(self, alerts: Sequence[Alert]) -> Activity:
+        """`alerts` are about mass changes in the folder."""
         await must_be_possible(self._folder)
         clock = self._folder.files.env.clock
         self._snapshots = await _usable(self._folder)
@@ -100,8 +115,8 @@ class Counting:
         with clock.move_on_after(LOOK_S) as auditing:
             if is_audited and self._periods:
                 await self._count_actors()
-        for period in filter(None, (self._periods.get(self._start_of(at)) for at in alerts_ns)):
-            period.has_alert = True
+        for alert in alerts:
+            self._mark(alert)
         is_late = comparing.cancelled_caught or auditing.cancelled_caught
         return Activity(
             periods=[self._periods[start] for start in sorted(self._periods, reverse=True)],
@@ -110,6 +125,14 @@ class Counting:
             is_audited=is_audited,
             complete=self._is_complete and not is_late,
         )
+
+    def _mark(self, alert: Alert) -> None:
+        first_ns = self._start_of(alert.began_ns)
+        during = [start for start in sorted(self._periods) if first_ns <= start <= alert.last_ns]
+        for period in (self._periods[start] for start in during):
+            is_late = period.snapshot_time > time_of(alert.began_ns)
+            period.continues_alert |= is_late
+            period.has_alert |= not is_late
 
     def _before(self, time_ns: int) -> Snapshot | None:
         return next((one for one in self._snapshots if one.taken_ns < time_ns), None)
@@ -123,9 +146,9 @@ class Counting:
         for older in self._snapshots if folder is self._folder else await _usable(folder):
             found, folders = await self._between(folder, older.number, newer)
             latest_ns = max((one.time_ns for one in found), default=0)
-            for one in found:
+            for one, kind in _kinds_of(found):
                 time_ns = max(older.taken_ns + 1, min(one.time_ns or latest_ns, end_ns))
-                self._add(_path_of(folder, one.directory, folders), one, time_ns)
+                self._add(_path_of(folder, one.directory, folders), one.name, kind, time_ns)
             newer, end_ns = older.number, older.taken_ns
 
     async def _between(
@@ -134,7 +157,7 @@ class Counting:
         found, folders = dict[tuple[int, bytes], Difference](), dict[int, tuple[int, bytes]]()
         first = ListDifferences(folder.inode, folder.files.caller, older, newer)
         async for page in differences(await folder.shard(), first):
-            folders |= page.folders
+            folders |= page.removed | page.folders
             for one in (one for one in page.differences if one.change != Change.OTHER):
                 found[one.directory, one.name] = one
             memory_budget.keep("activity", len(found) * memory_budget.ENTRY_BYTES)
@@ -143,20 +166,20 @@ class Counting:
                 break
         return list(found.values()), folders
 
-    def _add(self, directory: bytes, one: Difference, time_ns: int) -> None:
+    def _add(self, directory: bytes, name: bytes, kind: Kind, time_ns: int) -> None:
         before, start_ns = self._before(time_ns), self._start_of(time_ns)
         if before is None:
             return
         if start_ns not in self._periods:
-            name, taken = text_of(before.name), time_of(before.taken_ns)
+            snapshot = text_of(before.name), time_of(before.taken_ns)
             undoes = before.occasion == BEFORE_REWIND
-            self._periods[start_ns] = Period(time_of(start_ns), name, taken, undoes_rewind=undoes)
+            self._periods[start_ns] = Period(time_of(start_ns), *snapshot, undoes_rewind=undoes)
         period = self._periods[start_ns]
-        period.counts[one.change] = period.counts.get(one.change, 0) + 1
+        period.counts[kind] = period.counts.get(kind, 0) + 1
         self._directories.add(directory)
         if len(period.examples) < EXAMPLES:
-            path = posixpath.join(directory, one.name).removeprefix(self._folder.path)
-            period.examples.append(ChangedPath(text_of(path.lstrip(b"/")), one.change))
+            path = posixpath.join(directory, name).removeprefix(self._folder.path)
+            period.examples.append(ChangedPath(text_of(path.lstrip(b"/")), kind))
 
     async def _count_actors(self) -> None:
         counts = {start: Counter[tuple[int, str]]() for start in self._periods}
@@ -176,24 +199,37 @@ class Counting:
                     self._periods[start_ns].actors = await self._actors(counts[start_ns], start_ns)
 
     async def _actors(self, counts: Counter[tuple[int, str]], time_ns: int) -> list[Actor]:
-        return [
-            Actor(await self._name_of(uid, time_ns), device, f"{uid}/{device}".rstrip("/"), count)
-            for (uid, device), count in counts.most_common(ACTORS)
-        ]
+        found = list[Actor]()
+        for (uid, device), count in counts.most_common(ACTORS):
+            person, full_name = await self._name_of(uid, time_ns)
+            found.append(Actor(person, device, f"{uid}/{device}".rstrip("/"), count, full_name))
+        return found
+
+
+def _kinds_of(found: list[Difference]) -> Iterator[tuple[Difference, Kind]]:
+    """A file that has lost one name and got another counts once, under the new one."""
+    lost = {one.inode for one in found if one.change == Change.REMOVED}
+    renamed = {one.inode for one in found if one.change != Change.REMOVED and one.inode in lost}
+    for one in found:
+        if not one.inode or one.inode not in renamed:
+            yield one, _KINDS[one.change]
+        elif one.change != Change.REMOVED:
+            yield one, "renamed"
 
 
 async def _usable(folder: Folder) -> list[Snapshot]:
     """An alert's own snapshot lies in the middle of the damage, so it is not offered."""
-    found = list[Snapshot]()
-    for snapshot in (await folder.snapshots())[:SNAPSHOTS_MAX]:
-        frozen = None if snapshot.occasion == ON_ALERT else await folder.in_snapshot(snapshot)
+    every, found = await folder.snapshots(), list[Snapshot]()
+    of_rewinds = [one for one in every if one.occasion == BEFORE_REWIND][:OF_REWINDS_MAX]
+    for snapshot in [one for one in every if not one.occasion or one in of_rewinds][:SNAPSHOTS_MAX]:
+        frozen = await folder.in_snapshot(snapshot)
         if frozen is not None and present_of(frozen.inode) == folder.inode:
             found.append(snapshot)
     return found
 
 
 def _path_of(folder: Folder, directory: int, folders: dict[int, tuple[int, bytes]]) -> bytes:
-    """A directory that has been removed has no path any more."""
+    """A directory that has left the trash has no path any more."""
     names = list[bytes]()
     while directory != folder.inode:
         if directory not in folders or len(names) > len(folders):

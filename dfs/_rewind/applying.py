@@ -1,21 +1,25 @@
 """Carries out a checked plan, in an order in which each step is possible.
 
 A refused step becomes its node's `problem`, and the others go on. Any other failure ends the work.
-Every state in between is one from which a new plan leads to the same end.
+Every state in between is one from which a new plan leads to the same end. Permissions are narrowed
+before old contents return, and widened last (R9).
 """
 
 from __future__ import annotations
 
 import errno
-import os
 import stat
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
+from msgspec.structs import replace
+
 from dfs._rewind.batches import in_parallel
 from dfs._rewind.contents import Restorer
-from dfs._rewind.nodes import Node, Place, permissions_differ
-from dfs.errors import Code, Failure, os_failure
+from dfs._rewind.failures import DependencyError, reason_of
+from dfs._rewind.nodes import Node, Place, Reason, permissions_differ
+from dfs._rewind.readers import Readers, behind
+from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.files.identities import IdentityFinder
 from dfs.files.leftovers import PAGE, Leftovers, session_of
 from dfs.files.trees import Progress
@@ -23,13 +27,12 @@ from dfs.files.user_files import HIDDEN, Files, is_errno, stamp_of
 from dfs.messages.common import Attributes
 from dfs.messages.operations import Keep, RemoveDirectory, SetAttributes, Unlink
 from dfs.messages.trash import BringBack
-from dfs.namespace._rewinding import may_chmod
+from dfs.namespace._rewinding import can, may_chmod
 from dfs.namespace.flags import JUNCTION
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
 from dfs.namespace.snapshot_inodes import present_of
 
 ASIDE_NAME_BYTES = 200
-_OVERTAKEN = (errno.ESTALE, errno.ENOENT, errno.EEXIST, errno.ENOTEMPTY)
 
 Step = Callable[[Node], Awaitable[None]]
 
@@ -46,6 +49,11 @@ class Applying:
         self._opened: dict[Node, int] = {}  # the modes that they had before
         self._swept = set[Node]()
         self._too_large: list[Node] = []  # for a second file within the quota
+        self._put_aside: dict[Node, None] = {}
+        self._copied: dict[Node, None] = {}  # have got their contents, or get them as they arrive
+        self._readers = Readers(self._caller.uid)
+        self._unguarded = set[Node]()  # folders that have not got their place or permissions
+        self._not_emptied = set[Node | None]()  # folders in which a name has stayed
         self.failed: dict[Node, None] = {}
 
     async def run(self, nodes: Sequence[Node]) -> None:
@@ -57,9 +65,15 @@ class Applying:
         self._progress.of += len(changing)
         wanted = [node for node in changing if node.target is not None]
         wanted.sort(key=lambda node: node.depth(target=True))
+        files = [node for node in wanted if not node.is_folder]
         try:
+            await self._in_turn([one for one in wanted if one.guards and one.place], self._narrow)
+            await self._files.commit()
+            await self._together(
+                [node for node in files if node.is_restored_first], self._restore_early
+            )
             await self._change_names(wanted, [node for node in changing if node.target is None])
-            await self._restore_files([node for node in wanted if not node.is_folder])
+            await self._restore_files(files)
             await self._in_turn([one for one in wanted[::-1] if one.is_folder], self._finish)
         finally:
             with self._files.clearing_up():
@@ -77,7 +91,9 @@ class Applying:
         needed = {place.parent for node in renamed for place in node.places(target=False)}
         await self._in_turn([node for node in folders if node not in needed], self._remove)
         early = [node for node in wanted if node.moves and (node.place or node.is_folder)]
-        await self._in_turn(early, self._arrive)
+        await self._in_turn(early, self._move_back)
+        for node in self._put_aside:
+            await self._put_back(node)
         await self._in_turn([node for node in folders if node in needed], self._remove)
 
     async def _restore_files(self, files: list[Node]) -> None:
@@ -97,15 +113,44 @@ class Applying:
         await self._progress.check()
         try:
             if node not in self.failed:
+                self._must_be_guarded(node)
                 await step(node)
+        except DependencyError as error:
+            self._fail(node, error.reason)
         except Failure as failure:
             if failure.code is not Code.ERRNO:
                 raise
-            cause = os.strerror(failure.errno)
-            if failure.errno in _OVERTAKEN:
-                cause = "it or its folder was changed meanwhile"
-            node.problem, self.failed[node] = f"{cause}; repeat the rewind", None
-            self._progress.done += 1
+            self._fail(node, reason_of(failure))
+
+    def _fail(self, node: Node, reason: str) -> None:
+        node.problem, self.failed[node] = reason, None
+        self._progress.done += 1
+        if node.guards and (node.permissions or node.crosses):
+            self._unguarded.add(node)
+        if node.place is not None and node.moves:
+            self._not_emptied.add(node.place.parent)
+
+    def _must_be_guarded(self, node: Node) -> None:
+        folder = node.folder(target=True) if self._unguarded and node.target else None
+        while folder is not None:
+            if folder in self._unguarded:
+                raise DependencyError(Reason.UNGUARDED)
+            folder = folder.folder(target=True)
+
+    # -- permissions
+
+    async def _narrow(self, node: Node) -> None:
+        """Shut out whom the old permissions kept out. Nobody gets in before the end."""
+        if node.frozen is None or not node.permissions:
+            return
+        now = await self._client.attributes(self._inodes[node])
+        then, present = behind((), node.frozen), behind((), now)
+        if not self._readers.are_more(present, than=then):
+            return
+        if self._readers.are_more(then, than=present):
+            await self._restorer.close(now, with_owner=now.uid != node.frozen.uid)
+        else:
+            await self._restorer.permissions(node.frozen, now.inode)
 
     # -- names
 
@@ -118,9 +163,9 @@ class Applying:
             self._inodes[node] = inode
 
     async def _writable(self, place: Place | None) -> tuple[int, bytes]:
-        """Return directory and name. Raises ENOENT if the directory has not come back."""
+        """Return directory and name."""
         if place is None or place.parent is None or place.parent not in self._places:
-            raise os_failure(errno.ENOENT)
+            raise DependencyError(Reason.NO_FOLDER)
         await self._open(place.parent)
         if place.parent not in self._swept:  # a killed rewind may have left temporary files
             self._swept.add(place.parent)
@@ -155,6 +200,8 @@ class Applying:
         directory, name, _ = await self._source(node)
         parent = self._places[node].parent
         keep = int(Keep.ALONE if parent and parent.target else Keep.WITH_DIRECTORY)
+        if node in self._not_emptied:
+            raise DependencyError(Reason.NOT_EMPTY)
         if node.is_folder:
             await self._remove_temporary_names(node)
             await self._close(node)
@@ -163,7 +210,7 @@ class Applying:
             expects = stamp_of(node.known)
             await self._files.perform(Unlink(directory, name, self._caller, expects, keep=keep))
         self._note(node, None)
-        self._progress.done += 1
+        self._progress.done += node.target is None
 
     async def _remove_temporary_names(self, folder: Node) -> None:
         """A killed rewind's session outlives it, so a sweep alone may leave its temporary names.
@@ -181,19 +228,44 @@ class Applying:
             else:
                 await self._files.unlink(inode, entry.name)
 
+    async def _move_back(self, node: Node) -> None:
+        """A file that cannot be renamed back is removed, and later copied from the snapshot."""
+        try:
+            await self._arrive(node)
+        except Failure as failure:
+            is_barred = is_errno(failure, errno.EXDEV, errno.EDQUOT) and not node.is_folder
+            is_untouched = node.place is not None and node not in self._copied
+            if not (is_barred and is_untouched and self._may_copy_instead(node)):
+                raise
+            await self._remove(node)
+            self._copied[node] = None
+            del self._inodes[node]
+
+    async def _put_back(self, node: Node) -> None:
+        """Give a file its name again that has made way in vain."""
+        is_aside = self._places.get(node) not in (None, node.place, node.target)
+        if is_aside and node.place is not None and node.place not in self._occupants:
+            with ignoring(Code.ERRNO):
+                await self._rename(node, node.place)
+
     async def _arrive(self, node: Node) -> None:
         assert node.target is not None
         directory, name = await self._writable(node.target)
         occupant = self._occupants.get(node.target)
-        if occupant is not None and occupant not in self.failed:
+        if occupant in self.failed:
+            raise DependencyError(Reason.NAME_TAKEN)
+        if occupant is not None:
             aside = b"%b~%d~" % (name[:ASIDE_NAME_BYTES], self._inodes[occupant])
             await self._rename(occupant, Place(node.target.parent, aside))
-        if node.place is not None:
+            self._put_aside[occupant] = None
+        if node in self._places:
             await self._rename(node, node.target)
         elif node.trashed is not None and await self._take_from_trash(node, directory, name):
             self._note(node, node.target, node.known.inode)
+            if node.guards:
+                await self._narrow(node)
         else:
-            inode = await self._restorer.copy(node.known, directory, name, old=None)
+            inode = await self._restorer.copy(node.frozen or node.known, directory, name, old=None)
             self._note(node, node.target, inode)
 
     async def _take_from_trash(self, node: Node, directory: int, name: bytes) -> bool:
@@ -208,8 +280,7 @@ class Applying:
             is_withheld = is_errno(failure, errno.ENOENT, errno.EACCES)
             if not (is_withheld and self._may_copy_instead(node)):
                 raise
-            node.present = node.trashed = None
-            node.contents = node.attributes = node.permissions = False
+            node.copy_instead()
         return node.trashed is not None
 
     def _may_copy_instead(self, node: Node) -> bool:
@@ -220,7 +291,7 @@ class Applying:
             return False
         if permissions_differ(frozen, trashed, with_owner=True) and not node.permissions:
             return False  # the plan keeps a hand-over, or a colleague's change
-        return may(trashed, self._caller, READ)
+        return may(trashed, self._caller, READ) and can(frozen, self._caller, READ)
 
     async def _rename(self, node: Node, to: Place) -> None:
         directory, name, _ = await self._source(node)
@@ -253,9 +324,32 @@ class Applying:
             in_place=True,
         )
         shard = await self._client.client_of(directory)
+        if await self._is_from_own_closed_folder(asked):
+            asked = replace(asked, caller=self._restorer.root_caller)
         await shard.shared.quotas.patiently(partial(shard.cluster_call, asked, may_last=True))
 
+    async def _is_from_own_closed_folder(self, asked: BringBack) -> bool:
+        """Its owner could open it, but not while it is in the trash itself. So root steps in."""
+        if (
+            not self._restorer.has_root
+            or not self._caller.uid
+            or asked.directory == asked.to_directory
+        ):
+            return False
+        with ignoring(errno.ENOENT):
+            source = await self._client.attributes(asked.directory)
+            is_closed = stat.S_ISDIR(source.mode) and not may(source, self._caller, WRITE | EXECUTE)
+            if is_closed and may_chmod(source, self._caller):
+                target = await self._client.attributes(asked.to_directory)
+                return may(target, self._caller, WRITE | EXECUTE)
+        return False
+
     # -- files
+
+    async def _restore_early(self, node: Node) -> None:
+        """Without space for a second file it moves first, like the others."""
+        with ignoring(errno.EDQUOT):
+            await self._restore_contents(node, in_place=node.in_place)
 
     async def _restore_file(self, node: Node) -> None:
         try:
@@ -273,19 +367,29 @@ class Applying:
             await self._arrive(node)
             if node.trashed is not None:
                 node.present = await self._client.attributes(node.known.inode)
-        if node.contents and node.frozen is not None:
-            loses_owner = not self._restorer.has_root and node.known.uid != self._caller.uid
-            if in_place or (loses_owner and _is_single_file(node)):
-                await self._open(node)
-                await self._restorer.rewrite(node.frozen, node.known)
-            else:
-                at = await self._writable(node.target)
-                self._inodes[node] = await self._restorer.copy(node.frozen, *at, old=node.known)
+        if node.contents and node not in self._copied:
+            await self._restore_contents(node, in_place=in_place)
         await self._finish(node)
+
+    async def _restore_contents(self, node: Node, *, in_place: bool) -> None:
+        frozen, old = node.frozen, node.known
+        assert frozen is not None
+        loses_owner = not self._restorer.has_root and old.uid != self._caller.uid
+        if in_place or (loses_owner and _is_single_file(node)):
+            await self._narrow(node)
+            await self._open(node)
+            await self._restorer.rewrite(frozen, old, node.system_xattrs)
+        else:
+            if node.permissions:  # the copy must never have the present ones
+                uid = old.uid if self._caller.uid else frozen.uid
+                old = replace(old, mode=frozen.mode, uid=uid, gid=frozen.gid, acl=frozen.acl)
+            at = await self._writable(self._places[node])
+            self._inodes[node] = await self._restorer.copy(frozen, *at, old, node.system_xattrs)
+        self._copied[node] = None
 
     async def _link(self, node: Node) -> None:
         if node.link_of is None or node.link_of in self.failed:
-            raise os_failure(errno.ESTALE)
+            raise DependencyError(node.link_of.problem if node.link_of else Reason.MEANWHILE)
         inode = self._inodes[node.link_of]
         if self._inodes.get(node) != inode:
             old = (await self._source(node))[2] if node in self._places else None
@@ -296,7 +400,7 @@ class Applying:
         inode, frozen, parent = self._inodes[node], node.frozen, self._places[node].parent
         was_filled = node.is_folder and node.place is None
         if frozen is not None and (was_filled or (node.attributes and not node.contents)):
-            await self._restorer.attributes(frozen, inode)
+            await self._restorer.attributes(frozen, inode, node.system_xattrs)
         await self._close(node)
         if frozen is not None and node.permissions:
             await self._restorer.permissions(frozen, inode)

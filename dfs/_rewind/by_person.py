@@ -14,10 +14,11 @@ from contextlib import aclosing
 from typing import NamedTuple
 
 from dfs._rewind.batches import compare, in_parallel
+from dfs._rewind.differences import note_differences
 from dfs._rewind.folder import Folder, RefusedError, time_text
-from dfs._rewind.nodes import Node, Place, Reason
+from dfs._rewind.nodes import Node, Place, Reason, Remainder
+from dfs._rewind.readers import Gates, behind
 from dfs._rewind.stories import ACTIONS, Aspect, Spot, Stories, Story
-from dfs._rewind.to_snapshot import note_differences
 from dfs.audit import reading
 from dfs.audit.records import Record, path_text
 from dfs.client.tree import Tree
@@ -113,11 +114,13 @@ class _Planning:
         self._hidden = set[Story]()  # those below a closed folder
         self._seen = {stories.top}
         self._tops: dict[int, Attributes | None] = {}  # the folder in each snapshot
+        self._outer: dict[int, Gates] = {}  # of the folders above it, by snapshot
 
     async def run(self) -> list[Node]:
         top = self._nodes[self._stories.top]
         top.place = top.target = Place(None, b"")
         top.present = await self._client.attributes(self._folder.inode)
+        top.outer_folders = behind((), *await self._folder.folders_above())
         for story in self._stories.all:
             node = self._nodes[story]
             node.place = node.target = self._place(story.spot)
@@ -221,6 +224,10 @@ class _Planning:
         node.contents &= Aspect.CONTENTS in since
         node.attributes &= Aspect.CONTENTS in since
         node.permissions &= Aspect.PERMISSIONS in since
+        is_restored = node.contents or Aspect.PERMISSIONS in since
+        node.remains = tuple(one for one in node.remains if is_restored and one != Remainder.CLASS)
+        if node.contents and (snapshot := self._before(min(since.values()))) is not None:
+            node.loses_since_ns = snapshot.taken_ns * (story.written_ns > snapshot.taken_ns)
         if node.contents and node.known.nlink > 1 and node.known.inode == present_of(frozen.inode):
             node.leave(Reason.HARD_LINKS)
 
@@ -253,9 +260,21 @@ class _Planning:
             for one in found
             if one.attributes.btime_ns <= settled_ns < one.lost_ns <= changed_ns + CLOCKS_DIFFER_NS
         ]
-        if not fitting:  # an earlier rewind may have brought the removed file back as that version
-            return story.is_back and node.known.mtime_ns <= settled_ns
-        node.trashed = min(fitting, key=lambda one: one.lost_ns)
+        if story.is_rewound and not fitting:  # it may have that version, or have lost it again
+            if self._first_ns < node.known.mtime_ns <= settled_ns:
+                return True
+            fitting = [
+                one
+                for one in found
+                if self._first_ns < one.attributes.mtime_ns <= settled_ns < one.lost_ns
+            ]
+        if not fitting:
+            return (
+                story.is_rewound
+                and node.known.mtime_ns <= settled_ns
+                and not self._before(changed_ns)
+            )
+        node.trashed, node.folders_then = min(fitting, key=lambda one: one.lost_ns), None
         if node.place is None:
             node.present = node.trashed.attributes
         return True
@@ -302,17 +321,24 @@ class _Planning:
         snapshot = self._before(before_ns)
         if snapshot is None:
             return None
-        names = list[bytes]()
+        node, names = self._nodes[story], list[bytes]()
         while story is not self._stories.top:
             if (spot := story.spot_at(snapshot.taken_ns)) is None:
                 return None
             story = spot.parent
             names.append(spot.name)
         if snapshot.number not in self._tops:
-            self._tops[snapshot.number] = await self._folder.in_snapshot(snapshot)
-        found = self._tops[snapshot.number]
+            top = await self._folder.in_snapshot(snapshot)
+            self._outer[snapshot.number] = (
+                await self._folder.gates_above(top, snapshot) if top else ()
+            )
+            self._tops[snapshot.number] = top
+        found, gates = self._tops[snapshot.number], self._outer[snapshot.number]
         for name in reversed(names):
+            gates = behind(gates, await self._folder.unmasked(found)) if found else gates
             found = await self._entry(found, name)
+        if found is not None and (node.trashed is None or node.place is None):
+            node.folders_then = gates
         return found
 
     async def _entry(self, folder: Attributes | None, name: bytes) -> Attributes | None:

@@ -10,6 +10,7 @@ import stat
 from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
 
+from dfs._rewind.exposure import Exposure
 from dfs._rewind.nodes import Node, Place, Reason, would_expose
 from dfs.messages.common import Credentials
 from dfs.namespace._program_names import COMPANIONS
@@ -18,7 +19,9 @@ from dfs.namespace.flags import FIXED, JUNCTION
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, in_group, sticky_forbids
 
 
-def restrict(nodes: Sequence[Node], caller: Credentials, managed: Container[int]) -> None:
+def restrict(
+    nodes: Sequence[Node], caller: Credentials, managed: Container[int], exposure: Exposure
+) -> None:
     """`managed` are directories whose permissions stay."""
     for node in nodes:
         if not node.changes:
@@ -32,8 +35,12 @@ def restrict(nodes: Sequence[Node], caller: Credentials, managed: Container[int]
             node.permissions, node.problem = False, Reason.NOT_OWNER
         if node.contents and not _may_change_name(node.target, node, caller):
             node.in_place = True
-    _leave_databases(nodes)
-    _leave_dependants(nodes)
+    is_changed = True
+    while is_changed:
+        _leave_databases(nodes)
+        _leave_dependants(nodes)
+        is_changed = exposure.leave_exposed(nodes)
+    exposure.order(nodes)
 
 
 def _is_only_closed(node: Node) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import stat
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -31,7 +32,7 @@ from dfs.messages import operations as ops
 from dfs.messages.common import ROOT, Attributes
 from dfs.namespace import acls
 from dfs.namespace._copies import MARKS, Policy
-from dfs.namespace._rewinding import is_peoples_xattr
+from dfs.namespace._rewinding import is_peoples_xattr, is_systems_xattr
 from dfs.namespace.permissions import owns
 from dfs.namespace.snapshot_inodes import present_of
 from dfs.namespace.storage_classes import when_restored
@@ -48,17 +49,30 @@ class Restorer:
         # The audit trail names the actor, which a credential may not claim.
         actor = files.caller.actor or files.caller.uid if files.client.rights is None else None
         self._root = files.as_user(replace(ROOT, actor=actor)) if self.has_root else files
+        self.root_caller = self._root.caller
 
     async def copy(
-        self, frozen: Attributes, directory: int, name: bytes, old: Attributes | None
+        self,
+        frozen: Attributes,
+        directory: int,
+        name: bytes,
+        old: Attributes | None,
+        system_xattrs: Sequence[bytes] = (),
     ) -> int:
-        """Put a copy at that name, over `old`. Returns its inode. Raises ESTALE and EEXIST (R2)."""
+        """Put a copy at that name, over `old`. Returns its inode. Raises ESTALE and EEXIST (R2).
+
+        It takes `system_xattrs` from the snapshot, and the others from `old`.
+        """
+        if self.has_root and (old is None or not stat.S_ISREG(old.mode)):
+            names = await self._client.list_xattrs(frozen.inode, ROOT)
+            system_xattrs = list(filter(is_systems_xattr, names))
         if stat.S_ISREG(frozen.mode):
-            return await self._copy_file(frozen, directory, FinalName(name, old, is_exact=True))
+            place = FinalName(name, old, is_exact=True)
+            return await self._copy_file(frozen, directory, place, system_xattrs)
         async with self._leftovers.tree(directory) as temporary:
             new = await self._files.perform(await self._creation(frozen, directory, temporary))
             assert isinstance(new, Attributes)
-            await self.attributes(frozen, new.inode)
+            await self.attributes(frozen, new.inode, system_xattrs)
             await self._permissions(self._root, frozen, new.inode)
             storage_class = when_restored(frozen.storage_class, new.storage_class)
             await NewFile(self._files, directory, temporary, new, 0).take_class(storage_class)
@@ -87,7 +101,9 @@ class Restorer:
             return ops.MakeSymlink(directory, name, target, caller)
         return ops.MakeNode(directory, name, stat.S_IFMT(frozen.mode), frozen.rdev, caller)
 
-    async def _copy_file(self, frozen: Attributes, directory: int, place: FinalName) -> int:
+    async def _copy_file(
+        self, frozen: Attributes, directory: int, place: FinalName, system_xattrs: Sequence[bytes]
+    ) -> int:
         namer, old = self._leftovers.temporary_name, place.old
         async with await NewFile.begin(self._files, directory, PRIVATE, namer=namer) as new:
             # Chunks are shared only under the same key.
@@ -102,12 +118,14 @@ class Restorer:
                 raise os_failure(errno.ESTALE)
             elif old.mode & (stat.S_ISUID | stat.S_ISGID):  # an old program may have known holes
                 await self._root.perform(ops.SetAttributes(inode, ROOT, mode=old.mode & 0o1777))
-            await self.attributes(frozen, inode, replaces=old)
+            await self.attributes(frozen, inode, system_xattrs, replaces=old)
             await self._must_not_be_erased(frozen)
             await self._publish(directory, new.temporary, place.name, old)
         return inode
 
-    async def rewrite(self, frozen: Attributes, old: Attributes) -> None:
+    async def rewrite(
+        self, frozen: Attributes, old: Attributes, system_xattrs: Sequence[bytes]
+    ) -> None:
         """Give a file the contents in place. The truncation leaves its own in the trash."""
         files = self._files
         await self._must_not_be_erased(frozen)
@@ -120,7 +138,7 @@ class Restorer:
             await files.finish(file)
         finally:
             await files.discard(0, b"", file)
-        await self.attributes(frozen, old.inode)
+        await self.attributes(frozen, old.inode, system_xattrs)
 
     async def _fill(self, frozen: Attributes, target: OpenFile) -> None:
         source = await self._client.open_file(frozen.inode, self._files.caller, write=False)
@@ -139,6 +157,12 @@ class Restorer:
         """Restore mode, ACLs and group as the user; only root restores the owner."""
         await self._permissions(self._files, frozen, inode)
 
+    async def close(self, file: Attributes, *, with_owner: bool) -> None:
+        """Shut out all but the owner. Root can shut out that one, too."""
+        caller, mode = self._files.caller, stat.S_IMODE(file.mode) & ~(stat.S_IRWXG | stat.S_IRWXO)
+        uid = 0 if with_owner and caller.uid == 0 else None
+        await self._files.perform(ops.SetAttributes(file.inode, caller, mode=mode, uid=uid))
+
     async def _permissions(self, files: Files, frozen: Attributes, inode: int) -> None:
         now = await files.attributes(inode)
         wanted = (await read_metadata(self._root, frozen, _PERMISSIONS))._replace(
@@ -147,20 +171,26 @@ class Restorer:
         await apply_metadata(files, inode, wanted, _PERMISSIONS)
 
     async def attributes(
-        self, frozen: Attributes, inode: int, *, replaces: Attributes | None = None
+        self,
+        frozen: Attributes,
+        inode: int,
+        system_xattrs: Sequence[bytes],
+        *,
+        replaces: Attributes | None = None,
     ) -> None:
         """Restore the extended attributes, S3's record and the mtime. Marks are only added."""
         client, root = self._client, self._root
         wanted = await client.list_xattrs(frozen.inode, ROOT)
-        for name in await client.list_xattrs(inode, ROOT):
-            if is_peoples_xattr(name) and name not in wanted:
+        present = await client.list_xattrs(inode, ROOT)
+        for name in present:
+            if (is_peoples_xattr(name) or name in system_xattrs) and name not in wanted:
                 await root.perform(ops.RemoveXattr(inode, name, root.caller))
         for name in wanted:
-            if is_peoples_xattr(name) or name in MARKS:
+            if is_peoples_xattr(name) or name in MARKS or name in system_xattrs:
                 value = await client.get_xattr(frozen.inode, name, ROOT)
                 await give_attribute(root, inode, name, value)
         now = await client.attributes(inode)
-        if RECORD in wanted:
+        if RECORD in wanted or (RECORD in present and stat.S_ISREG(now.mode)):
             await self._restore_record(frozen, now, replaces or now)
         if owns(now, root.caller):
             await root.perform(ops.SetAttributes(inode, root.caller, mtime_ns=frozen.mtime_ns))
@@ -170,7 +200,7 @@ class Restorer:
         if client.rights is not None and not await record_if_encrypted(self._files, frozen, None):
             return  # a credential writes no records, and only ciphertext cannot do without one
         record = self._records(
-            await client.get_xattr(frozen.inode, RECORD, ROOT),
+            await attribute_of(client, frozen.inode, RECORD, ROOT) or b"",
             replace(frozen, inode=present_of(frozen.inode)),
             await attribute_of(client, old.inode, RECORD, ROOT) or b"",
             replace(now, mtime_ns=frozen.mtime_ns),

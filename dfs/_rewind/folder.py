@@ -8,14 +8,17 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
+from itertools import dropwhile
 from typing import ParamSpec, TypeVar
 
-from dfs.client import Client, versions
+from dfs._rewind.readers import Gates, behind
+from dfs.client import Client, snapshots, versions
 from dfs.errors import Code, Failure, ignoring, os_failure
-from dfs.files.user_files import Files
-from dfs.layout import ROOT_INODE
-from dfs.messages.common import Attributes
+from dfs.files.user_files import Files, attribute_of
+from dfs.layout import PATH_MAX_BYTES, ROOT_INODE
+from dfs.messages.common import ROOT, Attributes
 from dfs.messages.snapshots import Snapshot
+from dfs.namespace import _private_history
 from dfs.namespace._rewinding import can, can_list
 from dfs.namespace.flags import JUNCTION
 from dfs.namespace.permissions import EXECUTE
@@ -24,6 +27,8 @@ from dfs.namespace.snapshot_inodes import present_of
 
 P = ParamSpec("P")
 T = TypeVar("T")
+
+DEPTH_MAX = PATH_MAX_BYTES // 2
 
 
 class RefusedError(Failure):
@@ -73,6 +78,39 @@ class Folder:
         found = await versions.open_to(await self.shard(), self.files.caller)
         return [one for one in found if one.taken_ns >= self.since_ns]
 
+    async def are_snapshots_closed(self) -> bool:
+        """Whether only root may enter snapshots, and the user is another."""
+        return (
+            bool(self.files.caller.uid) and (await snapshots.listed(await self.shard())).root_only
+        )
+
+    async def folders_above(self) -> list[Attributes]:
+        """Return them as they are now, the nearest first."""
+        client, found, at = self.files.client, list[Attributes](), self.inode
+        while at != client.root_inode and len(found) < DEPTH_MAX:
+            found.append(await client.lookup(at, b".."))
+            at = found[-1].inode
+        return found
+
+    async def gates_above(self, frozen: Attributes, snapshot: Snapshot) -> Gates:
+        """Return those of the folders that it was in. In other shards, the present ones count."""
+        shard, then = await self.shard(), await self._folders_then(frozen, snapshot)
+        outer = dropwhile(
+            lambda one: shard_of(one.inode) == shard.shard, await self.folders_above()
+        )
+        return behind((), *[await self.unmasked(one) for one in then], *outer)
+
+    async def unmasked(self, frozen: Attributes) -> Attributes:
+        """Snapshots show an open bucket as closed. Its present permissions stand in for the old."""
+        if frozen.mode & (stat.S_IRWXG | stat.S_IRWXO):
+            return frozen
+        shard, inode = await self.shard(), present_of(frozen.inode)
+        with ignoring(errno.ENOENT, errno.EACCES, errno.EPERM):
+            mark = await attribute_of(shard, inode, _private_history.NAME, ROOT)
+            if mark and _private_history.decode(mark) == _private_history.ALWAYS:
+                return await shard.attributes(inode)
+        return frozen
+
     async def in_snapshot(self, snapshot: Snapshot) -> Attributes | None:
         """Return the folder as it was, under any name, or else the one that had its path.
 
@@ -105,11 +143,17 @@ class Folder:
 
     async def _was_reached(self, frozen: Attributes, snapshot: Snapshot) -> bool:
         """Above a volume of another shard, the present permissions and `since_ns` count."""
-        shard, passed = await self.shard(), [present_of(frozen.inode)]
+        shard, above = await self.shard(), await self._folders_then(frozen, snapshot)
+        if not all(can(one, self.files.caller, EXECUTE) for one in above):
+            return False
+        passed = (present_of(one.inode) for one in (frozen, *above))
+        return self.within in (0, *passed) or shard_of(self.within) != shard.shard
+
+    async def _folders_then(self, frozen: Attributes, snapshot: Snapshot) -> list[Attributes]:
+        """Return the folders above it in its shard, without the directory of a shard's volumes."""
+        shard, found = await self.shard(), list[Attributes]()
         while frozen.inode != snapshot.root:
             frozen = await shard.lookup(frozen.inode, b"..")
-            passed.append(present_of(frozen.inode))
-            is_above_volumes = shard.shard and passed[-1] == ROOT_INODE
-            if not is_above_volumes and not can(frozen, self.files.caller, EXECUTE):
-                return False
-        return self.within in (0, *passed) or shard_of(self.within) != shard.shard
+            if not shard.shard or present_of(frozen.inode) != ROOT_INODE:
+                found.append(frozen)
+        return found

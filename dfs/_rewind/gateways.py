@@ -36,6 +36,15 @@ class Gateways(Protocol):
     async def has_left(self, uid: int) -> bool:
         """Whether that is the uid of an account that is disabled or deleted."""
 
+    async def name_of(self, uid: int) -> str:
+        """Return what people call a user."""
+
+    async def opened_since(self, time_ns: int, inodes: Container[int]) -> list[tuple[int, str]]:
+        """Return the links, shares and grants of buckets on these inodes that are younger.
+
+        Each has its inode, and words such as "a public link".
+        """
+
     async def prepare(self, turnover: Turnover) -> None:
         """Called before the first change."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import json
+import posixpath
 import stat
 from collections import defaultdict
 from collections.abc import Sequence
@@ -12,23 +13,27 @@ from contextlib import suppress
 from msgspec import structs
 
 from dfs._rewind import checks
-from dfs._rewind.batches import batches
+from dfs._rewind.batches import batches, in_parallel
+from dfs._rewind.exposure import Exposure
 from dfs._rewind.folder import Folder, RefusedError
 from dfs._rewind.gateways import Gateways
-from dfs._rewind.nodes import Node, Reason
-from dfs._rewind.summary import shown_path
+from dfs._rewind.nodes import SERVER_PID, Node, Reason, Remainder
+from dfs._rewind.summary import shown_path, text_of
 from dfs.client import Client
 from dfs.crypt import marks
 from dfs.errors import Failure, ignoring, printable
-from dfs.files.user_files import attribute_of, is_errno
+from dfs.files.leftovers import session_of
+from dfs.files.user_files import HIDDEN, attribute_of, is_errno, listed
 from dfs.messages._rewind import CheckGrowth, FindWriters, Writers
 from dfs.messages.common import ROOT, Attributes
 from dfs.namespace._rewinding import can
+from dfs.namespace.flags import JUNCTION
 from dfs.namespace.permissions import READ
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import present_of
 
 KEY_FILE_BYTES_MAX = 1 << 16
+CLOCKS_DIFFER_NS = 10**7
 
 
 class Inquiry:
@@ -38,12 +43,27 @@ class Inquiry:
 
     async def check(self, nodes: Sequence[Node], shards: Sequence[Client]) -> None:
         """Take out of the plan what has to stay. Raises Failure if the rest cannot be done."""
-        await self._leave_key_files(nodes)
-        await self._keep_hand_overs(nodes)
-        managed = await self._gateways.managed_folders()
-        await self._folder.compute(checks.restrict, nodes, self._files.caller, managed)
+        await self.restrict(nodes)
         await self._must_fit(nodes, shards)
         await self._must_have_no_writers(nodes)
+        await self._must_have_no_server(nodes)
+
+    async def restrict(self, nodes: Sequence[Node]) -> None:
+        """Take out of the plan what has to stay."""
+        await self._leave_key_files(nodes)
+        _copy_pid_files(nodes)
+        await in_parallel([node for node in nodes if _is_surplus_folder(node)], self._leave_uploads)
+        exposure = Exposure(self._files.caller, await self._keep_hand_overs(nodes))
+        managed = await self._gateways.managed_folders()
+        await self._folder.compute(checks.restrict, nodes, self._files.caller, managed, exposure)
+
+    async def _leave_uploads(self, folder: Node) -> None:
+        """An upload's file is hidden, and outlasts sessions. Other hidden files are removed."""
+        prefix = HIDDEN + b"-"
+        with ignoring(errno.ENOENT):
+            async for entry in listed(self._client, folder.known.inode, prefix, prefix=prefix):
+                if session_of(entry.name) is None:
+                    folder.leave(Reason.UPLOAD)
 
     async def _leave_key_files(self, nodes: Sequence[Node]) -> None:
         """An earlier passphrase may have been changed because somebody has learnt it."""
@@ -54,8 +74,11 @@ class Inquiry:
                 if is_marked is not None and await self._is_json(node.known):
                     node.leave(Reason.KEY_FILE)
 
-    async def _keep_hand_overs(self, nodes: Sequence[Node]) -> None:
-        """Files do not go back to a person who has left. Copies go to who has got the others."""
+    async def _keep_hand_overs(self, nodes: Sequence[Node]) -> dict[int, Attributes]:
+        """Files do not go back to a person who has left. Copies go to who has got the others.
+
+        Returns a file of each heir, by the leaver's uid.
+        """
         pairs = ((node.frozen, node.present) for node in nodes if node.frozen and node.present)
         same = ((old, new) for old, new in pairs if present_of(old.inode) == new.inode)
         heirs = {old.uid: new for old, new in same if old.uid != new.uid}
@@ -65,6 +88,10 @@ class Inquiry:
                 node.permissions &= node.known.uid == node.frozen.uid
                 if node.present is None and can(node.frozen, self._files.caller, READ):
                     node.frozen = structs.replace(node.frozen, uid=heir.uid, gid=heir.gid)
+                if node.known.uid == heir.uid:
+                    others = (one for one in node.remains if one != Remainder.OWNER)
+                    node.remains = (*others, Remainder.HANDED_OVER)
+        return heirs
 
     async def _is_json(self, file: Attributes) -> bool:
         if stat.S_ISREG(file.mode) and file.size_bytes <= KEY_FILE_BYTES_MAX:
@@ -103,6 +130,49 @@ class Inquiry:
                 found = await shard.cluster_call(FindWriters(some), Writers)
                 for inode, client in found.files.items():
                     raise _in_use(files[inode], "open for writing", client)
+
+    async def _must_have_no_server(self, nodes: Sequence[Node]) -> None:
+        """R7. An idle PostgreSQL has no file open for writing, but keeps pages in its memory."""
+        folders = dict[Node, None]()
+        for node in (one for one in nodes if one.loses_contents or one.moves):
+            above = node.folder(target=node.place is None)
+            while above is not None and above not in folders:
+                folders[above], above = None, above.folder(target=above.place is None)
+        paths = {
+            one.known.inode: one.path(target=False) for one in folders if one.place and one.present
+        }
+        for depth, outer in enumerate(await self._folder.folders_above() if paths else (), 1):
+            paths[outer.inode] = b"/".join([b".."] * depth)
+
+        async def look_in(directory: int) -> None:
+            with ignoring(errno.ENOENT, errno.EACCES, errno.ENOTDIR):
+                if _is_in_force(await self._client.lookup(directory, SERVER_PID)):
+                    path = text_of(posixpath.join(paths[directory], SERVER_PID))
+                    text = (
+                        f"{path} shows that PostgreSQL runs here, which would overwrite files again"
+                    )
+                    remedy = "stop it, or remove that file if it has crashed"
+                    raise RefusedError("in_use", errno.ETXTBSY, printable(f"{text}: {remedy}"))
+
+        await in_parallel(list(paths), look_in)
+
+
+def _is_in_force(pid_file: Attributes) -> bool:
+    """One that was copied or restored has an mtime from before it was made."""
+    return pid_file.size_bytes > 0 and pid_file.mtime_ns >= pid_file.btime_ns - CLOCKS_DIFFER_NS
+
+
+def _copy_pid_files(nodes: Sequence[Node]) -> None:
+    """One from the trash would pass for that of a running server."""
+    for node in nodes:
+        is_pid_file = node.target is not None and node.target.name == SERVER_PID
+        if is_pid_file and node.place is None and node.frozen is not None:
+            node.copy_instead()
+
+
+def _is_surplus_folder(node: Node) -> bool:
+    is_surplus = node.moves and node.target is None
+    return is_surplus and node.is_folder and not node.known.flags & JUNCTION
 
 
 def _in_use(node: Node, how: str, client: str) -> RefusedError:

@@ -11,9 +11,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from dfs._rewind.readers import Gates
 from dfs.messages._rewind import TrashedFile
 from dfs.messages.common import Attributes
 from dfs.namespace.snapshot_inodes import present_of
+
+SERVER_PID = b"postmaster.pid"
 
 
 class Reason(enum.StrEnum):
@@ -33,6 +36,32 @@ class Reason(enum.StrEnum):
     NO_FOLDER = "its earlier folder does not come back"
     DATABASE = "another file of this database stays"
     KEY_FILE = "it has the present passphrase of an encrypted folder"
+    WOULD_OPEN = (
+        "more people could read it than back then; narrow the permissions of it and of the folders "
+        "above, or have their owner rewind these"
+    )
+    UPLOAD = "it has an unfinished upload of S3; abort or complete that, then repeat the rewind"
+    NOT_EMPTY = "something in it stays"
+    UNGUARDED = "a folder above it could not be restored"
+    MEANWHILE = "it or its folder was changed during the rewind; repeat the rewind to undo that"
+
+
+class Remainder(enum.StrEnum):
+    """In which respect a file stays unlike its snapshot, although the rest of it is rewound."""
+
+    OWNER = "only root can restore its owner"
+    HANDED_OVER = "it stays with the person who has got it from a leaver"
+    MTIME = "only its owner can restore its time of modification"
+    DESCRIPTION = "only its owner can restore its tags and metadata of S3, and not by a credential"
+    CLASS = "its storage class stays; `dfs class set` changes it"
+    FLAGS = "its flags differ; `chattr` changes them"
+    SET_ID = "it lacks its set-id bit, since an old program may be unsafe; if it is safe, run"
+    CAPABILITY = "it lacks its capabilities, since an old program may be unsafe; see `setcap`"
+    SEPARATED = "it becomes a copy: its hard links outside of the folder stay as they are"
+
+
+# These usually hold for a whole tree, so only its top is named.
+INHERITED = Remainder.HANDED_OVER, Remainder.CLASS
 
 
 class Place(NamedTuple):
@@ -58,8 +87,17 @@ class Node:
     has_identity: bool = False
     link_of: Node | None = None  # it shall be a hard link of that one
     in_place: bool = False  # its inode has to stay
+    system_xattrs: tuple[bytes, ...] = ()  # part of `attributes`: those that only root can set
     problem: str = ""
+    remains: tuple[str, ...] = ()  # the differences that no rewind by this user undoes
     missed: Place | None = None  # its target, before it was left
+    loses_since_ns: int = 0  # with `--by`: what others have written since then goes, too
+    # For `exposure`:
+    folders_then: Gates | None = None  # of the folders above it in the snapshot, if they are known
+    outer_folders: Gates = ()  # of a top: those above it now
+    junction: Node | None = None  # of the top of a volume in another shard
+    guards: bool = False  # old contents return somewhere below it
+    is_restored_first: bool = False  # it gets its contents before any name changes
 
     @property
     def known(self) -> Attributes:
@@ -82,6 +120,16 @@ class Node:
         return self.moves or is_restored or self.trashed is not None
 
     @property
+    def returns(self) -> bool:
+        """Whether its name gets contents that it lacks now."""
+        return self.contents or self.trashed is not None or (self.moves and self.place is None)
+
+    @property
+    def crosses(self) -> bool:
+        """Whether it moves into another folder."""
+        return bool(self.place and self.target and self.place.parent is not self.target.parent)
+
+    @property
     def loses_contents(self) -> bool:
         """Whether the file at its place is removed, or gets other contents."""
         return self.contents or self.trashed is not None or (self.moves and self.target is None)
@@ -92,6 +140,17 @@ class Node:
         self.trashed = None
         self.contents = self.permissions = self.attributes = False
         self.missed, self.target = self.missed or self.target, self.place
+
+    def copy_instead(self) -> None:
+        """Have it copied from the snapshot. It must have no place."""
+        self.present = self.trashed = None
+        self.contents = self.attributes = self.permissions = False
+
+    def folder(self, *, target: bool) -> Node | None:
+        """Return the folder that has it, now or in the end, also across shards."""
+        node = self.junction or self
+        place = node._end() if target else node.place
+        return None if place is None else place.parent
 
     def places(self, *, target: bool) -> Iterator[Place]:
         """Yield its place and those of the folders above, now or in the end."""

@@ -1,10 +1,13 @@
-"""One rewind: it is planned and checked, and after a snapshot planned again and applied."""
+"""One rewind: it is planned and checked, and after a snapshot planned again and applied.
+
+A last plan then finds what still differs.
+"""
 
 from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import NamedTuple
@@ -12,17 +15,27 @@ from typing import NamedTuple
 from dfs._rewind import by_person, to_snapshot
 from dfs._rewind.applying import Applying
 from dfs._rewind.by_person import Suspect
+from dfs._rewind.cautions import Cautions
 from dfs._rewind.contents import Restorer
 from dfs._rewind.folder import Folder, RefusedError, time_text
 from dfs._rewind.gateways import Gateways, turnover_of
 from dfs._rewind.inquiry import Inquiry
 from dfs._rewind.nodes import Node, Reason
-from dfs._rewind.summary import RewindSummary, summarize, text_of
+from dfs._rewind.summary import (
+    RewindSkip,
+    RewindSummary,
+    RewindWarning,
+    foreseen,
+    remaining,
+    summarize,
+    text_of,
+)
 from dfs.client import Client, origin, snapshots
-from dfs.errors import os_failure, quoted
+from dfs.errors import Code, Failure, os_failure, quoted
 from dfs.files.trees import Progress
 from dfs.messages._rewind import TOO_EARLY
 from dfs.messages.audit import _DEVICE_MARK, _REWIND_MARK
+from dfs.messages.common import Credentials
 from dfs.messages.snapshots import BEFORE_REWIND, CreateSnapshot, Creating, Snapshot
 from dfs.namespace._rewinding import can_list
 from dfs.namespace.flags import JUNCTION
@@ -31,14 +44,19 @@ from dfs.namespace.snapshot_inodes import is_history
 from dfs.upgrade.levels import REWIND
 
 NAMES_MAX = 500_000  # that differ; each takes about 2 KB of memory
+CLOCKS_DIFFER_NS = 60 * 10**9  # so much of the future still counts as now
 
 
 class Target(NamedTuple):
-    """A snapshot's name, or a time. With both, the time counts in shards that lack the name."""
+    """A snapshot's name, or a time. With both, the time counts in shards that lack the name.
+
+    With `remove_only`, new files of other people stay.
+    """
 
     snapshot: bytes | None = None
     time_ns: int | None = None
     suspect: Suspect | None = None
+    remove_only: Callable[[int, int], bool] | None = None  # gets a uid and a time
 
 
 @dataclass
@@ -60,13 +78,15 @@ class Rewind:
 
     async def preview(self) -> RewindSummary:
         """Return what `run` would do. Later calls keep to the snapshot that this one has chosen."""
-        return await self._summary(await self._checked_plan())
+        plan = await self._checked_plan()
+        skipped = await self._folder.compute(foreseen, plan.nodes)
+        return await self._summary(plan, plan.nodes, skipped, await self._warnings(plan))
 
     async def run(self, progress: Progress, on_snapshot: Callable[[str], None]) -> RewindSummary:
         """Call `preview` first. `on_snapshot` gets the name of the one that undoes the rewind."""
         undo = b""
         for shard, number in self._shards.items():  # R1
-            taken = await _take_snapshot(shard, number, undo)
+            taken = await _take_snapshot(shard, number, undo, self._files.caller)
             undo = undo or taken.name
             if taken.name != undo:  # undoing would give that shard the state of its older snapshot
                 text = (
@@ -75,6 +95,7 @@ class Rewind:
                 raise RefusedError("in_use", errno.EEXIST, f"{text}: try again")
         on_snapshot(text_of(undo))
         plan = await self._checked_plan()
+        warnings = await self._warnings(plan)
         turnover = await self._folder.compute(turnover_of, plan.nodes, self._folder.path)
         await self._gateways.prepare(turnover)
         leftovers = self._gateways.leftovers
@@ -82,35 +103,69 @@ class Rewind:
         applying = Applying(self._files, restorer, leftovers, progress)
         with origin.working_for(self._origin()):
             await applying.run(plan.nodes)
-        summary = await self._summary(plan, applying.failed)
+        done = [node for node in plan.nodes if node not in applying.failed]
+        summary = await self._summary(plan, done, await self._remaining(plan), warnings)
         summary.undo_snapshot = text_of(undo)
         return summary
 
-    async def _summary(self, plan: _Plan, failed: Container[Node] = ()) -> RewindSummary:
-        about = plan.nodes, plan.time_ns, plan.snapshot
-        return await self._folder.compute(summarize, *about, limit=self._limit, failed=failed)
+    async def _remaining(self, applied: _Plan) -> list[RewindSkip]:
+        """R10."""
+        try:
+            left = await self._plan()
+            await Inquiry(self._folder, self._gateways).restrict(left.nodes)
+        except Failure as failure:
+            if failure.code is not Code.ERRNO:
+                raise
+            unchecked = RewindSkip(".", f"the result could not be checked: {failure.message}")
+            return [unchecked, *await self._folder.compute(foreseen, applied.nodes)]
+        return await self._folder.compute(remaining, applied.nodes, left.nodes)
 
-    def _origin(self) -> origin.Origin | None:
-        """The steps of a rewind by person are marked in the audit trail."""
-        own = origin.current()
-        if self._target.suspect is None:
-            return own
-        own = own or origin.Origin("", notes_reads=False, uid=self._files.caller.uid)
+    async def _warnings(self, plan: _Plan) -> list[RewindWarning]:
+        cautions = Cautions(self._folder, self._gateways, plan.nodes, plan.time_ns)
+        return await cautions.find(is_by_person=self._target.suspect is not None)
+
+    async def _summary(
+        self,
+        plan: _Plan,
+        nodes: list[Node],
+        skipped: list[RewindSkip],
+        warnings: list[RewindWarning],
+    ) -> RewindSummary:
+        about = nodes, plan.time_ns, plan.snapshot
+        summary = await self._folder.compute(summarize, *about, limit=self._limit, skipped=skipped)
+        summary.warnings = warnings
+        return summary
+
+    def _origin(self) -> origin.Origin:
+        """The steps of a rewind are marked in the audit trail."""
+        own = origin.current() or origin.Origin("", notes_reads=False, uid=self._files.caller.uid)
         address, mark, device = own.address.partition(_DEVICE_MARK)
         return replace(own, address=address + _REWIND_MARK + mark + device)
 
     # -- planning
 
     async def _checked_plan(self) -> _Plan:
-        await must_be_possible(self._folder)
-        folder = replace(self._folder, admit=self._admitting())
-        if self._target.suspect is None:
-            plan = await self._plan_to_snapshot(folder)
-        else:
-            plan = await self._plan_by_person(folder, self._target.suspect)
-        await Inquiry(folder, self._gateways).check(plan.nodes, list(plan.targets))
+        plan = await self._plan()
+        await Inquiry(self._folder, self._gateways).check(plan.nodes, list(plan.targets))
         self._shards = plan.targets
         return plan
+
+    async def _plan(self) -> _Plan:
+        await must_be_possible(self._folder)
+        self._must_be_past()
+        folder = replace(self._folder, admit=self._admitting())
+        if self._target.suspect is not None:
+            return await self._plan_by_person(folder, self._target.suspect)
+        plan = await self._plan_to_snapshot(folder)
+        if self._target.remove_only is not None:
+            await folder.compute(to_snapshot.spare_new_files, plan.nodes, self._target.remove_only)
+        return plan
+
+    def _must_be_past(self) -> None:
+        time_ns, now_ns = self._target.time_ns or 0, self._client.now_ns()
+        if time_ns > now_ns + CLOCKS_DIFFER_NS:
+            text = f"{time_text(time_ns)} has not come yet: give a time before {time_text(now_ns)}"
+            raise RefusedError("invalid", errno.EINVAL, text)
 
     def _admitting(self) -> Callable[[], None]:
         """Each plan takes the memory of the one before."""
@@ -127,7 +182,7 @@ class Rewind:
         return admit
 
     async def _plan_to_snapshot(self, folder: Folder) -> _Plan:
-        snapshot = _chosen(await folder.snapshots(), self._target)
+        snapshot = await _chosen(folder, self._target)
         frozen = await folder.in_snapshot(snapshot)
         if frozen is None:
             text = f"the snapshot of {time_text(snapshot.taken_ns)} lacks this folder"
@@ -136,7 +191,7 @@ class Rewind:
                 remedy += "; if its volume has moved to another shard since, copy from /.snapshots"
             raise RefusedError("no_history", errno.ENOENT, f"{text}, {remedy}")
         self._target = self._target._replace(snapshot=snapshot.name)
-        nodes = await to_snapshot.plan(folder, snapshot, frozen, b"")
+        nodes = await to_snapshot.plan(folder, snapshot, frozen)
         plan = _Plan(
             snapshot.taken_ns, snapshot.name, nodes, {await folder.shard(): snapshot.number}
         )
@@ -149,8 +204,8 @@ class Rewind:
 
     async def _plan_volume(self, folder: Folder, junction: Node, plan: _Plan) -> bool:
         """Returns False if the volume has no such snapshot."""
-        prefix = junction.path(target=False)
-        volume = replace(folder, inode=junction.known.rdev, path=join(folder.path, prefix))
+        path = join(folder.path, junction.path(target=False))
+        volume = replace(folder, inode=junction.known.rdev, path=path)
         if not can_list(await self._client.attributes(volume.inode), self._files.caller):
             return True
         await must_be_possible(volume)
@@ -159,7 +214,7 @@ class Rewind:
         frozen = None if snapshot is None else await volume.in_snapshot(snapshot)
         if snapshot is None or frozen is None:
             return False
-        plan.nodes += await to_snapshot.plan(volume, snapshot, frozen, prefix)
+        plan.nodes += await to_snapshot.plan(volume, snapshot, frozen, junction)
         plan.targets[await volume.shard()] = snapshot.number
         return True
 
@@ -172,7 +227,7 @@ class Rewind:
             text = "undoing one person's changes needs the audit trail of this folder"
             remedy = "rewind all changes instead, and ask the operator for `dfs audit on`"
             raise RefusedError("no_audit", errno.EOPNOTSUPP, f"{text}: {remedy}")
-        since_ns = self._target.time_ns or _chosen(found, self._target).taken_ns
+        since_ns = self._target.time_ns or (await _chosen(folder, self._target)).taken_ns
         plan = _Plan(max(since_ns, began_ns, folder.since_ns))
         plan.nodes = await by_person.plan(folder, suspect, plan.time_ns)
         before = _newest(found, plan.time_ns)
@@ -196,9 +251,12 @@ async def must_be_possible(folder: Folder) -> None:
         raise RefusedError("too_early", errno.EBUSY, TOO_EARLY)
 
 
-async def _take_snapshot(shard: Client, rewinds_to: int, name: bytes) -> Snapshot:
+async def _take_snapshot(
+    shard: Client, rewinds_to: int, name: bytes, caller: Credentials
+) -> Snapshot:
     token = 1 + (int.from_bytes(shard.env.random.token(8)) >> 2)
-    asked, taken = CreateSnapshot(token, name, rewinds_to), None
+    person = caller.uid if caller.actor is None else caller.actor
+    asked, taken = CreateSnapshot(token, name, rewinds_to, max(0, person), shard.session), None
     while taken is None:
         taken = (await shard.cluster_call(asked, Creating)).snapshot
     return taken
@@ -216,7 +274,8 @@ def _newest(found: Sequence[Snapshot], time_ns: int) -> Snapshot | None:
     return min(earlier, key=lambda one: bool(one.occasion), default=None)
 
 
-def _chosen(found: Sequence[Snapshot], target: Target) -> Snapshot:
+async def _chosen(folder: Folder, target: Target) -> Snapshot:
+    found = await folder.snapshots()
     if target.snapshot is not None:
         chosen = _named(found, target.snapshot)
         text = f"there is no snapshot {quoted(target.snapshot)} that you can use"
@@ -228,4 +287,6 @@ def _chosen(found: Sequence[Snapshot], target: Target) -> Snapshot:
     remedy = "it has no snapshot yet, so restore files from the trash"
     if found:
         remedy = f"give a time after {time_text(found[-1].taken_ns)}"
+    elif await folder.are_snapshots_closed():
+        remedy = "only root may use snapshots here, so ask an operator, or use the trash"
     raise RefusedError("no_history", errno.ENOENT, f"{text}: {remedy}")

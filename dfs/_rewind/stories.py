@@ -2,13 +2,15 @@
 
 Records have only paths, so a story follows its file through renames, and those of its folders. For
 each `Aspect` it knows since when only the *suspect* has changed it: the person or device whose work
-is undone. Another's change ends that, and so is kept.
+is undone. Another's change ends that, and so is kept. The steps of a rewind are nobody's changes:
+a story follows them, but stays as suspect as it was, since the rewind may have been undone.
 """
 
 from __future__ import annotations
 
 import codecs
 import enum
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -44,12 +46,13 @@ class Story:
     spots: list[tuple[int, Spot | None]]
     suspect_since: dict[Aspect, int] = field(default_factory=dict)
     home: Spot | None = None  # its place before the suspect's changes
+    moved_ns: int = 0  # when it last got its place, other than by a rewind
     written_ns: int = 0  # by others, last
     colleague_ns: int = 0  # when somebody else last changed its contents or permissions
     chmod_by_save_ns: int = 0  # when the suspect first saved a file with set permissions over it
     maker: int | None = None  # the uid that has made it, while nobody else has changed it
     left_version: bool = False  # the suspect's first change has replaced or emptied the file
-    is_back: bool = False  # a rewind has undone its removal
+    is_rewound: bool = False  # a rewind has brought it back, or given it other contents
     has_crossed: bool = False  # the suspect has moved it into the folder, or out of it
 
     @property
@@ -84,10 +87,11 @@ class Stories:
         self.has_met_suspect = False
         self.all: list[Story] = []
         self._at: dict[Spot, Story | None] = {}  # None: the name is known to be free
-        self._removed: dict[Spot | None, Story] = {}  # by the suspect, under their homes
+        # What a rewind may bring back to a spot, in the order in which it has gone.
+        self._removed = defaultdict[Spot, dict[Story, None]](dict)
 
     def add(self, record: Record) -> None:
-        self.has_met_suspect |= self._is_suspect(record)
+        self.has_met_suspect |= self._is_suspect(record) and not record.is_rewind
         spot, to = self._spot_of(record.path), self._spot_of(record.to)
         if record.action == "rename":
             self._rename(record, spot, to)
@@ -96,14 +100,14 @@ class Stories:
             self._move(record, one, to)
             self._move(record, other, spot)
         elif record.action == "link" and to is not None:
-            self._create(record, to)
+            self._arrive(record, to)
         elif spot is None or (record.action == "hide" and record.detail):  # the name stays
             return
         elif record.action in _REMOVING:
             self._move(record, self._story_at(spot), None)
         elif record.action in _CREATING:
             self._arrive(record, spot)
-        elif record.action in _ASPECTS and not record.is_rewind:
+        elif record.action in _ASPECTS:
             self._change(record, self._story_at(spot), _ASPECTS[record.action])
 
     def _spot_of(self, text: str) -> Spot | None:
@@ -129,11 +133,24 @@ class Stories:
         may_replace = record.action == "restore" and self._at.get(spot) is not None
         if may_replace or (record.action == "save" and record.detail):
             self._change(record, self._story_at(spot), Aspect.CONTENTS)
-        elif record.is_rewind and spot in self._removed:
-            self._removed[spot].is_back = True
-            self._move(record, self._removed.pop(spot), spot)
+        elif record.is_rewind and (story := self._take_removed(spot)) is not None:
+            self._move(record, story, spot)
         else:
             self._create(record, spot)
+
+    def _take_removed(self, spot: Spot) -> Story | None:
+        """The trail does not tell which of several it is, so its whole state is compared then."""
+        waiting = [story for story in self._removed.pop(spot, ()) if story.spot is None]
+        if not waiting:
+            return None
+        story, *others = waiting
+        self._removed[spot] = dict.fromkeys(others)
+        story.is_rewound = True
+        if others and story.suspect_since and not story.colleague_ns:
+            since_ns = min(story.suspect_since.values())
+            for aspect in (Aspect.CONTENTS, Aspect.PERMISSIONS):
+                story.suspect_since.setdefault(aspect, since_ns)
+        return story
 
     def _create(self, record: Record, spot: Spot) -> None:
         story = self._new(None)
@@ -168,16 +185,23 @@ class Stories:
             if Aspect.PLACE not in story.suspect_since:
                 story.home = story.spot
             self._change(record, story, Aspect.PLACE)
+            story.moved_ns = record.time_ns
         if story.spot is not None and self._at[story.spot] is story:
             self._at[story.spot] = None
         story.spots.append((record.time_ns, to))
         if to is not None:
             self._at[to] = story
-        elif story.target is not None:
-            self._removed[story.target] = story
+            return
+        # Undoing a rewind brings a file back to where the suspect had left it.
+        suspects_spot = story.spot_at(story.moved_ns) if record.is_rewind else None
+        for spot in filter(None, (story.target, suspects_spot)):
+            self._removed[spot][story] = None
 
     def _change(self, record: Record, story: Story, aspect: Aspect) -> None:
-        if self._is_suspect(record) and not record.is_rewind:
+        if record.is_rewind:
+            story.is_rewound |= aspect is Aspect.CONTENTS
+            return
+        if self._is_suspect(record):
             if aspect is Aspect.CONTENTS and aspect not in story.suspect_since:
                 is_emptied = record.detail.partition(",")[0] == "size 0"
                 story.left_version = is_emptied or record.action not in _ASPECTS
@@ -188,7 +212,7 @@ class Stories:
         story.suspect_since.pop(aspect, None)
         if aspect is Aspect.CONTENTS:
             story.written_ns = record.time_ns
-        if aspect is not Aspect.PLACE and not record.is_rewind:
+        if aspect is not Aspect.PLACE:
             story.colleague_ns = record.time_ns
         if story.maker != record.uid:
             story.maker = None

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Literal
 
 from msgspec import Struct
 
-from dfs._rewind.nodes import Node
+from dfs._rewind.nodes import INHERITED, Node, Reason, Remainder
 
 Action = Literal["restore", "remove", "rename", "contents", "permissions", "attributes"]
 
@@ -29,11 +29,21 @@ class RewindSkip(Struct):
     reason: str
 
 
+class RewindWarning(Struct):
+    """Something to know before confirming. `path` is `.` for the folder, and `..` for one above."""
+
+    kind: Literal["share", "colleague", "running", "mass_change", "undo"]
+    path: str
+    text: str
+
+
 class RewindSummary(Struct):
     """`time` is the moment that is really reached: that of `snapshot`, unless `by` was given.
 
     `counts` has the number of names for each action. `changes` and `skips` list the first of the
-    `changed` and `skipped` ones. A rewind to `undo_snapshot` undoes this one.
+    `changed` and `skipped` ones. A name is skipped if it stays unlike its earlier state in any
+    respect; after a real rewind, the folder was compared again. A rewind to `undo_snapshot` undoes
+    this one.
     """
 
     time: datetime
@@ -44,6 +54,7 @@ class RewindSummary(Struct):
     skipped: int
     skips: list[RewindSkip]
     undo_snapshot: str | None = None
+    warnings: list[RewindWarning] = []
 
 
 def text_of(name: bytes) -> str:
@@ -66,10 +77,9 @@ def summarize(
     snapshot: bytes | None,
     *,
     limit: int,
-    failed: Container[Node] = (),
+    skipped: Sequence[RewindSkip],
 ) -> RewindSummary:
-    changing = [node for node in nodes if node.changes and node not in failed]
-    skipped = [node for node in nodes if node.problem]
+    changing = [node for node in nodes if node.changes]
     return RewindSummary(
         time=time_of(time_ns),
         snapshot=None if snapshot is None else text_of(snapshot),
@@ -77,11 +87,38 @@ def summarize(
         counts=dict(Counter(action for node in changing for action in _actions(node))),
         changes=[_change(node) for node in heapq.nsmallest(limit, changing, key=shown_path)],
         skipped=len(skipped),
-        skips=[
-            RewindSkip(shown_path(node), str(node.problem))
-            for node in heapq.nsmallest(limit, skipped, key=shown_path)
-        ],
+        skips=heapq.nsmallest(limit, skipped, key=lambda one: one.path),
     )
+
+
+def foreseen(nodes: Sequence[Node]) -> list[RewindSkip]:
+    """Return the differences that a plan leaves."""
+    reasons = ((node, _reason(node)) for node in nodes if node.problem or node.remains)
+    return [RewindSkip(shown_path(node), reason) for node, reason in reasons if reason]
+
+
+def remaining(applied: Sequence[Node], left: Sequence[Node]) -> list[RewindSkip]:
+    """Return the differences of the plan `left`, which was made after `applied` was carried out."""
+    failed = [node for node in applied if node.changes and node.problem]
+    causes = {node.path(target=target): node.problem for target in (False, True) for node in failed}
+    causes.pop(b"", None)
+    found = {one.path: one.reason for one in foreseen(left)}
+    for node in (one for one in left if one.changes):
+        cause = causes.get(node.path(target=True)) or causes.get(node.path(target=False))
+        found[shown_path(node)] = str(cause or Reason.MEANWHILE)
+    for node in applied:  # a later plan cannot tell this from a link that was removed outside
+        if node.changes and not node.problem and Remainder.SEPARATED in node.remains:
+            found.setdefault(text_of(node.path(target=True)), str(Remainder.SEPARATED))
+    return [RewindSkip(path, reason) for path, reason in found.items()]
+
+
+def _reason(node: Node) -> str:
+    if node.problem:
+        return str(node.problem)
+    above = node.folder(target=True)
+    told = [one for one in above.remains if one in INHERITED] if above else []
+    is_there = node.target is not None
+    return "; ".join(one for one in node.remains if one not in told and is_there)
 
 
 def _change(node: Node) -> RewindChange:

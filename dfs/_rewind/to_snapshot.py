@@ -9,25 +9,30 @@ from __future__ import annotations
 
 import stat
 from collections import Counter, defaultdict
+from collections.abc import Callable, Sequence
 from itertools import groupby
 
 from dfs._rewind.batches import batches, compare
+from dfs._rewind.differences import note_differences
 from dfs._rewind.folder import Folder
-from dfs._rewind.nodes import Node, Place, Reason, permissions_differ, would_expose
+from dfs._rewind.nodes import Node, Place, Reason, Remainder, would_expose
+from dfs._rewind.readers import Gates, behind
 from dfs._rewind.sides import Entry, Sides
 from dfs.client import Client
-from dfs.messages._rewind import Comparison, TraceFiles, Traces
+from dfs.messages._rewind import TraceFiles, Traces
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
 from dfs.namespace._rewinding import can
 from dfs.namespace.flags import JUNCTION
-from dfs.namespace.permissions import READ, WRITE, owns
+from dfs.namespace.permissions import READ, WRITE
 from dfs.namespace.snapshot_inodes import present_of
 from dfs.namespace.storage_classes import key_of
 
 
-async def plan(folder: Folder, snapshot: Snapshot, frozen: Attributes, prefix: bytes) -> list[Node]:
-    """`frozen` is the folder in the snapshot, and `prefix` the name of the plan's top."""
+async def plan(
+    folder: Folder, snapshot: Snapshot, frozen: Attributes, junction: Node | None = None
+) -> list[Node]:
+    """`frozen` is the folder in the snapshot. A volume below the rewound one has a `junction`."""
     shard, caller = await folder.shard(), folder.files.caller
     sides = Sides(folder, shard)
     is_same_folder = present_of(frozen.inode) == folder.inode
@@ -37,11 +42,17 @@ async def plan(folder: Folder, snapshot: Snapshot, frozen: Attributes, prefix: b
     if is_same_folder and await sides.add_hard_links(snapshot.number, old):
         old = await sides.read(frozen)
     new = await sides.read(await shard.attributes(folder.inode))
-    old[0].name = new[0].name = prefix
+    old[0].name = new[0].name = b"" if junction is None else junction.path(target=False)
     pairing = _Pairing(shard, caller, old, new)
     await pairing.run(snapshot.number)
     nodes = await folder.compute(pairing.nodes)
     paired = [nodes[entry] for entry in old]
+    if junction is None:
+        paired[0].outer_folders = behind((), *await folder.folders_above())
+        await _note_folders(folder, old, nodes, await folder.gates_above(frozen, snapshot))
+    else:
+        paired[0].junction = junction
+        await _note_folders(folder, old, nodes, junction.folders_then or ())
     inodes = [(entry.attributes.inode, _inode_of(nodes[entry])) for entry in old]
     for node, comparison in zip(paired, await compare(shard, inodes), strict=True):
         note_differences(node, comparison, folder)
@@ -85,19 +96,11 @@ class _Pairing:
         await self._trace(snapshot)
         for entry in self._unpaired():
             self._pair_with_inode(entry, self.traces.successors.get(entry.inode, 0))
-        rest = [entry for entry in self._unpaired() if not self._returns_from_trash(entry)]
-        for _, level in groupby(sorted(rest, key=_depth), key=_depth):
+        for _, level in groupby(sorted(self._unpaired(), key=_depth), key=_depth):
             await self._pair_by_name(list(level))
 
     def _unpaired(self) -> list[Entry]:
         return [entry for entry in self._old if entry not in self._partners]
-
-    def _returns_from_trash(self, entry: Entry) -> bool:
-        """A file that was changed or saved over is restored as a copy, and stays in the trash."""
-        trashed = self.traces.trashed.get(entry.inode)
-        if trashed is None or entry.inode in self.traces.successors:
-            return False
-        return trashed.attributes.data_version == entry.attributes.data_version
 
     def _at_place_of(self, entry: Entry) -> Entry | None:
         parent = entry.parent and self._partners.get(entry.parent)
@@ -144,7 +147,7 @@ class _Pairing:
         inodes = [(old.attributes.inode, new.inode) for old, new in pairs]
         for (old, new), comparison in zip(pairs, await compare(self._shard, inodes), strict=True):
             is_equal = comparison.same_contents and not old.is_folder
-            if old.inode in self.traces.trashed:
+            if old.inode in self.traces.trashed:  # only a restored copy keeps it there
                 is_partner = is_equal and old.attributes.mtime_ns == new.attributes.mtime_ns
             else:
                 is_partner = is_equal or not comparison.is_other_file  # R5
@@ -188,22 +191,15 @@ def _inode_of(node: Node) -> int:
     return 0 if node.present is None else node.present.inode
 
 
-def note_differences(node: Node, comparison: Comparison, folder: Folder) -> None:
-    """Note in which respects a node differs from its `frozen` state."""
-    frozen, present, caller = node.frozen, node.present, folder.files.caller
-    node.has_identity = comparison.has_identity
-    if comparison.is_erased:  # R6
-        node.leave()
-    elif frozen is not None and present is not None:
-        node.contents = not comparison.same_contents
-        is_regrouped = frozen.gid != present.gid and frozen.uid == present.uid
-        differ = permissions_differ(frozen, present, with_owner=caller.uid == 0)
-        node.permissions = differ or is_regrouped or not comparison.same_default_acl
-        node.attributes = not comparison.same_xattrs
-        if stat.S_ISREG(frozen.mode) and (folder.has_root or owns(present, caller)):
-            node.attributes |= frozen.mtime_ns != present.mtime_ns
-        if folder.files.client.rights is None:  # a credential must not decide what a share shows
-            node.attributes |= comparison.lacks_identity
+async def _note_folders(
+    folder: Folder, old: list[Entry], nodes: dict[Entry, Node], top: Gates
+) -> None:
+    """Give each node the gates of the folders that it was in. `top` has those above the first."""
+    within: dict[Entry | None, Gates] = {None: top}
+    for entry in old:
+        nodes[entry].folders_then = within[entry.parent]
+        if entry.is_folder:
+            within[entry] = behind(within[entry.parent], await folder.unmasked(entry.attributes))
 
 
 def _note_hard_links(nodes: list[Node], links_inside: Counter[int]) -> None:
@@ -220,11 +216,15 @@ def _note_hard_links(nodes: list[Node], links_inside: Counter[int]) -> None:
         elif inode and links > len(names):
             first.contents = True  # it has become a link of another file
         keeps_inode = first.in_place or not first.contents
+        is_copied = not keeps_inode or not inode
+        if is_copied and first.frozen is not None and first.frozen.nlink > len(names):
+            first.remains += (Remainder.SEPARATED,)
         for node in names:
             if node is not first:
                 node.link_of, node.trashed = first, None
                 node.contents = not (keeps_inode and _inode_of(node) == inode)
                 node.permissions = node.attributes = False
+                node.remains = ()
 
 
 def _leave_unread(
@@ -244,3 +244,13 @@ def _leave_unread(
         if entry.parent is not None and nodes[entry.parent] in unread:
             unread.add(nodes[entry])
             nodes[entry].leave()
+            nodes[entry].remains = ()
+
+
+def spare_new_files(nodes: Sequence[Node], is_suspect: Callable[[int, int], bool]) -> None:
+    """Keep what others have added, unless its name is needed. `is_suspect` gets uid and time."""
+    needed = {node.target for node in nodes}
+    for node in nodes:
+        is_surplus = node.moves and node.target is None and node.place not in needed
+        if is_surplus and not is_suspect(node.known.uid, node.known.btime_ns):
+            node.leave()

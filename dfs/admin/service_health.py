@@ -8,6 +8,7 @@ from dfs.admin._alerts import remedy, what_happened
 from dfs.admin.findings import Finding, State
 from dfs.admin.formatting import counted
 from dfs.client._alerts import id_of
+from dfs.errors import printable, quoted
 from dfs.messages.audit import QUEUE_MAX, AuditStatus
 from dfs.messages.cluster import ClusterStatus
 from dfs.messages.erasure import ErasureStatus
@@ -45,10 +46,20 @@ def of_erasures(status: ErasureStatus | None) -> Iterator[Finding]:
         yield Finding(State.SAFE, "ERASURE_PENDING", text)
 
 
+def _of_last_good(status: ClusterStatus) -> Iterator[Finding]:
+    if status.history and status.history.last_good:
+        names = ", ".join(map(quoted, status.history.last_good))
+        text = f"space is short, but these snapshots stay, even if writers get ENOSPC: {names}"
+        why = "They may have the last good state of overwritten files"
+        remedy = "If the files are sound, free their space with `dfs snapshot remove`, or add disks"
+        yield Finding(State.SAFE, "SNAPSHOTS_KEPT", printable(f"{text}. {why}. {remedy}"))
+
+
 def of_alerts(status: ClusterStatus) -> Iterator[Finding]:
+    yield from _of_last_good(status)
     for alert in status.history.alerts if status.history else ():
         id = id_of(status.shard.number if status.shard else 0, alert)
-        more = "" if alert.path else "; `dfs snapshot alerts` names the folder"
+        more = f"; `dfs snapshot alerts` names the {'person' if alert.path else 'folder'}"
         text = f"{what_happened(alert)}: {remedy(alert)}{more}"
         yield Finding(
             State.DEGRADED, "MASS_CHANGE", f"{text}; `dfs snapshot dismiss {id}` ends this alert"

@@ -35,7 +35,7 @@ class Record(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     link: str = ""
     shard: int = 0
     device: str = ""  # the name of a token or sync client; from level 15 on, like the next one
-    is_rewind: bool = False  # a step of `dfs rewind --by`
+    is_rewind: bool = False  # a step of `dfs rewind`; before 0.20.0 only with `--by`
 
     @property
     def source(self) -> str:

@@ -10,8 +10,9 @@ import os
 import re
 import shlex
 import sys
+import time
 import uuid
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -20,9 +21,9 @@ from typing import Any, Protocol, TypeVar
 import click
 import trio
 
-from dfs.cli import output
-from dfs.cli._times import time_ns
+from dfs.cli import _times, output
 from dfs.cli.exits import Exit
+from dfs.config._times import FORMS, shown
 from dfs.errors import Code, Failure, printable
 from dfs.rest import RestClient
 
@@ -33,41 +34,40 @@ LISTED, LISTED_BY_GATEWAY = 20, 1000
 PROGRESS_S = 0.25
 STOP_S = 5.0
 _SCHEDULED = re.compile(r"\d{4}-\d\d-\d\dT\d\d\.\d\dZ(-\d+)?")  # would also pass for a time
+_NO_SUCH_SNAPSHOT = "there is no snapshot"  # as refusals begin in all releases
 _WORDS = {
     "restore": "brought back",
     "rename": "renamed",
     "contents": "with earlier contents",
     "permissions": "with earlier permissions",
     "attributes": "with earlier attributes",
-    "remove": "moved to the trash",
+    "remove": "removed",
 }
 _ERRNOS = {"no_history": errno.ENOENT, "quota": errno.EDQUOT, "forbidden": errno.EACCES}
 
 
 @dataclass(frozen=True)
 class Options:
-    """`to` is a snapshot's name, or a time in nanoseconds."""
+    """`to` is as it was typed."""
 
-    to: str | int
+    to: str
     by: str | None
+    remove_only: str | None
     yes: bool
     dry_run: bool
     as_json: bool
 
+    def __post_init__(self) -> None:
+        if self.by is not None and self.remove_only is not None:
+            raise click.UsageError("Give --by or --remove-only, not both.")
+        if not self.to.strip():
+            raise click.BadParameter(
+                f"give a snapshot, or a time such as {FORMS}.", param_hint="--to"
+            )
+
     @property
     def limit(self) -> int:
         return sys.maxsize if self.dry_run or self.as_json else LISTED
-
-
-def _moment(context: click.Context, parameter: click.Parameter, value: str) -> str | int:
-    if value.startswith("@") or _SCHEDULED.fullmatch(value):
-        return value.removeprefix("@")
-    try:
-        return time_ns(context, parameter, value) or 0
-    except click.BadParameter as error:
-        if "not come yet" in error.message or not value:
-            raise
-    return value
 
 
 def with_options(command: F) -> F:
@@ -77,13 +77,17 @@ def with_options(command: F) -> F:
             "--to",
             required=True,
             metavar="TIME|SNAPSHOT",
-            callback=_moment,
-            help="2h (ago), 14:30, '2026-03-01 14:30', or a snapshot's name, also as @NAME.",
+            help="A snapshot's name, or a time such as 2h, 14:30 or 'yesterday 2pm'.",
         ),
         click.option(
             "--by",
             metavar="WHO",
             help="Undo only the changes of PERSON, DEVICE or PERSON/DEVICE. Needs the audit trail.",
+        ),
+        click.option(
+            "--remove-only",
+            metavar="PERSON",
+            help="Of the files that are new since then, remove only those of this person.",
         ),
         click.option("--yes", "-y", is_flag=True, help="Do not ask."),
         click.option("--dry-run", "-n", is_flag=True, help="Only list what would change."),
@@ -100,11 +104,39 @@ class Rewinder(Protocol):
     async def run(self, on_snapshot: Callable[[str], None]) -> Summary: ...
 
 
+# Gets a snapshot's name, or a time in nanoseconds.
+MakeRewinder = Callable[[str | int], Awaitable[Rewinder]]
+
+
+async def _previewed(make: MakeRewinder, options: Options) -> tuple[Rewinder, Summary]:
+    """An existing snapshot's name wins over a time."""
+    text = options.to
+    try:
+        rewinder = await make(text.removeprefix("@"))
+        return rewinder, await rewinder.preview()
+    except Failure as failure:
+        is_name = text.startswith("@") or _SCHEDULED.fullmatch(text)
+        if is_name or not failure.message.lower().startswith(_NO_SUCH_SNAPSHOT):
+            raise
+    try:
+        moment = _times.moment(text)
+    except click.BadParameter as error:
+        message = f"{_NO_SUCH_SNAPSHOT} {text!r} that you can use, and {error.message}"
+        raise Failure(Code.ERRNO, printable(message.rstrip(".")), errno=errno.ENOENT) from None
+    _times.must_be_past(text, moment)
+    _times.tell(text, moment)
+    # A schedule takes its snapshot some seconds after the minute that names it.
+    time_ns = moment.start_ns if options.by is not None else min(moment.last_ns, time.time_ns())
+    rewinder = await make(max(1, time_ns))
+    return rewinder, await rewinder.preview()
+
+
 async def converse(
-    rewinder: Rewinder, options: Options, again: list[str], decrypt: Callable[[str], str] = str
+    make: MakeRewinder, options: Options, again: list[str], decrypt: Callable[[str], str] = str
 ) -> int:
     """Show, ask and rewind. `again` is the command without options. Returns the exit code."""
-    summary = _decrypted(await rewinder.preview(), decrypt)
+    rewinder, summary = await _previewed(make, options)
+    summary = _decrypted(summary, decrypt)
     is_last = options.dry_run or not summary["changed"]
     if is_last:
         output.result(summary, _preview(summary, options), options.as_json)
@@ -113,7 +145,7 @@ async def converse(
         output.remark(line)
     if not options.yes:
         await _confirm()
-    told = _skips(summary, LISTED)
+    told = [*_skips(summary, LISTED), *_warnings(summary)]
 
     def tell_undo(name: str) -> None:
         output.remark(printable(f"To undo this: {shlex.join([*again, '--to', name])}"))
@@ -122,8 +154,11 @@ async def converse(
         summary = _decrypted(await rewinder.run(tell_undo), decrypt)
     finally:
         show_progress(0, 0)
-    skips = [line for line in _skips(summary, LISTED) if line not in told]
-    output.result(summary, [*skips, f"Rewound: {_counts(summary)}"], options.as_json)
+    news = [line for line in (*_skips(summary, LISTED), *_warnings(summary)) if line not in told]
+    end = f"Rewound: {_counts(summary)}"
+    if skipped := summary["skipped"]:
+        end += f"; {skipped:,} {'name still differs' if skipped == 1 else 'names still differ'}"
+    output.result(summary, [*news, end], options.as_json)
     return Exit.PARTIAL if summary["skipped"] else Exit.OK
 
 
@@ -146,13 +181,13 @@ def show_progress(done: int, of: int) -> None:
 
 
 def _decrypted(summary: Summary, decrypt: Callable[[str], str]) -> Summary:
-    for one in (*summary["changes"], *summary["skips"]):
+    for one in (*summary["changes"], *summary["skips"], *summary.get("warnings", ())):
         one.update({field: decrypt(one[field]) for field in ("path", "to") if one.get(field)})
     return summary
 
 
 def _preview(summary: Summary, options: Options, most: int = sys.maxsize) -> list[str]:
-    when = output.timestamp(int(datetime.fromisoformat(summary["time"]).timestamp() * 1e9))
+    when = shown(int(datetime.fromisoformat(summary["time"]).timestamp() * 1e9))
     head = f"Back to {when} (snapshot {summary['snapshot']})"
     if options.by is not None:
         head = f"Undoing the changes of {options.by} since {when}"
@@ -163,7 +198,15 @@ def _preview(summary: Summary, options: Options, most: int = sys.maxsize) -> lis
     ]
     if more := summary["changed"] - len(lines):
         lines.append(f"  and {more:,} more")
-    return [*map(printable, (f"{head}: {_counts(summary)}", *lines)), *_skips(summary, most)]
+    listing = map(printable, (f"{head}: {_counts(summary)}", *lines))
+    return [*listing, *_skips(summary, most), *_warnings(summary)]
+
+
+def _warnings(summary: Summary) -> list[str]:
+    """An older gateway has none."""
+    found = summary.get("warnings", ())
+    about = ((f"{one['path']}: " * (one["path"] != "."), one["text"]) for one in found)
+    return [printable(f"Warning: {path}{text}") for path, text in about]
 
 
 def _skips(summary: Summary, most: int) -> list[str]:
@@ -182,19 +225,25 @@ def _counts(summary: Summary) -> str:
 class AtGateway:
     """A `Rewinder` that runs jobs of the REST interface."""
 
-    def __init__(self, rest: RestClient, folder_id: int | str, options: Options) -> None:
+    def __init__(
+        self, rest: RestClient, folder_id: int | str, options: Options, to: str | int
+    ) -> None:
         self._rest, self._folder_id = rest, str(folder_id)
         self._order: dict[str, object] = {
             "by": options.by,
             "limit": min(options.limit, LISTED_BY_GATEWAY),
         }
-        if isinstance(options.to, str):
-            self._order["snapshot"] = options.to
+        if options.remove_only is not None:
+            self._order["remove_only"] = options.remove_only
+        if isinstance(to, str):
+            self._order["snapshot"] = to
         else:
-            self._order["time"] = datetime.fromtimestamp(options.to / 1e9, UTC).isoformat()
+            self._order["time"] = datetime.fromtimestamp(to // 1000 / 1e6, UTC).isoformat()
 
     async def preview(self) -> Summary:
         summary = await self._job(lambda _: None, dry_run=True)
+        if "remove_only" in self._order and "warnings" not in summary:  # it has ignored the field
+            raise Failure(Code.CONFIG, "--remove-only needs a web gateway of dfs 0.20.0 or newer")
         self._order.setdefault("snapshot", summary["snapshot"])
         return summary
 

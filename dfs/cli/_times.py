@@ -1,33 +1,54 @@
-"""Reads the moments that people give to commands."""
+"""The options that take a moment. `dfs.config._times` reads it, in the zone of this machine."""
 
 from __future__ import annotations
 
-import datetime
 import time
-from contextlib import suppress
 
 import click
 
-from dfs.config import units
+from dfs.cli import output
+from dfs.config import _times
+
+SKEW_NS = 10**9  # so much of the future still counts as now
+
+
+def moment(text: str, *, ahead: bool = False) -> _times.Moment:
+    """Raises BadParameter."""
+    try:
+        return _times.read(text, now_ns=time.time_ns(), ahead=ahead)
+    except ValueError as error:
+        raise click.BadParameter(f"{error}.") from None
+
+
+def must_be_past(text: str, found: _times.Moment) -> None:
+    if found.start_ns > time.time_ns() + SKEW_NS:
+        raise click.BadParameter(
+            f"{text!r} has not come yet: it is {_times.shown(found.start_ns)}."
+        )
+
+
+def tell(text: str, found: _times.Moment) -> None:
+    """Show how a text was understood."""
+    output.remark(f"{text!r} is {_times.shown(found.start_ns)}")
 
 
 def time_ns(context: click.Context, parameter: click.Parameter, value: str | None) -> int | None:
-    """Parse `10m` (ago), `14:30` (the last one), or a date and time. Local, if it has no zone."""
-    if value is None:
+    """The callback for a moment of the past."""
+    return _told_ns(value, is_past=True)
+
+
+def any_time_ns(
+    context: click.Context, parameter: click.Parameter, value: str | None
+) -> int | None:
+    """The callback for a limit of a search, which may lie in the future."""
+    return _told_ns(value, is_past=False)
+
+
+def _told_ns(text: str | None, *, is_past: bool) -> int | None:
+    if text is None:
         return None
-    value = value.strip()
-    now, found = time.time(), None
-    with suppress(ValueError):
-        found = now - units.seconds(value.removesuffix("ago")) if value[-1:].isalpha() else None
-    with suppress(ValueError):
-        if ":" in value:
-            clock = datetime.time.fromisoformat(f"0{value}" if value[1:2] == ":" else value)
-            found = datetime.datetime.combine(datetime.date.today(), clock).timestamp()
-            found -= 86_400 * (found > now + 3600)
-    with suppress(ValueError, OverflowError, OSError):
-        found = units.moment(value).timestamp()
-    if found is None:
-        raise click.BadParameter(f"{value!r} is no time such as 10m, 14:30 or '2026-03-01 14:30'.")
-    if found > now + 1:
-        raise click.BadParameter(f"{value!r} has not come yet.")
-    return max(1, int(found * 1e9))
+    found = moment(text)
+    if is_past:
+        must_be_past(text, found)
+    tell(text, found)
+    return max(1, min(found.start_ns, 2**63 - 1))

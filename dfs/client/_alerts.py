@@ -10,9 +10,11 @@ import errno
 from dfs.client import Client
 from dfs.client.snapshot_names import name_of
 from dfs.client.snapshots import has_level
+from dfs.client.tree import Tree
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import PATH_MAX_BYTES
 from dfs.messages._alerts import Alert, Alerts, DismissAlert, ListAlerts
+from dfs.messages.common import ROOT
 from dfs.upgrade.levels import REWIND
 
 
@@ -21,6 +23,23 @@ async def open_alerts(shard: Client) -> tuple[Alert, ...]:
     if not await has_level(shard, REWIND):
         return ()
     return (await shard.cluster_call(ListAlerts(), Alerts)).alerts
+
+
+def folders_of(alert: Alert) -> tuple[int, ...]:
+    """An older leader names only the folder above all files."""
+    return alert.folders or (alert.folder,)
+
+
+async def alerts_about(shard: Client, folder: int) -> list[Alert]:
+    """Return the alerts that cover a folder, or something in it."""
+    tree, found = Tree(shard, ROOT), list[Alert]()
+    for alert in await open_alerts(shard):
+        for hit in folders_of(alert):
+            with ignoring(errno.ENOENT):
+                if await tree.is_within(hit, folder) or await tree.is_within(folder, hit):
+                    found.append(alert)
+                    break
+    return found
 
 
 def id_of(shard: int, alert: Alert) -> str:
@@ -40,9 +59,9 @@ async def dismiss(client: Client, id: str) -> None:
     raise silent[0] if silent else Failure(Code.ERRNO, text, errno=errno.ENOENT)
 
 
-async def folder_path(client: Client, alert: Alert) -> bytes:
-    """Return the present path of an alert's folder, or b"" if that is removed."""
-    at, path = alert.folder, b""
+async def folder_path(client: Client, folder: int) -> bytes:
+    """Return the present path of a folder, or b"" if it is removed."""
+    at, path = folder, b""
     with ignoring(errno.ENOENT):
         while at != client.root_inode:
             parent = (await client.lookup(at, b"..")).inode

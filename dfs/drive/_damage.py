@@ -1,7 +1,7 @@
 """Finds the synced files that a program may have destroyed, and takes such damage back (D6).
 
 The rules are in `dfs.namespace._mass_changes`, and `dfs.drive.mass_removals` decides what waits.
-Only local contents are read, so damage at the cluster shows by names and sizes alone.
+Only local contents are read, so damage at the cluster shows only by known endings.
 
 Undoing rewrites the records of what was synced, in one commit. The planner then replaces or removes
 the spoiled files like any others, through the trash, also after a crash.
@@ -9,24 +9,22 @@ the spoiled files like any others, through the trash, also after a crash.
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import closing, suppress
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from dfs.drive.file_moves import Node, Seen
 from dfs.drive.local_steps import agree
-from dfs.drive.nodes import LOCAL, REMOTE, SIDES, Local, Remote, Spot, Synced
+from dfs.drive.nodes import LOCAL, REMOTE, SIDES, Local, Place, Remote, Spot, Synced
 from dfs.drive.seams import Folder
-from dfs.drive.similarity import head_of
 from dfs.drive.state import State
 from dfs.drive.steps import At, Download, RemoveFile, Step, Upload
-from dfs.namespace._mass_changes import HEAD_BYTES, has_added_ending, is_document, is_scrambled
+from dfs.namespace._formats import Sample, is_noise, ranges
+from dfs.namespace._mass_changes import Fate, Named, Successors, is_document
 
-OVERHEAD_BYTES = 1024  # that encryption may add to a file, besides a hundredth of its size
 COMPRESSION_MAX = 10
-_ANY_DOCUMENT = b"a.txt"
 _NO_VERSION = -1
 
 
@@ -53,16 +51,19 @@ class DamageFinder:
     def __init__(self, state: State, folder: Folder) -> None:
         self._state = state
         self._folder = folder
-        self._heads: dict[Local, bytes] = {}
-        self._earlier_heads: dict[Local, bytes] = {}
-        self._names: dict[tuple[int, int], list[bytes]] = {}  # by side and folder, for one plan
+        self._verdicts: dict[tuple[Local, Fate], bool] = {}
+        self._earlier_verdicts: dict[tuple[Local, Fate], bool] = {}
+        self._successors: dict[tuple[int, int], Successors] = {}  # by side and folder, for one plan
 
     def find(self, steps: Iterable[Step], local_moves: Mapping[Spot, At]) -> list[Damage]:
         """Return what a plan would pass on, now or after waiting."""
-        self._earlier_heads, self._heads = self._heads, {}
-        found = {step.at: damage for step in steps if (damage := self._of(step, local_moves))}
-        self._earlier_heads.clear()
-        self._names.clear()
+        self._earlier_verdicts, self._verdicts = self._verdicts, {}
+        found = dict[At, Damage]()
+        for step in steps:
+            if step.at not in found and (damage := self._of(step, local_moves)):
+                found[step.at] = damage
+        self._earlier_verdicts.clear()
+        self._successors.clear()
         return list(found.values())
 
     def _of(self, step: Step, local_moves: Mapping[Spot, At]) -> Damage | None:
@@ -85,44 +86,54 @@ class DamageFinder:
         local = self._state.local.get(now.local) if is_document(home.name) else None
         if local is None or not _is_file(local) or local.sum == synced.local.sum:
             return False
-        if not is_scrambled(home.name, self._head(now, local)):
+        if is_noise(self._state.base(synced.local.sum) or b""):
             return False
-        before = self._state.base(synced.local.sum) or b""
-        return not is_scrambled(home.name, before[:HEAD_BYTES])
+        return self._is_damage(now, local, Fate(home.name, now.name, synced.local.size_bytes > 0))
 
     def _successor(self, side: int, home: At, synced: Synced) -> At | None:
-        """Return the file with an added ending that stands in for a vanished one."""
-        for at in self._with_added_ending(side, home):
-            node = self._state.trees[side].get(at.on(side))
-            if node is None or not _is_file(node):
-                continue
-            if self._state.synced(at.spot) is None or self._is_encrypted(at, node, home, synced):
-                return at
-        return None
-
-    def _with_added_ending(self, side: int, home: At) -> Iterator[At]:
+        """Return the damaged file that stands in for a vanished one."""
         folder = home.keys[side]
-        if (side, folder) not in self._names:
-            self._names[side, folder] = sorted(self._state.trees[side].names(folder))
-        names = self._names[side, folder]
-        start, end = (bisect_left(names, home.name + mark) for mark in (b".", b"/"))
-        for name in sorted(names[start:end], key=len):
-            if has_added_ending(home.name, name):
-                yield replace(home, name=name)
+        size_bytes = (synced.local if side == LOCAL else synced.remote).size_bytes
+        found = self._successors_in(side, home).take(Named(folder, home.name, size_bytes))
+        if found is None:
+            return None
+        at, fate = replace(home, name=found.name), Fate(home.name, found.name)
+        node = self._state.trees[side].get(at.on(side))
+        if not isinstance(node, Local):
+            return at if fate.by_names() else None
+        is_companion = node.size_bytes * COMPRESSION_MAX < size_bytes and self._state.synced(
+            at.spot
+        )
+        return at if not is_companion and self._is_damage(at, node, fate) else None
 
-    def _is_encrypted(self, at: At, node: Node, home: At, original: Synced) -> bool:
-        """Tell a copy that was synced before its original went from a companion like a.jpg.xmp."""
-        if isinstance(node, Local):
-            may_fit = node.size_bytes * COMPRESSION_MAX >= original.local.size_bytes
-            return may_fit and is_scrambled(_ANY_DOCUMENT, self._head(at, node))
-        added_bytes = node.size_bytes - original.remote.size_bytes
-        is_as_large = 0 <= added_bytes <= OVERHEAD_BYTES + node.size_bytes // 100
-        return is_as_large and is_document(home.name)
+    def _successors_in(self, side: int, home: At) -> Successors:
+        """A copy may have been synced before its original went, but then it is no document."""
+        folder, tree = home.keys[side], self._state.trees[side]
+        if (side, folder) not in self._successors:
+            synced = self._state.synced_in(home.pair)
+            names = (one for one in tree.names(folder) if one not in synced or not is_document(one))
+            nodes = ((name, tree.get(Place((folder, name)))) for name in names)
+            files = (
+                Named(folder, name, one.size_bytes) for name, one in nodes if one and _is_file(one)
+            )
+            self._successors[side, folder] = Successors(files)
+        return self._successors[side, folder]
 
-    def _head(self, at: At, local: Local) -> bytes:
-        head = self._heads.get(local) or self._earlier_heads.get(local)
-        self._heads[local] = head or head_of(self._folder, self._state.name(at.local))[:HEAD_BYTES]
-        return self._heads[local]
+    def _is_damage(self, at: At, local: Local, fate: Fate) -> bool:
+        verdict = fate.by_names()
+        if verdict is None:
+            verdict = self._verdicts.get((local, fate), self._earlier_verdicts.get((local, fate)))
+        if verdict is None:
+            sample = self._sample(at, local)
+            verdict = sample is not None and fate.is_damage(sample)
+        self._verdicts[local, fate] = verdict
+        return verdict
+
+    def _sample(self, at: At, local: Local) -> Sample | None:
+        with suppress(OSError), closing(self._folder.open(self._state.name(at.local))) as file:
+            parts = (file.read(offset, length) for offset, length in ranges(local.size_bytes))
+            return Sample(local.size_bytes, *parts)
+        return None
 
 
 def take_back(state: State, damage: Damage) -> list[Step]:

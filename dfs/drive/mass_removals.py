@@ -6,9 +6,9 @@ planned. Once removals are held they stay so, also after a restart, and later on
 What git removes within a repository that stays is neither counted nor held. It has packed those
 files, and a branch's old file would hide the packed, newer one.
 
-Changes (`dfs.drive._damage`) have a lower limit. One may take several steps and rounds, so they are
-counted by name and confirmed by id. A removal that is part of a held or confirmed change does not
-count again. Any hold ends when nothing is left to hold.
+Changes (`dfs.drive._damage`) have a lower limit and a longer window. One may take several steps
+and rounds, so they are counted by name and confirmed by id. A removal that is part of a held or
+confirmed change does not count again. Any hold ends when nothing is left to hold.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dfs.drive.nodes import REMOTE, SIDES, Place, Record, Spot
 from dfs.drive.seams import Clock
 from dfs.drive.state import State
 from dfs.drive.steps import Download, Merge, MoveFile, RemoveFile, RemoveFolder, Step, Upload, Wait
-from dfs.namespace._mass_changes import SUSPICIOUS_FILES
+from dfs.namespace._mass_changes import SUSPICIOUS_FILES, WINDOW_S
 
 FILES_MAX, FILES_MIN = 1000, 20  # between these, half of all files are the limit
 WINDOW_NS = 600 * 10**9
@@ -143,7 +143,7 @@ class MassRemovals:
 
     def _with_changes(self, count: _Changes, new: list[Damage]) -> _Changes:
         now_ns, state = self._clock.wall_ns(), self._state
-        recent = {one[1]: one for one in count.recent if abs(now_ns - one[0]) < WINDOW_NS}
+        recent = {one[1]: one for one in count.recent if abs(now_ns - one[0]) < WINDOW_S * 10**9}
         both = {one.home.spot: (now_ns, one.home.spot, one.id) for one in new} | recent
         copies = sum(
             one.spoiled != one.home and state.synced(one.spoiled.spot) is not None for one in new

@@ -9,10 +9,11 @@ from dfs.rpc.codec import Message
 
 
 class Alert(Message, tag=1780):
-    """One user of one client has changed many files as ransomware does.
+    """One user has damaged many files, as ransomware does. `session` has damaged the first one.
 
     It is a command of the log, too, which adds an alert. With a `number`, the command changes
-    `folder`, `files` and `last_ns` of that one if it is still there. Answers Done.
+    `folder`, `files`, `last_ns`, `folders` and `owners` of that one if it is still there. Answers
+    Done.
     """
 
     number: int  # unique in its shard
@@ -26,9 +27,16 @@ class Alert(Message, tag=1780):
     last_ns: int
     protected: int  # the number of the newest snapshot from before `began_ns`; 0: there was none
     taken: int = 0  # the number of the snapshot that was taken for it; 0: none yet
-    # These are never stored, and are empty if they are not known.
+    # These two are stored empty, and filled in for clients if they are known.
     protected_name: bytes = b""
     path: bytes = b""  # only in the status of shard 0, and only for the cluster key
+    # From level 19 on:
+    folders: tuple[int, ...] = ()  # a few directories that together have the files
+    owners: tuple[int, ...] = ()  # uids, of the first files
+    # These are never stored.
+    paths: tuple[bytes, ...] = ()  # of `folders`, under the same conditions as `path`
+    too_new: tuple[int, ...] = ()  # those of `folders` that the protected snapshot lacks
+    is_audited: bool = False  # the audit trail has the whole change
 
 
 class ListAlerts(Message, tag=1781):

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 import enum
 
+from msgspec import field
+
 from dfs.messages.common import Attributes, Credentials
 from dfs.rpc.codec import Message
 
@@ -48,13 +50,15 @@ class Difference(Message, tag=1761):
     name: bytes
     change: Change
     time_ns: int
+    inode: int = 0  # that the name has, or had; an older leader leaves it out
 
 
 class Differences(Message, tag=1762):
     """Several pages may have the same name. `holder` is 0 on the last one.
 
     `folders` has the present parent and name of the directories that lead to the differences.
-    `common` are those of them that both sides have below the top.
+    `common` are those of them that both sides have below the top. `removed` has the last
+    parent and name of directories that are in the trash.
     """
 
     differences: tuple[Difference, ...]
@@ -62,6 +66,7 @@ class Differences(Message, tag=1762):
     common: tuple[int, ...]
     holder: int
     after: bytes
+    removed: dict[int, tuple[int, bytes]] = field(default_factory=dict)
 
 
 class TraceFiles(Message, tag=1763):
@@ -104,6 +109,9 @@ class Comparison(Message, tag=1767):
     """`is_other_file`: the present file has shares or comments, and is no version of the old one.
 
     `has_identity`: the old one had these. `lacks_identity`: they now lead to no file.
+
+    `missing_xattrs` and `changed_xattrs` name those that only root can set. The description is
+    what S3 keeps of an object's headers, metadata and tags. An older leader compares neither.
     """
 
     same_contents: bool = False
@@ -113,6 +121,10 @@ class Comparison(Message, tag=1767):
     is_other_file: bool = False
     has_identity: bool = False
     lacks_identity: bool = False
+    missing_xattrs: tuple[bytes, ...] = ()
+    changed_xattrs: tuple[bytes, ...] = ()  # also those that only the present file has
+    had_capability: bool = False
+    same_description: bool = True
 
 
 class Comparisons(Message, tag=1768):

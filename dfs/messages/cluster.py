@@ -399,6 +399,7 @@ class History(Message, tag=316):
     problem: str = ""  # why the last attempt at a scheduled snapshot has failed
     evicted: tuple[Evicted, ...] = ()  # in the last week
     alerts: tuple[Alert, ...] = ()  # about mass changes
+    last_good: tuple[bytes, ...] = ()  # snapshots that stay for rewinds although space is short
 
 
 class MasterDisk(Message, tag=454):

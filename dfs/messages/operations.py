@@ -196,6 +196,7 @@ class SetAttributes(Message, tag=28):
     grow_only: bool = False
     keep_tail: bool = False
     flags: int | None = None  # chattr(1): `dfs.namespace.flags`
+    keep: int = 0  # a `Keep`, for the contents that a truncation to 0 loses; from level 19 on
 
 
 class SetXattr(Message, tag=29):

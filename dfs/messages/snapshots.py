@@ -42,11 +42,15 @@ class CreateSnapshot(Message, tag=281):
     `rewinds_to` (from level 15 on) is the number of the snapshot to which a folder is about to be
     rewound (ENOENT). That one is protected for a day, and the new one expires by itself. If its
     name is taken, it gets a number. A volume's credential must name a snapshot, and give no name.
+    `person` is the uid of who rewinds. From level 19 on, only their own rewinds displace it.
+    What they restore through `session` raises no alert.
     """
 
     token: int
     name: bytes = b""
     rewinds_to: int | None = None  # 0: to none in particular
+    person: int = 0
+    session: int = 0
 
 
 class Creating(Message, tag=282):

@@ -1,71 +1,137 @@
 """Tells the changes of a program that destroys documents from ordinary work. Pure.
 
-The number of changes says little: `git checkout`, builds and databases make thousands. So only two
-kinds count, which such programs do not make. The leader and the sync client share these rules.
+The number of changes says little: `git checkout`, builds and databases make thousands. So it counts
+what has become of each document's contents (`_formats`). A name alone counts only with a known
+ending of ransomware. The leader and the sync client both judge by this module.
 """
 
 from __future__ import annotations
 
-import re
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
-from dfs.namespace._program_names import role_of, transient_ending
+from dfs.namespace._formats import Sample, is_destroyed
 
-SUSPICIOUS_FILES = 50  # of one client within `WINDOW_S`, that make a mass change
-WINDOW_S = 600
-HEAD_BYTES = 64
-# Random bytes have about 57 different values in a head, base64 has 40, and file headers fewer.
-_RANDOM_VALUES_MIN = 50
+SUSPICIOUS_FILES = 50  # of one person within `WINDOW_S`, that make a mass change
+WINDOW_S = 2 * 3600
+OVERHEAD_BYTES = 1024  # that encryption may add to a file, besides a hundredth of its size
+CANDIDATES_MAX = 8  # that are compared for one removed file
 
-# Text in UTF-16 may have as many. The last is the header of dfs's own encrypted files.
-_KNOWN_HEADERS = (b"\xff\xfe", b"\xfe\xff", b"\0\2")
-
-# Compression, checksums, builds, converters and queues add these to a name.
-_HARMLESS_ENDINGS = (
-    *(b".gz", b".bz2", b".xz", b".zst", b".lz4", b".br", b".md5", b".sha256", b".sig", b".crc"),
-    *(b".o", b".obj", b".d", b".map", b".in", b".j2", b".ts", b".xmp", b".webp", b".avif"),
-    *(b".old", b".done", b".processed", b".completed", b".deleted", b".disabled", b".log"),
+_TEXT_ENDINGS = (
+    *(b".txt", b".md", b".rst", b".csv", b".tsv", b".json", b".xml", b".yaml", b".yml", b".htm"),
+    *(b".html", b".css", b".tex", b".rtf", b".eml", b".svg", b".sql", b".ipynb", b".py", b".js"),
+    *(b".c", b".h", b".cpp", b".cs", b".go", b".rs", b".java", b".php", b".rb", b".pl", b".pm"),
 )
-_NUMBER_OR_TIME = re.compile(rb"[0-9._:TZ-]+")  # as log rotation adds
 _DOCUMENT_ENDINGS = (
-    *(b".txt", b".md", b".csv", b".json", b".xml", b".html", b".tex", b".rtf", b".eml", b".svg"),
-    *(b".doc", b".docx", b".xls", b".xlsx", b".ppt", b".pptx", b".odt", b".ods", b".odp", b".pdf"),
-    *(b".jpg", b".jpeg", b".png", b".tif", b".tiff", b".heic", b".psd", b".dwg", b".zip"),
-    *(b".mp4", b".mov", b".wav", b".py", b".js", b".c", b".h", b".java", b".sql"),
+    *_TEXT_ENDINGS,
+    *(b".doc", b".docx", b".xls", b".xlsx", b".xlsm", b".ppt", b".pptx", b".odt", b".ods", b".odp"),
+    *(b".odg", b".pdf", b".epub", b".msg", b".psd", b".dwg", b".zip", b".jpg", b".jpeg", b".png"),
+    *(b".gif", b".webp", b".bmp", b".tif", b".tiff", b".heic", b".cr2", b".nef", b".arw", b".dng"),
+    *(b".mp4", b".mov", b".mkv", b".avi", b".wav", b".mp3", b".flac", b".ogg", b".m4a"),
 )
-
-
-def has_added_ending(old: bytes, new: bytes) -> bool:
-    """Whether a name was extended as in `offer.docx.locked`, and not by a known tool."""
-    if not new.startswith(old + b"."):
-        return False
-    if new.lower().endswith(_HARMLESS_ENDINGS) or _NUMBER_OR_TIME.fullmatch(new, len(old)):
-        return False
-    is_usual = role_of(new) is not None or bool(transient_ending(new)) or is_document(new)
-    return not is_usual
-
-
-def original_of(name: bytes) -> bytes:
-    """Return the document to whose name this one adds an ending, or b""."""
-    end = name.find(b".", 1)
-    while end > 0 and (end := name.find(b".", end + 1)) > 0:
-        if is_document(name[:end]):
-            return name[:end] if has_added_ending(name[:end], name) else b""
-    return b""
+_RANSOM_ENDINGS = (
+    *(b".locked", b".encrypted", b".encrypt", b".crypt", b".crypted", b".cryptolocker", b".locky"),
+    *(b".zepto", b".aesir", b".osiris", b".cerber", b".cerber3", b".wncry", b".wnry", b".wcry"),
+    *(b".lockbit", b".lockfile", b".ryk", b".ryuk", b".conti", b".akira", b".royal", b".basta"),
+    *(b".blackbyte", b".rhysida", b".medusa", b".phobos", b".dharma", b".gdcb", b".krab", b".clop"),
+    *(b".cl0p", b".avos", b".avos2", b".deadbolt", b".checkmate", b".makop", b".mallox", b".8base"),
+    b".babyk",
+)
+_HEADERLESS = b".br"  # Brotli has no signature, so its files look encrypted
 
 
 def is_document(name: bytes) -> bool:
-    """Whether files of that name never begin with random bytes or zeros."""
+    """Whether files of that name have a known format, or are text."""
     return name[1:].lower().endswith(_DOCUMENT_ENDINGS)
 
 
-def is_scrambled(name: bytes, head: bytes) -> bool:
-    """Whether a document that begins with these `HEAD_BYTES` was encrypted or wiped."""
-    return is_document(name) and is_noise(head)
+def is_ransom_name(old: bytes, new: bytes) -> bool:
+    """Whether a file has got an ending that ransomware is known to give.
+
+    An upload's temporary name that becomes such a name does not count.
+    """
+    is_known = new[1:].lower().endswith(_RANSOM_ENDINGS)
+    return is_known and (new.startswith(old + b".") or is_document(old))
 
 
-def is_noise(data: bytes) -> bool:
-    """Whether the first `HEAD_BYTES` are random, or all zero."""
-    head = bytes(data[:HEAD_BYTES])
-    if len(head) < HEAD_BYTES or head.startswith(_KNOWN_HEADERS):
-        return False
-    return not any(head) if head.isascii() else len(set(head)) >= _RANDOM_VALUES_MIN
+class Fate(NamedTuple):
+    """The contents of the file `old` are gone, and the file `new` stands in their place."""
+
+    old: bytes
+    new: bytes
+    had_contents: bool = False  # False also if that is not known
+
+    def by_names(self) -> bool | None:
+        """Return whether that is damage, or None if the contents decide."""
+        if is_ransom_name(self.old, self.new):
+            return True
+        return None if is_document(self.old) and not self.new.endswith(_HEADERLESS) else False
+
+    def is_damage(self, sample: Sample) -> bool:
+        """`sample` is of the new file."""
+        if (verdict := self.by_names()) is not None:
+            return verdict
+        if not sample.size_bytes:
+            return self.had_contents
+        keeps_name = self.new == self.old or self.new.startswith(self.old + b".")
+        is_text = keeps_name and self.old.lower().endswith(_TEXT_ENDINGS)
+        return is_destroyed(sample, expects_text=is_text)
+
+
+class Named(NamedTuple):
+    """A file in a folder. A size of 0 may also be an unknown one."""
+
+    folder: int
+    name: bytes
+    size_bytes: int
+
+
+class Successors:
+    """Finds, among new files, the one that stands in for a removed document."""
+
+    def __init__(self, added: Iterable[Named]) -> None:
+        self._by_stem = defaultdict[tuple[int, bytes], list[Named]](list)
+        self._by_original = defaultdict[bytes, list[Named]](list)
+        self._by_size = defaultdict[int, list[Named]](list)  # by folder
+        self._taken = set[Named]()
+        for file in sorted(added, key=lambda one: one.size_bytes):
+            self._by_stem[file.folder, file.name.rpartition(b".")[0]].append(file)
+            for original in _originals(file.name):
+                self._by_stem[file.folder, original].append(file)
+                self._by_original[original].append(file)
+            if not is_document(file.name):
+                self._by_size[file.folder].append(file)
+
+    def take(self, removed: Named) -> Named | None:
+        """Each new file stands in for one document at most."""
+        for files in self._candidates(removed):
+            free = [one for one in files if one not in self._taken and one[:2] != removed[:2]]
+            if free:
+                found = min(free, key=lambda one: abs(one.size_bytes - removed.size_bytes))
+                self._taken.add(found)
+                return found
+        return None
+
+    def _candidates(self, removed: Named) -> Iterator[list[Named]]:
+        """Yield those like `a.docx.x`, like `a.x`, of its size, and `a.docx.x` in other folders."""
+        folder, name, size_bytes = removed
+        yield self._by_stem.get((folder, name), [])[-CANDIDATES_MAX:]
+        yield self._by_stem.get((folder, name.rpartition(b".")[0]), [])[-CANDIDATES_MAX:]
+        if size_bytes:
+            files = self._by_size.get(folder, [])
+            first = bisect_left(files, size_bytes, key=lambda one: one.size_bytes)
+            while first < len(files) and files[first] in self._taken:
+                del files[first]
+            most_bytes = size_bytes + OVERHEAD_BYTES + size_bytes // 100
+            yield [one for one in files[first : first + 1] if one.size_bytes <= most_bytes]
+        yield self._by_original.get(name, [])[-CANDIDATES_MAX:]
+
+
+def _originals(name: bytes) -> Iterator[bytes]:
+    """Yield the names of documents to which this one adds an ending."""
+    end = name.find(b".", 1)
+    while end > 0 and (end := name.find(b".", end + 1)) > 0:
+        if is_document(name[:end]):
+            yield name[:end]

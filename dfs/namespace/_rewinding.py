@@ -5,6 +5,9 @@ from __future__ import annotations
 from dfs.messages.common import Credentials
 from dfs.namespace.permissions import EXECUTE, READ, Owned, may, owns
 
+CAPABILITY, SAMBA_ACL = b"security.capability", b"security.NTACL"
+_OF_DFS = b"trusted.dfs.", b"trusted.s3", b"trusted.web."
+
 
 def may_chmod(file: Owned, caller: Credentials) -> bool:
     """A share does not pass on its maker's right to change permissions."""
@@ -21,5 +24,10 @@ def can_list(directory: Owned, caller: Credentials) -> bool:
 
 
 def is_peoples_xattr(name: bytes) -> bool:
-    """Only these extended attributes are rewound, apart from ACLs."""
+    """Whoever may write a file rewinds these extended attributes."""
     return name.startswith(b"user.") and not name.startswith(b"user.dfs.")
+
+
+def is_systems_xattr(name: bytes) -> bool:
+    """Only root can set these, as Samba, SELinux and overlayfs do."""
+    return name.startswith((b"security.", b"trusted.")) and not name.startswith(_OF_DFS)

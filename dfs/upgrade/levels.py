@@ -104,6 +104,9 @@ LAST_DELETION = 17  # the level from which the trash does not thin out the last 
 ERASED_BACKUPS = 17  # the level from which an erasure takes versions with the names of backups
 WEBDAV_NOTES = 18  # the level from which an erasure drops WebDAV's notes in read-only folders
 ACCESS_RULES = 19  # the level of `ChargeDirectory`, revoked temporary keys, and short names of keys
+OWN_UNDOS = 19  # the level from which the snapshot before a rewind belongs to a person
+KEPT_TRUNCATIONS = 19  # the level of `SetAttributes.keep`
+ALERT_SCOPES = 19  # the level from which an alert has its folders, and the owners of its files
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -106,6 +106,7 @@ _classify(
     **_FILE,
     **dict.fromkeys(("mode", "uid", "gid", "flags"), SMALL | None),
     **dict.fromkeys(("size_bytes", "atime_ns", "mtime_ns"), SIGNED | None),
+    keep=KEEP,
 )
 _classify(ops.SetXattr, **_FILE, name=bytes, value=bytes, flags=SMALL, expects=bytes | None)
 _classify(ops.RemoveXattr, **_FILE, name=bytes)
@@ -255,7 +256,9 @@ _classify(PinVersion, session=SESSION, inode=INODE)
 # -- history
 
 _TRASH = {"directory": INODE, "caller": CALLER}
-_classify(CreateSnapshot, token=NUMBER, name=NAME, rewinds_to=NUMBER | None)
+_classify(
+    CreateSnapshot, token=NUMBER, name=NAME, rewinds_to=NUMBER | None, person=SMALL, session=NUMBER
+)
 _classify(ListSnapshots, before=NUMBER)
 _classify(
     trash.ListLost,

@@ -25,7 +25,7 @@ from master.access.space import SpaceGuard
 from master.history.snapshots.taking import busy
 from master.history.trash import Trash
 from master.leases.dry_run import Scratch
-from master.state import snapshots, volumes
+from master.state import credentials, snapshots, volumes
 from master.state.trash import NAMES, Lost, records
 from master.tables import SETTINGS, Tables
 
@@ -124,6 +124,9 @@ async def create_snapshot(scope: Scope, handler: Handler, request: Request) -> C
     if not message.rewinds_to or message.name:
         raise rights.insufficient(scope.credential, "take snapshots, except to rewind to one")
     rights.check_writable(scope.credential)
+    owner = credentials.of_session(scope.tables, message.session)
+    if owner is None or owner.volume != scope.volume:
+        request.message = replace(message, session=0)
     target = snapshots.by_number(scope.tables, message.rewinds_to)
     if target is None or not target.shown or not scope.reaches(in_slot(target.slot, scope.volume)):
         raise refusal(errno.ENOENT, f"snapshot {message.rewinds_to}")

@@ -111,7 +111,13 @@ class Page:
             common=common,
             holder=holder,
             after=after,
+            removed=self._removed_names(list(passed)),
         )
+
+    def _removed_names(self, directories: list[int]) -> dict[int, tuple[int, bytes]]:
+        removed = (one for one in directories if self._present.inode(one) is None)
+        names = ((one, at) for one in removed for at in trash.lost_names(self._tables, one, 1))
+        return {one: at for one, at in names if self._shows(at[0])}
 
     def _present_names(self, directories: list[int]) -> dict[int, tuple[int, bytes]]:
         for directory in directories:
@@ -146,9 +152,10 @@ class Page:
         before, after = self._older.at(directory, name), self._newer.at(directory, name)
         if before is not None and after is None:
             above = self._newer.inode(directory)
-            self._add(directory, name, Change.REMOVED, above.ctime_ns if above else 0)
+            self._add(directory, name, Change.REMOVED, above.ctime_ns if above else 0, before)
         elif after is not None and (before is None or before.number != after.number):
-            self._add(directory, name, Change.CHANGED if before else Change.ADDED, after.ctime_ns)
+            change = Change.CHANGED if before else Change.ADDED
+            self._add(directory, name, change, after.ctime_ns, after)
 
     def _add_inode(self, number: int) -> None:
         before, after = self._older.inode(number), self._newer.inode(number)
@@ -161,8 +168,8 @@ class Page:
         for directory, name in names or trash.lost_names(self._tables, number, 1):
             if self._shows(directory):
                 change = Change.CHANGED if is_changed else Change.OTHER
-                self._add(directory, name, change, after.ctime_ns)
+                self._add(directory, name, change, after.ctime_ns, after)
 
-    def _add(self, directory: int, name: bytes, change: Change, time_ns: int) -> None:
+    def _add(self, directory: int, name: bytes, change: Change, time_ns: int, file: Inode) -> None:
         if not name.startswith(HIDDEN):
-            self._found.append(Difference(directory, name, change, time_ns))
+            self._found.append(Difference(directory, name, change, time_ns, file.number))

@@ -4,27 +4,32 @@ from __future__ import annotations
 
 import stat
 from collections.abc import Iterable, Iterator
-from itertools import zip_longest
+from contextlib import suppress
+from itertools import islice, zip_longest
+
+from msgspec import MsgspecError, Struct, json, structs
 
 from dfs.messages._rewind import Comparison, TraceFiles, Traces, TrashedFile
 from dfs.messages.trash import How
-from dfs.namespace._rewinding import can, is_peoples_xattr
+from dfs.namespace._rewinding import CAPABILITY, can, is_peoples_xattr, is_systems_xattr
 from dfs.namespace.permissions import READ
 from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Extent, Inode, key, key_number, range_of
-from dfs.namespace.snapshot_inodes import present_of
+from dfs.namespace.records import Extent, Inode, decode_blob, key, key_number, range_of
+from dfs.namespace.rights import S3_RECORD
+from dfs.namespace.snapshot_inodes import present_of, slot_of
 from dfs.namespace.tables import CONTENTS, EXTENTS, SYMLINKS, XATTRS, Readable
 from master.history._differences import OpenTree
+from master.history._private import sight
 from master.history.restore_steps import inode_at
 from master.history.snapshots.view import View
-from master.history._private import sight
-from master.state import name_index, trash
+from master.state import name_index, snapshots, trash
 from master.state.erasure import records as erasures
 from master.state.identities import records as identities
-from master.state.past import is_named
+from master.state.past import AsOf, is_named
 from master.tables import Tables
 
 CHUNKS_MAX = 4096  # that one request compares; a larger file is judged by its version
+XATTRS_MAX = 32  # of one file that only root can set
 
 
 def trace(tables: Tables, asked: TraceFiles) -> Traces:
@@ -91,7 +96,7 @@ class Comparing:
             return Comparison(is_erased=True)
         version = identities.version_of(tables, original) or identities.version_of(view, frozen)
         if new is None:
-            return Comparison(has_identity=version is not None)
+            return self._with_marks(Comparison(has_identity=version is not None), old, None)
         self._chunks += old.extents
         holder = None if version is None else identities.holder_of(tables, version.identity)
         is_holder = identities.held_by(tables, present) is not None
@@ -99,13 +104,29 @@ class Comparing:
             is_other_file = is_holder and self._is_unrelated(old, new)
         else:
             is_other_file = is_holder and holder != present
-        return Comparison(
+        found = Comparison(
             same_contents=_have_same_contents(view, old, new),
             same_xattrs=_xattrs(view, old) == _xattrs(view, new),
             same_default_acl=old.default_acl == new.default_acl,
             is_other_file=is_other_file and present != original,
             has_identity=holder is not None,
             lacks_identity=not (holder is None or is_holder or is_named(tables, holder)),
+            same_description=_description(view, old) == _description(view, new),
+        )
+        return self._with_marks(found, old, new)
+
+    def _with_marks(self, found: Comparison, old: Inode, new: Inode | None) -> Comparison:
+        """The view of a snapshot hides capabilities, so its rows are read directly."""
+        record = snapshots.by_slot(self._tables, slot_of(old.number))
+        if record is None or not (old.xattr_names_bytes or (new and new.xattr_names_bytes)):
+            return found
+        then = _systems_xattrs(AsOf(self._tables, record.number), present_of(old.number))
+        now = {} if new is None else _systems_xattrs(self._tables, new.number)
+        return structs.replace(
+            found,
+            missing_xattrs=tuple(name for name in then if name not in now),
+            changed_xattrs=tuple(name for name, value in now.items() if value != then.get(name)),
+            had_capability=CAPABILITY in then,
         )
 
     def _is_unrelated(self, old: Inode, new: Inode) -> bool:
@@ -147,6 +168,27 @@ def _chunks(view: Readable, file: Inode) -> Iterator[tuple[int, int, int | None]
     for at, value in view.scan(EXTENTS, *range_of(file.number)):
         extent = Extent.decode(value)
         yield key_number(at, 8), extent.handle, extent.cut_bytes
+
+
+class _Description(Struct):
+    """The part of S3's record that people give to an object."""
+
+    headers: dict[str, str] = {}
+    meta: dict[str, str] = {}
+    tags: dict[str, str] = {}
+
+
+def _description(view: Readable, file: Inode) -> _Description:
+    has_one = stat.S_ISREG(file.mode) and file.xattr_names_bytes
+    if stored := has_one and view.get(XATTRS, key(file.number) + S3_RECORD):
+        with suppress(MsgspecError):
+            return json.decode(decode_blob(stored), type=_Description)
+    return _Description()
+
+
+def _systems_xattrs(rows: Readable, number: int) -> dict[bytes, bytes]:
+    found = ((at[8:], value) for at, value in rows.scan(XATTRS, *range_of(number)))
+    return dict(islice((one for one in found if is_systems_xattr(one[0])), XATTRS_MAX))
 
 
 def _xattrs(view: Readable, inode: Inode) -> list[tuple[bytes, bytes]]:

@@ -7,13 +7,14 @@ Records are in `settings`, from level 15 on. They begin with the byte of their f
 number of 64 bits. A damaged record counts as absent.
 
     "alert c"              # the highest number that an alert has had
-    "alert a", # number    an encoded `Alert`
+    "alert a", # number    an encoded `Alert`, up to `path`; from level 19 on, up to `owners`
 """
 
 from __future__ import annotations
 
 import errno
 
+from msgspec import msgpack
 from msgspec.structs import replace
 
 from dfs.errors import Code, ignoring
@@ -23,6 +24,8 @@ from dfs.namespace.records import FORMAT, NUMBER_END, key
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import Readable
 from dfs.rpc import codec
+from dfs.upgrade.levels import ALERT_SCOPES
+from master.state.level import level_at_least
 from master.state.transaction import Transaction
 from master.tables import SETTINGS, Tables
 
@@ -55,7 +58,7 @@ def put_alert(transaction: Transaction, command: Alert) -> Done:
     known = {one.number: one for one in listed(tables)}
     if old := known.get(command.number):
         grown = replace(old, folder=command.folder, files=command.files, last_ns=command.last_ns)
-        _put(tables, grown)
+        _put(tables, replace(grown, folders=command.folders, owners=command.owners))
     elif not command.number:
         if not may_add(tables, command.volume):
             raise refusal(errno.ENOSPC, "there are too many alerts")
@@ -80,7 +83,10 @@ def dismiss_alert(transaction: Transaction, command: DismissAlert) -> Done:
 
 
 def _put(tables: Tables, alert: Alert) -> None:
-    tables.put(SETTINGS, _at(alert.number), _MARK + codec.encode(alert))
+    last = "owners" if level_at_least(tables, ALERT_SCOPES) else "path"
+    tag, *fields = msgpack.decode(codec.encode(alert))
+    stored = tag, *fields[: Alert.__struct_fields__.index(last) + 1]
+    tables.put(SETTINGS, _at(alert.number), _MARK + msgpack.encode(stored))
 
 
 def _at(number: int) -> bytes:

@@ -2,12 +2,14 @@
 
 A snapshot with an *occasion* expires (`master.history.snapshots.retention`). A *protected* one
 neither expires nor is evicted: the target of a recent rewind, or the last one before an open alert.
-Both are limited for each volume whose credentials ask for them. Volume 0 is the cluster key.
+Both are limited for each volume whose credentials ask for them. Volume 0 is the cluster key. The
+snapshots before rewinds are counted for each person, so nobody displaces those of another.
 
 Records are in `settings`, from level 15 on. They begin with the byte of their format, 1. `#` is a
 number of 64 bits. A damaged record counts as absent.
 
-    "snap o", # number              # volume, then the occasion in ASCII
+    "snap o", # number              # volume, then the occasion in ASCII. From level 19 on, a space
+                                      and a uid in decimal follow, unless that is 0
     "snap k", # volume, # number    # when a rewind to that snapshot last began (ns)
 """
 
@@ -36,6 +38,7 @@ _NUMBER = struct.Struct(">BQ")
 class Occasion(NamedTuple):
     kind: str  # BEFORE_REWIND or ON_ALERT
     volume: int
+    person: int = 0  # the uid of who has rewound
 
 
 def must_have_level(tables: Tables) -> None:
@@ -45,15 +48,16 @@ def must_have_level(tables: Tables) -> None:
 
 
 def limit_of(volume: int) -> int:
-    """Return how many snapshots of one occasion a volume keeps, and how many it protects."""
+    """Return how many snapshots of one occasion and person stay, and how many are protected."""
     return OF_VOLUME_MAX if volume else KEPT_MAX
 
 
 def find(tables: Readable, number: int) -> Occasion | None:
     value = tables.get(SETTINGS, OCCASIONS + key(number)) or b""
-    kind = value[_NUMBER.size :].decode(errors="replace")
-    is_valid = kind in (BEFORE_REWIND, ON_ALERT) and value[0] == FORMAT
-    return Occasion(kind, key_number(value, 1)) if is_valid else None
+    kind, _, uid = value[_NUMBER.size :].decode("ascii", errors="replace").partition(" ")
+    if kind not in (BEFORE_REWIND, ON_ALERT) or value[0] != FORMAT:
+        return None
+    return Occasion(kind, key_number(value, 1), int(uid) if uid.isdecimal() else 0)
 
 
 def kind_of(tables: Readable, number: int) -> str:
@@ -63,6 +67,8 @@ def kind_of(tables: Readable, number: int) -> str:
 
 def put(tables: Tables, number: int, occasion: Occasion) -> None:
     value = _NUMBER.pack(FORMAT, occasion.volume % NUMBER_END) + occasion.kind.encode()
+    if occasion.person:
+        value += b" %d" % (occasion.person % NUMBER_END)
     tables.put(SETTINGS, OCCASIONS + key(number), value)
 
 

@@ -393,6 +393,7 @@ class TakeSnapshot(Message, tag=300):
     the masters, which is part of the feed's name. From level 7 on, one without a name is for a mark
     and stays hidden, and one that a mirror has received has the source's time, `taken_ns`.
     From level 15 on it may have an `occasion`, and the `volume` whose credential has asked for it.
+    From level 19 on, one before a rewind belongs to the uid `person`.
     """
 
     name: bytes
@@ -402,6 +403,7 @@ class TakeSnapshot(Message, tag=300):
     taken_ns: int = 0
     occasion: str = ""
     volume: int = 0
+    person: int = 0
 
 
 class ProtectSnapshot(Message, tag=1790):

@@ -39,7 +39,7 @@ from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
 from dfs.rpc.codec import decode, decode_as
-from dfs.upgrade.levels import AT_REST, HARDWARE, REWIND, SPEED
+from dfs.upgrade.levels import AT_REST, HARDWARE, KEPT_TRUNCATIONS, REWIND, SPEED
 from master.history.snapshots import view  # as a module: it imports this package, too
 from master.state import (
     _alerts,
@@ -168,6 +168,8 @@ def _perform(
         transaction.days.clear()
     if isinstance(operation, ops.SetAttributes) and operation.size_bytes == 0:
         transaction.empties = operation.inode
+    if isinstance(operation, ops.SetAttributes) and transaction.level < KEPT_TRUNCATIONS:
+        transaction.keep = 0
     if transaction.quota_growth and not quota_use.is_deferring(transaction):
         quota_use.settle(transaction)
     try:

@@ -47,7 +47,7 @@ from dfs.namespace.records import (
 from dfs.namespace.refusals import refusal
 from dfs.namespace.tables import Readable
 from dfs.upgrade import levels
-from dfs.upgrade.levels import MIRROR, REWIND, SYNC
+from dfs.upgrade.levels import MIRROR, OWN_UNDOS, REWIND, SYNC
 from master.state import _alerts, _occasions, evictions, feed
 from master.state.commands import (
     DropSnapshot,
@@ -240,7 +240,9 @@ def take_snapshot(transaction: Transaction, command: TakeSnapshot) -> Snapshot:
     record = Record._make((number, _time_of(transaction, command), *borders, *about))
     _put(tables, record)
     if command.occasion and transaction.level >= REWIND:
-        _occasions.put(tables, number, _occasions.Occasion(command.occasion, command.volume))
+        person = command.person if transaction.level >= OWN_UNDOS else 0
+        occasion = _occasions.Occasion(command.occasion, command.volume, person)
+        _occasions.put(tables, number, occasion)
     put_catalog(tables, with_newest(before._replace(last=number, kept=before.kept + 1), record))
     if level_at_least(tables, SYNC) and (now := feed.find(tables)) is not None:
         cursor = _CURSOR.pack(FORMAT, now.name(command.lineage) % 2**64, now.last)

@@ -112,15 +112,18 @@ class Desk:
             found[path] = (*access, mtime_ns, xattrs, link, hash(contents.get(path)))
         return found
 
-    async def prepare(self, to, path="", by=None):
-        """`to` is a snapshot's name or a time, and `by` a user."""
+    async def prepare(self, to, path="", by=None, remove_only=None):
+        """`to` is a snapshot's name or a time. `by` and `remove_only` are users."""
         client, env = self.client, self.client.env
         suspect = by and Suspect(lambda uid, _: uid == by.uid, "")
+        is_person = remove_only and (lambda uid, _: uid == remove_only.uid)
         moment = {"snapshot": to.encode()} if isinstance(to, str) else {"time_ns": to}
         files = Files(env, client, self.caller, keep=ops.Keep.ALONE)
         folder = Folder(files, await self.inode(path), self._path(path).rstrip(b"/"))
         records = GatewayRecords.of_command(client, Accounts(env, client))
-        return Rewind(folder, Target(**moment, suspect=suspect), records, limit=1000)
+        return Rewind(
+            folder, Target(**moment, suspect=suspect, remove_only=is_person), records, limit=1000
+        )
 
     async def preview(self, *arguments, **options):
         return await (await self.prepare(*arguments, **options)).preview()
@@ -137,3 +140,7 @@ def changes(summary):
 
 def skips(summary):
     return {one.path: one.reason for one in summary.skips}
+
+
+def warnings(summary, kind):
+    return [(one.path, one.text) for one in summary.warnings if one.kind == kind]

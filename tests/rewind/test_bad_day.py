@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import signal
 import sqlite3
 import subprocess
@@ -91,7 +92,7 @@ def test_a_member_gets_everything_back_and_laptops_follow(office, kind):
     if kind is Device:
         his.ok("rewind", his.folder, "--to", kind.__name__, "--yes")
     else:
-        office.bob.dfs("rewind", TEAM, "--to", kind.__name__, "--yes")
+        office.bob.dfs(*shlex.split(alert["command"])[1:], "--yes")
     for laptop in (hers, his):
         laptop.synced()
         assert files_below(laptop.folder / "letters") == good == letters(office)
@@ -120,7 +121,7 @@ def test_three_clicks_rewind_a_folder_in_the_browser(office, local):
         tab.judge_in_both_looks("rewind-activity")
         dialog.get_by_role("button", name="Rewind to here").first.click()
         expect(dialog).to_contain_text(f"{FILES} renamed")
-        expect(dialog).to_contain_text("! <b>pay.txt: moved to the trash")
+        expect(dialog).to_contain_text("! <b>pay.txt: removed")
         tab.judge_in_both_looks("rewind-preview")
         tab.button("Rewind").click()
         tab.note("Rewound")

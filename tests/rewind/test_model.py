@@ -8,6 +8,7 @@ from random import Random
 import pytest
 import trio
 
+from dfs._rewind.nodes import Remainder
 from dfs.errors import Code, ignoring
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, RenameFlags
@@ -127,11 +128,13 @@ async def there_and_back(home, desk, random, fixed=()):
     await hands.act(ALL, 15)
     await take(desk.client, b"between")
     await hands.act(ALL, 15)
-    bad = await desk.state()
+    bad, links = await desk.state(), {path: one.nlink for path, one in (await desk.walk()).items()}
     undo = await rewind_with_kills(home, desk, random, "good")
     assert await desk.state() == good
     assert changes(await desk.preview("good")) == {}
-    assert skips(await desk.rewind(undo)) == {}
+    separated = skips(await desk.rewind(undo))
+    assert set(separated.values()) <= {Remainder.SEPARATED}
+    assert all(links[path] > 1 for path in separated)
     assert await desk.state() == bad
 
 

@@ -7,7 +7,7 @@ import pytest
 from dfs._rewind import checks, folder, rewind, sides, to_snapshot
 from dfs._rewind.applying import Applying
 from dfs._rewind.inquiry import Inquiry
-from dfs._rewind.nodes import Reason
+from dfs._rewind.nodes import Reason, Remainder
 from dfs.client import classes, snapshots
 from dfs.client.trash import TrashCan
 from dfs.crypt import marks
@@ -443,7 +443,7 @@ async def test_a_credential_rewinds_its_volume_and_learns_of_no_other(rig: Rig):
     assert await outcome(client.cluster_call(foreign)) == "ENOENT"
     reader = Desk(await rig.honest(read_only=True), top="")
     assert await outcome(reader.rewind("good")) == "EROFS"
-    assert skips(await bob.rewind("good")) == {}
+    assert skips(await bob.rewind("good")) == {"changed": Remainder.MTIME}
     assert await root.contents() == good
     assert (await root.find("changed")).uid == ANN.uid
     assert changes(await bob.preview("good")) == {}

@@ -7,6 +7,7 @@ import posixpath
 from collections.abc import Callable
 from typing import Self
 
+import click
 import msgspec
 
 from dfs._rewind.by_person import Suspect
@@ -18,7 +19,7 @@ from dfs.cli.target import CommandSession
 from dfs.files.trees import Progress
 from dfs.files.user_files import Files
 from dfs.gateway.common.ancestors import AncestryFinder
-from dfs.gateway.web._rewind_records import GatewayRecords, suspect_named
+from dfs.gateway.web._rewind_records import GatewayRecords, person_named, suspect_named
 from dfs.messages.operations import Keep
 from dfs.namespace.snapshot_inodes import is_history
 
@@ -36,7 +37,9 @@ class InCluster:
         self._rewind = rewind
 
     @classmethod
-    async def of(cls, session: CommandSession, inode: int, path: bytes, options: Options) -> Self:
+    async def of(
+        cls, session: CommandSession, inode: int, path: bytes, options: Options, to: str | int
+    ) -> Self:
         client, accounts = session.client, registry_of(session).accounts
         path, suspect = posixpath.normpath(b"/" + path.lstrip(b"/")), None
         if options.by is not None and client.rights is not None:
@@ -45,10 +48,14 @@ class InCluster:
             suspect = await suspect_named(accounts, options.by)
         if client.rights is None and not is_history(inode):  # resolve its symlinks
             path = await AncestryFinder(client).path_of(inode) or path
-        if isinstance(options.to, str):
-            target = Target(snapshot=os.fsencode(options.to), suspect=suspect)
-        else:
-            target = Target(time_ns=options.to, suspect=suspect)
+        if client.rights is not None and not (options.remove_only or "0").isdecimal():
+            raise click.UsageError("A credential cannot look up people: give --remove-only a uid.")
+        target = Target(
+            snapshot=os.fsencode(to) if isinstance(to, str) else None,
+            time_ns=None if isinstance(to, str) else to,
+            suspect=suspect,
+            remove_only=await person_named(accounts, options.remove_only),
+        )
         files = Files(session.env, client, session.caller, keep=Keep.ALONE)
         records = GatewayRecords.of_command(client, accounts)
         return cls(Rewind(Folder(files, inode, path), target, records, limit=options.limit))

@@ -18,8 +18,8 @@ from dfs.admin import audit_settings
 from dfs.audit import reading
 from dfs.audit.records import ACTIONS, Record, path_text
 from dfs.cli import output
+from dfs.cli._times import any_time_ns
 from dfs.cli.exits import Exit
-from dfs.cli.files.restore import time_ns
 from dfs.cli.operators.accounts import registry_of
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, SilentShards, in_session, shard_filter
@@ -74,8 +74,10 @@ async def _person(session: CommandSession, name: str) -> Callable[[int, int], bo
     metavar="ACTION",
     help="Only these, such as delete.",
 )
-@click.option("--since", "since_ns", metavar="TIME", callback=time_ns, help="2d, 14:30, a date.")
-@click.option("--until", "until_ns", metavar="TIME", callback=time_ns, help="The same.")
+@click.option(
+    "--since", "since_ns", metavar="TIME", callback=any_time_ns, help="2d, 14:30, a date."
+)
+@click.option("--until", "until_ns", metavar="TIME", callback=any_time_ns, help="The same.")
 @click.option("--follow", is_flag=True, help="Go on with new records, until Ctrl-C.")
 @click.option("--json", "as_json", is_flag=True, help="A line of JSON for each record.")
 @click.option("--csv", "as_csv", is_flag=True, help="For a spreadsheet.")

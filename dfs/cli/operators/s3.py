@@ -12,7 +12,7 @@ from pathlib import PurePosixPath
 
 import click
 
-from dfs.cli import output
+from dfs.cli import _times, output
 from dfs.cli.numbers import Seconds
 from dfs.cli.operators import _gateway_limits, _s3_access
 from dfs.cli.operators.accounts import registry_of
@@ -227,11 +227,14 @@ def _reporting_refusals() -> Iterator[None]:
 
 
 def _expiry_ns(text: str, now_ns: int) -> int:
-    with suppress(ValueError, OverflowError):
-        return expiry_ns(units.moment(text).timestamp())
-    with suppress(ValueError):
-        return expiry_ns(now_ns / 1e9 + units.seconds(text))
-    raise click.UsageError("--expires takes a time such as 12h or 30d, or a date as 2030-12-31.")
+    try:
+        found = _times.moment(text, ahead=True)
+    except click.BadParameter as error:
+        with suppress(ValueError):  # a number of seconds, or more than any calendar has
+            return expiry_ns(now_ns / 1e9 + units.seconds(text))
+        raise click.UsageError(f"--expires takes a time: {error.message}") from None
+    _times.tell(text, found)
+    return expiry_ns(found.start_ns / 1e9)
 
 
 def _policy_text(given: str) -> str:

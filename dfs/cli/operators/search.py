@@ -17,8 +17,8 @@ from msgspec.structs import asdict
 
 from dfs._search_query import PAGE_MAX, Condition, SearchQuery
 from dfs.cli import output
+from dfs.cli._times import any_time_ns
 from dfs.cli.exits import Exit
-from dfs.cli.files.restore import time_ns
 from dfs.cli.numbers import END, Count
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import (
@@ -74,7 +74,7 @@ _condition_option = partial(
     click.option, multiple=True, metavar="KEY[=VALUE]", callback=_conditions
 )
 _size_option = partial(click.option, type=units.size, metavar="SIZE")
-_time_option = partial(click.option, callback=time_ns, metavar="TIME")
+_time_option = partial(click.option, callback=any_time_ns, metavar="TIME")
 
 
 @command.command("find")

@@ -175,6 +175,8 @@ def _alert_as_dict(id: str, one: Alert) -> dict[str, Any]:
         "session": f"{one.session:#x}",
         "uid": one.uid,
         "path": os.fsdecode(one.path) or None,
+        "paths": [os.fsdecode(path) for path in one.paths if path],
+        "owners": list(one.owners),
         "files": one.files,
         "began_ns": one.began_ns,
         "last_ns": one.last_ns,

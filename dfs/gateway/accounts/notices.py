@@ -35,9 +35,12 @@ class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
     folder: int = 0  # of a file, which gets another inode when it is saved
     identity: int = 0  # of the file; without one, it is looked for by `folder` and `name`
     comment: str = ""  # its id
+    alert: str = ""  # names a mass change. Its kind is "comment", which older gateways can show
 
     @property
     def sentence(self) -> str:
+        if self.alert:
+            return f"Many files in “{self.name}” were damaged from the account of {self.by}"
         files = "A file was" if self.count == 1 else f"{self.count} files were"
         return {
             "share": f"{self.by} shared “{self.name}” with you",
@@ -57,6 +60,8 @@ class Inbox(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def adding(self, notice: Notice) -> Inbox:
         """Uploads that follow each other become one notice."""
+        if notice.alert and any(one.alert == notice.alert for one in self.notices):
+            return self
         last = self.notices[0] if self.notices else None
         notice = replace(notice, time_ns=max(notice.time_ns, last.time_ns + 1 if last else 0))
         is_alike = last and (last.kind, last.inode) == ("upload", notice.inode)

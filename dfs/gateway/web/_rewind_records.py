@@ -6,21 +6,27 @@ A client with a credential cannot read any of them, and goes without.
 from __future__ import annotations
 
 import errno
-from collections.abc import Container
+from collections.abc import Callable, Container
+from functools import partial
 
 from dfs._rewind.by_person import Suspect
 from dfs._rewind.folder import RefusedError
 from dfs._rewind.gateways import Turnover
 from dfs.client import Client
+from dfs.client.shards.isolation import unless_away
 from dfs.files.documents import Documents
+from dfs.files.identities import IdentityFinder
 from dfs.files.leftovers import Leftovers
+from dfs.files.user_files import attribute_of
 from dfs.gateway.accounts.accounts import Accounts
 from dfs.gateway.accounts.registry import TEAMS
+from dfs.gateway.accounts.shares import Shares
 from dfs.gateway.common.ancestors import AncestryFinder
 from dfs.gateway.people._rewound_objects import RewoundObjects
 from dfs.gateway.web import _confirmed_ids
 from dfs.gateway.web.name_locks import NameLocks
-from dfs.messages.common import Attributes
+from dfs.messages.common import ROOT, Attributes
+from dfs.namespace import _private_history
 
 
 class GatewayRecords:
@@ -59,6 +65,34 @@ class GatewayRecords:
         account = await self._accounts.find(uid)
         return not account.enabled if account else bool(await self._accounts.former_names(uid))
 
+    async def name_of(self, uid: int) -> str:
+        return await self._accounts.display_name(uid) if self._is_readable else f"user {uid}"
+
+    async def opened_since(self, time_ns: int, inodes: Container[int]) -> list[tuple[int, str]]:
+        if not self._is_readable:
+            return []
+        shares, identities = Shares(self._env, self._client), IdentityFinder(self._client)
+        found = [
+            (directory, "a grant of the bucket")
+            for directory in await self._objects.bucket_directories()
+            if directory in inodes and await self._opened_ns(directory) > time_ns
+        ]
+        async for share in shares.each():
+            if share.permission == "upload" or await shares.began_ns(share) <= time_ns:
+                continue
+            holding = partial(identities.holder_of, share.identity)
+            holder = share.identity and await unless_away(
+                self._client, share.identity, holding, instead=0
+            )
+            if (inode := holder or share.inode) in inodes:
+                whose = await self.name_of(share.maker)
+                found.append((inode, f"{whose}'s {'public link' if share.digest else 'share'}"))
+        return found
+
+    async def _opened_ns(self, bucket: int) -> int:
+        mark = await attribute_of(self._client, bucket, _private_history.OPENED, ROOT)
+        return _private_history.decode(mark) if mark else 0
+
     async def prepare(self, turnover: Turnover) -> None:
         """Sync clients shall follow without asking, and buckets keep their versions."""
         going, vacated, returning = turnover
@@ -80,3 +114,13 @@ async def suspect_named(accounts: Accounts, text: str) -> Suspect:
         text = f"nobody is called {person!r}: name a person, a device, or both as PERSON/DEVICE"
         raise RefusedError("invalid", errno.EINVAL, text)
     return Suspect(found, device if found or slash else person)
+
+
+async def person_named(accounts: Accounts, text: str | None) -> Callable[[int, int], bool] | None:
+    """Return the test for a uid at a time. A person is a name or a uid."""
+    if text is None:
+        return None
+    found = None if "/" in text else (await suspect_named(accounts, f"{text}/")).is_person
+    if found is None:
+        raise RefusedError("invalid", errno.EINVAL, f"{text!r} is no person: give a name or a uid")
+    return found

@@ -89,4 +89,6 @@ class PermittedNotices(Notices):
 
     async def _may_open(self, uid: int, notice: Notice) -> bool:
         node = await self._holdings.node_for(uid, await self.inode_of(notice))
-        return node is not None and (notice.kind == "share" or node.may_comment)
+        return node is not None and (
+            notice.kind == "share" or bool(notice.alert) or node.may_comment
+        )

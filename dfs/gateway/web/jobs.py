@@ -33,10 +33,11 @@ OnConflict = Literal["fail", "skip", "keep_both", "replace"]
 Id = Annotated[str, Meta(max_length=400)]
 
 
-class RewindOrder(Struct):
+class RewindOrder(Struct, forbid_unknown_fields=True):
     """Back to a `snapshot`, or to the newest one before `time`. `limit` is for the summary's lists.
 
-    `by` is `PERSON`, `DEVICE` or `PERSON/DEVICE`, whose changes alone are undone.
+    `by` is `PERSON`, `DEVICE` or `PERSON/DEVICE`, whose changes alone are undone. Without `by`,
+    `remove_only` is the person whose new files are removed, while those of others stay.
     """
 
     snapshot: Id | None = None
@@ -44,9 +45,10 @@ class RewindOrder(Struct):
     by: Id | None = None
     dry_run: bool = False
     limit: Annotated[int, Meta(ge=0, le=1000)] = 100
+    remove_only: Id | UnsetType = UNSET
 
 
-class Order(Struct):
+class Order(Struct, forbid_unknown_fields=True):
     """What a job shall do. For `restore`, `files` are kept ids. `to` is a folder.
 
     `folder` has the files now. It selects one name of a file with hard links.

@@ -30,6 +30,7 @@ from dfs.gateway.common.ancestors import Ancestry, AncestryFinder
 from dfs.gateway.common.rights import Finder, Node, Right
 from dfs.gateway.people.identities import Identities
 from dfs.gateway.people.management import People
+from dfs.gateway.web._alert_notices import AlertNotices
 from dfs.gateway.web.comments import Comments
 from dfs.gateway.web.editing.log import Logs
 from dfs.gateway.web.holdings import Holdings, PermittedNotices
@@ -77,6 +78,7 @@ class Parts:
         self.shared_names = SharedNames(env, client)
         self.holdings = Holdings(self.accounts, self.tokens, self.finder)
         self.notices = PermittedNotices(env, client, self.accounts, self.holdings)
+        self.alerts = AlertNotices(client, self.accounts, self.notices, self.holdings, self.teams)
         self.comments = Comments(env, client, self.accounts)
         self.locks = NameLocks(env, client, self.accounts, self.ancestries, self.holdings.may_hold)
         self.backups = StagedBackups(env, client, self.ancestries, self.holdings)

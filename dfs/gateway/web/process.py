@@ -47,6 +47,7 @@ def jobs_of(parts: Parts) -> list[Periodic]:
         parts.locks.job,
         parts.backups.job,
         parts.identities.job,
+        parts.alerts.job,
         Saver(parts).job,
         Samples(parts).job,
         MailSender(parts.env, parts.client, parts.accounts, parts.notices).job,

@@ -106,12 +106,12 @@ class Router:
         path, allowed = request.raw_path, dict[str, list[str]]()
         method = "GET" if request.method == "HEAD" else request.method
         if (known := self._fixed.get((method, path))) is not None:
-            _refuse_repeated(known, request)
+            _check_query(known, request)
             return known, {}
         for pattern, route in self._routes:
             found = pattern.fullmatch(path)
             if found is not None and route.method == method:
-                _refuse_repeated(route, request)
+                _check_query(route, request)
                 if not (segments := found.groupdict().items()):
                     self._fixed[method, path] = route
                 return route, {name: unquote(at, errors="surrogateescape") for name, at in segments}
@@ -124,8 +124,15 @@ class Router:
         raise WebError(405, "method", text, f"Use {allow}.", headers={"Allow": allow})
 
 
-def _refuse_repeated(route: Route, request: Request) -> None:
+def _check_query(route: Route, request: Request) -> None:
+    """Pages take any parameter. So does REST, if it is `_`, which programs add against caches."""
+    if not request.raw_query:
+        return
     names = [unquote_plus(pair.partition("=")[0]) for pair in request.raw_query.split("&")]
+    for name in names if route.summary else ():
+        if name not in ("", "_", *route.query):
+            remedy = f"Use {', '.join(route.query)}." if route.query else "This call takes none."
+            raise invalid(f"There is no parameter {name[:40]!r}.", remedy)
     for name, kind in route.query.items():
         if names.count(name) > 1 and get_origin(kind) is not list:
             raise invalid(f"The parameter {name} is given more than once.", "Give it once.")

@@ -1,36 +1,69 @@
-"""Examines suspects: first their names and rows, and only then a few heads on the chunkservers.
+"""Finds what has become of suspects: first their names and rows, and then samples of their data.
 
-A read recalls the writer's lease. So only documents are read, and never a database.
+It reads chunks without a lease, so no writer waits for it. A file that is written meanwhile is a
+suspect again. Only documents and their successors are read, and never a database.
 """
 
 from __future__ import annotations
 
-import errno
-import logging
 import stat
 from collections.abc import Iterable, Sequence
 from itertools import islice
 
 from dfs.client import Client
-from dfs.errors import Failure, ignoring
-from dfs.messages.common import ROOT
-from dfs.namespace._mass_changes import HEAD_BYTES, is_document, is_noise
+from dfs.client.chunks.locations import ChunkLocations
+from dfs.client.chunks.reader import ChunkReader
+from dfs.layout import CHUNK_BYTES
+from dfs.namespace._formats import Sample, ranges
+from dfs.namespace._mass_changes import Fate, Named, Successors
 from dfs.namespace.queries import find_inode
-from dfs.namespace.records import Extent, decode_entry, key, key2, key_number, range_of
+from dfs.namespace.records import Inode, decode_entry, key, key_number, range_of
 from dfs.namespace.rights import S3_RECORD
-from dfs.namespace.tables import DENTRIES, EXTENTS, XATTRS, Readable
-from master.history._mass_changes.suspects import Name, Suspect, inode_at, small_head
+from dfs.namespace.tables import DENTRIES, XATTRS, Readable
+from master.history._mass_changes.suspects import (
+    Actor,
+    Name,
+    Suspect,
+    inline_data,
+    inode_at,
+    size_of,
+)
 from master.history._places import is_visible
-from master.own_client import open_own_client
 from master.shared import Shared
-from master.state import name_index
-from master.state.past import AsOf
+from master.state import name_index, trash
 
-log = logging.getLogger(__name__)
-
-SAMPLES, PATIENCE_S = 8, 5.0
+UNPAIRED_S = 600.0  # for so long after a document's removal, a new file may stand in for it
 SEARCHED_MAX = 200_000  # entries that are read to find names without the index
 PAGE, PAUSE_S = 1000, 0.02
+
+
+def pair_removals(tables: Readable, actor: Actor, now_s: float) -> None:
+    """Make suspects of the new files that stand in for removed documents."""
+    inodes = {name: inode for name in actor.added if (inode := inode_at(tables, *name))}
+    successors = Successors(Named(*name, size_of(tables, inode)) for name, inode in inodes.items())
+    folders, removed = {folder for folder, _ in inodes}, list(actor.removed)
+    actor.removed.clear()
+    for suspect in removed:
+        assert suspect.name is not None
+        size_bytes = _lost_bytes(tables, suspect.name) if suspect.name[0] in folders else 0
+        if inode_at(tables, *suspect.name):
+            continue  # the file that has its name is a suspect
+        if found := successors.take(Named(*suspect.name, size_bytes)):
+            name = found.folder, found.name
+            original = suspect.name[1]
+            actor.add(
+                inodes.pop(name), suspect._replace(name=name, original=original, changed_s=now_s)
+            )
+        elif now_s - suspect.changed_s < UNPAIRED_S:
+            actor.removed.append(suspect)
+    actor.added.clear()
+    actor.added.extend(inodes)
+
+
+def _lost_bytes(tables: Readable, name: Name) -> int:
+    """Return the size of the last file that the trash has of that name, or 0."""
+    losses = trash.of_name(tables, *name)
+    return size_of(tables, losses[-1][1].inode) if losses else 0
 
 
 async def find_names(shared: Shared, inodes: Sequence[int], near: Iterable[int]) -> dict[int, Name]:
@@ -55,63 +88,47 @@ async def find_names(shared: Shared, inodes: Sequence[int], near: Iterable[int])
     return found
 
 
-def still_counts(tables: Readable, inode: int, suspect: Suspect, targets: Sequence[int]) -> bool:
-    """Whether the rows leave a file suspect. `targets` are the snapshots of recent rewinds."""
+def judged_file(tables: Readable, inode: int, name: Name) -> Inode | None:
+    """Return the file if it counts. What the S3 gateway has encrypted is noise by design."""
     file = find_inode(tables, inode)
-    if suspect.name is None or file is None or not file.nlink or not stat.S_ISREG(file.mode):
-        return False
-    directory, name = suspect.name
-    if suspect.original:
-        is_replaced = not inode_at(tables, directory, suspect.original)
-        counts = is_replaced and inode_at(tables, directory, name) == inode
-    else:
-        counts = (
-            is_document(name) and file.size_bytes >= HEAD_BYTES and _may_be_noise(tables, inode)
-        )
-    is_rewound = (_is_as_in(AsOf(tables, one), tables, inode, suspect.name) for one in targets)
-    return counts and is_visible(tables, directory, name) and not any(is_rewound)
-
-
-def _may_be_noise(tables: Readable, inode: int) -> bool:
-    """What the S3 gateway has encrypted is noise by design, and does not count."""
-    head = small_head(tables, inode)
+    if file is None or not file.nlink or not stat.S_ISREG(file.mode):
+        return None
     is_sealed = b'"sealed"' in (tables.get(XATTRS, key(inode) + S3_RECORD) or b"")
-    return not is_sealed and (head is None or is_noise(head))
+    return file if not is_sealed and is_visible(tables, *name) else None
 
 
-def _is_as_in(then: Readable, tables: Readable, inode: int, name: Name) -> bool:
-    old = inode_at(then, *name)
-    if old and old == inode and not is_document(name[1]):  # its contents may follow its name
-        return True
-    return bool(old) and _beginning(then, old) == _beginning(tables, inode)
+def fate_of(tables: Readable, file: Inode, suspect: Suspect) -> Fate:
+    assert suspect.name is not None
+    directory, name = suspect.name
+    original, had_contents = suspect.original or name, suspect.had_contents
+    if not file.size_bytes and not had_contents and original == name:
+        had_contents = _lost_bytes(tables, (directory, original)) > 0
+    return Fate(original, name, had_contents)
 
 
-def _beginning(tables: Readable, inode: int) -> int | bytes | None:
-    extent = tables.get(EXTENTS, key2(inode, 0))
-    return Extent.decode(extent).handle if extent else small_head(tables, inode)
+def stored_sample(tables: Readable, file: Inode) -> Sample | None:
+    """Return the sample of a file that has no chunks."""
+    if file.extents:
+        return None
+    data = inline_data(tables, file.number) or b""
+    parts = (data[at : at + length].ljust(length, b"\0") for at, length in ranges(file.size_bytes))
+    return Sample(file.size_bytes, *parts)
 
 
-async def noisy_among(shared: Shared, inodes: Sequence[int]) -> frozenset[int]:
-    """Return those known to begin with noise. All are read only if one of a sample does."""
-    noisy = set[int]()
+async def read_sample(client: Client, file: Inode) -> Sample:
+    """Raises Failure."""
+    locations = ChunkLocations(client.shared, file.number, file.size_bytes)
+    reader = ChunkReader(client.shared, locations)
     try:
-        async with open_own_client(shared, "mass changes", PATIENCE_S) as client:
-            sample = inodes[:: -(-len(inodes) // SAMPLES)]
-            for place, inode in enumerate(dict.fromkeys((*sample, *inodes))):
-                if place >= len(sample) and not noisy:
-                    break
-                if is_noise(await _head(client, inode)):
-                    noisy.add(inode)
-    except Failure as failure:
-        log.info("%s: changed files are not examined: %s", shared.env.name, failure.message)
-    return frozenset(noisy)
+        parts = [await _read(reader, *part) for part in ranges(file.size_bytes)]
+    finally:
+        reader.leave()
+    return Sample(file.size_bytes, *parts)
 
 
-async def _head(client: Client, inode: int) -> bytes:
-    with ignoring(errno.ENOENT):
-        file = await client.open_file(inode, ROOT, write=False)
-        try:
-            return bytes(await file.read(0, HEAD_BYTES))
-        finally:
-            await file.close()
-    return b""
+async def _read(reader: ChunkReader, offset: int, length_bytes: int) -> bytes:
+    data = b""
+    while len(data) < length_bytes:
+        index, start = divmod(offset + len(data), CHUNK_BYTES)
+        data += await reader.read(index, start, min(length_bytes - len(data), CHUNK_BYTES - start))
+    return data

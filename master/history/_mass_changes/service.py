@@ -2,14 +2,18 @@
 
 It has no timer of its own: that service calls `look` every few seconds. While a mass change goes
 on, its alert grows, also under a new leader. The log gets no file names: no erasure reaches it.
+
+Judging has a budget for each `ROUND_S`, and people take turns. What is not judged waits.
 """
 
 from __future__ import annotations
 
 import logging
+import math
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial, reduce
+from typing import NamedTuple
 
 import trio
 from msgspec.structs import replace
@@ -18,10 +22,12 @@ from dfs.errors import Failure
 from dfs.lru import LruCache
 from dfs.messages._alerts import Alert, Alerts, DismissAlert, ListAlerts
 from dfs.messages.common import Done
-from dfs.namespace._mass_changes import SUSPICIOUS_FILES, is_document
-from dfs.namespace.tables import Readable
+from dfs.namespace._mass_changes import SUSPICIOUS_FILES, Fate
+from dfs.namespace.queries import find_inode
+from dfs.namespace.records import Inode
 from dfs.rpc import Handlers, Request
-from master.history._mass_changes import evidence
+from dfs.upgrade.levels import ALERT_SCOPES
+from master.history._mass_changes import evidence, scopes
 from master.history._mass_changes.suspects import (
     REMEMBERED_MAX,
     WINDOW_NS,
@@ -29,44 +35,58 @@ from master.history._mass_changes.suspects import (
     Suspect,
     Suspects,
     inode_at,
-    small_head,
 )
-from master.history._places import common_folder, path_of
+from master.history._places import common_folder
 from master.history.snapshots.taking import commit
 from master.leases.leases import Leases
+from master.own_client import open_own_client
 from master.shared import Shared
-from master.state import _alerts, _occasions, clock_jumps, shards, snapshots
+from master.state import _alerts, _occasions, clock_jumps, snapshots
+from master.state.level import level_at_least
 
 log = logging.getLogger(__name__)
 
-TARGETS_MAX = 4  # of the latest rewinds, whose changes are recognized
+ROUND_S = 4.0
+READS_MAX, JUDGED_MAX = 64, 2048  # files in a round: those with chunks, and all
+SAMPLES = 16  # if so many of more than `READS_MAX` files are sound, the others count as sound
+SETTLED_S = 2.0  # after its last change, a file is no longer half written
+PATIENCE_S = 5.0
+OWNERS_MAX = 64  # of one alert
+AT_ONCE = 64  # files that are judged without a pause for other tasks
 
 
-def open_alerts(tables: Readable, *, with_paths: bool = False) -> tuple[Alert, ...]:
-    """Return the alerts as clients get them. Only shard 0 knows whole paths."""
-    found = []
-    for alert in _alerts.listed(tables):
-        record = snapshots.by_number(tables, alert.protected)
-        path = path_of(tables, alert.folder) if with_paths and not shards.own(tables) else b""
-        found.append(replace(alert, protected_name=record.name if record else b"", path=path))
-    return tuple(found)
+class _Unread(NamedTuple):
+    file: Inode
+    fate: Fate
 
 
 class AlertService:
-    """The alerts of one leadership. `on_change` is called when one is raised or dismissed."""
+    """The alerts of one leadership. `on_change` is called when one is raised or dismissed.
 
-    def __init__(self, shared: Shared, leases: Leases, on_change: Callable[[], None]) -> None:
-        self._shared, self._tables = shared, shared.tables
-        self._leases, self._on_change = leases, on_change
-        self.suspects = Suspects(shared.tables)
+    `rewinding` has, by session and uid, when somebody has last begun a rewind.
+    """
+
+    def __init__(
+        self,
+        shared: Shared,
+        leases: Leases,
+        on_change: Callable[[], None],
+        rewinding: LruCache[tuple[int, int], int],
+    ) -> None:
+        self._shared, self._tables, self._clock = shared, shared.tables, shared.env.clock
+        self._leases, self._on_change, self._rewinding = leases, on_change, rewinding
+        self.suspects = Suspects(shared.tables, self._clock.monotonic)
         self._counted = LruCache[int, int](most_entries=REMEMBERED_MAX)  # inode -> `began_ns`
         self._is_examining = False
+        self._round_at = -math.inf  # monotonic
+        self._reads_left = self._judged_left = 0
+        self._turns = 0
 
     def handlers(self) -> Handlers:
         return {ListAlerts: self._list, DismissAlert: self._dismiss}
 
     def _list(self, _: Request) -> Alerts:
-        return Alerts(open_alerts(self._tables))
+        return Alerts(scopes.open_alerts(self._tables))
 
     async def _dismiss(self, request: Request) -> Done:
         _occasions.must_have_level(self._tables)
@@ -75,94 +95,170 @@ class AlertService:
         return Done()
 
     def look(self, nursery: trio.Nursery) -> None:
-        """Begin to examine those who have enough suspects."""
-        if self._is_examining:
+        """Begin a round, unless the last one is recent."""
+        if self._is_examining or self._clock.monotonic() < self._round_at + ROUND_S:
             return
-        active = [one for _, one in self.suspects.actors.newest_first() if one.has_news]
-        for actor in active:
-            actor.has_news = False
-        if due := [one for one in active if len(one.suspects) >= self._needed(one)]:
-            self._is_examining = True
-            nursery.start_soon(self._examine_all, due)
+        every = (one for _, one in self.suspects.actors.newest_first())
+        if active := [one for one in every if one.has_news or (one.removed and one.added)]:
+            self._is_examining, self._round_at = True, self._clock.monotonic()
+            self._reads_left, self._judged_left = READS_MAX, JUDGED_MAX
+            self._turns += 1
+            active.sort(key=lambda one: (one.volume, one.uid))
+            first = self._turns % len(active)
+            nursery.start_soon(self._examine_all, active[first:] + active[:first])
 
     def _ongoing(self, actor: Actor) -> Alert | None:
         for one in _alerts.listed(self._tables):
-            is_own = (one.session, one.uid) == (actor.session, actor.uid)
+            is_own = (one.volume, one.uid) == (actor.volume, actor.uid)
             if is_own and clock_jumps.time_of(self._tables) - one.last_ns < WINDOW_NS:
                 return one
         return None
 
-    def _needed(self, actor: Actor) -> int:
-        return 1 if self._ongoing(actor) else SUSPICIOUS_FILES
-
     async def _examine_all(self, actors: list[Actor]) -> None:
         for actor in actors:
             try:
-                await self._examine(actor)
+                if self._judged_left > 0:
+                    await self._examine(actor)
             except (Failure, struct.error) as error:
                 log.info("%s: a mass change may go unnoticed: %s", self._shared.env.name, error)
             await trio.lowlevel.checkpoint()
         self._is_examining = False
 
     async def _examine(self, actor: Actor) -> None:
-        """Raise or extend an alert. Suspects that are too few for that wait for more."""
+        """Raise or extend an alert. Nothing is read while the suspects are too few for that."""
+        if actor.removed and actor.added:
+            self._judged_left -= len(actor.added) // 8
+            evidence.pair_removals(self._tables, actor, self._clock.monotonic())
         since_ns = clock_jumps.time_of(self._tables) - WINDOW_NS
-        found = {inode: one for inode, one in actor.suspects.items() if one.at_ns > since_ns}
-        actor.suspects = {}
-        try:
-            found = await self._by_rows(actor, found)
-            if len(found) >= self._needed(actor):
-                found = await self._by_heads(found)
-            if len(found) >= self._needed(actor):
-                await self._report(actor, found)
-                found = {}
-        finally:
-            newer, actor.suspects = actor.suspects, found
-            for inode, suspect in newer.items():
-                actor.add(inode, suspect)
+        actor.suspects = {at: one for at, one in actor.suspects.items() if one.at_ns > since_ns}
+        actor.damaged = {at: one for at, one in actor.damaged.items() if one.at_ns > since_ns}
+        needed = 1 if self._ongoing(actor) else SUSPICIOUS_FILES
+        actor.has_news = False
+        if len(actor.suspects) + len(actor.damaged) < needed:
+            return
+        actor.has_news = True  # until all are judged, also after a failure
+        await self._judge(actor)
+        actor.has_news = bool(actor.suspects)
+        if len(actor.damaged) >= needed:
+            await self._report(actor)
+            actor.damaged = {}
+        actor.has_overflown &= bool(actor.suspects or actor.damaged)
 
-    async def _by_rows(self, actor: Actor, found: dict[int, Suspect]) -> dict[int, Suspect]:
-        for inode, one in list(found.items()):
-            if one.original and one.name is not None:  # it may have been replaced after its rename
-                found.pop(inode, None)
-                found[inode_at(self._tables, *one.name)] = one
-        unnamed = [inode for inode, one in found.items() if one.name is None]
-        near = self._leases.table.held_by(actor.session)
-        names = await evidence.find_names(self._shared, unnamed, near)
-        for inode in unnamed:
-            if inode in names and is_document(names[inode][1]):
-                found[inode] = found[inode]._replace(name=names[inode])
+    # -- judging
+
+    async def _judge(self, actor: Actor) -> None:
+        """Take settled suspects off the list, and note those that are damaged."""
+        settled_s = self._clock.monotonic() - SETTLED_S
+        due = [(at, one) for at, one in actor.suspects.items() if one.changed_s <= settled_s]
+        batch, unread = dict(due[: self._judged_left]), dict[int, _Unread]()
+        self._judged_left -= len(batch)
+        named = await self._named(actor, batch)
+
+        def conclude(inode: int, *, is_damage: bool) -> None:
+            if actor.suspects.get(inode) is batch[inode]:  # else it has changed again
+                del actor.suspects[inode]
+            if is_damage:
+                actor.damaged.setdefault(inode, named[inode])
+
+        for count, inode in enumerate(batch, 1):
+            found = inode in named and self._by_rows(actor, inode, named[inode])
+            if isinstance(found, _Unread):
+                unread[inode] = found
             else:
-                self.suspects.ignored.put(inode, found.pop(inode).at_ns)
-        targets = _occasions.targets(self._tables, self._shared.retention_ns())[:TARGETS_MAX]
-        counts = partial(evidence.still_counts, self._tables, targets=targets)
-        return {inode: one for inode, one in found.items() if counts(inode, one)}
+                conclude(inode, is_damage=found)
+            if not count % AT_ONCE:
+                await trio.lowlevel.checkpoint()
+        if unread and self._reads_left > 0:
+            await self._by_samples(list(unread.values()), conclude)
 
-    async def _by_heads(self, found: dict[int, Suspect]) -> dict[int, Suspect]:
-        """Leave out the files in chunks that are no noise. They would widen the folder."""
-        unread = {
-            inode: None
-            for inode, one in found.items()
-            if not one.original and small_head(self._tables, inode) is None
-        }
-        noisy = await evidence.noisy_among(self._shared, list(unread)) if unread else ()
-        return {inode: one for inode, one in found.items() if inode in noisy or inode not in unread}
+    async def _named(self, actor: Actor, batch: dict[int, Suspect]) -> dict[int, Suspect]:
+        """Return the suspects that still have a name, with that name."""
+        found = dict[int, Suspect]()
+        for inode, one in batch.items():
+            original, name = self.suspects.renamed.get(inode) or (b"", one.name)
+            is_there = name is not None and inode_at(self._tables, *name) == inode
+            original = one.original or original
+            found[inode] = one._replace(name=name if is_there else None, original=original)
+        unnamed = [
+            inode for inode, one in found.items() if one.name is None and self._is_linked(inode)
+        ]
+        sessions = dict.fromkeys(batch[inode].source.session for inode in unnamed)
+        near = [inode for one in sessions for inode in self._leases.table.held_by(one)]
+        for inode, name in (await evidence.find_names(self._shared, unnamed, near)).items():
+            found[inode] = found[inode]._replace(name=name)
+        for inode in (one for one in unnamed if found[one].name is None):
+            self.suspects.ignored.put(inode, found[inode].at_ns)
+        return {inode: one for inode, one in found.items() if one.name is not None}
 
-    async def _report(self, actor: Actor, found: dict[int, Suspect]) -> None:
-        times = [one.at_ns for one in found.values()]
-        alert = self._ongoing(actor) or self._new_alert(actor, min(times))
+    def _is_linked(self, inode: int) -> bool:
+        file = find_inode(self._tables, inode)
+        return file is not None and file.nlink > 0
+
+    def _by_rows(self, actor: Actor, inode: int, suspect: Suspect) -> bool | _Unread:
+        """Return whether it is damaged, unless that takes a read of its chunks."""
+        assert suspect.name is not None
+        file = evidence.judged_file(self._tables, inode, suspect.name)
+        if file is None or self._is_rewound(actor, file, suspect):
+            return False
+        fate = evidence.fate_of(self._tables, file, suspect)
+        if (verdict := fate.by_names()) is not None:
+            if not verdict:
+                self.suspects.ignored.put(inode, suspect.at_ns)
+            return verdict
+        sample = evidence.stored_sample(self._tables, file)
+        return _Unread(file, fate) if sample is None else fate.is_damage(sample)
+
+    def _is_rewound(self, actor: Actor, file: Inode, suspect: Suspect) -> bool:
+        """Undoing a rewind brings the damage back, with its earlier mtime."""
+        began_ns = self._rewinding.get((suspect.source.session, actor.uid)) or 0
+        return file.mtime_ns <= began_ns and suspect.at_ns - began_ns < WINDOW_NS
+
+    async def _by_samples(self, unread: Sequence[_Unread], conclude: Callable[..., None]) -> None:
+        """The first ones are spread over all, so that they span the folders."""
+        step = -(-len(unread) // SAMPLES)
+        spread = [one for first in range(step) for one in unread[first::step]]
+        has_damage = False
+        async with open_own_client(self._shared, "mass changes", PATIENCE_S) as client:
+            for place, (file, fate) in enumerate(spread):
+                is_damage = False
+                if place < SAMPLES or has_damage or len(spread) <= READS_MAX:
+                    if self._reads_left <= 0:
+                        return
+                    self._reads_left -= 1
+                    try:
+                        sample = await evidence.read_sample(client, file)
+                    except Failure:
+                        conclude(file.number, is_damage=False)  # so it does not hold up the others
+                        raise
+                    judging = partial(fate.is_damage, sample)
+                    is_damage = await self._shared.env.run_blocking(judging, "mass changes")
+                has_damage |= is_damage
+                conclude(file.number, is_damage=is_damage)
+
+    # -- reporting
+
+    async def _report(self, actor: Actor) -> None:
+        found, tables = actor.damaged, self._tables
+        first = min(found.values(), key=lambda one: one.at_ns)
+        alert = self._ongoing(actor) or self._new_alert(actor, first)
         folders = dict.fromkeys(one.name[0] for one in found.values() if one.name)
         alert = replace(
             alert,
-            folder=reduce(partial(common_folder, self._tables), folders, alert.folder),
+            folder=reduce(partial(common_folder, tables), folders, alert.folder),
             files=alert.files + sum(self._counted.get(one) != alert.began_ns for one in found),
-            last_ns=max(alert.last_ns, *times),
+            last_ns=max(alert.last_ns, *(one.at_ns for one in found.values())),
         )
+        if level_at_least(tables, ALERT_SCOPES):
+            files = filter(None, (find_inode(tables, inode) for inode in found))
+            owners = dict.fromkeys((*alert.owners, *(file.uid for file in files)))
+            hit = (alert.folder,) if actor.has_overflown else (*alert.folders, *folders)
+            covering = scopes.covering(tables, hit)
+            alert = replace(alert, folders=covering, owners=tuple(owners)[:OWNERS_MAX])
         for inode in found:
             self._counted.put(inode, alert.began_ns)
         if not alert.number:
             text = "%s: mass change of %d files below inode %d by user %d of session %#x: %s"
-            may_add = _alerts.may_add(self._tables, actor.volume)
+            may_add = _alerts.may_add(tables, actor.volume)
             then = "see `dfs status`" if may_add else "there are too many alerts for another"
             about = alert.files, alert.folder, alert.uid, alert.session
             log.warning(text, self._shared.env.name, *about, then)
@@ -172,7 +268,7 @@ class AlertService:
         if not alert.number:
             self._on_change()
 
-    def _new_alert(self, actor: Actor, began_ns: int) -> Alert:
+    def _new_alert(self, actor: Actor, first: Suspect) -> Alert:
         """A snapshot with an occasion has earlier damage, so it is not the one to go back to."""
         tables = self._tables
         ordinary = (
@@ -181,13 +277,13 @@ class AlertService:
         shown = (one for one in ordinary if one.shown)
         return Alert(
             number=0,
-            session=actor.session,
-            client=actor.client,
+            session=first.source.session,
+            client=first.source.client,
             volume=actor.volume,
             uid=actor.uid,
             folder=0,
             files=0,
-            began_ns=began_ns,
-            last_ns=began_ns,
-            protected=next((one.number for one in shown if one.taken_ns < began_ns), 0),
+            began_ns=first.at_ns,
+            last_ns=first.at_ns,
+            protected=next((one.number for one in shown if one.taken_ns < first.at_ns), 0),
         )

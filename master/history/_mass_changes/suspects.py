@@ -3,18 +3,21 @@
 It changes no state, and most operations cost it no read. All its memory is bounded, and ends with
 the leadership. A *suspect* is one of these:
 
-- a file that was renamed to a name with an added ending;
-- a file with such a name, whose original was removed before or afterwards;
+- a file that was written or truncated in place, unless the same client has just created it;
 - a file that has replaced a document, at once or after that was removed;
-- a file that was written in place, unless the same client has just created it.
+- a file that was renamed to a known ending of ransomware.
+
+It also notes each person's new files and removed documents, which `evidence` pairs later.
 """
 
 from __future__ import annotations
 
 import struct
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, NamedTuple
 
 from dfs.errors import Failure
@@ -24,57 +27,72 @@ from dfs.messages import operations as ops
 from dfs.messages.audit import NOBODY
 from dfs.messages.common import Attributes, Credentials, Refused
 from dfs.messages.metadata import Answer, Numbered
-from dfs.namespace._mass_changes import (
-    HEAD_BYTES,
-    WINDOW_S,
-    has_added_ending,
-    is_document,
-    is_noise,
-    original_of,
-)
-from dfs.namespace.records import NUMBER_END, decode_contents, decode_entry, key
-from dfs.namespace.tables import CONTENTS, DENTRIES, Readable
+from dfs.namespace._formats import is_noise
+from dfs.namespace._mass_changes import WINDOW_S, is_document, is_ransom_name
+from dfs.namespace.records import NUMBER_END, Inode, decode_contents, decode_entry, key
+from dfs.namespace.tables import CONTENTS, DENTRIES, INODES, Readable
 from master.state import credentials
 from master.state.transaction import Transaction
 
 WINDOW_NS = WINDOW_S * 10**9
 FRESH_NS = 60 * 10**9  # for so long, the writes of a file's creator are its first contents
-ACTORS_MAX, SUSPECTS_MAX = 512, 512  # the latter of each actor
+ACTORS_MAX = 256
+FILES_MAX = 1024  # in each list of an actor
 REMEMBERED_MAX = 10_000  # entries of each cache
 _DAMAGE = Failure, struct.error, IndexError
 
 Name = tuple[int, bytes]  # a directory, and a name in it
 
 
-class Suspect(NamedTuple):
-    """With an `original`, its name tells. Otherwise it counts only if its contents are noise."""
-
-    at_ns: int
-    name: Name | None = None
-    original: bytes = b""  # the name without the added ending
-
-
-@dataclass(slots=True)
-class Actor:
-    """One user of one client."""
+class Source(NamedTuple):
+    """A client. `volume` is that of its credential."""
 
     session: int
     client: str
     volume: int
+
+
+class Suspect(NamedTuple):
+    """`at_ns` is the state's time of its first change. `changed_s`, of its last, is monotonic.
+
+    `original` is the name of the document that it stands for, if that is not its own.
+    """
+
+    source: Source
+    at_ns: int
+    changed_s: float
+    name: Name | None = None
+    original: bytes = b""
+    had_contents: bool = False
+
+
+@dataclass(slots=True)
+class Actor:
+    """One user, on all clients of a volume, or on all with the cluster key."""
+
+    volume: int
     uid: int
-    suspects: dict[int, Suspect] = field(default_factory=dict)  # by inode
+    suspects: dict[int, Suspect] = field(default_factory=dict)  # by inode; not judged yet
+    damaged: dict[int, Suspect] = field(default_factory=dict)  # too few for an alert so far
+    added: deque[Name] = field(default_factory=partial(deque, maxlen=FILES_MAX))
+    removed: deque[Suspect] = field(default_factory=partial(deque, maxlen=FILES_MAX))
     has_news: bool = False
+    has_overflown: bool = False  # so its suspects may not show all folders
 
     def add(self, inode: int, suspect: Suspect) -> None:
         """Of too many, the first ones and the last stay. They span the folder of a walk."""
         suspects = self.suspects
         known = suspects.get(inode)
         if known is not None and suspect.at_ns - known.at_ns < WINDOW_NS:
-            if suspect.name is None:
-                return
-            suspect = suspect._replace(at_ns=min(known.at_ns, suspect.at_ns))
-        elif len(suspects) >= SUSPECTS_MAX:
+            suspect = suspect._replace(
+                at_ns=min(known.at_ns, suspect.at_ns),
+                name=suspect.name or known.name,
+                original=known.original or suspect.original,
+                had_contents=known.had_contents or suspect.had_contents,
+            )
+        elif len(suspects) >= FILES_MAX:
             suspects.popitem()
+            self.has_overflown = True
         suspects[inode], self.has_news = suspect, True
 
 
@@ -85,26 +103,37 @@ def inode_at(tables: Readable, directory: int, name: bytes) -> int:
     return decode_entry(entry)[0] if entry else 0
 
 
-def small_head(tables: Readable, inode: int) -> bytes | None:
-    """Return the first bytes of a file that the masters store, or None."""
+def size_of(tables: Readable, inode: int) -> int:
+    row = tables.get(INODES, key(inode % NUMBER_END))
+    return Inode.size_of(row) if row else 0
+
+
+def inline_data(tables: Readable, inode: int) -> bytes | None:
+    """Return the bytes of a file that the masters store, or None."""
     stored = tables.get(CONTENTS, key(inode % NUMBER_END))
-    return decode_contents(stored)[0][:HEAD_BYTES] if stored else None
+    return bytes(decode_contents(stored)[0]) if stored else None
 
 
 class Suspects:
-    """The suspects of one leadership. `ignored` are files whose writes are of no interest."""
+    """The suspects of one leadership.
 
-    def __init__(self, tables: Readable) -> None:
-        self._tables = tables
+    `ignored` are files whose writes are of no interest. `renamed` has the documents that have got
+    a name of another kind: the old name, and the new one.
+    """
+
+    def __init__(self, tables: Readable, monotonic: Callable[[], float]) -> None:
+        self._tables, self._monotonic = tables, monotonic
         self.actors = LruCache[tuple[int, int], Actor](most_entries=ACTORS_MAX)
         self.ignored = LruCache[int, int](most_entries=REMEMBERED_MAX)  # inode -> since when
+        self.renamed = LruCache[int, tuple[bytes, Name]](most_entries=REMEMBERED_MAX)
+        self._sources = LruCache[int, Source](most_entries=REMEMBERED_MAX)
         self._fresh = LruCache[int, tuple[int, int]](most_entries=REMEMBERED_MAX)  # session, time
-        self._vacated = LruCache[Name, int](most_entries=REMEMBERED_MAX)  # of documents -> when
-        self._beside = LruCache[Name, tuple[bytes, int]](most_entries=REMEMBERED_MAX)
+        # The names that documents have left: when, and the document's name if that was another.
+        self._vacated = LruCache[Name, tuple[int, bytes]](most_entries=REMEMBERED_MAX)
+        self._destroys = False  # the present operation empties or replaces contents
         self._followers: dict[type, Callable[[Transaction, Any], None]] = {
             **dict.fromkeys((ops.Create, ops.CreateSmallFile, ops.MakeLink), self._created),
-            **dict.fromkeys((ops.CommitWrite, ops.ReplaceChunk), self._written),
-            ops.SetContents: self._contents_set,
+            **dict.fromkeys((ops.CommitWrite, ops.ReplaceChunk, ops.SetContents), self._written),
             ops.SetAttributes: self._attributes_set,
             ops.Rename: self._renamed,
             ops.Unlink: self._unlinked,
@@ -119,7 +148,7 @@ class Suspects:
         if follow is None:
             return perform(numbered)
         try:
-            self._before(operation, transaction.now_ns)
+            self._destroys = self._before(operation, transaction.now_ns)
         except _DAMAGE:
             return perform(numbered)
         answer = perform(numbered)
@@ -131,38 +160,44 @@ class Suspects:
             follow(transaction, operation)
         return answer
 
-    def _before(self, operation: ops.Operation, now_ns: int) -> None:
-        """Note what the operation is about to replace."""
-        if type(operation) is ops.Rename:
+    def _before(self, operation: ops.Operation, now_ns: int) -> bool:
+        """Return whether the operation is about to empty or replace a file that has contents."""
+        if type(operation) is ops.SetContents:
+            if not operation.size_bytes or is_noise(operation.data):
+                old = inline_data(self._tables, operation.inode)
+                return bool(old) and not is_noise(old or b"")
+        elif type(operation) is ops.SetAttributes:
+            return operation.size_bytes == 0 and size_of(self._tables, operation.inode) > 0
+        elif type(operation) is ops.Rename:
             name = operation.new_parent, operation.new_name
-            if is_document(operation.new_name) and inode_at(self._tables, *name):
-                self._vacated.put(name, now_ns)
-        elif type(operation) is ops.SetContents and is_noise(operation.data):
-            head = small_head(self._tables, operation.inode)
-            if head and not is_noise(head):
-                self._fresh.pop(operation.inode)
+            replaced = inode_at(self._tables, *name)
+            original, _ = self.renamed.get(replaced) or (b"", None)
+            if replaced and (original or is_document(operation.new_name)):
+                self._vacated.put(name, (now_ns, original))
+                return size_of(self._tables, replaced) > 0
+        return False
 
     # -- contents
 
     def _attributes_set(self, transaction: Transaction, operation: ops.SetAttributes) -> None:
-        if operation.size_bytes == 0:
-            self._fresh.pop(operation.inode)
-
-    def _contents_set(self, transaction: Transaction, operation: ops.SetContents) -> None:
-        if is_noise(operation.data):
+        if operation.size_bytes is not None:
             self._written(transaction, operation)
 
     def _written(
-        self, transaction: Transaction, write: ops.CommitWrite | ops.ReplaceChunk | ops.SetContents
+        self,
+        transaction: Transaction,
+        write: ops.CommitWrite | ops.ReplaceChunk | ops.SetContents | ops.SetAttributes,
     ) -> None:
         now_ns = transaction.now_ns
-        if type(write) is ops.ReplaceChunk and not write.index:  # a snapshot has the old head
+        is_in_snapshot = type(write) is ops.ReplaceChunk and not write.index
+        if self._destroys or is_in_snapshot:
             self._fresh.pop(write.inode)
         creator, created_ns = self._fresh.get(write.inode) or (0, 0)
         if creator == transaction.sender and now_ns - created_ns < FRESH_NS:
             return
         if write.caller and now_ns - (self.ignored.get(write.inode) or 0) > WINDOW_NS:
-            self._actor(transaction, write.caller).add(write.inode, Suspect(now_ns))
+            suspect = self._suspect(transaction, now_ns)
+            self._actor(transaction, write.caller).add(write.inode, suspect)
 
     # -- names
 
@@ -172,26 +207,32 @@ class Suspects:
         self._arrived(transaction, made.caller, (made.parent, made.name))
 
     def _renamed(self, transaction: Transaction, rename: ops.Rename) -> None:
-        name = rename.new_parent, rename.new_name
-        if rename.parent == rename.new_parent and has_added_ending(rename.name, rename.new_name):
-            self._add(transaction, rename.caller, name, transaction.now_ns, rename.name)
+        name, now_ns = (rename.new_parent, rename.new_name), transaction.now_ns
+        if is_document(rename.name):
+            self._vacated.put((rename.parent, rename.name), (now_ns, b""))
+            if not is_document(rename.new_name) and (inode := inode_at(self._tables, *name)):
+                self.renamed.put(inode, (rename.name, name))
+        if is_ransom_name(rename.name, rename.new_name):
+            self._add(transaction, rename.caller, name, now_ns, original=rename.name)
         else:
-            self._unlinked(transaction, rename)
             self._arrived(transaction, rename.caller, name)
 
     def _arrived(self, transaction: Transaction, caller: Credentials, name: Name) -> None:
-        if vacated_ns := self._vacated.pop(name):
-            self._add(transaction, caller, name, vacated_ns)
-        elif original := original_of(name[1]):
-            self._beside.put((name[0], original), (name[1], transaction.now_ns))
-            if vacated_ns := self._vacated.get((name[0], original)):
-                self._add(transaction, caller, name, vacated_ns, original)
+        vacated_ns, original = self._vacated.pop(name) or (0, b"")
+        if transaction.now_ns - vacated_ns < WINDOW_NS:
+            self._add(transaction, caller, name, vacated_ns, original)
+        else:
+            actor = self._actor(transaction, caller)
+            actor.added.append(name)
+            actor.has_news |= bool(actor.removed)
 
-    def _unlinked(self, transaction: Transaction, gone: ops.Unlink | ops.Rename) -> None:
+    def _unlinked(self, transaction: Transaction, gone: ops.Unlink) -> None:
         if is_document(gone.name):
-            self._vacated.put((gone.parent, gone.name), transaction.now_ns)
-            if beside := self._beside.pop((gone.parent, gone.name)):
-                self._add(transaction, gone.caller, (gone.parent, beside[0]), beside[1], gone.name)
+            name = gone.parent, gone.name
+            self._vacated.put(name, (transaction.now_ns, b""))
+            actor = self._actor(transaction, gone.caller)
+            actor.removed.append(self._suspect(transaction, transaction.now_ns, name))
+            actor.has_news |= bool(actor.added)
 
     def _add(
         self,
@@ -201,19 +242,33 @@ class Suspects:
         at_ns: int,
         original: bytes = b"",
     ) -> None:
-        if transaction.now_ns - at_ns < WINDOW_NS and (inode := inode_at(self._tables, *name)):
-            self._actor(transaction, caller).add(inode, Suspect(at_ns, name, original))
+        if inode := inode_at(self._tables, *name):
+            suspect = self._suspect(transaction, at_ns, name, original)
+            self._actor(transaction, caller).add(inode, suspect)
 
-    def _actor(self, transaction: Transaction, caller: Credentials) -> Actor:
+    def _suspect(
+        self, transaction: Transaction, at_ns: int, name: Name | None = None, original: bytes = b""
+    ) -> Suspect:
+        source = self._source(transaction)
+        return Suspect(source, at_ns, self._monotonic(), name, original, self._destroys)
+
+    def _source(self, transaction: Transaction) -> Source:
         session = transaction.sender
-        uid = caller.origin[0] if caller.origin and caller.origin[0] != NOBODY else transaction.uid
-        actor = self.actors.get((session, uid))
-        if actor is None:  # the session may be over when its suspects are examined
+        source = self._sources.get(session)
+        if source is None:  # the session may be over when its suspects are examined
             known = transaction.find_session(session)
             credential = credentials.of_session(self._tables, session)
             client = known.client if known else ""
             if credential:
                 client = f"credential {credential.name}: {client}"
-            actor = Actor(session, client, credential.volume if credential else 0, uid)
-            self.actors.put((session, uid), actor)
+            source = Source(session, client, credential.volume if credential else 0)
+            self._sources.put(session, source)
+        return source
+
+    def _actor(self, transaction: Transaction, caller: Credentials) -> Actor:
+        uid = caller.origin[0] if caller.origin and caller.origin[0] != NOBODY else transaction.uid
+        who = self._source(transaction).volume, uid
+        actor = self.actors.get(who)
+        if actor is None:
+            self.actors.put(who, actor := Actor(*who))
         return actor

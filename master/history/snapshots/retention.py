@@ -6,10 +6,11 @@ includes those of schedules that have ended.
 
 A program that destroys files by rewriting them fills the disks, too. So it must not be able to
 evict the snapshots from before it began. These stay: all of the last day, the newest one
-before that, and the newest one of each schedule.
+before that, and of each schedule the newest one and the *fallback* (`_fallbacks`).
 
-Snapshots of a schedule with `if_changed` are an extra for which nobody has planned space. They are
-evicted first, however young (*thinning*). They expire by age, too, as do those with an occasion.
+Snapshots of a schedule with `if_changed` are an extra for which nobody has planned space. All but
+the fallback are evicted first, however young (*thinning*). They expire by age, too, as do those
+with an occasion.
 A snapshot that a rewind or an alert protects is never chosen (`master.state._occasions`).
 """
 
@@ -22,6 +23,7 @@ from itertools import islice, takewhile
 from dfs.messages.trash import Eviction
 from dfs.namespace.records import Extent
 from dfs.namespace.tables import EXTENTS
+from master.history.snapshots._fallbacks import fallbacks
 from master.history.trash_limits import TrashLimits
 from master.shared import Shared
 from master.state import _occasions, past, queries, snapshots
@@ -153,6 +155,8 @@ class Retention:
         found = sorted(one for every_s in thinned for one in self.scheduled().get(every_s, ()))
         found += sorted((*old[:-1], *(one for one in occasional if one.taken_ns < before_ns)))
         staying = newest | _occasions.protected(self._tables, now_ns)
+        every = (one for its in self.scheduled().values() for one in its)
+        staying |= {one.number for one in fallbacks(every, now_ns)}
         return [record for record in found if record.number not in staying]
 
     def evictable(self, reason: Eviction) -> Record | None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import errno
 import logging
 import math
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import count, islice
@@ -79,6 +80,8 @@ JOBS_MAX = 64  # snapshots that are asked for, or whose outcome nobody has fetch
 VOLUME_GAP_S = 10.0  # between the snapshots that one volume asks for; each pauses all writers
 _VOLUME_JOBS_MAX = 4  # unfinished ones of all volumes
 _OF_VOLUMES_MAX = 1000  # snapshots that all volumes together have asked for
+_OF_ONE_VOLUME_MAX = 64  # a credential can claim to be any number of people
+_OF_PEOPLE_MAX = 4000  # snapshots before the rewinds of all clients with the cluster key
 
 
 @dataclass(slots=True)
@@ -110,6 +113,8 @@ class SnapshotService:
         self._retry_at = 0.0  # monotonic
         self._alert_retry_at = 0.0
         self._volume_turns = LruCache[int, float](most_entries=_OF_VOLUMES_MAX)  # monotonic
+        # By session and uid: when that person has last begun a rewind.
+        self.rewinding = LruCache[tuple[int, int], int](most_entries=_OF_VOLUMES_MAX)
         self.on_look: Callable[[], None] = lambda: None  # at least every `LOOK_S`
         self._timetable, self._meter = Timetable(shared), shared.meter
         self._meter.schedule_problem = ""
@@ -154,14 +159,18 @@ class SnapshotService:
         turn_at = self._volume_turns.get(volume) or -math.inf
         return running < _VOLUME_JOBS_MAX and self._env.clock.monotonic() >= turn_at
 
-    def _must_allow_rewind(self, volume: int) -> None:
+    def _must_allow_rewind(self, volume: int, person: int) -> None:
+        """At a limit of all people the rewind is refused, since it must not displace another's."""
         _occasions.must_have_level(self._tables)
         mirror.must_be_writable(self._tables)
-        kept = {one.volume: len(its) for one, its in self._retention.occasional().items()}
-        kept.pop(0, None)
-        adds_one = volume and kept.get(volume, 0) < _occasions.limit_of(volume)
-        if adds_one and sum(kept.values()) >= _OF_VOLUMES_MAX:
-            raise busy(f"volumes have {_OF_VOLUMES_MAX} snapshots of rewinds")
+        occasional, kept = self._retention.occasional(), Counter[int]()
+        for occasion, records in occasional.items():
+            kept[occasion.volume] += len(records)
+        own = occasional.get(_occasions.Occasion(BEFORE_REWIND, volume, person), ())
+        is_full = kept[volume] >= (_OF_ONE_VOLUME_MAX if volume else _OF_PEOPLE_MAX)
+        is_full |= bool(volume) and kept.total() - kept[0] >= _OF_VOLUMES_MAX
+        if is_full and len(own) < _occasions.limit_of(volume):
+            raise busy("there are too many snapshots of rewinds; an operator can remove old ones")
         if volume:
             self._must_have_space()
 
@@ -172,7 +181,7 @@ class SnapshotService:
     def _begin(self, message: CreateSnapshot, volume: int) -> _Job:
         self._must_be_possible()
         if message.rewinds_to is not None:
-            self._must_allow_rewind(volume)
+            self._must_allow_rewind(volume, message.person)
         if len(self._jobs) >= JOBS_MAX:
             self._jobs = {token: job for token, job in self._jobs.items() if job.outcome is None}
         if len(self._jobs) >= JOBS_MAX:
@@ -293,7 +302,14 @@ class SnapshotService:
         name = command.occasion.encode() + b"-" + self.name_for_now()
         if shard := shards.own(self._tables):  # equal names in two shards mean one snapshot (S9)
             name += b"-shard%d" % shard
-        return self._unused(command.name or name)
+        return self._unused(command.name) if command.name else self._next_of(name)
+
+    def _next_of(self, stem: bytes) -> bytes:
+        """Number the snapshots of one minute. An undo must not reach a later one by its name."""
+        recent = islice(snapshots.up_to(self._tables), JOBS_MAX)
+        last = next((one.name for one in recent if one.name.startswith(stem)), b"")
+        number = last.removeprefix(stem + b"-")
+        return self._unused(stem, first=int(number) + 1 if number.isdigit() else 1)
 
     def _check_name(self, name: bytes) -> None:
         if snapshots.by_name(self._tables, name) is not None:
@@ -313,9 +329,9 @@ class SnapshotService:
             name_at(now_ns - (now_ns - schedule.due_ns) % (schedule.every_s * 10**9))
         )
 
-    def _unused(self, stem: bytes) -> bytes:
+    def _unused(self, stem: bytes, first: int = 1) -> bytes:
         """Return that name, with a number after it if it is taken."""
-        suffixes = (b"-%d" % number if number > 1 else b"" for number in count(1))
+        suffixes = (b"-%d" % number if number > 1 else b"" for number in count(first))
         names = (stem[: NAME_MAX_BYTES - len(suffix)] + suffix for suffix in suffixes)
         return next(name for name in names if snapshots.by_name(self._tables, name) is None)
 
@@ -381,11 +397,15 @@ class SnapshotService:
         """A volume's request ends no silent client's session: it waits as a schedule does."""
         command = TakeSnapshot(message.name, 0, message.token)
         if message.rewinds_to is not None:
-            command = replace(command, occasion=BEFORE_REWIND, volume=job.volume)
+            about = {"volume": job.volume, "person": message.person}
+            command = replace(command, occasion=BEFORE_REWIND, **about)
         if message.rewinds_to:
             await commit(self._leases, ProtectSnapshot(message.rewinds_to, job.volume))
         patience_s = self._limits.session_ttl_s if job.volume else self._limits.hand_over_s
-        return await self._take(job.taking, command, patience_s)
+        taken = await self._take(job.taking, command, patience_s)
+        if message.rewinds_to is not None:
+            self.rewinding.put((message.session, message.person), taken.taken_ns)
+        return taken
 
     def wake(self) -> None:
         """An alert was raised or dismissed."""

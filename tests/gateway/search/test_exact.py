@@ -293,7 +293,7 @@ def test_bad_queries_and_cursors_are_explained(tmp_path: Path) -> None:
         cursor = (await ann.good("GET", find(limit=1)))["next_cursor"]
         for target, status, text in (
             (find(tags="a=b"), 400, "no parameter 'tags'"),
-            ("search?tag=a", 400, "does not take `tag`"),
+            ("search?tag=a", 400, "no parameter 'tag'"),
             (find(tag="=b"), 400, "is empty"),
             (find(meta=""), 400, "is empty"),
             (find(tag=["a"] * 33), 400, "too many"),

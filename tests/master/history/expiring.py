@@ -22,10 +22,13 @@ async def listed(client: Client) -> list[Snapshot]:
     return list((await snapshots.listed(client)).snapshots[::-1])
 
 
-async def before_rewind(client: Client, target: int | None, name: bytes = b"") -> Snapshot:
+async def before_rewind(
+    client: Client, target: int | None, name: bytes = b"", person: int = 0
+) -> Snapshot:
     token = 1 + int.from_bytes(client.shared.env.random.token(7))
+    asked = CreateSnapshot(token, name, target, person, client.session)
     while True:
-        if taken := (await client.cluster_call(CreateSnapshot(token, name, target))).snapshot:
+        if taken := (await client.cluster_call(asked)).snapshot:
             return taken
 
 

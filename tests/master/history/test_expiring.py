@@ -6,7 +6,7 @@ import errno
 
 import pytest
 
-from dfs.admin import master_health
+from dfs.admin import master_health, service_health
 from dfs.client import snapshots
 from dfs.client.trash import TrashCan
 from dfs.config import ChunkserverLimits
@@ -19,6 +19,7 @@ from dfs.namespace.paths import HIDDEN
 from dfs.upgrade.levels import REWIND, SHARDS
 from master.access import space
 from master.history.snapshots import retention, service
+from master.history.snapshots._fallbacks import fallbacks
 from master.state import _occasions
 from master.state import snapshots as state
 from master.state.commands import ProtectSnapshot, RaiseLevel, SkipSnapshot, TakeSnapshot
@@ -154,7 +155,7 @@ async def hold_in_hourly_ones(rig: Rig, size_bytes: int, hours: int) -> None:
     await put(rig.client, rig.ours, b"old", content(1, size_bytes))
     for hour in range(hours):
         await put(rig.client, rig.ours, b"%d" % hour)
-        await next_hour(rig.client)
+        await next_hour(rig.client, keep=25)
     await discard(rig.client, rig.ours, b"old")
     await TrashCan(rig.client, ROOT).empty(None)
 
@@ -164,6 +165,7 @@ FULL = "No space left|the request names|removed early|to be resynced|has no repl
 
 @case(logs=FULL, knobs=SLOW)
 async def test_a_days_snapshots_are_thinned_before_a_writer_is_refused(rig: Rig):
+    fallback = await next_hour(rig.client, keep=25)
     await hold_in_hourly_ones(rig, 4 * MIB, 24)
     rig.cluster.leadership().access.space.thins_snapshots = bool  # only the writer asks
     for server in rig.cluster.storing:
@@ -172,6 +174,48 @@ async def test_a_days_snapshots_are_thinned_before_a_writer_is_refused(rig: Rig)
     await put(rig.client, ROOT_INODE, b"new", content(2, MIB))
     [note] = master_health._evictions(await rig.client.cluster_call(GetClusterStatus()))
     assert "24 snapshots" in note.text
+    assert await listed(rig.client) == [fallback]
+
+
+@case(logs=FULL, knobs=SLOW)
+async def test_a_writer_is_refused_before_the_last_good_one_goes(rig: Rig):
+    await hold_in_hourly_ones(rig, 4 * MIB, 2)
+    fallback, _ = await listed(rig.client)
+    for server in rig.cluster.storing:
+        rig.cluster.world.disk(server).capacity_bytes = ChunkserverLimits().reserve_bytes + 4 * MIB
+    await eventually(rig, rig.cluster.leadership().trash.lacks_space)
+    assert await outcome(put(rig.client, ROOT_INODE, b"new", content(2, MIB))) == "ENOSPC"
+    assert (await listed(rig.client))[0] == fallback
+    [note] = service_health.of_alerts(await rig.client.cluster_call(GetClusterStatus()))
+    assert note.code == "SNAPSHOTS_KEPT"
+    assert fallback.name.decode() in note.text
+
+
+def test_the_fallback_is_the_newest_one_of_an_hour_ago_or_else_the_oldest():
+    def chosen(*minutes_ago: int, every_s: int = 60) -> list[int]:
+        records = [
+            state.Record(ago, -ago * 60 * 10**9, 0, 0, every_s, 0, True, b"n")
+            for ago in minutes_ago
+        ]
+        return [one.number for one in fallbacks(records, now_ns=0)]
+
+    assert chosen(1, 59, 60, 61) == [60]
+    assert chosen(1, 30, 59) == [59]
+    assert chosen(90, 200) == [90]
+    assert chosen(1, 90, every_s=0) == []
+
+
+@case(constants=((_occasions, "KEPT_MAX", 1), (service, "_OF_PEOPLE_MAX", 3)), knobs=SLOW)
+async def test_only_a_persons_own_rewinds_displace_their_undo(rig: Rig):
+    hers, names = await before_rewind(rig.client, 0, person=1), []
+    for _ in range(3):
+        names.append((await before_rewind(rig.client, 0, person=2)).name)
+        await eventually(rig, lambda: state.count_shown(rig.tables) == 2)
+    assert [one.name for one in await listed(rig.client)] == [hers.name, names[-1]]
+    assert len(set(names)) == 3
+    await before_rewind(rig.client, 0, person=3)
+    assert await outcome(before_rewind(rig.client, 0, person=4)) == "EBUSY"
+    await before_rewind(rig.client, 0, person=1)
 
 
 def test_they_block_no_volume(tmp_path, expected_logs, monkeypatch):
@@ -179,6 +223,7 @@ def test_they_block_no_volume(tmp_path, expected_logs, monkeypatch):
 
     async def scenario(rig: Rig):
         leadership = rig.cluster.leadership()
+        await next_hour(rig.client)  # the fallback
         await take(rig.client, b"lasting")
         await discard(rig.client, rig.theirs, b"secret")
         await hold_in_hourly_ones(rig, len(LARGE), 2)
@@ -187,7 +232,7 @@ def test_they_block_no_volume(tmp_path, expected_logs, monkeypatch):
         assert found[rig.ours].thinnable_bytes == found[rig.ours].total_bytes > 0
         assert found[rig.theirs].thinnable_bytes == 0 < found[rig.theirs].total_bytes
         monkeypatch.setattr(space.SpaceGuard, "_size_max", lambda _: 1)
-        await eventually(rig, lambda: state.count_shown(rig.tables) == 1)
+        await eventually(rig, lambda: state.count_shown(rig.tables) == 2)
         assert not leadership.access.space.blocked_count()
 
     play(tmp_path, scenario, knobs=SLOW)

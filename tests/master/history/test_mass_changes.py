@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gzip
+
 import pytest
 
 from dfs.admin._alerts import of_all_shards
@@ -12,7 +14,7 @@ from dfs.messages._alerts import Alert
 from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT, Credentials
 from dfs.messages.credentials import Role
-from dfs.messages.operations import Rename, SetXattr, Unlink
+from dfs.messages.operations import Keep, Rename, SetAttributes, SetXattr, Unlink
 from dfs.messages.snapshots import ON_ALERT
 from dfs.namespace.paths import HIDDEN
 from dfs.namespace.rights import S3_RECORD
@@ -39,6 +41,8 @@ RAISED = "mass change of"
 def few_files_are_enough(monkeypatch):
     monkeypatch.setattr(service, "SUSPICIOUS_FILES", FILES)
     monkeypatch.setattr(snapshot_service, "LOOK_S", 1.0)
+    monkeypatch.setattr(service, "ROUND_S", 0.5)
+    monkeypatch.setattr(service, "SETTLED_S", 0.5)
 
 
 async def documents(client, top: int, ending: bytes = b".docx") -> list[tuple[int, bytes, int]]:
@@ -58,8 +62,8 @@ async def overwrite(client, folder, name, size, data=NOISE):
     await put(client, folder, name, data[:size], caller=ANN)
 
 
-async def write_beside(client, folder, name, size, ending=b".id-7.[a@b.cc].crypt"):
-    await overwrite(client, folder, name + ending, size)
+async def write_beside(client, folder, name, size, ending=b".id-7.[a@b.cc].x", data=NOISE):
+    await overwrite(client, folder, name + ending, size, data)
     await client.perform(Unlink(folder, name, ANN))
 
 
@@ -82,6 +86,34 @@ async def rename_and_save(client, folder, name, size):
 async def remove_and_write_beside(client, folder, name, size):
     await client.perform(Unlink(folder, name, ANN))
     await overwrite(client, folder, name + b".locked", size)
+
+
+async def finish_upload(client, folder, name, _size):
+    await client.perform(Rename(folder, name, folder, name.removesuffix(b".partial"), 0, ANN))
+
+
+async def overwrite_and_rename(client, folder, name, size):
+    await overwrite(client, folder, name, size)
+    await client.perform(Rename(folder, name, folder, name.replace(b"docx", b"x7"), 0, ANN))
+
+
+async def write_under_another_ending(client, folder, name, size):
+    await overwrite(client, folder, name.replace(b"docx", b"enc"), size)
+    await client.perform(Unlink(folder, name, ANN))
+
+
+async def write_under_a_random_name(client, folder, name, size):
+    await overwrite(client, folder, name.hex().encode(), size + 16, NOISE * 2)
+    await client.perform(Unlink(folder, name, ANN, keep=int(Keep.ALONE)))
+
+
+async def overwrite_the_end(client, folder, name, size):
+    await overwrite(client, folder, name, size, TEXT[: size - 1000] + NOISE if size > 99 else NOISE)
+
+
+async def truncate(client, folder, name, _size):
+    inode = (await client.lookup(folder, name)).inode
+    await client.perform(SetAttributes(inode, ANN, size_bytes=0))
 
 
 async def examined(rig, client, cluster=None) -> list[Alert]:
@@ -107,6 +139,11 @@ async def examined(rig, client, cluster=None) -> list[Alert]:
         remove_first,
         rename_and_save,
         remove_and_write_beside,
+        overwrite_and_rename,
+        write_under_another_ending,
+        write_under_a_random_name,
+        overwrite_the_end,
+        truncate,
     ],
 )
 def test_an_alert_names_client_user_folder_and_the_snapshot_before(tmp_path, expected_logs, damage):
@@ -138,7 +175,10 @@ async def test_ordinary_work_raises_none(rig: Rig):
             (b"edited", b".docx", overwrite, TEXT[1:]),
             (b"database", b".ibd", overwrite),
             (b"rotated", b".log", rename, b".2027-01-01"),
-            (b"compressed", b".csv", write_beside, b".1.gz"),
+            (b"compressed", b".csv", write_beside, b".1.gz", gzip.compress(NOISE)),
+            (b"converted", b".wav", write_beside, b".mp3", b"ID3" + NOISE),
+            (b"imported", b".json", rename, b".imported"),
+            (b"uploaded", b".crypt.partial", finish_upload),
             (b"sealed", b".pdf", save_over, b'{"sealed":{}}'),
             (HIDDEN, b".json", overwrite),
         ):
@@ -157,7 +197,7 @@ async def test_a_rewind_to_the_damage_raises_none(rig: Rig):
     damaged = await take(client, b"damaged")
     for folder, name, _ in files:
         await client.perform(Rename(folder, name, folder, name.removesuffix(b".locked"), 0, ANN))
-    await before_rewind(client, damaged.number)
+    await before_rewind(client, damaged.number, person=ANN.uid)
     for folder, name, size in files:
         await rename(client, folder, name.removesuffix(b".locked"), size)
     assert not await examined(rig, client)
@@ -176,7 +216,10 @@ async def test_it_grows_under_the_next_leader_and_protects_until_it_is_dismissed
     await examined(rig, client)
     await next_hour(client, keep=1)
     [finding] = of_alerts(await client.cluster_call(GetClusterStatus()))
-    assert f"`dfs rewind '/ours/our files' --to {before.name.decode()}`" in finding.text
+    assert (
+        f"`dfs rewind '/ours/our files' --to {before.name.decode()} --remove-only 1001`"
+        in finding.text
+    )
     await make_credential(rig.cluster, client, "operator", role=Role.OPERATOR)
     async with limited_client(rig.cluster, "operator") as operator:
         status = await operator.cluster_call(GetClusterStatus())

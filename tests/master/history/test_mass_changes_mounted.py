@@ -76,7 +76,10 @@ def test_only_the_destroyed_files_are_in_the_alert(
             file.write(noise)
     cluster.until(lambda: any(one["files"] >= FILES for one in alerts()))
     [alert] = alerts()
-    assert (alert["files"], alert["command"]) == (FILES, "dfs rewind /offers --to before")
+    assert (alert["files"], alert["command"]) == (
+        FILES,
+        "dfs rewind /offers --to before --remove-only 0",
+    )
     for shown in (dfs(cluster, "status"), dfs(cluster, "snapshot", "alerts")):
         assert alert["command"] in shown
         assert alert["client"] in shown

@@ -11,6 +11,7 @@ from dfs.client._alerts import dismiss
 from dfs.client.shards.clients import naming_shard
 from dfs.client.tree import naming
 from dfs.config import units
+from dfs.gateway.accounts.accounts import Names
 from dfs.gateway.web.admin.frame import Action, Page, Root, Values, number, parsed, shard_client
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.errors import invalid
@@ -28,7 +29,11 @@ async def _snapshots(call: Call) -> Values:
     newest = sorted(found.snapshots, key=lambda one: -one.taken_ns)
     shown = [(os.fsdecode(one.name), one) for one in newest[:SHOWN]]
     raised = await of_all_shards(call.parts.client, lambda _: None)
-    alerts = [(id, what_happened(one), remedy(one)) for id, one in raised.items()]
+    names = Names(call.parts.accounts)
+    alerts = [
+        (id, what_happened(one, await names.of(one.uid, one.began_ns)), remedy(one))
+        for id, one in raised.items()
+    ]
     return {
         "snapshots": shown,
         "count": len(newest),

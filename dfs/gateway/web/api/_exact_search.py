@@ -1,17 +1,17 @@
 """The calls of the exact search. `dfs.gateway.search._exact` does the work, and checks the rights.
 
-They have addresses of their own, and refuse unknown parameters. So no gateway, older or newer,
+They have addresses of their own, and unknown parameters are refused. So no gateway, older or newer,
 answers a query of which it has ignored a filter.
 """
 
 from __future__ import annotations
 
 import errno
-from collections.abc import Collection, Sequence
-from datetime import UTC
+from collections.abc import Sequence
+from datetime import datetime
 from urllib.parse import parse_qsl, quote
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from dfs._search_query import (
     PAGE_MAX,
@@ -19,7 +19,6 @@ from dfs._search_query import (
     QueryError,
     SearchKind,
     SearchQuery,
-    nanoseconds_of,
 )
 from dfs.client import origin
 from dfs.config import units
@@ -27,7 +26,7 @@ from dfs.daemon import memory_budget
 from dfs.gateway.accounts._owners import uid_of
 from dfs.gateway.common.rights import Finder, Node
 from dfs.gateway.search._exact import ExactSearcher, Page, finder_with
-from dfs.gateway.web.api import posix
+from dfs.gateway.web.api import _query_times, posix
 from dfs.gateway.web.api.files import all_described
 from dfs.gateway.web.api.schemas import File, claimed_for
 from dfs.gateway.web.api.search import FOUND, tops_of
@@ -37,20 +36,22 @@ from dfs.gateway.web.folders import must_be_folder
 from dfs.namespace.permissions import EXECUTE
 
 NOBODY = -1
-SHOWN_LETTERS = 40  # of an unknown parameter
 
 
 class FoundFiles(Struct):
     """A page of hits. Repeat the query with `next_cursor` as `cursor`, until that is null.
 
     Unless it is `complete`, the index was behind for this page or an earlier one, so files may be
-    missing. `snippets` has a piece of text for the ids of hits in contents.
+    missing. `snippets` has a piece of text for the ids of hits in contents. `since` and `before`
+    are as they were understood: send these for the next page in place of a time such as `2h`.
     """
 
     files: list[File]
     next_cursor: str | None
     complete: bool
     snippets: dict[str, str]
+    since: datetime | UnsetType = UNSET
+    before: datetime | UnsetType = UNSET
 
 
 class FoundPaths(Struct):
@@ -60,10 +61,11 @@ class FoundPaths(Struct):
     paths: list[str]
     next_cursor: str | None
     complete: bool
+    since: datetime | UnsetType = UNSET
+    before: datetime | UnsetType = UNSET
 
 
 async def find(call: Call) -> FoundFiles:
-    _refuse_unknown(call, _BY_ID)
     tops, shared = await tops_of(call)
     if call.request.query.get("under"):
         must_be_folder(tops[0]).caller_for(EXECUTE)
@@ -72,11 +74,10 @@ async def find(call: Call) -> FoundFiles:
     snippets = {str(one.inode): one.snippet for one in page.matches if one.snippet}
     for inode in snippets:
         origin.note_read(int(inode), "a search's snippet")
-    return FoundFiles(files, page.cursor, page.is_complete, snippets)
+    return FoundFiles(files, page.cursor, page.is_complete, snippets, *_times(call))
 
 
 async def find_by_path(call: Call) -> FoundPaths:
-    _refuse_unknown(call, _BY_PATH)
     top = must_be_folder(await posix.node_at_path(call))
     top.caller_for(EXECUTE)
     finder = finder_with(call.parts.client, call.parts.ancestries, top.rights)
@@ -84,7 +85,13 @@ async def find_by_path(call: Call) -> FoundPaths:
     nodes = [one.node for one in page.matches]
     memory_budget.take(sum(claimed_for(node.path) for node in nodes))
     paths = [quote(node.path) for node in nodes]
-    return FoundPaths(await posix.as_inodes(call, nodes), paths, page.cursor, page.is_complete)
+    return FoundPaths(
+        await posix.as_inodes(call, nodes), paths, page.cursor, page.is_complete, *_times(call)
+    )
+
+
+def _times(call: Call) -> tuple[datetime | UnsetType, datetime | UnsetType]:
+    return _query_times.understood(call, "since"), _query_times.understood(call, "before")
 
 
 async def _page(call: Call, finder: Finder, tops: Sequence[Node], shared: Sequence[Node]) -> Page:
@@ -116,13 +123,6 @@ def _refusal(error: QueryError) -> WebError:
     return invalid(message, help)
 
 
-def _refuse_unknown(call: Call, known: Collection[str]) -> None:
-    for name in call.request.query:
-        if name not in known:
-            text = f"A search has no parameter {name[:SHOWN_LETTERS]!r}."
-            raise invalid(text, f"Use {', '.join(known)}.")
-
-
 async def _uid(call: Call, owner: str | None) -> int | None:
     """Who cannot list the accounts does not learn here whether one exists."""
     accounts, principal = call.parts.accounts, call.principal
@@ -142,8 +142,8 @@ def _query(call: Call) -> SearchQuery:
         metadata=_conditions(call, "meta"),
         min_bytes=_size(call, "min_size"),
         max_bytes=_size(call, "max_size"),
-        since_ns=_time_ns(call, "since"),
-        before_ns=_time_ns(call, "before"),
+        since_ns=_query_times.time_ns(call, "since"),
+        before_ns=_query_times.time_ns(call, "before"),
         owner=query.get("owner"),
         kind=query.get("kind"),
     )
@@ -163,17 +163,6 @@ def _size(call: Call, parameter: str) -> int | None:
         raise invalid(f"`{parameter}` is no size.", "Write a number of bytes, or 500M.") from None
 
 
-def _time_ns(call: Call, parameter: str) -> int | None:
-    if (text := call.request.query.get(parameter)) is None:
-        return None
-    try:
-        time = units.moment(text)
-    except ValueError:
-        help = "Write 2026-03-01 or 2026-03-01T12:00:00Z, and %2B for a plus sign."
-        raise invalid(f"`{parameter}` is no time.", help) from None
-    return nanoseconds_of(time.replace(tzinfo=time.tzinfo or UTC))
-
-
 _QUERY = {
     "q": str,
     "tag": list[str],
@@ -182,6 +171,7 @@ _QUERY = {
     "max_size": int,
     "since": str,
     "before": str,
+    "zone": str,
     "owner": str,
     "kind": SearchKind,
     "limit": int,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
@@ -12,21 +11,19 @@ from dfs._rewind.activity import Activity, Counting
 from dfs._rewind.folder import Folder, RefusedError
 from dfs._rewind.rewind import Rewind, Target
 from dfs._rewind.summary import RewindSummary
-from dfs.client._alerts import open_alerts
-from dfs.client.tree import Tree
+from dfs.client._alerts import alerts_about
 from dfs.daemon import memory_budget
-from dfs.errors import ignoring
 from dfs.files.trees import Progress
 from dfs.files.user_files import CHANGE
 from dfs.gateway.accounts.accounts import Names
 from dfs.gateway.common.history import right_to_history
 from dfs.gateway.common.rights import Node
-from dfs.gateway.web._rewind_records import GatewayRecords, suspect_named
+from dfs.gateway.web._rewind_records import GatewayRecords, person_named, suspect_named
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.earlier_files import history_of
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.jobs import RewindOrder
-from dfs.messages.common import ROOT
+from dfs.messages._alerts import Alert
 
 NAME_BYTES = 2 * memory_budget.ENTRY_BYTES  # it is held for both sides
 
@@ -38,18 +35,18 @@ async def activity(call: Call) -> Activity:
         inner = await call.parts.unless_away(call.finder, volume.root)
         if inner is not None and right_to_history(inner) is not None:
             volumes.append(await _folder_of(call, inner))
-    alerts_ns = [time_ns for one in (folder, *volumes) for time_ns in await _alerts_in(one)]
+    alerts = list[Alert]()
+    for one in (folder, *volumes):
+        alerts += await alerts_about(await one.shard(), one.inode)
+    accounts, names = call.parts.accounts, Names(call.parts.accounts)
+
+    async def name_of(uid: int, time_ns: int) -> tuple[str, str]:
+        name = await names.of(uid, time_ns)
+        is_present = name == await accounts.shown(uid)
+        return name, await accounts.full_names.of(uid) if is_present else ""
+
     with _explaining():
-        return await Counting(folder, volumes, Names(call.parts.accounts).of).run(alerts_ns)
-
-
-async def _alerts_in(folder: Folder) -> list[int]:
-    shard, times_ns = await folder.shard(), list[int]()
-    for alert in await open_alerts(shard):
-        with ignoring(errno.ENOENT):
-            if await Tree(shard, ROOT).is_within(alert.folder, folder.inode):
-                times_ns += (alert.began_ns, alert.last_ns)
-    return times_ns
+        return await Counting(folder, volumes, name_of).run(alerts)
 
 
 async def rewind(
@@ -67,6 +64,7 @@ async def rewind(
             snapshot=None if order.snapshot is None else bytes_of(order.snapshot),
             time_ns=None if order.time is None else _nanoseconds(order.time),
             suspect=None if order.by is None else await suspect_named(parts.accounts, order.by),
+            remove_only=await person_named(parts.accounts, order.remove_only or None),
         )
         work = Rewind(folder, target, records, limit=order.limit)
         summary = await work.preview()

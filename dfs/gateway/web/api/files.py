@@ -7,15 +7,16 @@ from collections.abc import Sequence
 from datetime import datetime
 from urllib.parse import quote
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from dfs.errors import os_failure
 from dfs.files.user_files import CHANGE
 from dfs.gateway.common.ancestors import Step
 from dfs.gateway.common.encrypted_folders import EncryptedFolders
+from dfs.gateway.common.history import right_to_history
 from dfs.gateway.common.rights import Node, check_name
 from dfs.gateway.web import folders, team_moves
-from dfs.gateway.web.api.schemas import File, shown
+from dfs.gateway.web.api.schemas import File, shown, time_of
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.errors import WebError
 from dfs.gateway.web.saving import nanoseconds
@@ -34,10 +35,14 @@ class Ancestors(Struct):
 
 
 class Children(Struct):
-    """A page of a folder. `next` is the next page's `after`, percent-encoded; null at the end."""
+    """A page of a folder. `next` is the next page's `after`, percent-encoded; null at the end.
+
+    `mass_change_at` is when one began in this folder, while its alert is open.
+    """
 
     files: list[File]
     next: str | None
+    mass_change_at: datetime | UnsetType = UNSET
 
 
 class NewFolder(Struct, forbid_unknown_fields=True):
@@ -101,7 +106,9 @@ async def children(call: Call) -> Children:
     for node in found:
         call.parts.ancestries.remember(node.inode, folder.inode, node.name)
     following = None if ends else quote(found[-1].name, safe="")
-    return Children(await all_described(call, found), following)
+    began_ns = call.parts.alerts.began_ns([step.attributes.inode for step in folder.ancestry])
+    began = time_of(began_ns) if began_ns and right_to_history(folder) else UNSET
+    return Children(await all_described(call, found), following, began)
 
 
 async def make_folder(call: Call) -> File:

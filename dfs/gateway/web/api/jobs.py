@@ -97,6 +97,10 @@ async def _check(call: Call, order: Order) -> None:
     if order.do == "rewind" and not (has_moment and len(order.files) == 1):
         text = "A rewind needs one folder and a moment."
         raise invalid(text, "Give `rewind.snapshot` or `rewind.time`.")
+    if order.rewind and order.rewind.by is not None and order.rewind.remove_only:
+        raise invalid("A rewind takes `by` or `remove_only`.", "Leave out one of them.")
+    if order.rewind and order.do != "rewind":  # its `dry_run` would be ignored
+        raise invalid("Only a rewind takes `rewind`.", "Leave it out.")
     if order.do != "restore" and not all(map(_ID.fullmatch, order.files)):
         raise invalid("One of `files` is no id.", "Use the `file_id` of each file.")
     if order.do in ("copy", "move") and order.to is None:

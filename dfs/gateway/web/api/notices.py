@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 from datetime import datetime
+from typing import Literal
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -17,7 +18,7 @@ from dfs.gateway.web.call import API, Call, Route
 class Notice(Struct):
     """`title` says what has happened, and `text` is the start of a comment or a message."""
 
-    kind: Kind
+    kind: Literal[Kind, "alert"]
     title: str
     text: str
     file_id: str
@@ -41,7 +42,7 @@ async def _shown(call: Call, inbox: Inbox) -> Notices:
     return Notices(
         [
             Notice(
-                one.kind,
+                "alert" if one.alert else one.kind,
                 one.sentence,
                 one.text,
                 str(inode),

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from datetime import UTC
+from datetime import datetime
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from dfs.client import origin
 from dfs.client.shards.isolation import has_missed
-from dfs.config import units
 from dfs.gateway.common.rights import Node
 from dfs.gateway.search.finding import KINDS, Searcher, Wanted
+from dfs.gateway.web.api import _query_times
 from dfs.gateway.web.api.files import all_described
 from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.call import API, Call, Route, bytes_of
 from dfs.gateway.web.errors import invalid
 
 FOUND, FOUND_MAX = 200, 1000
-_ONLY_EXACT = ("tag", "meta", "min_size", "max_size", "before", "cursor")
 
 
 class Found(Struct, omit_defaults=True):
@@ -31,6 +30,7 @@ class Found(Struct, omit_defaults=True):
     complete: bool
     snippets: dict[str, str] = {}
     in_contents: bool = False
+    since: datetime | UnsetType = UNSET  # as it was understood
 
 
 async def search(call: Call) -> Found:
@@ -42,7 +42,8 @@ async def search(call: Call) -> Found:
     snippets = {str(inode): text for inode, (_, text) in found.files.items() if text}
     for inode in snippets:
         origin.note_read(int(inode), "a search's snippet")
-    return Found(files, found.complete and not has_missed(), snippets, found.in_contents)
+    since = UNSET if wanted.since_ns is None else _query_times.understood(call, "since")
+    return Found(files, found.complete and not has_missed(), snippets, found.in_contents, since)
 
 
 async def tops_of(call: Call) -> tuple[list[Node], list[Node]]:
@@ -58,29 +59,25 @@ async def tops_of(call: Call) -> tuple[list[Node], list[Node]]:
 
 async def _wanted(call: Call) -> Wanted:
     query, uid = call.request.query, None
-    for name in _ONLY_EXACT:
-        if name in query:
-            raise invalid(f"This call does not take `{name}`.", f"Use {API}/find.")
     if query.get("kind", "") not in ("", *KINDS):
         raise invalid("There is no such kind.", f"Use one of {', '.join(KINDS)}.")
     if query.get("owner"):
         account = await call.parts.accounts.by_name(query["owner"])
         uid = account.uid if account else -1
-    since_ns = _time_ns(query["since"]) if query.get("since") else None
+    since_ns = _query_times.time_ns(call, "since") if query.get("since") else None
     words = bytes_of(query.get("q", "")).decode(errors="replace")
     return Wanted(
         words, call.number("limit", FOUND, FOUND_MAX), query.get("kind", ""), since_ns, uid
     )
 
 
-def _time_ns(text: str) -> int:
-    try:
-        time = units.moment(text)
-    except ValueError:
-        raise invalid("`since` is no time.", "Write 2026-03-01 or 2026-03-01T12:00:00Z.") from None
-    seconds = int(time.replace(tzinfo=time.tzinfo or UTC).timestamp())
-    return max(-(2**63), min(seconds * 10**9, 2**63 - 1))
-
-
-_QUERY = {"q": str, "under": str, "kind": str, "since": str, "owner": str, "limit": int}
+_QUERY = {
+    "q": str,
+    "under": str,
+    "kind": str,
+    "since": str,
+    "zone": str,
+    "owner": str,
+    "limit": int,
+}
 ROUTES = (Route("GET", f"{API}/search", search, "Search below a folder", Found, query=_QUERY),)

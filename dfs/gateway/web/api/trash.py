@@ -89,7 +89,7 @@ class Versions(Struct):
     versions: list[Kept]
 
 
-class Restore(Struct):
+class Restore(Struct, forbid_unknown_fields=True):
     """By default a version replaces the present file, and a deleted file needs a free name."""
 
     to: str | None = None

@@ -1,12 +1,12 @@
 // A folder's activity: its changes by the hour, as a plot and as a list from which it can be rewound.
 
 import { folderName, get } from "./api.js";
-import { button, closer, counted, dialog, fill, footer, h, timeText } from "./dom.js";
+import { button, closer, counted, dialog, fill, footer, h, Note, timeText } from "./dom.js";
 import { offerRewind } from "./rewind.js";
 
 /** @typedef {import("./api.js").Entry} Entry */
 /** @typedef {{start: string, snapshot: string, snapshot_time: string, counts: Record<string, number>, has_alert: boolean, undoes_rewind: boolean,
- *   examples: {path: string, change: string}[], actors: {person: string, device: string, by: string, operations: number}[]}} Period */
+ *   continues_alert: boolean, examples: {path: string, change: string}[], actors: {person: string, full_name: string, device: string, by: string, operations: number}[]}} Period */
 
 const HOUR_MS = 3600_000;
 const BARS_MIN = 24;
@@ -17,6 +17,19 @@ const UNUSUAL_FACTOR = 5;
 
 /** @type {(period: Period) => number} */
 const total = (period) => Object.values(period.counts).reduce((sum, count) => sum + count, 0);
+
+/** Return what warns once of a mass change, until the folder is left. @param {Entry} folder @param {AbortSignal} signal */
+export function massChangeWarner(folder, signal) {
+  let hasWarned = false;
+  return (/** @type {string} */ time) => {
+    if (hasWarned) return;
+    hasWarned = true;
+    const note = new Note();
+    const text = `Many files here were damaged from ${timeText(time)} on, as ransomware does it.`;
+    note.keep(h("span", {}, text), button("Activity", () => showActivity(folder)));
+    signal.addEventListener("abort", () => note.close());
+  };
+}
 
 /** @param {Entry} folder */
 export async function showActivity(folder) {
@@ -89,9 +102,9 @@ function plot(rows, unusual, now) {
 /** @param {Entry} folder @param {Period} period @param {boolean} isUnusual @param {HTMLDialogElement} box */
 function row(folder, period, isUnusual, box) {
   const counts = Object.entries(period.counts).map(([change, count]) => `${count.toLocaleString()} ${change}`);
-  const actors = period.actors.map(({ person, device, by }) => ({
+  const actors = period.actors.map(({ person, full_name, device, by }) => ({
     by,
-    name: device ? `${person} (${device})` : person,
+    name: (full_name || person) + (device && ` (${device})`),
   }));
   const paths = period.examples.map(({ path }) => path).join(", ");
   const rewind = () => {
@@ -107,6 +120,7 @@ function row(folder, period, isUnusual, box) {
       h("strong", {}, timeText(period.start)),
       period.undoes_rewind && " · since a rewind began",
       isUnusual && h("strong", { class: "error" }, period.has_alert ? " · Mass change" : " · Many changes"),
+      period.continues_alert && " · a mass change began earlier: rewind further down",
       h("small", {}, counts.join(", "), actors.length > 0 && ` · by ${actors.map(({ name }) => name).join(", ")}`),
       h("small", { class: "quiet" }, paths, total(period) > period.examples.length && ", …"),
     ),

@@ -80,11 +80,13 @@ export const query = (values) =>
 /** @type {(ms: number) => Promise<void>} */
 export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
-/** Yield a folder's entries page by page.
- * @param {string} id @param {AbortSignal} [signal] @returns {AsyncGenerator<Entry[]>} */
-export async function* children(id, signal) {
+/** Yield a folder's entries page by page. `onMassChange` gets the time at which one began there.
+ * @param {string} id @param {AbortSignal} [signal] @param {(time: string) => void} [onMassChange]
+ * @returns {AsyncGenerator<Entry[]>} */
+export async function* children(id, signal, onMassChange) {
   for (let after = ""; after !== null; ) {
     const page = await get(`/files/${id}/children?limit=${after ? PAGE : PAGE / 10}${after && `&after=${after}`}`, signal);
+    if (page.mass_change_at) onMassChange?.(page.mass_change_at);
     yield page.files;
     after = page.next ?? null;
   }

@@ -1,6 +1,6 @@
 // The views of files: a folder, a collection and the results of a search, with their actions.
 
-import { showActivity } from "./activity.js";
+import { massChangeWarner, showActivity } from "./activity.js";
 import { API, call, children, folderName, get, PARTIAL, present, query, Refusal, session, trail } from "./api.js";
 import { showComments } from "./comments.js";
 import { askName, byId, h, save, showingErrors, sizeText } from "./dom.js";
@@ -161,7 +161,7 @@ export async function showFolder(id, signal) {
   showCrumbs(steps);
   if (folder.is_encrypted) return showEncrypted(folder);
   if (id === session.me.home_folder_id) showPanels(signal);
-  const load = loader(id, signal);
+  const load = loader(id, signal, massChangeWarner(folder, signal));
   const watchers = [counter(signal), marker(signal)];
   list.begin({
     columns: ["Name", "Owner", "Modified", "Size"], open,
@@ -183,14 +183,14 @@ function showEncrypted(folder) {
 }
 
 /** Return what reads the folder. Of two readings at once the later one counts.
- * @param {string} id @param {AbortSignal} signal */
-function loader(id, signal) {
+ * @param {string} id @param {AbortSignal} signal @param {(time: string) => void} onMassChange */
+function loader(id, signal, onMassChange) {
   let latest = 0;
   const load = async (showsEarly = false) => {
     const [mine, rows] = [++latest, /** @type {any[]} */ ([])];
     load.running++;
     try {
-      for await (const page of children(id, signal)) {
+      for await (const page of children(id, signal, onMassChange)) {
         if (mine !== latest) return;
         rows.push(...page.map(rowOf));
         if (showsEarly && rows.length >= 2 * list.rows.size) {

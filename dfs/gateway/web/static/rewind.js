@@ -15,7 +15,7 @@ const WORDS = {
   contents: "with earlier contents",
   permissions: "with earlier permissions",
   attributes: "with earlier attributes",
-  remove: "moved to the trash",
+  remove: "removed",
 };
 
 /** Run the job, and return its summary. @param {Entry} folder @param {Target} rewind */
@@ -68,6 +68,7 @@ function described(summary) {
     h("p", {}, countsText(summary)),
     listing(counted(summary.changed, "change"), lines, summary.changed),
     skips(summary),
+    warnings(summary),
     summary.changed > 0 && h("p", { class: "quiet" }, "Nothing is destroyed: you can undo the rewind."),
   ];
 }
@@ -83,6 +84,12 @@ function countsText({ counts }) {
 function skips(summary) {
   const lines = summary.skips.map((/** @type {any} */ { path, reason }) => `${path}: ${reason}`);
   return listing(`${summary.skipped.toLocaleString()} skipped`, lines, summary.skipped, { class: "error", open: true });
+}
+
+/** @param {any} summary */
+function warnings({ warnings = [] }) {
+  const lines = warnings.map((/** @type {any} */ { path, text }) => (path === "." ? text : `${path}: ${text}`));
+  return listing(counted(lines.length, "warning"), lines, lines.length, { class: "error", open: true });
 }
 
 /** @param {string} title @param {string[]} lines the first of `count` @param {number} count */

@@ -1,0 +1,140 @@
+"""Keeps old contents from people whom their old permissions kept out (R9). Pure.
+
+It takes out of a plan what would end up readable by more people, and marks the nodes whose order
+matters while the plan is applied.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+
+from dfs._rewind.nodes import Node, Reason
+from dfs._rewind.readers import Gate, Gates, Readers, behind
+from dfs.messages.common import Attributes, Credentials
+from dfs.namespace._rewinding import can
+from dfs.namespace.permissions import READ
+from dfs.namespace.snapshot_inodes import present_of
+
+
+class Exposure:
+    """`heirs` has, by the uid of a person who has left, a file of whoever has got theirs."""
+
+    def __init__(self, caller: Credentials, heirs: Mapping[int, Attributes]) -> None:
+        self._caller, self._heirs = caller, heirs
+        self._readers = Readers(caller.uid)
+        self._within: dict[tuple[Node, bool], Gates] = {}  # by folder; True: in the end
+
+    def leave_exposed(self, nodes: Sequence[Node]) -> bool:
+        """Returns whether the plan has changed, which may expose other nodes."""
+        self._within.clear()
+        changing = [node for node in nodes if node.changes and node.target is not None]
+        for node in filter(self._is_too_open_in_trash, changing):
+            node.copy_instead()
+        exposed = dict.fromkeys(filter(self._is_exposed, changing))
+        exposed |= dict.fromkeys(self._exposed_by_links(nodes, changing))
+        for node in exposed:
+            node.leave(Reason.WOULD_OPEN)
+        return bool(exposed)
+
+    def order(self, nodes: Sequence[Node]) -> None:
+        """Mark the folders that guard old contents, and the files that must not move first."""
+        for node in (one for one in nodes if one.changes and one.target is not None):
+            if node.returns or node.crosses:
+                folder = node.folder(target=True)
+                while folder is not None and not folder.guards:
+                    folder.guards, folder = True, folder.folder(target=True)
+            if node.contents and node.place is not None and node.link_of is None:
+                node.is_restored_first = self._must_be_restored_first(node)
+
+    # -- gates
+
+    def _above(self, node: Node, *, target: bool) -> Gates:
+        """Return the gates of the folders above a node, now or in the end."""
+        unknown, top = list[Node](), node
+        while (folder := top.folder(target=target)) and (folder, target) not in self._within:
+            unknown.append(top := folder)
+        gates = self._within[folder, target] if folder else top.outer_folders
+        for folder in reversed(unknown):
+            is_known = folder.present is not None or folder.frozen is not None
+            if is_known:
+                gates = behind(gates, self._final(folder) if target else folder.known)
+            self._within[folder, target] = gates
+        return gates
+
+    def _final(self, name: Node) -> Gate:
+        node = (
+            name.link_of
+            if name.link_of and name.link_of.missed is None and not name.problem
+            else name
+        )
+        if not node.permissions or node.frozen is None:
+            return Gate.of(node.known)
+        restored = Gate.of(node.frozen)
+        return restored._replace(uid=node.known.uid) if self._caller.uid else restored
+
+    def _then(self, node: Node) -> Gates:
+        """Without a snapshot of its path, only the file's own permissions are known."""
+        above = self._above(node, target=True) if node.folders_then is None else node.folders_then
+        is_version = node.trashed is not None and not node.contents and node.folders_then is None
+        old = node.trashed.attributes if node.trashed and is_version else node.frozen
+        return tuple(map(self._handed_over, behind(above, old or node.known)))
+
+    def _handed_over(self, gate: Gate) -> Gate:
+        heir = self._heirs.get(gate.uid)
+        return gate if heir is None else gate._replace(uid=heir.uid, gid=heir.gid)
+
+    def _in_the_end(self, node: Node) -> Gates:
+        gates = behind(self._above(node, target=True), self._final(node))
+        return tuple(map(self._handed_over, gates))
+
+    def _now(self, node: Node) -> Gates:
+        return behind(self._above(node, target=False), node.known)
+
+    # -- judgements
+
+    def _is_exposed(self, node: Node) -> bool:
+        if node.is_folder and node.place is None:
+            return False  # it arrives empty
+        are_more, then, after = self._readers.are_more, self._then(node), self._in_the_end(node)
+        if node.trashed and node.place and are_more(self._now(node), than=then):
+            return True  # a version returns under the file's present name
+        return are_more(after, than=then) and (
+            node.returns or are_more(after, than=self._now(node))
+        )
+
+    def _is_too_open_in_trash(self, node: Node) -> bool:
+        """Whether it was opened after the snapshot. A copy has the old permissions at once."""
+        if node.place is not None or node.trashed is None or node.frozen is None or node.is_folder:
+            return False
+        is_own = present_of(node.frozen.inode) == node.known.inode
+        is_whole = node.contents or node.frozen.data_version == node.known.data_version
+        if not (is_own and is_whole and can(node.frozen, self._caller, READ)):
+            return False
+        if node.frozen.uid != node.known.uid and not node.permissions:
+            return False  # it was handed over
+        arriving = behind(self._above(node, target=True), node.known)
+        return self._readers.are_more(arriving, than=self._then(node))
+
+    def _exposed_by_links(self, nodes: Sequence[Node], changing: list[Node]) -> Iterator[Node]:
+        """A file that is rewritten in place shows its contents under the names that stay, too."""
+        rewritten = {one.known.inode: one for one in changing if one.in_place and one.contents}
+        staying = defaultdict[int, list[Node]](list)
+        for node in nodes if rewritten else ():
+            if node.present is not None and node.place is not None and node.problem:
+                staying[node.present.inode].append(node)
+        for inode, file in rewritten.items():
+            for name in staying[inode]:
+                after = behind(self._above(name, target=True), self._final(file))
+                then = self._then(name if name.frozen else file)
+                if self._readers.are_more(after, than=then):
+                    yield file
+
+    def _must_be_restored_first(self, node: Node) -> bool:
+        """Whether its target is too open for its present contents, and its place is safe."""
+        are_more = self._readers.are_more
+        moved = behind(self._above(node, target=True), node.known)
+        restored = behind(self._above(node, target=False), self._final(node))
+        return are_more(moved, than=self._now(node)) and not are_more(
+            restored, than=self._then(node)
+        )

@@ -1,0 +1,239 @@
+"""Old contents never become readable by somebody whom their old permissions kept out (R9)."""
+
+from __future__ import annotations
+
+import stat
+from itertools import chain, combinations, product
+from random import Random
+
+import pytest
+
+from dfs._rewind.applying import Applying
+from dfs._rewind.exposure import Exposure
+from dfs._rewind.nodes import Reason
+from dfs._rewind.readers import Gate, Readers
+from dfs.errors import Code, Failure, ignoring
+from dfs.files.user_files import Files
+from dfs.messages import operations as ops
+from dfs.messages.common import ROOT, Credentials
+from dfs.namespace import acls
+from dfs.namespace.permissions import EXECUTE, READ, may
+from tests.rewind.desk import ANN, BOB, TEAM, Desk, changes, skips
+from tests.support.audit_trail import turn_on
+from tests.support.sim_snapshots import take
+from tests.volumes.rig import Rig, case, play
+
+OUTSIDER = Credentials(3001, 3001)
+
+
+async def readable(client, directory, user=OUTSIDER):
+    """Return all contents that the user reaches, also under hidden names."""
+    found, files = set(), Files(client.env, client, ROOT)
+    if may(await client.attributes(directory), user, EXECUTE):
+        for entry in (await client.entries_after(directory, b"", 1000, b""))[0]:
+            one = entry.attributes
+            if stat.S_ISDIR(one.mode):
+                found |= await readable(client, one.inode, user)
+            elif stat.S_ISREG(one.mode) and may(one, user, READ):
+                with ignoring(Code.ERRNO):
+                    found.add(bytes(await files.read_all(one.inode)))
+    return found - {b""}
+
+
+async def watched_rewind(rig, desk, *arguments, **options):
+    """Return the summary, and all that the outsider could read after any of the rewind's steps."""
+    seen, perform = set(), rig.client.perform
+
+    async def looking(*operation, **how):
+        seen.update(await readable(rig.client, rig.ours))
+        return await perform(*operation, **how)
+
+    rig.client.perform = looking
+    try:
+        summary = await desk.rewind(*arguments, **options)
+    finally:
+        del rig.client.perform
+    return summary, seen | await readable(rig.client, rig.ours)
+
+
+@case((Exposure._is_exposed, "are_more(after, than=then) and", "False and"))
+async def test_contents_stay_if_their_permissions_cannot_follow(rig: Rig):
+    ann, bob = Desk(rig.client, ANN), Desk(rig.client, BOB)
+    await ann.mkdir("hr", mode=0o770)
+    await ann.write("report", b"salaries", 0o660)
+    await ann.write("hr/pay", b"salaries")
+    await take(rig.client, b"good")
+    await ann.write("report", b"a summary")
+    await ann.change("report", mode=0o664)
+    await ann.remove("hr/pay")
+    await ann.change("hr", mode=0o775)
+    done, seen = await watched_rewind(rig, bob, "good")
+    assert seen == {b"a summary"}
+    assert skips(done) == {"hr": Reason.NOT_OWNER} | dict.fromkeys(
+        ("report", "hr/pay"), Reason.WOULD_OPEN
+    )
+    assert skips(await ann.preview("good", "hr")) == {}
+    done, seen = await watched_rewind(rig, ann, "good")
+    assert (skips(done), seen, (await ann.contents())["hr/pay"]) == (
+        {},
+        {b"a summary"},
+        b"salaries",
+    )
+
+
+@case()
+async def test_a_folder_above_that_was_opened_counts_too(rig: Rig):
+    ann = Desk(rig.client, ANN)
+    await ann.mkdir("home", mode=0o700)
+    await ann.mkdir("home/d")
+    await ann.write("home/d/diary", b"secret")
+    await take(rig.client, b"good")
+    await ann.remove("home/d/diary")
+    await ann.change("home", mode=0o755)
+    assert skips(await ann.rewind("good", "home/d")) == {"diary": Reason.WOULD_OPEN}
+    await ann.change("home", mode=0o700)
+    assert changes(await ann.rewind("good", "home/d")) == {"diary": "restore"}
+
+
+@case(
+    (Applying._narrow, "if node.frozen is None or", "if True or"),
+    (Applying._restore_contents, "if node.permissions:", "if False:"),
+    (Exposure.leave_exposed, "node.copy_instead()", "pass"),
+    (Exposure.order, "self._must_be_restored_first(node)", "False"),
+)
+async def test_no_step_of_a_rewind_shows_private_contents(rig: Rig):
+    root = Desk(rig.client)
+    await root.mkdir("own", "removed", "safe", mode=0o700)
+    for path in ("own/a", "removed/b"):
+        await root.write(path, b"private")
+    for path in ("saved", "linked", "trashed"):
+        await root.write(path, b"private", 0o600)
+    await root.link("linked", "link")
+    await root.write("moved", b"public")
+    await take(rig.client, b"good")
+    good = await root.state()
+    await root.remove("own/a", "removed/b")
+    for path in ("saved", "linked"):
+        await root.write(path, b"public!")
+    for path in ("own", "removed", "saved", "linked", "trashed"):
+        await root.change(path, mode=0o755)
+    await root.remove("removed", "trashed")
+    await root.move("moved", "safe/moved")
+    await root.write("safe/moved", b"private")
+    done, seen = await watched_rewind(rig, root, "good")
+    assert not [data for data in seen if data.startswith(b"private")]
+    assert (skips(done), await root.state()) == ({}, good)
+
+
+@case((Applying._must_be_guarded, "if folder in self._unguarded:", "if False:"))
+async def test_nothing_returns_to_a_folder_that_could_not_be_closed(rig: Rig):
+    ann = Desk(rig.client, ANN)
+    await ann.mkdir("own", mode=0o700)
+    await ann.write("own/a", b"private")
+    await take(rig.client, b"good")
+    await ann.remove("own/a")
+    await ann.change("own", mode=0o755)
+    perform = rig.client.perform
+
+    async def refusing_chmod(operation, **how):
+        if isinstance(operation, ops.SetAttributes):
+            operation = ops.SetAttributes(operation.inode, OUTSIDER, mode=0)
+        return await perform(operation, **how)
+
+    rig.client.perform = refusing_chmod
+    assert skips(await ann.rewind("good")) == {"own": Reason.FORBIDDEN, "own/a": Reason.UNGUARDED}
+
+
+async def stir(root, random, count):
+    """Change contents, names and permissions. All contents differ."""
+    for _ in range(count):
+        found, choice = await root.walk(), random.choice
+        folders = [f"{path}/" for path, one in found.items() if stat.S_ISDIR(one.mode)]
+        files = [path for path, one in found.items() if stat.S_ISREG(one.mode)]
+        place, path = choice(["", *folders]) + choice("abcd"), choice([*found, "a"])
+        desk = root.of(choice((ANN, ANN, BOB)))
+        with ignoring(Code.ERRNO):
+            match choice(
+                ("write", "write", "save", "mkdir", "chmod", "chmod", "move", "remove", "link")
+            ):
+                case "write":
+                    await desk.write(
+                        choice([place, *files]), random.randbytes(9), choice((0o660, 0o664))
+                    )
+                case "save":
+                    await desk.save(choice([place, *files]), random.randbytes(9))
+                case "mkdir":
+                    await desk.mkdir(place, mode=choice((0o770, 0o775)))
+                case "chmod":
+                    await desk.change(path, mode=choice((0o770, 0o775, 0o700)))
+                case "move":
+                    await desk.move(path, place)
+                case "remove":
+                    await desk.remove(
+                        *[one for one in found if f"{one}/".startswith(f"{path}/")][::-1]
+                    )
+                case "link":
+                    await desk.link(choice([place, *files]), place)
+    await root.client.commit()
+
+
+@pytest.mark.seeds(0, 1, 2, weight=3)
+def test_a_random_rewind_shows_an_outsider_nothing_new_and_names_all_that_differs(tmp_path, seed):
+    async def scenario(rig):
+        random, root = Random(seed), Desk(rig.client, top="/ours/top")
+        await Desk(rig.client, ANN).mkdir("top")
+        await turn_on(rig.client)
+        await stir(root, random, 25)
+        await take(rig.client, b"good")
+        good, known = await root.state(), await readable(rig.client, rig.ours)
+        for _ in range(15):  # what was open at any time is nothing new
+            await stir(root, random, 1)
+            known |= await readable(rig.client, rig.ours)
+        caller, by = (ROOT, ANN, BOB)[seed % 3], random.choice((None, None, ANN))
+        try:
+            done, seen = await watched_rewind(rig, root.of(caller), "good", by=by)
+        except Failure as failure:
+            if not (by and "no change of theirs" in failure.message):
+                raise
+            return
+        assert seen <= known
+        assert Reason.MEANWHILE not in skips(done).values()
+        if by is None and not done.skipped and caller is ROOT:
+            assert await root.state() == good
+        assert changes(await root.of(caller).preview("good", by=by)) == {}
+
+    play(tmp_path, scenario)
+
+
+def random_gate(random, kind):
+    bits, uid, gid = random.randrange(0o1000), random.choice((1, 2)), random.choice((11, 12))
+    if random.random() < 0.7:
+        return Gate(kind | bits, uid, gid, b"")
+    entries = (
+        acls.AclEntry(acls.OWNER, bits >> 6, 0),
+        acls.AclEntry(acls.USER, random.randrange(8), 3),
+        acls.AclEntry(acls.GROUP_OWNER, random.randrange(8), 0),
+        acls.AclEntry(acls.GROUP, random.randrange(8), 13),
+        acls.AclEntry(acls.MASK, bits >> 3 & 7, 0),
+        acls.AclEntry(acls.OTHERS, bits & 7, 0),
+    )
+    return Gate(kind | bits, uid, gid, acls.pack(entries))
+
+
+@pytest.mark.seeds(0)
+def test_readers_are_compared_as_by_trying_every_user(seed):
+    random, gids = Random(seed), (11, 12, 13)
+    memberships = list(chain.from_iterable(combinations(gids, size) for size in range(4)))
+    for _ in range(500):
+        then, after = (
+            (random_gate(random, stat.S_IFDIR), random_gate(random, stat.S_IFREG)) for _ in range(2)
+        )
+        users = (
+            Credentials(uid, TEAM, (*groups, *(one.gid for one in then + after if one.uid == uid)))
+            for uid, groups in product((1, 2, 3, 4), memberships)
+        )
+        is_wider = any(
+            all(one.admits(user) for one in after) and not all(one.admits(user) for one in then)
+            for user in users
+        )
+        assert Readers(known=0).are_more(after, than=then) == is_wider, (then, after)
