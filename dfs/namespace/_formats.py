@@ -214,7 +214,7 @@ _UNCHECKED = _any_of(
     *(rb"\x5d\0\0", b"LZIP", rb"\x89LZO", rb"\x78[\x01\x5e\x9c\xda]", b"Rar!", b"MSCF", b"PK"),
     *(b".{257}ustar", b"!<arch>", b"hsqs", rb"\xff\x06\0\0sNaPpY"),
     # pictures, sound and films
-    *(b"GIF8", b"RIFF", b"RF64", b"FORM", rb"II[*+RU]", rb"MM\0[*+]", b"8BPS", b"BM", b"qoif"),
+    *(b"GIF8", b"RIF[FX]", b"RF64", b"FORM", rb"II[*+RU]", rb"MM\0[*+]", b"8BPS", b"BM", b"qoif"),
     *(
         rb"\xff\x0a",
         rb"\0\0\0\x0c(JXL|jP )",

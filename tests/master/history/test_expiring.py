@@ -10,6 +10,7 @@ from dfs.admin import master_health, service_health
 from dfs.client import snapshots
 from dfs.client.trash import TrashCan
 from dfs.config import ChunkserverLimits
+from dfs.errors import Failure
 from dfs.layout import ROOT_INODE
 from dfs.messages._alerts import Alert, DismissAlert
 from dfs.messages.cluster import GetClusterStatus
@@ -184,7 +185,9 @@ async def test_a_writer_is_refused_before_the_last_good_one_goes(rig: Rig):
     for server in rig.cluster.storing:
         rig.cluster.world.disk(server).capacity_bytes = ChunkserverLimits().reserve_bytes + 4 * MIB
     await eventually(rig, rig.cluster.leadership().trash.lacks_space)
-    assert await outcome(put(rig.client, ROOT_INODE, b"new", content(2, MIB))) == "ENOSPC"
+    with pytest.raises(Failure) as refused:
+        await put(rig.client, ROOT_INODE, b"new", content(2, MIB))
+    assert refused.value.errno == errno.ENOSPC
     assert (await listed(rig.client))[0] == fallback
     [note] = service_health.of_alerts(await rig.client.cluster_call(GetClusterStatus()))
     assert note.code == "SNAPSHOTS_KEPT"
