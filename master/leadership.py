@@ -173,8 +173,13 @@ class Leadership:
         parts = self.sessions, self.leases, self.chunkservers, self.resync
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
+        self._rewinds = RewindService(shared, self.sessions, self.leases, self._names.want)
         self.alerts = AlertService(
-            shared, self.leases, self.snapshots.wake, self.snapshots.rewinding
+            shared,
+            self.leases,
+            self.snapshots.wake,
+            self.snapshots.rewinding,
+            self._rewinds.find_writers,
         )
         self.mirror = MirrorService(shared, self.leases, self.snapshots, self.trash.limits)
         self.maintenance = Maintenance(
@@ -274,7 +279,7 @@ class Leadership:
             **self._names.handlers(),
             **IdentityService(shared, self.leases, self._names.want).handlers(),
             **self.trash.handlers(),
-            **RewindService(shared, self.sessions, self.leases, self._names.want).handlers(),
+            **self._rewinds.handlers(),
             **self.feed.handlers(),
             **self.audit.handlers(),
             **self.search.handlers(),

@@ -54,10 +54,14 @@ def understood(text: str, now: str = NOW, **how) -> str:
         ),
         ("2027-01-05 00:00:00", "yesterday|2027-01-05|20270105|5 Jan 2027|5.1.2027|tuesday"),
         ("2027-01-06 16:00:00", "16:00"),  # it comes so soon that yesterday is not meant
-        ("2027-01-06 12:00:00", "noon|12pm"),
+        ("2027-01-06 12:00:00", "noon|12pm|T12:00"),
+        ("2026-12-30 18:00:00", "wednesday 18:00"),
         ("2027-01-06 00:00:00", "midnight|12am|today"),
         ("2026-12-30 00:00:00", "last wednesday|30 December|Dec 30"),
-        ("2026-07-01 14:30:00 CEST", "2026-07-01 14:30|2026-07-01 14:30 CEST|2026-07-01 13:30 CET"),
+        (
+            "2026-07-01 14:30:00 CEST",
+            "2026-07-01 14:30|2026-07-01 14:30 CEST|2026-07-01T12.30Z|1.7.2026 14:30:00,0",
+        ),
     ],
 )
 def test_people_type_a_moment_in_many_ways(meant, texts):
@@ -81,12 +85,15 @@ def test_an_expiry_lies_ahead():
     [
         *("", "10", "3/1/2026", "25:00", "14:61", "13pm", "30 February 2026", "1 March 26", "soon"),
         *("14:30 IST", "14:30 Mars/Base", "14:30 +99", "14:30 ../../etc/passwd", "14:00 15:00"),
+        *("12.03", "14:00-15:00", "yesterday -1", "2026-07-01 14:30 CET"),
         *("1 2 3", "9e99 days", "99999999999999w", "\0", "1" * 10_000),
     ],
     ids=lambda text: repr(text[:24]),
 )
 def test_what_names_no_single_moment_is_refused_with_the_text(text):
-    with pytest.raises(ValueError, match=r"is no time such as|has no clear year"):
+    with pytest.raises(
+        ValueError, match=r"is no time such as|no clear year|may be a day|another season"
+    ):
         understood(text)
 
 

@@ -53,6 +53,10 @@ class Applying:
         self._copied: dict[Node, None] = {}  # have got their contents, or get them as they arrive
         self._readers = Readers(self._caller.uid)
         self._unguarded = set[Node]()  # folders that have not got their place or permissions
+        self._narrowed = set[Node]()
+        self._closed: dict[Node, Attributes] = {}  # to all but their owners; as they were before
+        self._copied_early = False
+        self._stuck_links = set[int]()  # inodes with a name that has not gone or moved
         self._not_emptied = set[Node | None]()  # folders in which a name has stayed
         self.failed: dict[Node, None] = {}
 
@@ -69,12 +73,13 @@ class Applying:
         try:
             await self._in_turn([one for one in wanted if one.guards and one.place], self._narrow)
             await self._files.commit()
-            await self._together(
-                [node for node in files if node.is_restored_first], self._restore_early
-            )
+            early = [node for node in files if node.is_restored_first]
+            await self._together(early, self._restore_early)
             await self._change_names(wanted, [node for node in changing if node.target is None])
             await self._restore_files(files)
             await self._in_turn([one for one in wanted[::-1] if one.is_folder], self._finish)
+            for node in (one for one in self._closed if one in self.failed):
+                await self._reopen(node, self._closed[node])
         finally:
             with self._files.clearing_up():
                 for node in list(self._opened)[::-1]:
@@ -113,7 +118,8 @@ class Applying:
         await self._progress.check()
         try:
             if node not in self.failed:
-                self._must_be_guarded(node)
+                if not self._is_guarded(node):
+                    raise DependencyError(Reason.UNGUARDED)
                 await step(node)
         except DependencyError as error:
             self._fail(node, error.reason)
@@ -125,32 +131,46 @@ class Applying:
     def _fail(self, node: Node, reason: str) -> None:
         node.problem, self.failed[node] = reason, None
         self._progress.done += 1
-        if node.guards and (node.permissions or node.crosses):
+        is_open = node.permissions and node not in self._narrowed
+        if node.guards and (is_open or node.must_move):
             self._unguarded.add(node)
         if node.place is not None and node.moves:
+            self._stuck_links.add(node.known.inode)
             self._not_emptied.add(node.place.parent)
 
-    def _must_be_guarded(self, node: Node) -> None:
+    def _is_guarded(self, node: Node) -> bool:
         folder = node.folder(target=True) if self._unguarded and node.target else None
         while folder is not None:
             if folder in self._unguarded:
-                raise DependencyError(Reason.UNGUARDED)
+                return False
             folder = folder.folder(target=True)
+        return True
 
     # -- permissions
 
     async def _narrow(self, node: Node) -> None:
         """Shut out whom the old permissions kept out. Nobody gets in before the end."""
-        if node.frozen is None or not node.permissions:
+        if node.frozen is None or not node.permissions or node in self._narrowed:
             return
         now = await self._client.attributes(self._inodes[node])
         then, present = behind((), node.frozen), behind((), now)
-        if not self._readers.are_more(present, than=then):
-            return
-        if self._readers.are_more(then, than=present):
+        is_wider = self._readers.are_more(present, than=then)
+        if is_wider and self._readers.are_more(then, than=present):
             await self._restorer.close(now, with_owner=now.uid != node.frozen.uid)
-        else:
+            self._closed[node] = now
+        elif is_wider:
             await self._restorer.permissions(node.frozen, now.inode)
+        self._narrowed.add(node)
+
+    async def _reopen(self, node: Node, before: Attributes) -> None:
+        """What has failed must not stay closed. Unless it is `_unguarded`, its place is safe."""
+        assert node.frozen is not None
+        with ignoring(Code.ERRNO):
+            if self._is_guarded(node) and node not in self._unguarded:
+                await self._restorer.permissions(node.frozen, self._inodes[node])
+            elif not self._copied_early:
+                mode, uid = stat.S_IMODE(before.mode), before.uid
+                await self._files.perform(SetAttributes(before.inode, self._caller, mode, uid))
 
     # -- names
 
@@ -235,6 +255,7 @@ class Applying:
         except Failure as failure:
             is_barred = is_errno(failure, errno.EXDEV, errno.EDQUOT) and not node.is_folder
             is_untouched = node.place is not None and node not in self._copied
+            is_barred &= node.known.nlink == 1  # a copy would leave its hard links behind
             if not (is_barred and is_untouched and self._may_copy_instead(node)):
                 raise
             await self._remove(node)
@@ -349,7 +370,8 @@ class Applying:
     async def _restore_early(self, node: Node) -> None:
         """Without space for a second file it moves first, like the others."""
         with ignoring(errno.EDQUOT):
-            await self._restore_contents(node, in_place=node.in_place)
+            await self._restore_contents(node, in_place=False)
+            self._copied_early = True
 
     async def _restore_file(self, node: Node) -> None:
         try:
@@ -376,6 +398,8 @@ class Applying:
         assert frozen is not None
         loses_owner = not self._restorer.has_root and old.uid != self._caller.uid
         if in_place or (loses_owner and _is_single_file(node)):
+            if old.inode in self._stuck_links:
+                raise DependencyError(Reason.STUCK_LINK)
             await self._narrow(node)
             await self._open(node)
             await self._restorer.rewrite(frozen, old, node.system_xattrs)

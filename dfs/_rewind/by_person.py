@@ -113,8 +113,7 @@ class _Planning:
         self._nodes = {story: Node(None, None) for story in (stories.top, *stories.all)}
         self._hidden = set[Story]()  # those below a closed folder
         self._seen = {stories.top}
-        self._tops: dict[int, Attributes | None] = {}  # the folder in each snapshot
-        self._outer: dict[int, Gates] = {}  # of the folders above it, by snapshot
+        self._tops: dict[int, tuple[Attributes | None, Gates]] = {}  # the folder in each snapshot
 
     async def run(self) -> list[Node]:
         top = self._nodes[self._stories.top]
@@ -203,6 +202,8 @@ class _Planning:
             await self._compare(node)
         elif node.target is not None:
             await self._plan_state(story, node)
+        if node.trashed is not None and node.folders_then is None:
+            await self._note_folders(story, node)
 
     async def _plan_state(self, story: Story, node: Node) -> None:
         since = dict(story.suspect_since)
@@ -274,7 +275,7 @@ class _Planning:
                 and node.known.mtime_ns <= settled_ns
                 and not self._before(changed_ns)
             )
-        node.trashed, node.folders_then = min(fitting, key=lambda one: one.lost_ns), None
+        node.trashed = min(fitting, key=lambda one: one.lost_ns)
         if node.place is None:
             node.present = node.trashed.attributes
         return True
@@ -318,28 +319,39 @@ class _Planning:
 
     async def _frozen(self, story: Story, before_ns: int) -> Attributes | None:
         """Return the file in the newest snapshot before that time, if the user could list it."""
+        found, gates = await self._in_snapshot(story, before_ns)
+        if found is not None:
+            self._nodes[story].folders_then = gates
+        return found
+
+    async def _note_folders(self, story: Story, node: Node) -> None:
+        """A file from the trash may be in no snapshot, but its folder's permissions still count."""
+        if story.target is not None and story.suspect_since:
+            changed_ns = min(story.suspect_since.values())
+            folder, gates = await self._in_snapshot(story.target.parent, changed_ns)
+            if folder is not None:
+                node.folders_then = behind(gates, await self._folder.unmasked(folder))
+
+    async def _in_snapshot(self, story: Story, before_ns: int) -> tuple[Attributes | None, Gates]:
+        """Like `_frozen`, with the gates of the folders above."""
         snapshot = self._before(before_ns)
         if snapshot is None:
-            return None
-        node, names = self._nodes[story], list[bytes]()
+            return None, ()
+        names = list[bytes]()
         while story is not self._stories.top:
             if (spot := story.spot_at(snapshot.taken_ns)) is None:
-                return None
+                return None, ()
             story = spot.parent
             names.append(spot.name)
         if snapshot.number not in self._tops:
             top = await self._folder.in_snapshot(snapshot)
-            self._outer[snapshot.number] = (
-                await self._folder.gates_above(top, snapshot) if top else ()
-            )
-            self._tops[snapshot.number] = top
-        found, gates = self._tops[snapshot.number], self._outer[snapshot.number]
+            outer = await self._folder.gates_above(top, snapshot) if top else ()
+            self._tops[snapshot.number] = top, outer
+        found, gates = self._tops[snapshot.number]
         for name in reversed(names):
             gates = behind(gates, await self._folder.unmasked(found)) if found else gates
             found = await self._entry(found, name)
-        if found is not None and (node.trashed is None or node.place is None):
-            node.folders_then = gates
-        return found
+        return found, gates
 
     async def _entry(self, folder: Attributes | None, name: bytes) -> Attributes | None:
         if folder is None or not can_list(folder, self._caller):

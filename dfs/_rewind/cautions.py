@@ -56,15 +56,14 @@ class Cautions:
         return [RewindWarning("undo", ".", "only root may use snapshots, and so undo this rewind")]
 
     async def _of_alerts(self) -> list[RewindWarning]:
-        if self._folder.files.client.rights is not None:
-            return []
-        found = list[RewindWarning]()
-        for alert in await alerts_about(await self._folder.shard(), self._folder.inode):
-            if alert.began_ns < self._time_ns:
-                text = (
-                    f"a mass change began here before that moment, at {time_text(alert.began_ns)}"
-                )
-                if alert.protected_name:
+        folder, found = self._folder, list[RewindWarning]()
+        if folder.files.client.rights is not None:
+            return found
+        for alert in await alerts_about(await folder.shard(), folder.inode):
+            if folder.since_ns <= alert.began_ns < self._time_ns:
+                began = time_text(alert.began_ns)
+                text = f"a mass change began here before that moment, at {began}"
+                if any(one.number == alert.protected for one in await folder.snapshots()):
                     text += f"; to undo all of it, rewind to {text_of(alert.protected_name)}"
                 found.append(RewindWarning("mass_change", ".", text))
         return found
@@ -83,6 +82,9 @@ class Cautions:
                 f"{what} is from after that moment, and will show {files}; end it first if needed"
             )
             found.append(RewindWarning("share", paths[inode], text))
+        if found and self._folder.files.caller.actor is not None:  # a guest sees no other shares
+            text = "people who have got access after that moment may see restored files"
+            return [RewindWarning("share", ".", text)]
         return sorted(found, key=lambda one: one.path)
 
     def _of_pid_files(self) -> Iterator[RewindWarning]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import stat
 from collections import defaultdict
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 
 from dfs._rewind.exposure import Exposure
 from dfs._rewind.nodes import Node, Place, Reason, would_expose
@@ -41,6 +41,19 @@ def restrict(
         _leave_dependants(nodes)
         is_changed = exposure.leave_exposed(nodes)
     exposure.order(nodes)
+
+
+def spare_new_files(nodes: Sequence[Node], is_suspect: Callable[[int, int], bool]) -> None:
+    """Keep what others have added, unless its name is needed, or it is a rewound database's log.
+
+    `is_suspect` gets a uid and a time.
+    """
+    needed = {node.target for node in nodes}
+    rewound = {node.target for node in nodes if node.changes}
+    for node in (one for one in nodes if one.moves and one.target is None):
+        is_in_the_way = node.place in needed or not rewound.isdisjoint(_related_places(node))
+        if not is_in_the_way and not is_suspect(node.known.uid, node.known.btime_ns):
+            node.leave()
 
 
 def _is_only_closed(node: Node) -> bool:

@@ -58,19 +58,23 @@ def _note_changes(
 
 
 def _note_system_xattrs(node: Node, comparison: Comparison, folder: Folder) -> None:
-    """Root restores them. For others, those return that restored contents would lack."""
-    missing, changed = (
-        tuple(name for name in names if name != CAPABILITY or not comparison.had_capability)
-        for names in (comparison.missing_xattrs, comparison.changed_xattrs)
-    )
-    if folder.has_root and folder.files.caller.uid == 0:
-        node.system_xattrs = (*missing, *changed)
-    elif folder.has_root and (node.contents or node.present is None):
-        node.system_xattrs = missing
+    """Root restores them. For others, those return that restored contents would lack.
+
+    Samba's ACL is a permission, so it returns with the contents for their owner, too.
+    """
+    caller, returns = folder.files.caller, node.contents or node.present is None
+    every = (*comparison.missing_xattrs, *comparison.changed_xattrs, *comparison.added_xattrs)
+    differing = [name for name in every if name != CAPABILITY or not comparison.had_capability]
+    if folder.has_root and caller.uid == 0:
+        node.system_xattrs = tuple(differing)
+    elif folder.has_root and returns:
+        own = [SAMBA_ACL] if may_chmod(node.known, caller) else []
+        allowed = (*comparison.missing_xattrs, *own)
+        node.system_xattrs = tuple(name for name in differing if name in allowed)
     node.attributes |= node.present is not None and bool(node.system_xattrs)
-    if staying := [name for name in (*missing, *changed) if name not in node.system_xattrs]:
+    if staying := [name for name in differing if name not in node.system_xattrs]:
         node.remains += (f"only root can restore {', '.join(map(quoted, staying))}",)
-    if SAMBA_ACL in staying and (node.contents or node.present is None):
+    if returns and SAMBA_ACL in staying and SAMBA_ACL not in comparison.added_xattrs:
         node.leave(Reason.WOULD_OPEN)
 
 

@@ -40,11 +40,14 @@ class Exposure:
     def order(self, nodes: Sequence[Node]) -> None:
         """Mark the folders that guard old contents, and the files that must not move first."""
         for node in (one for one in nodes if one.changes and one.target is not None):
-            if node.returns or node.crosses:
-                folder = node.folder(target=True)
+            if node.crosses:
+                above, target = self._above(node, target=False), self._above(node, target=True)
+                node.must_move = self._readers.are_more(above, than=target)
+            if node.returns or node.crosses or node.permissions:
+                folder = node if node.crosses else node.folder(target=True)
                 while folder is not None and not folder.guards:
                     folder.guards, folder = True, folder.folder(target=True)
-            if node.contents and node.place is not None and node.link_of is None:
+            if node.contents and node.place is not None and not (node.link_of or node.in_place):
                 node.is_restored_first = self._must_be_restored_first(node)
 
     # -- gates
@@ -63,20 +66,17 @@ class Exposure:
         return gates
 
     def _final(self, name: Node) -> Gate:
-        node = (
-            name.link_of
-            if name.link_of and name.link_of.missed is None and not name.problem
-            else name
-        )
+        first = name.link_of
+        node = first if first and first.missed is None and not name.problem else name
         if not node.permissions or node.frozen is None:
             return Gate.of(node.known)
         restored = Gate.of(node.frozen)
         return restored._replace(uid=node.known.uid) if self._caller.uid else restored
 
     def _then(self, node: Node) -> Gates:
-        """Without a snapshot of its path, only the file's own permissions are known."""
+        """Without a snapshot of its folder, only the file's own permissions are known."""
         above = self._above(node, target=True) if node.folders_then is None else node.folders_then
-        is_version = node.trashed is not None and not node.contents and node.folders_then is None
+        is_version = node.trashed is not None and (node.place is not None or node.frozen is None)
         old = node.trashed.attributes if node.trashed and is_version else node.frozen
         return tuple(map(self._handed_over, behind(above, old or node.known)))
 
@@ -117,11 +117,11 @@ class Exposure:
         return self._readers.are_more(arriving, than=self._then(node))
 
     def _exposed_by_links(self, nodes: Sequence[Node], changing: list[Node]) -> Iterator[Node]:
-        """A file that is rewritten in place shows its contents under the names that stay, too."""
+        """A file that is rewritten in place shows its contents under all of its names."""
         rewritten = {one.known.inode: one for one in changing if one.in_place and one.contents}
         staying = defaultdict[int, list[Node]](list)
         for node in nodes if rewritten else ():
-            if node.present is not None and node.place is not None and node.problem:
+            if node.present is not None and node.place is not None and node.target is not None:
                 staying[node.present.inode].append(node)
         for inode, file in rewritten.items():
             for name in staying[inode]:

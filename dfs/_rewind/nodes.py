@@ -43,6 +43,7 @@ class Reason(enum.StrEnum):
     UPLOAD = "it has an unfinished upload of S3; abort or complete that, then repeat the rewind"
     NOT_EMPTY = "something in it stays"
     UNGUARDED = "a folder above it could not be restored"
+    STUCK_LINK = "one of its hard links could not be removed or moved"
     MEANWHILE = "it or its folder was changed during the rewind; repeat the rewind to undo that"
 
 
@@ -96,7 +97,8 @@ class Node:
     folders_then: Gates | None = None  # of the folders above it in the snapshot, if they are known
     outer_folders: Gates = ()  # of a top: those above it now
     junction: Node | None = None  # of the top of a volume in another shard
-    guards: bool = False  # old contents return somewhere below it
+    guards: bool = False  # its permissions may be all that keeps others from old contents
+    must_move: bool = False  # its place is open to people whom its target keeps out
     is_restored_first: bool = False  # it gets its contents before any name changes
 
     @property

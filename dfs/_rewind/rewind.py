@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from itertools import count
 from typing import NamedTuple
 
-from dfs._rewind import by_person, to_snapshot
+from dfs._rewind import by_person, checks, to_snapshot
 from dfs._rewind.applying import Applying
 from dfs._rewind.by_person import Suspect
 from dfs._rewind.cautions import Cautions
@@ -158,7 +158,7 @@ class Rewind:
             return await self._plan_by_person(folder, self._target.suspect)
         plan = await self._plan_to_snapshot(folder)
         if self._target.remove_only is not None:
-            await folder.compute(to_snapshot.spare_new_files, plan.nodes, self._target.remove_only)
+            await folder.compute(checks.spare_new_files, plan.nodes, self._target.remove_only)
         return plan
 
     def _must_be_past(self) -> None:

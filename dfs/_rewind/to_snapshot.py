@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import stat
 from collections import Counter, defaultdict
-from collections.abc import Callable, Sequence
 from itertools import groupby
 
 from dfs._rewind.batches import batches, compare
@@ -245,12 +244,3 @@ def _leave_unread(
             unread.add(nodes[entry])
             nodes[entry].leave()
             nodes[entry].remains = ()
-
-
-def spare_new_files(nodes: Sequence[Node], is_suspect: Callable[[int, int], bool]) -> None:
-    """Keep what others have added, unless its name is needed. `is_suspect` gets uid and time."""
-    needed = {node.target for node in nodes}
-    for node in nodes:
-        is_surplus = node.moves and node.target is None and node.place not in needed
-        if is_surplus and not is_suspect(node.known.uid, node.known.btime_ns):
-            node.leave()

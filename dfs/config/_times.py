@@ -36,12 +36,14 @@ _ZONES = {
     **{"AEST": 10, "AEDT": 11, "NZST": 12, "NZDT": 13},
     **{"EST": -5, "EDT": -4, "MST": -7, "MDT": -6, "PST": -8, "PDT": -7},
 }
-_OFFSET = re.compile(r"(?:UTC|GMT)?([-+])(\d\d?)(?::?([0-5]\d))?", re.IGNORECASE)
+_OFFSET = re.compile(r"(?:UTC|GMT)?([-+])(0?\d|1[0-4])(?::?([0-5]\d))?", re.IGNORECASE)
 _CLOCK = re.compile(
     r"(?<![\d.:/+-])(?P<hour>\d\d?)(?:[:.](?P<minute>\d\d)(?::(?P<second>\d\d(?:\.\d+)?))?)?"
     r"(?:\s*(?P<half>[ap])\.?m\b\.?)?(?![\d.:/])",
     re.IGNORECASE,
 )
+_JOINED_ZONE = re.compile(r"((?::|T\d\d\.)\d\d(?:\.\d+)?)(Z|[-+]\d\d(?::?\d\d)?)$", re.IGNORECASE)
+_DAY_OR_CLOCK = re.compile(r"(0?[1-9]|1\d|2[0-3])\.(0[1-9]|1[0-2])")
 _HAS_SECONDS = re.compile(r"\d:\d\d:\d\d|\d[T_ ]\d{6}")
 
 
@@ -127,21 +129,30 @@ class _Calendar:
 
     def __init__(self, now: datetime, zone: tzinfo | None, ahead: bool) -> None:
         self._now, self._zone, self._ahead = now, zone, ahead
+        self._persons_zone = zone
+        self._is_own = False  # the text has an abbreviation of the person's zone
 
     def read(self, text: str) -> Moment:
+        if _DAY_OR_CLOCK.fullmatch(text):
+            raise _UnclearError("may be a day or a time of day: add the year, or use a colon")
         text = self._without_zone(text)
         try:
             wall, span = self._from_parts(text)
+        except _UnclearError:
+            raise
         except ValueError:  # the rarer forms of ISO 8601
             wall, span = units.moment(text), _SECOND if _HAS_SECONDS.search(text) else _MINUTE
         return Moment(self._placed(wall), _MICROSECOND if wall.microsecond else span)
 
     def _without_zone(self, text: str) -> str:
-        text = re.sub(r"(:\d\d(?:\.\d+)?)(Z|[-+]\d\d(?::?\d\d)?)$", r"\1 \2", text, flags=re.I)
-        words = text.split()
+        text = re.sub(r"(:\d\d:\d\d),(?=\d)", r"\1.", text)
+        words = _JOINED_ZONE.sub(r"\1 \2", text).split()
         for word in words[1:]:
+            if word[0] in "+-" and not any(one["minute"] for one in _CLOCK.finditer(text)):
+                continue  # an offset without a time of day is something else
             with suppress(ValueError):
-                self._zone = self._own_zone(word) or zone_named(word)
+                own = None if word.upper() in ("UTC", "GMT") else self._own_zone(word)
+                self._zone, self._is_own = own or zone_named(word), own is not None
                 return " ".join(other for other in words if other != word)
         return text
 
@@ -154,7 +165,7 @@ class _Calendar:
         return None
 
     def _from_parts(self, text: str) -> tuple[datetime, timedelta]:
-        text = re.sub(r"(?<=\d)t(?=\d\d?[:.])|,|\b(at|on)\b", " ", text.lower())
+        text = re.sub(r"(?<![a-z])t(?=\d\d?[:.])|,|\b(at|on)\b", " ", text.lower())
         text = text.replace("noon", "12:00").replace("midnight", "0:00")
         clocks = [one for one in _CLOCK.finditer(text) if one["minute"] or one["half"]]
         if not clocks:
@@ -162,6 +173,9 @@ class _Calendar:
         found = clocks[-1]
         clock, rest = _clock_of(found), f"{text[: found.start()]} {text[found.end() :]}".split()
         day = self._day(rest) if rest else self._day_of(clock)
+        is_weekday = len(rest) == 1 and _place_in(_WEEKDAYS, rest[0]) and not self._ahead
+        if is_weekday and day > self._day_of(clock):  # today's has not come yet
+            day -= timedelta(weeks=1)
         return datetime.combine(day, clock), _SECOND if found["second"] else _MINUTE
 
     def _day_of(self, clock: time) -> date:
@@ -209,6 +223,9 @@ class _Calendar:
         placed = wall.replace(tzinfo=self._zone).astimezone(UTC)
         if placed.astimezone(self._zone).replace(tzinfo=None) != wall:
             raise _UnclearError("does not exist, since the clocks were set forward then")
+        own = placed.astimezone(self._persons_zone)
+        if self._is_own and own.replace(tzinfo=None) != wall:
+            raise _UnclearError(f"has the zone of another season: write {own.tzname()}, or no zone")
         return placed
 
 

@@ -88,7 +88,7 @@ class DamageFinder:
             return False
         if is_noise(self._state.base(synced.local.sum) or b""):
             return False
-        return self._is_damage(now, local, Fate(home.name, now.name, synced.local.size_bytes > 0))
+        return self._is_damage(now, local, Fate(home.name, now.name, synced.local.size_bytes))
 
     def _successor(self, side: int, home: At, synced: Synced) -> At | None:
         """Return the damaged file that stands in for a vanished one."""

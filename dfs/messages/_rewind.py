@@ -110,7 +110,7 @@ class Comparison(Message, tag=1767):
 
     `has_identity`: the old one had these. `lacks_identity`: they now lead to no file.
 
-    `missing_xattrs` and `changed_xattrs` name those that only root can set. The description is
+    The lists of extended attributes have those that only root can set. The description is
     what S3 keeps of an object's headers, metadata and tags. An older leader compares neither.
     """
 
@@ -122,7 +122,8 @@ class Comparison(Message, tag=1767):
     has_identity: bool = False
     lacks_identity: bool = False
     missing_xattrs: tuple[bytes, ...] = ()
-    changed_xattrs: tuple[bytes, ...] = ()  # also those that only the present file has
+    changed_xattrs: tuple[bytes, ...] = ()
+    added_xattrs: tuple[bytes, ...] = ()
     had_capability: bool = False
     same_description: bool = True
 

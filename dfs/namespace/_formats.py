@@ -10,15 +10,18 @@ from __future__ import annotations
 import re
 import struct
 import zlib
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 HEAD_BYTES, PART_BYTES = 128 << 10, 16 << 10  # that are read at the start, and further on
 INFLATED_MAX_BYTES = 2 << 20
+INFLATION_MAX = 20  # times the bytes that are read
 JUDGED_MIN_BYTES = 64
 _WINDOW_BYTES = 256
 # Random bytes have about 57 different values among 64, and 162 among 256. Text has under 100.
 _RANDOM_AMONG_64, _RANDOM_IN_WINDOW = 50, 140
+_EVEN_MIN_BYTES, _CHI_SQUARED_MAX = 512, 400  # random bytes give about 255, give or take 23
 _CONTROLS = bytes(range(1, 7)) + bytes(range(14, 27)) + bytes(range(28, 32))  # no text has many
 _NO_CONTROLS = bytes(sorted(set(range(256)) - set(_CONTROLS)))
 _BASE64 = re.compile(rb"[A-Za-z0-9+/_=\r\n-]{256,}")
@@ -46,15 +49,23 @@ def ranges(size_bytes: int) -> Sequence[tuple[int, int]]:
 
 
 def is_noise(data: bytes) -> bool:
-    """Whether the first bytes are random, or all zero."""
+    """Whether the first bytes are random, or wiped."""
     head = bytes(data[:JUDGED_MIN_BYTES])
     if len(head) < JUDGED_MIN_BYTES:
         return False
-    return not any(head) if head.isascii() else len(set(head)) >= _RANDOM_AMONG_64
+    values = set(head)
+    return values in ({0}, {0xFF}) or (len(values) >= _RANDOM_AMONG_64 and not head.isascii())
 
 
-def is_destroyed(sample: Sample, *, expects_text: bool) -> bool:
-    """Whether it is encrypted or wiped, wholly or in parts, or lacks the end of its format."""
+def has_known_format(head: bytes) -> bool:
+    return bool(_UNCHECKED.match(head)) or any(one.match(head) for one, _ in _CHECKED)
+
+
+def is_destroyed(sample: Sample, *, expects: Literal["text", "document", "anything"]) -> bool:
+    """Whether it is encrypted or wiped, wholly or in parts, or lacks the end of its format.
+
+    If it may be `anything`, such as a table of numbers, its bytes must be evenly distributed.
+    """
     head = sample.head
     if len(head) < JUDGED_MIN_BYTES:
         return False
@@ -65,10 +76,24 @@ def is_destroyed(sample: Sample, *, expects_text: bool) -> bool:
             return is_broken(sample)
     if _UNCHECKED.match(head):
         return False
-    parts = head, sample.middle, sample.tail
-    if is_noise(head) or _is_base64(head) or any(map(_has_random_window, parts)):
+    if _is_base64(head):
         return True
-    return expects_text and any(map(_has_many_controls, parts))
+    if expects == "anything" and len(head) >= _EVEN_MIN_BYTES:
+        windows = head[:_EVEN_MIN_BYTES], head[:4096], head[1024:5120]
+        is_wiped = is_noise(head) and head.count(head[0]) == len(head)
+        return is_wiped or any(map(_is_even, windows))
+    parts = head, sample.middle, sample.tail
+    if is_noise(head) or any(map(_has_random_window, parts)):
+        return True
+    return expects == "text" and any(map(_has_many_controls, parts))
+
+
+def _is_even(data: bytes) -> bool:
+    """Pearson's chi-squared test."""
+    if len(data) < _EVEN_MIN_BYTES:
+        return False
+    squares = sum(count * count for count in Counter(data).values())
+    return squares * 256 / len(data) - len(data) < _CHI_SQUARED_MAX
 
 
 def _has_random_window(data: bytes) -> bool:
@@ -92,8 +117,8 @@ def _is_base64(head: bytes) -> bool:
 class _Inflater:
     """Inflates the streams of one file, until its budget is spent."""
 
-    def __init__(self) -> None:
-        self._left_bytes = INFLATED_MAX_BYTES
+    def __init__(self, stored_bytes: int) -> None:
+        self._left_bytes = min(INFLATED_MAX_BYTES, INFLATION_MAX * stored_bytes)
 
     def inflate(self, data: memoryview, window_bits: int) -> tuple[bytes, int] | None:
         """Return a whole stream and its stored length, else None. Raises zlib.error."""
@@ -119,7 +144,7 @@ def _is_broken_zip(sample: Sample) -> bool:
 
 def _zip_entries(head: bytes) -> Iterator[bool]:
     """Yield whether each entry is sound, as far as the head has them whole."""
-    at, inflater, view = 0, _Inflater(), memoryview(head)
+    at, inflater, view = 0, _Inflater(len(head)), memoryview(head)
     while head.startswith(b"PK\x03\x04", at) and at + _ZIP_ENTRY.size <= len(head):
         _, flags, method, crc, stored_bytes, *lengths = _ZIP_ENTRY.unpack_from(head, at)
         at += _ZIP_ENTRY.size + sum(lengths)
@@ -148,7 +173,7 @@ _PDF_STREAM = re.compile(rb"(?<!end)stream\r?\n(?=\x78[\x01\x5e\x9c\xda])")
 
 
 def _is_broken_pdf(sample: Sample) -> bool:
-    inflater = _Inflater()
+    inflater = _Inflater(len(sample.head))
     try:
         for part in (sample.head, sample.middle, sample.tail):
             for stream in _PDF_STREAM.finditer(part):
@@ -223,8 +248,23 @@ _UNCHECKED = _any_of(
         rb"P[4-7]\s",
     ),
     *(b"....(ftyp|moov|mdat|wide|free)", rb"\x1a\x45\xdf\xa3", b"OggS", b"fLaC", b"ID3", b"wvpk"),
-    *(rb"\xff[\xf1-\xf3\xf9-\xfb]", b"MAC ", rb"\x30\x26\xb2\x75", b"FLV", rb"\0\0\x01[\xb3\xba]"),
-    *(b"G.{187}G", b"gimp xcf", b"AT&T", rb"\0\0\1\0", b"FUJIFILM", b"wOF[F2]", b"caff"),
+    *(
+        rb"\xff[\xe2\xe3\xf1-\xf3\xf9-\xfb]",
+        b"MAC ",
+        rb"\x30\x26\xb2\x75",
+        b"FLV",
+        rb"\0\0\x01[\xb3\xba]",
+    ),
+    *(
+        b"G.{187}G",
+        b"....G.{191}G",
+        b"gimp xcf",
+        b"AT&T",
+        rb"\0\0\1\0",
+        b"FUJIFILM",
+        b"wOF[F2]",
+        b"caff",
+    ),
     # documents, tables and programs
     *(rb"\xd0\xcf\x11\xe0", b"AC10", b"%!", b"PAR1", b"ORC", b"ARROW1", rb"Obj\x01", rb"\x89HDF"),
     *(

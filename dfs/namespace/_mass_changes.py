@@ -12,25 +12,38 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from dfs.namespace._formats import Sample, is_destroyed
+from dfs.namespace._formats import Sample, has_known_format, is_destroyed
 
 SUSPICIOUS_FILES = 50  # of one person within `WINDOW_S`, that make a mass change
 WINDOW_S = 2 * 3600
 OVERHEAD_BYTES = 1024  # that encryption may add to a file, besides a hundredth of its size
 CANDIDATES_MAX = 8  # that are compared for one removed file
+LARGE_BYTES = 4096  # only a document of this size can shrink suspiciously
 
 _TEXT_ENDINGS = (
     *(b".txt", b".md", b".rst", b".csv", b".tsv", b".json", b".xml", b".yaml", b".yml", b".htm"),
     *(b".html", b".css", b".tex", b".rtf", b".eml", b".svg", b".sql", b".ipynb", b".py", b".js"),
     *(b".c", b".h", b".cpp", b".cs", b".go", b".rs", b".java", b".php", b".rb", b".pl", b".pm"),
 )
-_DOCUMENT_ENDINGS = (
-    *_TEXT_ENDINGS,
-    *(b".doc", b".docx", b".xls", b".xlsx", b".xlsm", b".ppt", b".pptx", b".odt", b".ods", b".odp"),
-    *(b".odg", b".pdf", b".epub", b".msg", b".psd", b".dwg", b".zip", b".jpg", b".jpeg", b".png"),
-    *(b".gif", b".webp", b".bmp", b".tif", b".tiff", b".heic", b".cr2", b".nef", b".arw", b".dng"),
-    *(b".mp4", b".mov", b".mkv", b".avi", b".wav", b".mp3", b".flac", b".ogg", b".m4a"),
+_SIGNED_ENDINGS = (  # these always begin with a signature
+    *(
+        b".docx",
+        b".xlsx",
+        b".xlsm",
+        b".pptx",
+        b".odt",
+        b".ods",
+        b".odp",
+        b".odg",
+        b".pdf",
+        b".epub",
+    ),
+    *(b".psd", b".dwg", b".zip", b".jpg", b".jpeg", b".png", b".gif", b".webp", b".bmp", b".tif"),
+    *(b".tiff", b".heic", b".cr2", b".nef", b".arw", b".dng", b".mp4", b".mov", b".mkv", b".avi"),
+    *(b".wav", b".flac", b".ogg", b".m4a"),
 )
+_DOCUMENT_ENDINGS = *_TEXT_ENDINGS, *_SIGNED_ENDINGS, b".doc", b".xls", b".ppt", b".msg", b".mp3"
+_GIT_LFS = b"version https://git-lfs"  # a pointer, which stands in for a large file
 _RANSOM_ENDINGS = (
     *(b".locked", b".encrypted", b".encrypt", b".crypt", b".crypted", b".cryptolocker", b".locky"),
     *(b".zepto", b".aesir", b".osiris", b".cerber", b".cerber3", b".wncry", b".wnry", b".wcry"),
@@ -61,7 +74,7 @@ class Fate(NamedTuple):
 
     old: bytes
     new: bytes
-    had_contents: bool = False  # False also if that is not known
+    old_bytes: int = 0  # the earlier size; 0 also if that is not known
 
     def by_names(self) -> bool | None:
         """Return whether that is damage, or None if the contents decide."""
@@ -74,10 +87,22 @@ class Fate(NamedTuple):
         if (verdict := self.by_names()) is not None:
             return verdict
         if not sample.size_bytes:
-            return self.had_contents
-        keeps_name = self.new == self.old or self.new.startswith(self.old + b".")
-        is_text = keeps_name and self.old.lower().endswith(_TEXT_ENDINGS)
-        return is_destroyed(sample, expects_text=is_text)
+            return self.old_bytes > 0
+        if self.new == self.old and self._has_shrunk_to_nothing(sample):
+            return True
+        if self.new != self.old and not self.new.startswith(self.old + b"."):
+            return is_destroyed(sample, expects="anything")
+        is_text = self.old.lower().endswith(_TEXT_ENDINGS)
+        return is_destroyed(sample, expects="text" if is_text else "document")
+
+    def _has_shrunk_to_nothing(self, sample: Sample) -> bool:
+        """Whether only white space is left, or a note in place of a picture or an office file."""
+        if self.old_bytes < LARGE_BYTES or sample.size_bytes * 4 > self.old_bytes:
+            return False
+        if not sample.head.strip():
+            return True
+        has_format = has_known_format(sample.head) or sample.head.startswith(_GIT_LFS)
+        return self.old.lower().endswith(_SIGNED_ENDINGS) and not has_format
 
 
 class Named(NamedTuple):

@@ -125,7 +125,10 @@ class Comparing:
         return structs.replace(
             found,
             missing_xattrs=tuple(name for name in then if name not in now),
-            changed_xattrs=tuple(name for name, value in now.items() if value != then.get(name)),
+            changed_xattrs=tuple(
+                name for name, value in now.items() if value != then.get(name, value)
+            ),
+            added_xattrs=tuple(name for name in now if name not in then),
             had_capability=CAPABILITY in then,
         )
 

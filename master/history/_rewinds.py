@@ -49,7 +49,7 @@ class RewindService:
             TraceFiles: lambda request: _fates.trace(self._tables, request.message),
             CompareFiles: self._compare,
             CheckGrowth: self._check_growth,
-            FindWriters: self._find_writers,
+            FindWriters: lambda request: self.find_writers(request.message.inodes),
         }
 
     def _list(self, request: Request) -> Differences:
@@ -76,12 +76,13 @@ class RewindService:
             _must_fit(sizes[directory], quota.bytes_used, quota.bytes_max, "bytes")
         return Done()
 
-    async def _find_writers(self, request: Request) -> Writers:
+    async def find_writers(self, inodes: tuple[int, ...]) -> Writers:
+        """It recalls no lease."""
         await self._leases.until_reported()
         found = Writers({})
         async with trio.open_nursery() as nursery:
             for session in self._leases.holders.sessions():
-                nursery.start_soon(self._ask_client, session, request.message.inodes, found)
+                nursery.start_soon(self._ask_client, session, inodes, found)
         return found
 
     async def _ask_client(self, session: int, inodes: tuple[int, ...], found: Writers) -> None:

@@ -55,6 +55,9 @@ DAMAGE = (
         f"for n in $(seq 1 4 $(($(stat -c%s $f) / 1024 - 1)));"
         f"do [ $n -gt 99 ] || {_NOISE} bs=1024 count=1 seek=$n; done",
     ),
+    Kind(
+        "replaced by a ransom note", "echo Pay to get it back. >$f", endings=("docx", "pdf", "jpg")
+    ),
     Kind("truncated to nothing", "truncate -s 0 $f"),
     Kind(
         "truncated to half",
@@ -137,7 +140,7 @@ WORK = (
 FURTHER_DAMAGE = (
     Kind("only the last 4 KiB", f"{_NOISE} bs=1024 count=4 seek=$(($(stat -c%s $f) / 1024 - 4))"),
     Kind("every byte plus one", "tr '\\000-\\376\\377' '\\001-\\377\\000' <$f >$T; cat $T >$f"),
-    Kind("replaced by a ransom note", "yes 'Pay to get this file back.' | head -9 >$f"),
+    Kind("into a.docx.age", "age -r $(age-keygen 2>/dev/null | age-keygen -y) -o $f.age $f; rm $f"),
     Kind(
         "random names in another folder", f"mkdir -p d; {_AES} <$f >d/$(openssl rand -hex 8); rm $f"
     ),

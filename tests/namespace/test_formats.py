@@ -95,7 +95,10 @@ def test_a_document_is_sound_until_a_part_is_overwritten(name, length):
         b"Salted__" + NOISE[:999],
     ):
         assert is_damage(name, damaged), damaged[:20]
-    assert is_damage(name, b"", had_contents=True)
+    for rest in (b"", b"\n"):
+        assert is_damage(name, rest, old_bytes=length)
+    assert is_damage(name, b"Pay to get it back.", old_bytes=length) == (name != "a.txt")
+    assert is_damage(name, NOISE[:length], "a.enc")
     assert not is_damage(name, b"")
 
 
@@ -115,6 +118,8 @@ def test_what_programs_make_of_documents_is_sound():
         "a.txt.bz2": bz2.compress(plain),
         "a.txt.xz": lzma.compress(plain),
         "a.txt.br": NOISE,
+        "a.bin": struct.pack("<9000d", *(Random(number).random() for number in range(9000))),
+        "a.raw": bytes(999) + struct.pack("<9000h", *Random(1).choices(range(-5000, 5000), k=9000)),
         "a.mp3": b"ID3" + NOISE,
         "a.pyc": MAGIC_NUMBER + bytes(12) + marshal.dumps(compile("a = 1", "a" * 99, "exec")),
         "a.jpg": jpeg(9000) + b"....ftyp" + NOISE,

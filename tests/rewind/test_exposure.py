@@ -125,7 +125,7 @@ async def test_no_step_of_a_rewind_shows_private_contents(rig: Rig):
     assert (skips(done), await root.state()) == ({}, good)
 
 
-@case((Applying._must_be_guarded, "if folder in self._unguarded:", "if False:"))
+@case((Applying._is_guarded, "if folder in self._unguarded:", "if False:"))
 async def test_nothing_returns_to_a_folder_that_could_not_be_closed(rig: Rig):
     ann = Desk(rig.client, ANN)
     await ann.mkdir("own", mode=0o700)
@@ -142,6 +142,32 @@ async def test_nothing_returns_to_a_folder_that_could_not_be_closed(rig: Rig):
 
     rig.client.perform = refusing_chmod
     assert skips(await ann.rewind("good")) == {"own": Reason.FORBIDDEN, "own/a": Reason.UNGUARDED}
+
+
+@case((Exposure.leave_exposed, "self._exposed_by_links(nodes, changing)", "()"))
+async def test_a_hard_link_in_an_opened_folder_keeps_the_contents_back(rig: Rig):
+    ann, bob = Desk(rig.client, ANN), Desk(rig.client, BOB)
+    await ann.mkdir("a", "b", mode=0o770)
+    await ann.write("a/file", b"private")
+    await ann.link("a/file", "b/link")
+    await take(rig.client, b"good")
+    await ann.write("a/file", b"public!")
+    await ann.change("b", mode=0o775)
+    done, seen = await watched_rewind(rig, bob, "good")
+    assert (seen, skips(done)["a/file"]) == ({b"public!"}, Reason.WOULD_OPEN)
+
+
+@case()
+async def test_by_returns_no_file_of_the_trash_to_a_folder_that_was_opened(rig: Rig):
+    ann = Desk(rig.client, ANN)
+    await turn_on(rig.client)
+    await Desk(rig.client, BOB).mkdir("own", mode=0o770)
+    await take(rig.client, b"good")
+    await ann.of(BOB).write("own/diary", b"private")
+    await rig.clock.sleep(3)
+    await ann.remove("own/diary")
+    await ann.of(BOB).change("own", mode=0o775)
+    assert skips(await ann.rewind("good", by=ANN)) == {"own/diary": Reason.WOULD_OPEN}
 
 
 async def stir(root, random, count):

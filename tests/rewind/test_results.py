@@ -81,8 +81,9 @@ async def test_root_restores_the_systems_attributes_and_names_the_marks_that_sta
 @case()
 async def test_a_user_is_told_what_only_root_restores(rig: Rig):
     ann, bob, root = desks(rig)
-    for path in ("saved by bob", "lost its list", "another list", "labelled"):
+    for path in ("saved by bob", "lost its list", "labelled"):
         await ann.write(path, b"good")
+    await bob.write("another list", b"good")
     for path in ("lost its list", "another list"):
         await root.set_xattr(path, SAMBA_ACL, b"the board")
     await take(rig.client, b"good")
@@ -199,6 +200,7 @@ async def test_colleagues_work_is_named_first_and_their_new_files_can_stay(rig: 
     his = {"notes/thesis": "user 1002's new file is removed", "table": "user 1002's changes go"}
     assert dict(found[:2]) == his
     assert found[-1] == (".", "user 1001's work on 2 more files goes")
+    await bob.write("table-wal", b"its log")
     assert skips(await root.rewind("good", remove_only=ANN)) == {}
     assert await root.contents() == {"table": b"1", "notes": None, "notes/thesis": b"2"}
 

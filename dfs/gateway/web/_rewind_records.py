@@ -85,8 +85,7 @@ class GatewayRecords:
                 self._client, share.identity, holding, instead=0
             )
             if (inode := holder or share.inode) in inodes:
-                whose = await self.name_of(share.maker)
-                found.append((inode, f"{whose}'s {'public link' if share.digest else 'share'}"))
+                found.append((inode, "a public link" if share.digest else "a share"))
         return found
 
     async def _opened_ns(self, bucket: int) -> int:

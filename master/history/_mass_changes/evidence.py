@@ -33,6 +33,7 @@ from master.shared import Shared
 from master.state import name_index, trash
 
 UNPAIRED_S = 600.0  # for so long after a document's removal, a new file may stand in for it
+CLOCKS_DIFFER_NS = 10 * 10**9  # a client gives a file its birth time, and commits it later
 SEARCHED_MAX = 200_000  # entries that are read to find names without the index
 PAGE, PAUSE_S = 1000, 0.02
 
@@ -100,10 +101,11 @@ def judged_file(tables: Readable, inode: int, name: Name) -> Inode | None:
 def fate_of(tables: Readable, file: Inode, suspect: Suspect) -> Fate:
     assert suspect.name is not None
     directory, name = suspect.name
-    original, had_contents = suspect.original or name, suspect.had_contents
-    if not file.size_bytes and not had_contents and original == name:
-        had_contents = _lost_bytes(tables, (directory, original)) > 0
-    return Fate(original, name, had_contents)
+    original, old_bytes = suspect.original or name, suspect.old_bytes
+    is_new = file.btime_ns >= suspect.at_ns - CLOCKS_DIFFER_NS
+    if is_new and not old_bytes and not file.extents and original == name:
+        old_bytes = _lost_bytes(tables, (directory, name))  # it was removed and made anew
+    return Fate(original, name, old_bytes)
 
 
 def stored_sample(tables: Readable, file: Inode) -> Sample | None:

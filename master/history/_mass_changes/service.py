@@ -10,8 +10,7 @@ from __future__ import annotations
 
 import logging
 import math
-import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial, reduce
 from typing import NamedTuple
 
@@ -21,6 +20,7 @@ from msgspec.structs import replace
 from dfs.errors import Failure
 from dfs.lru import LruCache
 from dfs.messages._alerts import Alert, Alerts, DismissAlert, ListAlerts
+from dfs.messages._rewind import FILES_MAX, Writers
 from dfs.messages.common import Done
 from dfs.namespace._mass_changes import SUSPICIOUS_FILES, Fate
 from dfs.namespace.queries import find_inode
@@ -30,6 +30,7 @@ from dfs.upgrade.levels import ALERT_SCOPES
 from master.history._mass_changes import evidence, scopes
 from master.history._mass_changes.suspects import (
     REMEMBERED_MAX,
+    UNREADABLE,
     WINDOW_NS,
     Actor,
     Suspect,
@@ -51,8 +52,9 @@ READS_MAX, JUDGED_MAX = 64, 2048  # files in a round: those with chunks, and all
 SAMPLES = 16  # if so many of more than `READS_MAX` files are sound, the others count as sound
 SETTLED_S = 2.0  # after its last change, a file is no longer half written
 PATIENCE_S = 5.0
+REWINDING_NS = 600 * 10**9  # for so long, changes to old contents are taken for a rewind's
 OWNERS_MAX = 64  # of one alert
-AT_ONCE = 64  # files that are judged without a pause for other tasks
+AT_ONCE = 16  # files that are judged without a pause for other tasks
 
 
 class _Unread(NamedTuple):
@@ -63,7 +65,7 @@ class _Unread(NamedTuple):
 class AlertService:
     """The alerts of one leadership. `on_change` is called when one is raised or dismissed.
 
-    `rewinding` has, by session and uid, when somebody has last begun a rewind.
+    `rewinding` has, by session and uid, the time of the last rewind and that of its target.
     """
 
     def __init__(
@@ -71,10 +73,12 @@ class AlertService:
         shared: Shared,
         leases: Leases,
         on_change: Callable[[], None],
-        rewinding: LruCache[tuple[int, int], int],
+        rewinding: LruCache[tuple[int, int], tuple[int, int]],
+        find_writers: Callable[[tuple[int, ...]], Awaitable[Writers]],
     ) -> None:
         self._shared, self._tables, self._clock = shared, shared.tables, shared.env.clock
         self._leases, self._on_change, self._rewinding = leases, on_change, rewinding
+        self._find_writers = find_writers
         self.suspects = Suspects(shared.tables, self._clock.monotonic)
         self._counted = LruCache[int, int](most_entries=REMEMBERED_MAX)  # inode -> `began_ns`
         self._is_examining = False
@@ -119,8 +123,9 @@ class AlertService:
             try:
                 if self._judged_left > 0:
                     await self._examine(actor)
-            except (Failure, struct.error) as error:
-                log.info("%s: a mass change may go unnoticed: %s", self._shared.env.name, error)
+            except* UNREADABLE as errors:
+                text = "%s: a mass change may go unnoticed: %s"
+                log.info(text, self._shared.env.name, errors.exceptions[0])
             await trio.lowlevel.checkpoint()
         self._is_examining = False
 
@@ -138,11 +143,24 @@ class AlertService:
             return
         actor.has_news = True  # until all are judged, also after a failure
         await self._judge(actor)
-        actor.has_news = bool(actor.suspects)
         if len(actor.damaged) >= needed:
-            await self._report(actor)
-            actor.damaged = {}
-        actor.has_overflown &= bool(actor.suspects or actor.damaged)
+            await self._confirm(actor)
+        if len(actor.damaged) >= needed:
+            found, actor.damaged = actor.damaged, {}
+            await self._report(actor, found)
+        actor.has_news = bool(actor.suspects)
+
+    async def _confirm(self, actor: Actor) -> None:
+        """What is gone does not count. What is still being written is judged again later."""
+        inodes, writers = tuple(actor.damaged), set[int]()
+        for at in range(0, len(inodes), FILES_MAX):
+            writers.update((await self._find_writers(inodes[at : at + FILES_MAX])).files)
+        for inode, suspect in list(actor.damaged.items()):
+            file = find_inode(self._tables, inode)
+            if file is None or not file.nlink:
+                del actor.damaged[inode]
+            elif inode in writers or file.data_version != suspect.version:
+                actor.add(inode, suspect._replace(changed_s=self._clock.monotonic()))
 
     # -- judging
 
@@ -155,10 +173,10 @@ class AlertService:
         named = await self._named(actor, batch)
 
         def conclude(inode: int, *, is_damage: bool) -> None:
-            if actor.suspects.get(inode) is batch[inode]:  # else it has changed again
-                del actor.suspects[inode]
-            if is_damage:
-                actor.damaged.setdefault(inode, named[inode])
+            if actor.suspects.get(inode, batch[inode]) is batch[inode]:  # else it has changed again
+                actor.suspects.pop(inode, None)
+                if is_damage:
+                    actor.damaged[inode] = named[inode]
 
         for count, inode in enumerate(batch, 1):
             found = inode in named and self._by_rows(actor, inode, named[inode])
@@ -188,7 +206,8 @@ class AlertService:
             found[inode] = found[inode]._replace(name=name)
         for inode in (one for one in unnamed if found[one].name is None):
             self.suspects.ignored.put(inode, found[inode].at_ns)
-        return {inode: one for inode, one in found.items() if one.name is not None}
+        files = ((find_inode(self._tables, inode), one) for inode, one in found.items() if one.name)
+        return {file.number: one._replace(version=file.data_version) for file, one in files if file}
 
     def _is_linked(self, inode: int) -> bool:
         file = find_inode(self._tables, inode)
@@ -210,8 +229,8 @@ class AlertService:
 
     def _is_rewound(self, actor: Actor, file: Inode, suspect: Suspect) -> bool:
         """Undoing a rewind brings the damage back, with its earlier mtime."""
-        began_ns = self._rewinding.get((suspect.source.session, actor.uid)) or 0
-        return file.mtime_ns <= began_ns and suspect.at_ns - began_ns < WINDOW_NS
+        began_ns, target_ns = self._rewinding.get((suspect.source.session, actor.uid)) or (0, 0)
+        return file.mtime_ns <= target_ns and suspect.at_ns - began_ns < REWINDING_NS
 
     async def _by_samples(self, unread: Sequence[_Unread], conclude: Callable[..., None]) -> None:
         """The first ones are spread over all, so that they span the folders."""
@@ -237,8 +256,8 @@ class AlertService:
 
     # -- reporting
 
-    async def _report(self, actor: Actor) -> None:
-        found, tables = actor.damaged, self._tables
+    async def _report(self, actor: Actor, found: dict[int, Suspect]) -> None:
+        tables = self._tables
         first = min(found.values(), key=lambda one: one.at_ns)
         alert = self._ongoing(actor) or self._new_alert(actor, first)
         folders = dict.fromkeys(one.name[0] for one in found.values() if one.name)
@@ -251,8 +270,7 @@ class AlertService:
         if level_at_least(tables, ALERT_SCOPES):
             files = filter(None, (find_inode(tables, inode) for inode in found))
             owners = dict.fromkeys((*alert.owners, *(file.uid for file in files)))
-            hit = (alert.folder,) if actor.has_overflown else (*alert.folders, *folders)
-            covering = scopes.covering(tables, hit)
+            covering = scopes.covering(tables, (*alert.folders, *folders))
             alert = replace(alert, folders=covering, owners=tuple(owners)[:OWNERS_MAX])
         for inode in found:
             self._counted.put(inode, alert.began_ns)

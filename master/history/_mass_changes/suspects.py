@@ -39,7 +39,7 @@ FRESH_NS = 60 * 10**9  # for so long, the writes of a file's creator are its fir
 ACTORS_MAX = 256
 FILES_MAX = 1024  # in each list of an actor
 REMEMBERED_MAX = 10_000  # entries of each cache
-_DAMAGE = Failure, struct.error, IndexError
+UNREADABLE = Failure, struct.error, IndexError  # what a damaged row raises
 
 Name = tuple[int, bytes]  # a directory, and a name in it
 
@@ -63,7 +63,8 @@ class Suspect(NamedTuple):
     changed_s: float
     name: Name | None = None
     original: bytes = b""
-    had_contents: bool = False
+    old_bytes: int = 0  # if it was emptied or replaced: the size before
+    version: int = 0  # the `data_version` that was judged
 
 
 @dataclass(slots=True)
@@ -77,22 +78,21 @@ class Actor:
     added: deque[Name] = field(default_factory=partial(deque, maxlen=FILES_MAX))
     removed: deque[Suspect] = field(default_factory=partial(deque, maxlen=FILES_MAX))
     has_news: bool = False
-    has_overflown: bool = False  # so its suspects may not show all folders
 
     def add(self, inode: int, suspect: Suspect) -> None:
-        """Of too many, the first ones and the last stay. They span the folder of a walk."""
+        """Of too many, every other one goes. The rest still span the folders of a walk."""
         suspects = self.suspects
-        known = suspects.get(inode)
+        known = self.damaged.pop(inode, None) or suspects.get(inode)
         if known is not None and suspect.at_ns - known.at_ns < WINDOW_NS:
             suspect = suspect._replace(
                 at_ns=min(known.at_ns, suspect.at_ns),
                 name=suspect.name or known.name,
                 original=known.original or suspect.original,
-                had_contents=known.had_contents or suspect.had_contents,
+                old_bytes=max(known.old_bytes, suspect.old_bytes),
             )
         elif len(suspects) >= FILES_MAX:
-            suspects.popitem()
-            self.has_overflown = True
+            for dropped in list(suspects)[1::2]:
+                del suspects[dropped]
         suspects[inode], self.has_news = suspect, True
 
 
@@ -130,7 +130,7 @@ class Suspects:
         self._fresh = LruCache[int, tuple[int, int]](most_entries=REMEMBERED_MAX)  # session, time
         # The names that documents have left: when, and the document's name if that was another.
         self._vacated = LruCache[Name, tuple[int, bytes]](most_entries=REMEMBERED_MAX)
-        self._destroys = False  # the present operation empties or replaces contents
+        self._lost_bytes = 0  # of the file that the present operation empties or replaces
         self._followers: dict[type, Callable[[Transaction, Any], None]] = {
             **dict.fromkeys((ops.Create, ops.CreateSmallFile, ops.MakeLink), self._created),
             **dict.fromkeys((ops.CommitWrite, ops.ReplaceChunk, ops.SetContents), self._written),
@@ -148,34 +148,34 @@ class Suspects:
         if follow is None:
             return perform(numbered)
         try:
-            self._destroys = self._before(operation, transaction.now_ns)
-        except _DAMAGE:
+            self._lost_bytes = self._before(operation, transaction.now_ns)
+        except UNREADABLE:
             return perform(numbered)
         answer = perform(numbered)
         if type(answer) is Refused:
             return answer
         if type(operation) is ops.Create and type(answer) is Attributes and not answer.size_bytes:
             self._fresh.put(answer.inode, (transaction.sender, transaction.now_ns))
-        with suppress(*_DAMAGE):
+        with suppress(*UNREADABLE):
             follow(transaction, operation)
         return answer
 
-    def _before(self, operation: ops.Operation, now_ns: int) -> bool:
-        """Return whether the operation is about to empty or replace a file that has contents."""
+    def _before(self, operation: ops.Operation, now_ns: int) -> int:
+        """Return the size of the file that the operation is about to empty or replace, or 0."""
         if type(operation) is ops.SetContents:
             if not operation.size_bytes or is_noise(operation.data):
-                old = inline_data(self._tables, operation.inode)
-                return bool(old) and not is_noise(old or b"")
+                old = inline_data(self._tables, operation.inode) or b""
+                return 0 if is_noise(old) else len(old)
         elif type(operation) is ops.SetAttributes:
-            return operation.size_bytes == 0 and size_of(self._tables, operation.inode) > 0
+            return size_of(self._tables, operation.inode) if operation.size_bytes == 0 else 0
         elif type(operation) is ops.Rename:
             name = operation.new_parent, operation.new_name
             replaced = inode_at(self._tables, *name)
             original, _ = self.renamed.get(replaced) or (b"", None)
             if replaced and (original or is_document(operation.new_name)):
                 self._vacated.put(name, (now_ns, original))
-                return size_of(self._tables, replaced) > 0
-        return False
+                return size_of(self._tables, replaced)
+        return 0
 
     # -- contents
 
@@ -190,7 +190,7 @@ class Suspects:
     ) -> None:
         now_ns = transaction.now_ns
         is_in_snapshot = type(write) is ops.ReplaceChunk and not write.index
-        if self._destroys or is_in_snapshot:
+        if self._lost_bytes or is_in_snapshot:
             self._fresh.pop(write.inode)
         creator, created_ns = self._fresh.get(write.inode) or (0, 0)
         if creator == transaction.sender and now_ns - created_ns < FRESH_NS:
@@ -250,7 +250,7 @@ class Suspects:
         self, transaction: Transaction, at_ns: int, name: Name | None = None, original: bytes = b""
     ) -> Suspect:
         source = self._source(transaction)
-        return Suspect(source, at_ns, self._monotonic(), name, original, self._destroys)
+        return Suspect(source, at_ns, self._monotonic(), name, original, self._lost_bytes)
 
     def _source(self, transaction: Transaction) -> Source:
         session = transaction.sender

@@ -113,8 +113,8 @@ class SnapshotService:
         self._retry_at = 0.0  # monotonic
         self._alert_retry_at = 0.0
         self._volume_turns = LruCache[int, float](most_entries=_OF_VOLUMES_MAX)  # monotonic
-        # By session and uid: when that person has last begun a rewind.
-        self.rewinding = LruCache[tuple[int, int], int](most_entries=_OF_VOLUMES_MAX)
+        # By session and uid: when that person has last begun a rewind, and its target's time.
+        self.rewinding = LruCache[tuple[int, int], tuple[int, int]](most_entries=_OF_VOLUMES_MAX)
         self.on_look: Callable[[], None] = lambda: None  # at least every `LOOK_S`
         self._timetable, self._meter = Timetable(shared), shared.meter
         self._meter.schedule_problem = ""
@@ -403,8 +403,8 @@ class SnapshotService:
             await commit(self._leases, ProtectSnapshot(message.rewinds_to, job.volume))
         patience_s = self._limits.session_ttl_s if job.volume else self._limits.hand_over_s
         taken = await self._take(job.taking, command, patience_s)
-        if message.rewinds_to is not None:
-            self.rewinding.put((message.session, message.person), taken.taken_ns)
+        if message.rewinds_to and (target := snapshots.by_number(self._tables, message.rewinds_to)):
+            self.rewinding.put((message.session, message.person), (taken.taken_ns, target.taken_ns))
         return taken
 
     def wake(self) -> None:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import gzip
 
 import pytest
+from msgspec import msgpack
+from msgspec.structs import replace
 
-from dfs.admin._alerts import of_all_shards
+from dfs.admin._alerts import of_all_shards, remedy, rewind_command
 from dfs.admin.service_health import of_alerts
 from dfs.client._alerts import dismiss, open_alerts
 from dfs.layout import ROOT_INODE
@@ -17,12 +19,14 @@ from dfs.messages.credentials import Role
 from dfs.messages.operations import Keep, Rename, SetAttributes, SetXattr, Unlink
 from dfs.messages.snapshots import ON_ALERT
 from dfs.namespace.paths import HIDDEN
+from dfs.namespace.records import key
 from dfs.namespace.rights import S3_RECORD
-from dfs.upgrade.levels import REWIND
+from dfs.upgrade.levels import ALERT_SCOPES, REWIND
 from master.history._mass_changes import service
 from master.history.snapshots import service as snapshot_service
 from master.state import _alerts, snapshots
 from master.state.commands import RaiseLevel
+from master.tables import SETTINGS
 from tests.gateway.s3.inside import BUCKET, USERS, Inside, play_inside
 from tests.master.history.expiring import before_rewind, eventually, first_alert, listed, next_hour
 from tests.master.state.machine_driver import Driver
@@ -188,6 +192,78 @@ async def test_ordinary_work_raises_none(rig: Rig):
         for number in range(FILES):
             await put(client, rig.ours, b"%d.jpg" % number, NOISE)
         assert not await examined(rig, client)
+
+
+@case(logs=RAISED, knobs=SLOW)
+async def test_files_that_are_still_being_written_do_not_count(rig: Rig):
+    client, opened = rig.client, []
+    for folder, name, _ in await documents(client, rig.ours, b".csv"):
+        opened.append(
+            await client.open_file((await client.lookup(folder, name)).inode, ANN, write=True)
+        )
+        await truncate(client, folder, name, 0)
+    await client.commit()
+    await rig.clock.sleep(10)
+    assert not _alerts.listed(rig.tables)
+    for file in opened:
+        await file.close()
+    assert await examined(rig, client)
+
+
+@case(logs=RAISED, knobs=SLOW)
+async def test_damage_counts_across_sessions_and_no_lease_is_recalled(rig: Rig):
+    files = await documents(rig.client, rig.ours)
+    for file in files[:-1]:
+        async with rig.cluster.client("script") as client:
+            await overwrite(client, *file)
+    await overwrite(rig.client, *files[-1])
+    await rig.client.commit()
+    leadership = rig.cluster.leadership()
+    recalls = leadership.alerts._shared.meter.recalls
+    before = sum(recalls.buckets)
+    async with leadership.snapshots.turn:  # the alert's snapshot would recall some
+        await eventually(rig, lambda: _alerts.listed(rig.tables))
+        assert sum(recalls.buckets) == before
+    [alert] = await examined(rig, rig.client)
+    assert (alert.client, alert.files, alert.owners) == ("script", FILES, (0,))
+
+
+@case(logs=RAISED, knobs=SLOW)
+async def test_the_command_has_only_the_folders_that_are_hit(rig: Rig):
+    client, tops = rig.client, []
+    home = await mkdir(client, ROOT_INODE, b"home", 0o755)
+    for name in (b"ann", b"bob"):
+        tops.append(await mkdir(client, home, name))
+    files = [one for top in tops for one in await documents(client, top)]
+    await take(client, b"good")
+    files += await documents(client, await mkdir(client, home, b"new"))
+    for file in files:
+        await rename(client, *file)
+    await examined(rig, client)
+    [alert] = (await of_all_shards(client, print)).values()
+    assert alert.paths == (b"/home/ann", b"/home/bob", b"/home/new")
+    assert rewind_command(alert) == "dfs rewind /home/ann /home/bob --to good --remove-only 1001"
+    assert "the trash may have the rest" in remedy(alert)
+    audited = replace(alert, is_audited=True)
+    assert rewind_command(audited) == "dfs rewind /home/ann /home/bob /home/new --to good --by 1001"
+
+
+@case(logs=RAISED, knobs=SLOW)
+async def test_another_rewind_hides_no_damage_in_a_new_folder(rig: Rig):
+    await before_rewind(rig.client, (await take(rig.client, b"good")).number, person=ANN.uid)
+    for file in await documents(rig.client, await mkdir(rig.client, rig.ours, b"new")):
+        await rename(rig.client, *file)
+    assert await examined(rig, rig.client)
+
+
+def test_below_level_19_an_alert_is_stored_as_0_19_did():
+    for level, fields in ((ALERT_SCOPES - 1, 13), (ALERT_SCOPES, 15)):
+        driver = Driver()
+        driver.command(RaiseLevel(level))
+        driver.command(Alert(0, 1, "client", 0, 0, ROOT_INODE, 50, 1, 1, 0, folders=(7,)))
+        stored = driver.tables.get(SETTINGS, _alerts.ALERTS + key(1))
+        assert len(msgpack.decode(stored[1:])) == 1 + fields
+        assert _alerts.listed(driver.tables)[0].folders == (7,) * (level == ALERT_SCOPES)
 
 
 @case(knobs=SLOW)

@@ -30,7 +30,7 @@ from dfs.gateway.common.encrypted_folders import EncryptedFolders
 from dfs.gateway.common.rights import Node
 from dfs.gateway.search.words import folded
 from dfs.gateway.web.api._link_options import LinkOptions, changes_of
-from dfs.gateway.web.api.content import save_options_of
+from dfs.gateway.web.api.content import SAVING, save_options_of
 from dfs.gateway.web.api.files import described
 from dfs.gateway.web.api.schemas import File, Kind, text_of, time_of
 from dfs.gateway.web.authentication import origin_of
@@ -595,7 +595,15 @@ async def replace_file(call: Call, node: Node, options: SaveOptions, body: Body)
 
 _OF_LISTS = {"file_id": str, "all": bool, "received": bool}
 ROUTES = (
-    Route("PUT", API + "/files/{file_id}/content", replace_content, "Replace a file", File, bytes),
+    Route(
+        "PUT",
+        API + "/files/{file_id}/content",
+        replace_content,
+        "Replace a file",
+        File,
+        bytes,
+        SAVING,
+    ),
     Route("POST", API + "/files/{file_id}/share", give, "Share", Made, NewShares, status=201),
     Route("GET", f"{API}/shares", listed, "One's shares", Shares, query=_OF_LISTS),
     Route("PATCH", API + "/shares/{share_id}", change, "Change a share", Share, ShareChange),
