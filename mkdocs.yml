@@ -36,6 +36,7 @@ nav:
       - use/trash.md
       - use/snapshots.md
       - use/rewind.md
+      - use/times.md
       - use/changes.md
       - use/python.md
       - use/typescript.md

@@ -9,12 +9,15 @@ from __future__ import annotations
 import json
 import os
 import signal
+import stat
 from functools import partial
 from itertools import count
 from posixpath import basename, dirname
 from urllib.parse import quote
 
 import dfs
+from dfs._rewind.nodes import Remainder
+from dfs.cli.exits import Exit
 from tests.across.model import Document, Grant
 from tests.across.office import ENCRYPTED, OTHER_TEAM, SHARDS, TEAM
 from tests.across.ways import COPYING_WAYS, S3, WAYS, Dav, Device, Editor, Mount, Pages
@@ -473,16 +476,34 @@ class Actions:
                     way.move(document.path, f"{document.path}.locked")
             document.contents.append(good)
         Pages(office, office.ann).write(f"{self._model.folders[0]}/ransom.txt", self._text())
-        self._kill_rewind(snapshot)
-        office.bob.dfs("rewind", TEAM, "--to", snapshot, "--yes")
+        command = "rewind", TEAM, "--to", snapshot, "--yes", *chance.choice(((), ("--by", "ann")))
+        if chance.random() < 0.5:
+            self._rewind_while_open(command)
+        else:
+            self._kill_rewind(command)
+        done = json.loads(office.bob.dfs(*command, "--json", or_code=Exit.PARTIAL))
+        assert {one["reason"] for one in done["skips"]} <= {Remainder.OWNER}, done["skips"]
         return [one.name for one in office.members]
 
-    def _kill_rewind(self, snapshot):
+    def _rewind_while_open(self, command):
+        """The team's folder was opened to everybody after the damage. Cy reads nothing new."""
+        office, top = self._office, self._office.on_mount(TEAM)
+        mode = top.stat().st_mode
+        top.chmod(mode | stat.S_IROTH | stat.S_IXOTH)
+        before = office.readable_by(office.cy, TEAM)
+        self._kill_rewind(command)
+        assert office.readable_by(office.cy, TEAM) <= before
+        office.bob.dfs(*command, or_code=Exit.PARTIAL)
+        assert office.readable_by(office.cy, TEAM) <= before
+        top.chmod(mode)
+
+    def _kill_rewind(self, command):
         """Bob's first attempt has the cluster's key, and is killed before one of its changes."""
         office, bob = self._office, self._office.bob
         steps = self._chance.randrange(25)
-        words = steps, bob.uid, office.team_gid, "rewind", TEAM, "--to", snapshot, "--yes"
-        printed = office.dfs(*words, module="tests.across.killed_command", or_code=-signal.SIGKILL)
+        words = steps, bob.uid, office.team_gid, *command
+        codes = Exit.PARTIAL, -signal.SIGKILL
+        printed = office.dfs(*words, module="tests.across.killed_command", or_code=codes)
         # Its temporary files are removed only once its session has ended.
         for session in json.loads(office.dfs("session", "list", "--json", "--shard", 0)):
             if session["client"].endswith(f"pid {printed.split()[0]}"):

@@ -79,7 +79,8 @@ class Office:
         done = subprocess.run(
             command, input=text, env=self._variables | variables, text=True, capture_output=True
         )
-        assert done.returncode in (code, or_code), (words, done.stderr)
+        others = or_code if isinstance(or_code, tuple) else (or_code,)
+        assert done.returncode in (code, *others), (words, done.stderr)
         return done.stdout
 
     @cached_property
@@ -101,6 +102,13 @@ class Office:
 
     def on_mount(self, path):
         return self.mount / path.lstrip("/")
+
+    def readable_by(self, person, path):
+        """Return the checksums of all that a person without groups can read there on the mount."""
+        command = ["find", self.on_mount(path), "-type", "f", "-exec", "md5sum", "{}", "+"]
+        who = {"user": person.uid, "group": person.uid, "extra_groups": []}
+        printed = subprocess.run(command, capture_output=True, cwd="/", **who).stdout
+        return {line[:32] for line in printed.splitlines()}
 
     def make_folder(self, path):
         """Make one of Ann's, or of the team."""
@@ -137,11 +145,11 @@ class Person:
     def __repr__(self):
         return self.name
 
-    def dfs(self, *words):
+    def dfs(self, *words, **how):
         """Run a command as on a laptop, which knows only the web gateway."""
         own = self._office.scratch / f"settings-of-{self.name}"
         login = {"DFS_WEB_URL": self._office.url, "DFS_WEB_TOKEN": self.token}
-        return self._office.dfs(*words, DFS_CONFIG="", XDG_CONFIG_HOME=str(own), **login)
+        return self._office.dfs(*words, DFS_CONFIG="", XDG_CONFIG_HOME=str(own), **login, **how)
 
     def try_rest(self, method, route, data=None, **fields):
         body = json.dumps(fields) if fields else data

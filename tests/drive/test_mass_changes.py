@@ -43,6 +43,15 @@ def copy(device, path: str) -> None:
     device.remove(path)
 
 
+def replace_ending(device, path: str) -> None:
+    device.write(path.replace(".txt", ".enc"), noise(path))
+    device.remove(path)
+
+
+def truncate(device, path: str) -> None:
+    device.write(path, b"")
+
+
 def spoil(device, paths, ways=(overwrite, rename, copy, disguise)) -> None:
     for number, path in enumerate(paths):
         ways[number % len(ways)](device, path)
@@ -104,7 +113,7 @@ async def test_fifty_of_many_files_wait_and_their_undoing_survives_kills(drives)
     assert one.files() == await drives.files() == good
 
 
-@pytest.mark.parametrize("way", [overwrite, rename, copy])
+@pytest.mark.parametrize("way", [overwrite, rename, copy, replace_ending, truncate])
 def test_slow_damage_is_held_from_the_limit_on(tmp_path, way):
     async def work(drives):
         one, _ = await two_devices(drives, good := letters())
@@ -205,7 +214,7 @@ async def test_ordinary_work_is_not_held(drives):
             lambda path: one.remove(f"{path[0]}.jpg"),
             lambda path: one.write(f"{path[0]}.db", noise(1)),
             lambda path: one.write(f"{path[0]}.db", noise(2)),
-            lambda path: one.move(path, f"{path}.gz"),
+            lambda path: one.move(path, f"{path}.imported"),
         ):
             for path in good:
                 work(path)

@@ -9,6 +9,7 @@ import signal
 import sqlite3
 import subprocess
 import sys
+import time
 from contextlib import closing
 from functools import partial
 from random import Random
@@ -114,7 +115,7 @@ def test_three_clicks_rewind_a_folder_in_the_browser(office, local):
         tab.page.goto(f"{office.url}/#/folder/{folder}")
         expect(tab.row("1.txt.locked")).to_be_visible()
         tab.judge_in_both_looks("rewind-folder")
-        tab.button("Activity").click()
+        tab.button("Activity").first.click()
         dialog = tab.page.locator("dialog[open]")
         expect(dialog.locator("li").first).to_contain_text("by ann (programs)")
         expect(dialog.locator(".bars .unusual").first).to_be_visible()
@@ -204,3 +205,33 @@ def test_an_encrypted_folder_is_rewound_under_its_plain_names(office, tmp_path):
     assert "plan.txt.locked -> plan.txt" in ann.dfs(*command, "--dry-run")
     ann.dfs(*command, "--yes")
     assert ann.dfs("cat", "crypt://safe/plan.txt") == "good"
+
+
+def test_a_name_wins_over_a_time_and_a_time_covers_its_minute(office):
+    """The zone is half an hour off, so that UTC cannot pass for it."""
+    office.on_mount("dated").mkdir()
+    for name in ("dated-before", "2020-01-04_1504", "dated-after"):
+        office.dfs("snapshot", "create", name)
+    taken_ns = json.loads(office.dfs("snapshot", "list", "--json"))[-1]["taken_ns"]
+    minute = time.strftime("%I:%M %p", time.gmtime(taken_ns // 10**9 + 5.5 * 3600))
+    command, zone = ("rewind", "/dated", "--dry-run", "--to"), {"TZ": "IST-5:30"}
+    for dfs in (office.dfs, office.ann.dfs):
+        for typed, reached in {"2020-01-04_1504": "2020-01-04_1504", minute: "dated-after"}.items():
+            assert f"IST (snapshot {reached})" in dfs(*command, typed, **zone)
+    office.dfs(*command, "tomorrow", code=2)
+    office.dfs(*command, "half past nine", code=1)
+
+
+def test_a_laptop_says_that_it_has_unsent_changes(office):
+    laptop = office.ann.laptop
+    laptop.synced()
+    office.dfs("snapshot", "create", "unsent")
+    command = "rewind", laptop.folder / "letters", "--to", "unsent", "--yes"
+    laptop.ok(*command)
+    (laptop.folder / "letters/1.txt").write_text("damaged")
+    done = laptop.attempt(*command)
+    assert (done.returncode, "dfs drive run --once" in done.stdout) == (4, True)
+    laptop.synced()
+    laptop.ok(*command)
+    laptop.synced()
+    assert (laptop.folder / "letters/1.txt").read_text() != "damaged"

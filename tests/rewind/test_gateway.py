@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import pytest
 import trio
-from msgspec import msgpack
+from msgspec import inspect, msgpack
 from msgspec.structs import replace
 
 from dfs.client import snapshots
 from dfs.client.shards.erasures import Erasing
+from dfs.gateway.web import routes
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import PlanErasure
 from dfs.messages.trash import EmptyTrash
 from dfs.sync import messages
 from master.erasure.service import ErasureService
+from master.history._mass_changes import service
 from tests.gateway.web.site import ANN, BOB, EVE, GUEST, on_site
+from tests.master.history.expiring import first_alert
 from tests.rewind.desk import Desk
 from tests.support.audit_trail import records, turn_on
 from tests.support.web_jobs import Jobs
@@ -223,5 +226,125 @@ def test_an_erased_file_does_not_return_at_any_stage_of_its_erasure(tmp_path, mo
             assert await desk.contents() == {}
             goes_on.set()
             await site.scene.clock.sleep(5)
+
+    on_site(tmp_path, work)
+
+
+def test_the_preview_names_links_and_shares_that_are_younger_than_the_contents(tmp_path):
+    async def work(site):
+        ann, bob, jobs = await site.user(ANN), await site.user(BOB), Jobs(site)
+        desk, top = (
+            Desk(site.mount, ANN.credentials, "/ann/top"),
+            await site.folder(ANN, "/ann/top"),
+        )
+        await desk.mkdir("out", "untouched")
+        for path in ("out/margins", "offer", "known"):
+            await desk.write(path, b"internal")
+        await share(ann, await desk.inode("known"), link=True)
+        await share(ann, top, users=[BOB.name], permission="edit")
+        await snapshots.create(site.mount, b"good")
+        await desk.remove("out/margins")
+        for path in ("out", "offer", "untouched"):
+            await share(ann, await desk.inode(path), link=True)
+        await site.user(EVE)
+        await share(ann, await desk.inode("/ann"), users=[EVE.name])
+        for path in ("offer", "known"):
+            await desk.write(path, b"cleaned!")
+        await site.mount.commit()
+        found = (await rewound(jobs, ann, top, dry_run=True))["warnings"]
+        assert [(one["path"], one["text"].partition(" is from")[0]) for one in found] == [
+            ("..", "a share"),
+            ("offer", "a public link"),
+            ("out", "a public link"),
+        ]
+        found = (await rewound(jobs, bob, top, dry_run=True))["warnings"]
+        assert [one["path"] for one in found if one["kind"] == "share"] == ["."]
+
+    on_site(tmp_path, work)
+
+
+def test_unknown_fields_and_parameters_and_the_future_are_refused(tmp_path):
+    async def work(site):
+        ann, jobs, top = await site.user(ANN), Jobs(site), await site.folder(ANN, "/top")
+        await snapshots.create(site.mount, b"good")
+        await site.put(ANN, "/top/work")
+        order = {"do": "rewind", "files": [top], "rewind": GOOD}
+        for slip in (
+            {"rewind": GOOD | {"dryRun": True}},
+            {"dry_run": True},
+            {"do": "delete", "rewind": GOOD | {"dry_run": True}},
+            {"rewind": GOOD | {"by": "ann", "remove_only": "ann"}},
+        ):
+            assert await status(ann, jobs.new(), "PUT", order | slip) == 400
+        assert await status(ann, f"{jobs.new()}?dry_run=true", "PUT", order) == 400
+        assert await jobs.codes(ann, "rewind", top, rewind={"time": "2999-01-01T00:00:00Z"}) == [
+            "invalid"
+        ]
+        assert await jobs.codes(ann, "rewind", top, rewind=GOOD | {"remove_only": "x"}) == [
+            "invalid"
+        ]
+        assert await status(ann, "files?path=/top/work&_=1") == 200
+        found = await ann.good("GET", "search?q=work&since=2999-07-01+2pm&zone=Europe/Berlin")
+        assert (found["files"], found["since"]) == ([], "2999-07-01T14:00:00+02:00")
+
+    on_site(tmp_path, work)
+
+
+def test_every_body_of_the_interface_refuses_unknown_fields():
+    def structs(kind):
+        if isinstance(kind, inspect.StructType):
+            yield kind
+            yield from (found for field in kind.fields for found in structs(field.type))
+        for inner in (
+            *getattr(kind, "types", ()),
+            getattr(kind, "item_type", None),
+            getattr(kind, "type", None),
+        ):
+            yield from structs(inner) if inner else ()
+
+    bodies = [inspect.type_info(route.body) for route in routes.ROUTES if route.body]
+    assert [
+        one.cls for body in bodies for one in structs(body) if not one.forbid_unknown_fields
+    ] == []
+
+
+def test_a_mass_change_reaches_its_people_and_leads_to_the_snapshot_before(
+    tmp_path, monkeypatch, expected_logs
+):
+    expected_logs("mass change of", required=True)
+    monkeypatch.setattr(service, "SUSPICIOUS_FILES", 4)
+
+    async def work(site):
+        ann, bob, eve = [await site.user(one) for one in (ANN, BOB, EVE)]
+        top, desk = await site.folder(ANN, "/top", 0o777), Desk(site.mount, ANN.credentials, "/top")
+        await desk.mkdir("old", mode=0o777)
+        for name in ("a.txt", "b.txt", "c.txt", "d.txt", "old/1.pdf"):
+            await desk.write(name, b"good")
+        await snapshots.create(site.mount, b"good")
+        for name in "abcd":
+            await desk.of(BOB.credentials).move(f"{name}.txt", f"{name}.locked")
+            if name == "b":
+                await desk.remove("old/1.pdf", "old")
+                await snapshots.create(site.mount, b"amid")
+        await site.mount.commit()
+        await first_alert(site.mount)
+        for _ in range(2):
+            await site.gateways[0].parts.alerts._look()
+        for user, count in ((ann, 1), (bob, 1), (eve, 0)):
+            notices = (await user.good("GET", "notices"))["notices"]
+            assert [(one["kind"], one["file_id"]) for one in notices] == [("alert", top)] * count
+        assert "mass_change_at" in await ann.good("GET", f"files/{top}/children")
+
+        later, first = (await ann.good("GET", f"files/{top}/activity"))["periods"]
+        marks = [
+            (one["snapshot"], one["has_alert"], one["continues_alert"]) for one in (later, first)
+        ]
+        assert marks == [("amid", False, True), ("good", True, False)]
+        assert (later["counts"], first["counts"]) == ({"renamed": 2}, {"renamed": 2, "removed": 2})
+        assert "old/1.pdf" in [one["path"] for one in first["examples"]]
+        found = (await rewound(Jobs(site), ann, top, snapshot="amid", dry_run=True))["warnings"]
+        assert [one["text"][-14:] for one in found if one["kind"] == "mass_change"] == [
+            "rewind to good"
+        ]
 
     on_site(tmp_path, work)
