@@ -173,14 +173,7 @@ class Leadership:
         parts = self.sessions, self.leases, self.chunkservers, self.resync
         taking = partial(Taking, shared, *parts)
         self.snapshots = SnapshotService(shared, self.leases, self.trash, taking)
-        self._rewinds = RewindService(shared, self.sessions, self.leases, self._names.want)
-        self.alerts = AlertService(
-            shared,
-            self.leases,
-            self.snapshots.wake,
-            self.snapshots.rewinding,
-            self._rewinds.find_writers,
-        )
+        self._watch_for_damage(shared)
         self.mirror = MirrorService(shared, self.leases, self.snapshots, self.trash.limits)
         self.maintenance = Maintenance(
             shared, self.chunkservers, self.resync, self.repair, self.deletions
@@ -223,6 +216,11 @@ class Leadership:
             *self.packs.polls,
         )
         check_connected(self)
+
+    def _watch_for_damage(self, shared: Shared) -> None:
+        self._rewinds = RewindService(shared, self.sessions, self.leases, self._names.want)
+        of_rewinds = self.snapshots.rewinding, self._rewinds.find_writers
+        self.alerts = AlertService(shared, self.leases, self.snapshots.wake, *of_rewinds)
 
     def _watch_chunkservers(self, shared: Shared) -> None:
         self._drain = DiskDrain(shared, self.chunkservers, self.repair)

@@ -196,7 +196,8 @@ def replay(way: Mount, kind: Kind, paths: list[str]) -> float:
     if kind.pause_s:
         batches = [[path] for path in paths[:SUSPICIOUS_FILES]]
     for place, batch in enumerate(batches if kind.each else ()):
-        time.sleep(kind.pause_s * bool(place))
+        if way.site.is_over.wait(kind.pause_s * bool(place)):
+            break
         fiftieth_s = time.monotonic()
         way.shell(f"for f in {' '.join(batch)}; do {kind.each}; done")
         if kind.pause_s:
@@ -253,7 +254,10 @@ def measure(site: Site, chosen: argparse.Namespace) -> bool:
         for one in every
         if re.search(chosen.only, one.name) and not re.search(chosen.skip, one.name)
     ]
-    with ThreadPoolExecutor(len(ways)) as slow, ThreadPoolExecutor(chosen.at_once) as quick:
+    slow, quick = ThreadPoolExecutor(len(ways)), ThreadPoolExecutor(chosen.at_once)
+    with ExitStack() as stack:
+        for pool in (slow, quick):
+            stack.callback(pool.shutdown, wait=False, cancel_futures=True)
         trials = {
             kind: [
                 (slow if kind.pause_s else quick).submit(

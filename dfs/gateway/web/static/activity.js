@@ -26,7 +26,10 @@ export function massChangeWarner(folder, signal) {
     hasWarned = true;
     const note = new Note();
     const text = `Many files here were damaged from ${timeText(time)} on, as ransomware does it.`;
-    note.keep(h("span", {}, text), button("Activity", () => showActivity(folder)));
+    note.keep(
+      h("span", {}, text),
+      button("Activity", () => showActivity(folder)),
+    );
     signal.addEventListener("abort", () => note.close());
   };
 }
