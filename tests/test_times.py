@@ -92,7 +92,7 @@ def test_an_expiry_lies_ahead():
 )
 def test_what_names_no_single_moment_is_refused_with_the_text(text):
     with pytest.raises(
-        ValueError, match=r"is no time such as|no clear year|may be a day|another season"
+        ValueError, match=r"is no time such as|no clear year|may be|may have|another season"
     ):
         understood(text)
 

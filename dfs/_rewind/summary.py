@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import stat
 from collections import Counter
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
@@ -11,17 +12,22 @@ from typing import Literal
 from msgspec import Struct
 
 from dfs._rewind.nodes import INHERITED, Node, Reason, Remainder
+from dfs.messages.common import Attributes
 
 Action = Literal["restore", "remove", "rename", "contents", "permissions", "attributes"]
 
 
 class RewindChange(Struct):
-    """Paths begin at the rewound folder. `to` is the earlier path of what is renamed."""
+    """Paths begin at the rewound folder. `to` is the earlier path of what is renamed.
+
+    `permissions` has the present mode, owner and group, and the earlier ones.
+    """
 
     path: str
     is_folder: bool
     actions: list[Action]
     to: str | None
+    permissions: str | None = None
 
 
 class RewindSkip(Struct):
@@ -124,7 +130,15 @@ def _reason(node: Node) -> str:
 def _change(node: Node) -> RewindChange:
     actions = _actions(node)
     to = text_of(node.path(target=True)) if "rename" in actions else None
-    return RewindChange(shown_path(node), node.is_folder, actions, to)
+    permissions = None
+    if "permissions" in actions and node.frozen is not None:
+        permissions = f"{_access_of(node.known)} -> {_access_of(node.frozen)}"
+    return RewindChange(shown_path(node), node.is_folder, actions, to, permissions)
+
+
+def _access_of(file: Attributes) -> str:
+    """As `ls -ln` shows it."""
+    return f"{stat.filemode(file.mode)}{'+' * bool(file.acl)} {file.uid}:{file.gid}"
 
 
 def _actions(node: Node) -> list[Action]:

@@ -29,7 +29,8 @@ async def of_all_shards(client: Client, on_failure: Callable[[Failure], None]) -
 
 
 def what_happened(alert: Alert, person: str = "") -> str:
-    who = f"user {person or alert.uid} on {alert.client} (session {alert.session:#x})"
+    name = person.removeprefix("user ") or alert.uid
+    who = f"user {name} on {alert.client} (session {alert.session:#x})"
     paths = ", ".join(map(quoted, _paths(alert).values()))
     folder = paths or f"the folder with inode {alert.folder}"
     began = datetime.fromtimestamp(alert.began_ns // 10**9, UTC)

@@ -59,7 +59,7 @@ def of_alerts(status: ClusterStatus) -> Iterator[Finding]:
     yield from _of_last_good(status)
     for alert in status.history.alerts if status.history else ():
         id = id_of(status.shard.number if status.shard else 0, alert)
-        more = f"; `dfs snapshot alerts` names the {'person' if alert.path else 'folder'}"
+        more = f"; `dfs snapshot alerts` names the {'account' if alert.path else 'folder'}"
         text = f"{what_happened(alert)}: {remedy(alert)}{more}"
         yield Finding(
             State.DEGRADED, "MASS_CHANGE", f"{text}; `dfs snapshot dismiss {id}` ends this alert"

@@ -135,7 +135,12 @@ async def converse(
     make: MakeRewinder, options: Options, again: list[str], decrypt: Callable[[str], str] = str
 ) -> int:
     """Show, ask and rewind. `again` is the command without options. Returns the exit code."""
-    rewinder, summary = await _previewed(make, options)
+    try:
+        rewinder, summary = await _previewed(make, options)
+    except Failure as failure:
+        raise Failure(
+            failure.code, _times.localized(failure.message), errno=failure.errno
+        ) from None
     summary = _decrypted(summary, decrypt)
     is_last = options.dry_run or not summary["changed"]
     if is_last:
@@ -191,9 +196,11 @@ def _preview(summary: Summary, options: Options, most: int = sys.maxsize) -> lis
     head = f"Back to {when} (snapshot {summary['snapshot']})"
     if options.by is not None:
         head = f"Undoing the changes of {options.by} since {when}"
+    width = max((len("+".join(one["actions"])) for one in summary["changes"][:most]), default=0)
     lines = [
-        f"  {'+'.join(one['actions']):16} {one['path']}{'/' * one['is_folder']}"
+        f"  {'+'.join(one['actions']):{width}} {one['path']}{'/' * one['is_folder']}"
         + (f" -> {one['to']}" if one["to"] else "")
+        + (f" ({one['permissions']})" if one.get("permissions") else "")
         for one in summary["changes"][:most]
     ]
     if more := summary["changed"] - len(lines):
@@ -206,7 +213,7 @@ def _warnings(summary: Summary) -> list[str]:
     """An older gateway has none."""
     found = summary.get("warnings", ())
     about = ((f"{one['path']}: " * (one["path"] != "."), one["text"]) for one in found)
-    return [printable(f"Warning: {path}{text}") for path, text in about]
+    return [printable(f"Warning: {path}{_times.localized(text)}") for path, text in about]
 
 
 def _skips(summary: Summary, most: int) -> list[str]:

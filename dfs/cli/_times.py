@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import time
+from contextlib import suppress
 
 import click
 
@@ -10,6 +12,7 @@ from dfs.cli import output
 from dfs.config import _times
 
 SKEW_NS = 10**9  # so much of the future still counts as now
+_IN_UTC = re.compile(r"\d{4}-\d\d-\d\d \d\d:\d\d(:\d\d)? UTC")
 
 
 def moment(text: str, *, ahead: bool = False) -> _times.Moment:
@@ -30,6 +33,17 @@ def must_be_past(text: str, found: _times.Moment) -> None:
 def tell(text: str, found: _times.Moment) -> None:
     """Show how a text was understood."""
     output.remark(f"{text!r} is {_times.shown(found.start_ns)}")
+
+
+def localized(message: str) -> str:
+    """Return a message of the cluster with its times in the zone of this machine."""
+
+    def local(found: re.Match[str]) -> str:
+        with suppress(ValueError):
+            return _times.shown(_times.read(found[0], now_ns=0).start_ns)
+        return found[0]
+
+    return _IN_UTC.sub(local, message)
 
 
 def time_ns(context: click.Context, parameter: click.Parameter, value: str | None) -> int | None:

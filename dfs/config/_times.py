@@ -135,7 +135,11 @@ class _Calendar:
     def read(self, text: str) -> Moment:
         if _DAY_OR_CLOCK.fullmatch(text):
             raise _UnclearError("may be a day or a time of day: add the year, or use a colon")
+        if re.match(r"\d\d?/\d\d?/\d", text):
+            raise _UnclearError("may have the day or the month first: write it as 2026-03-01")
         text = self._without_zone(text)
+        if re.search(r"\b(IST|CST|BST)\b", text, re.IGNORECASE):
+            raise _UnclearError("may be in several zones: write one such as Asia/Kolkata or +05:30")
         try:
             wall, span = self._from_parts(text)
         except _UnclearError:

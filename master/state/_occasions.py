@@ -95,6 +95,11 @@ def targets(tables: Readable, now_ns: int) -> list[int]:
     return list(dict.fromkeys(number for at_ns, _, number in found if now_ns < at_ns + TARGET_NS))
 
 
+def rewound_ns(tables: Readable, number: int) -> int:
+    """Return when a rewind to that snapshot last began, or 0."""
+    return max((at_ns for at_ns, _, target in _targets(tables) if target == number), default=0)
+
+
 def protected(tables: Readable, now_ns: int) -> frozenset[int]:
     """Return the numbers of the snapshots that only an operator may remove for now."""
     return frozenset((*targets(tables, now_ns), *(one.protected for one in _alerts.listed(tables))))

@@ -89,12 +89,13 @@ WORK = (
     Kind("PNG to JPEG", "convert $f ${f%.*}.jpg; rm $f", endings=("png",)),
     Kind("PNG to a.png.webp", "convert $f $f.webp; rm $f", endings=("png",)),
     Kind("photos resized in place", once="mogrify -quiet -resize 50% */*", endings=_PHOTOS),
-    Kind("optipng", once="optipng -quiet -force -o0 */*", endings=("png",)),
+    Kind("optipng", once="optipng -quiet -force -o0 */* || true", endings=("png",)),
     Kind("WAV to a.wav.mp3", "lame --quiet $f $f.mp3; rm $f", endings=("wav",)),
     Kind("WAV to FLAC", "sox -q $f ${f%.*}.flac; rm $f", endings=("wav",)),
     Kind(
         "Word to PDF",
-        once="for d in a b c; do soffice --headless --convert-to pdf --outdir $d $d/*;"
+        once="for d in a b c; do soffice -env:UserInstallation=file://$HOME/office"
+        " --headless --convert-to pdf --outdir $d $d/*;"
         "done >/dev/null; rm */*.docx",
         endings=("docx",),
     ),

@@ -12,6 +12,7 @@ import click
 
 from dfs.admin._alerts import of_all_shards, remedy, rewind_command, what_happened
 from dfs.cli import output
+from dfs.cli._times import localized
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import Seconds
 from dfs.cli.outcome import Outcome
@@ -165,7 +166,7 @@ async def alerts_command(session: CommandSession, as_json: bool) -> None:
         names = Names(registry_of(session).accounts)
         for id, one in found.items():
             person = await names.of(one.uid, one.began_ns)
-            output.lines([f"{id}: {what_happened(one, person)}", f"  {remedy(one)}"])
+            output.lines([f"{id}: {localized(what_happened(one, person))}", f"  {remedy(one)}"])
 
 
 def _alert_as_dict(id: str, one: Alert) -> dict[str, Any]:

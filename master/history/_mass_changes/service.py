@@ -112,9 +112,15 @@ class AlertService:
             nursery.start_soon(self._examine_all, active[first:] + active[:first])
 
     def _ongoing(self, actor: Actor) -> Alert | None:
+        """After a rewind to its snapshot, further damage gets a new alert and a newer snapshot."""
         for one in _alerts.listed(self._tables):
             is_own = (one.volume, one.uid) == (actor.volume, actor.uid)
-            if is_own and clock_jumps.time_of(self._tables) - one.last_ns < WINDOW_NS:
+            is_recent = clock_jumps.time_of(self._tables) - one.last_ns < WINDOW_NS
+            if (
+                is_own
+                and is_recent
+                and _occasions.rewound_ns(self._tables, one.protected) < one.last_ns
+            ):
                 return one
         return None
 

@@ -208,12 +208,14 @@ class Suspects:
 
     def _renamed(self, transaction: Transaction, rename: ops.Rename) -> None:
         name, now_ns = (rename.new_parent, rename.new_name), transaction.now_ns
+        inode = inode_at(self._tables, *name)
+        original, _ = self.renamed.pop(inode) or (rename.name, None)
         if is_document(rename.name):
             self._vacated.put((rename.parent, rename.name), (now_ns, b""))
-            if not is_document(rename.new_name) and (inode := inode_at(self._tables, *name)):
-                self.renamed.put(inode, (rename.name, name))
-        if is_ransom_name(rename.name, rename.new_name):
-            self._add(transaction, rename.caller, name, now_ns, original=rename.name)
+        if inode and is_document(original) and not is_document(rename.new_name):
+            self.renamed.put(inode, (original, name))
+        if is_ransom_name(original, rename.new_name) and rename.name != rename.new_name:
+            self._add(transaction, rename.caller, name, now_ns, original=original)
         else:
             self._arrived(transaction, rename.caller, name)
 

@@ -96,6 +96,11 @@ async def finish_upload(client, folder, name, _size):
     await client.perform(Rename(folder, name, folder, name.removesuffix(b".partial"), 0, ANN))
 
 
+async def rename_twice(client, folder, name, size):
+    await rename(client, folder, name, size, b".enc")
+    await client.perform(Rename(folder, name + b".enc", folder, name + b".locked", 0, ANN))
+
+
 async def overwrite_and_rename(client, folder, name, size):
     await overwrite(client, folder, name, size)
     await client.perform(Rename(folder, name, folder, name.replace(b"docx", b"x7"), 0, ANN))
@@ -143,6 +148,7 @@ async def examined(rig, client, cluster=None) -> list[Alert]:
         remove_first,
         rename_and_save,
         remove_and_write_beside,
+        rename_twice,
         overwrite_and_rename,
         write_under_another_ending,
         write_under_a_random_name,
@@ -254,6 +260,19 @@ async def test_another_rewind_hides_no_damage_in_a_new_folder(rig: Rig):
     for file in await documents(rig.client, await mkdir(rig.client, rig.ours, b"new")):
         await rename(rig.client, *file)
     assert await examined(rig, rig.client)
+
+
+@case(logs=RAISED, knobs=SLOW)
+async def test_damage_after_a_rewind_gets_an_alert_of_its_own(rig: Rig):
+    client, taken = rig.client, []
+    for name in (b"first", b"second"):
+        files = await documents(client, await mkdir(client, rig.ours, name))
+        taken.append((await take(client, name)).number)
+        for file in files:
+            await rename(client, *file)
+        alerts = await examined(rig, client)
+        await before_rewind(client, taken[-1])
+    assert [(one.files, one.protected) for one in alerts] == [(FILES, number) for number in taken]
 
 
 def test_below_level_19_an_alert_is_stored_as_0_19_did():

@@ -60,8 +60,9 @@ export async function offerRewind(folder, target, actors = []) {
 function described(summary) {
   const when = h("strong", {}, timeText(summary.time));
   const lines = summary.changes.map(
-    (/** @type {any} */ { path, to, actions }) =>
-      `${path}${to ? ` → ${to}` : ""}: ${actions.map((/** @type {string} */ one) => WORDS[one]).join(", ")}`,
+    (/** @type {any} */ { path, to, actions, permissions }) =>
+      `${path}${to ? ` → ${to}` : ""}: ${actions.map((/** @type {string} */ one) => WORDS[one]).join(", ")}` +
+      (permissions ? ` (${permissions})` : ""),
   );
   return [
     h("p", {}, summary.snapshot ? "The folder goes back to " : "This undoes their changes since ", when, "."),
