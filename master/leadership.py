@@ -217,6 +217,10 @@ class Leadership:
         )
         check_connected(self)
 
+    def _note_snapshot(self) -> None:
+        self.packs.wake()
+        self.alerts.suspects.note_snapshot()
+
     def _watch_for_damage(self, shared: Shared) -> None:
         self._rewinds = RewindService(shared, self.sessions, self.leases, self._names.want)
         of_rewinds = self.snapshots.rewinding, self._rewinds.find_writers
@@ -243,7 +247,7 @@ class Leadership:
         packs.on_defined = self.idleness.read_classes
         packs.erasure.freeze = self.snapshots.freeze
         packs.until_reaped = self.reaper.until_reaped
-        self.snapshots.on_frozen = packs.wake
+        self.snapshots.on_frozen = self._note_snapshot
         packs.upkeep.lacks_space, packs.upkeep.on_freed = limits.lacks_space, limits.note_emptied
         limits.freeable_bytes = packs.upkeep.freeable_bytes
         limits.are_packs_uncounted = packs.upkeep.is_counting

@@ -170,6 +170,7 @@ def _zip_entries(head: bytes) -> Iterator[bool]:
 
 
 _PDF_STREAM = re.compile(rb"(?<!end)stream\r?\n(?=\x78[\x01\x5e\x9c\xda])")
+_PDF_DATA = re.compile(rb"(?<!end)stream[\r\n].*?(endstream|\Z)", re.DOTALL)
 
 
 def _is_broken_pdf(sample: Sample) -> bool:
@@ -180,7 +181,8 @@ def _is_broken_pdf(sample: Sample) -> bool:
                 inflater.inflate(memoryview(part)[stream.end() :], zlib.MAX_WBITS)
     except zlib.error:
         return True
-    return b"%%EOF" not in sample.end
+    structure = _PDF_DATA.sub(b"", sample.head)
+    return b"%%EOF" not in sample.end[-2048:] or _has_random_window(structure)
 
 
 def _is_broken_png(sample: Sample) -> bool:

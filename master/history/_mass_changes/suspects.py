@@ -3,7 +3,8 @@
 It changes no state, and most operations cost it no read. All its memory is bounded, and ends with
 the leadership. A *suspect* is one of these:
 
-- a file that was written or truncated in place, unless the same client has just created it;
+- a file that was written or truncated in place, unless its client has just created it, after the
+  last snapshot;
 - a file that has replaced a document, at once or after that was removed;
 - a file that was renamed to a known ending of ransomware.
 
@@ -139,6 +140,10 @@ class Suspects:
             ops.Unlink: self._unlinked,
         }
 
+    def note_snapshot(self) -> None:
+        """It has the files that were new, so their next writes change something."""
+        self._fresh.clear()
+
     def observe(
         self, transaction: Transaction, perform: Callable[[Numbered], Answer], numbered: Numbered
     ) -> Answer:
@@ -189,8 +194,7 @@ class Suspects:
         write: ops.CommitWrite | ops.ReplaceChunk | ops.SetContents | ops.SetAttributes,
     ) -> None:
         now_ns = transaction.now_ns
-        is_in_snapshot = type(write) is ops.ReplaceChunk and not write.index
-        if self._lost_bytes or is_in_snapshot:
+        if self._lost_bytes:
             self._fresh.pop(write.inode)
         creator, created_ns = self._fresh.get(write.inode) or (0, 0)
         if creator == transaction.sender and now_ns - created_ns < FRESH_NS:

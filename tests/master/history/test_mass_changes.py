@@ -275,6 +275,15 @@ async def test_damage_after_a_rewind_gets_an_alert_of_its_own(rig: Rig):
     assert [(one.files, one.protected) for one in alerts] == [(FILES, number) for number in taken]
 
 
+@case(logs=RAISED, knobs=SLOW)
+async def test_a_clients_new_files_count_once_a_snapshot_has_them(rig: Rig):
+    files = await documents(rig.client, rig.ours, b".txt")
+    await take(rig.client, b"good")
+    for folder, name, size in files:
+        await overwrite(rig.client, folder, name, 999, TEXT[: min(size, 99)] + NOISE)
+    assert await examined(rig, rig.client)
+
+
 def test_below_level_19_an_alert_is_stored_as_0_19_did():
     for level, fields in ((ALERT_SCOPES - 1, 13), (ALERT_SCOPES, 15)):
         driver = Driver()
