@@ -17,7 +17,7 @@ def directories(package: str, flag: str) -> list[str]:
     command = [os.environ.get("PKG_CONFIG", "pkg-config"), "--cflags", "--libs", package]
     try:
         printed = subprocess.run(command, capture_output=True, text=True, check=True).stdout
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return []
     return [word.removeprefix(flag) for word in shlex.split(printed) if word.startswith(flag)]
 

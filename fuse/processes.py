@@ -58,7 +58,7 @@ def groups_of(pid: int, uid: int, gid: int) -> frozenset[int] | None:
         return None
     try:
         status = Path(f"/proc/{pid}/status").read_text(errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     acts_as = tuple(int(_field(status, name).split()[-1]) for name in ("Uid", "Gid"))
     return frozenset(map(int, _field(status, "Groups").split())) if acts_as == (uid, gid) else None
@@ -70,7 +70,7 @@ def process_of(thread: int) -> int:
         return 0
     try:
         status = Path(f"/proc/{thread}/status").read_text(errors="replace")
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return 0
     return int(_field(status, "Tgid")) if _field(status, "VmSize") else 0
 

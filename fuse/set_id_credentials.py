@@ -87,7 +87,7 @@ def _as_process(caller: Credentials, pid: int) -> Credentials:
     """The caller with what /proc shows. Unchanged if the process is in another pid namespace."""
     try:
         status = Path(f"/proc/{pid}/status").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return caller
     lines = dict(line.split(b":", 1) for line in status.splitlines())
     ids = tuple(int(lines[name].split()[FILE_SYSTEM_ID]) for name in (b"Uid", b"Gid"))

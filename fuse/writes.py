@@ -68,7 +68,7 @@ class Writes:
                 self.ended += 1
             else:
                 await self._write(handle, off, buf, flags, writer, pid)
-        except (Failure, pyfuse3.FUSEError):
+        except Failure, pyfuse3.FUSEError:
             if not handle.is_direct:
                 await self._pages.refused(handle.file.inode, off, len(buf))
             raise

@@ -88,7 +88,7 @@ def test_public_names_are_found_by_their_old_paths(release):
         for name in ("__name__", *dict(public_names(parsed(source)))):
             try:
                 find(module, name)
-            except (ImportError, AttributeError):
+            except ImportError, AttributeError:
                 missing.append(f"{module}:{name}")
     is_early = RELEASES.index(release) > RELEASES.index(RELEASE)
     gone = removed_names() if is_early else ()

@@ -1,5 +1,5 @@
 # The tests run as root in Debian 12, the system of the package. The usual ones also run in Debian 13,
-# with libfuse 3.17 and Python 3.14. They mount file systems, so the containers are privileged, and
+# with libfuse 3.17. They mount file systems, so the containers are privileged, and
 # /tmp is a volume rather than an overlay. All jobs of a run check out the same commit.
 name: tests
 
@@ -22,7 +22,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v5
@@ -30,6 +30,9 @@ jobs:
           fetch-depth: 0 # tests compare with earlier releases
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - run: scripts/test --static
 
   usual:
@@ -38,7 +41,7 @@ jobs:
       fail-fast: false
       matrix:
         part: [1, 2, 3, 4]
-        system: [3.11-bookworm, 3.14-trixie]
+        system: [3.15-bookworm, 3.15-trixie]
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:
@@ -50,6 +53,9 @@ jobs:
           fetch-depth: 0 # tests compare with earlier releases
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - run: scripts/test --part ${{ matrix.part }}/4
 
   all:
@@ -61,7 +67,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v5
@@ -69,13 +75,16 @@ jobs:
           fetch-depth: 0 # tests compare with earlier releases
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 26
       - run: scripts/test --all --part ${{ matrix.part }}/4
 
   coverage:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v5

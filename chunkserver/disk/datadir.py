@@ -739,7 +739,7 @@ def _check_identity(content: bytes, path: str, cluster: str, server: int) -> str
         identity = json.loads(content)
         magic, form = identity["magic"], identity["format"]
         owner = (identity["cluster"], identity["server"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise Failure(Code.CONFIG, f"{path}/identity.json cannot be read") from None
     if magic != IDENTITY_MAGIC:
         raise Failure(Code.CONFIG, f"{path} is not a chunkserver's data directory but {magic!r}")

@@ -167,7 +167,7 @@ class Quarantine:
             note = json.loads(self._env.disk.read_file(path))
             if (note["magic"], note["format"]) == (NOTE_MAGIC, NOTE_FORMAT):
                 return int(note["when_ns"]), str(note["why"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return 0, "(its note cannot be read)"
         return 0, "(its note is of another format)"
 

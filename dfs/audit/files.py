@@ -96,7 +96,7 @@ class TrailFiles:
         """Make the file of these records, durably. Returns it, or the one that was there."""
         try:
             first = records.decode(lines[0])
-        except (IndexError, ValueError):
+        except IndexError, ValueError:
             raise Failure(Code.DISK, "the masters' queue of records is damaged") from None
         files, folder = self._files.anew(), await self._folder(make=True)
         assert folder is not None

@@ -27,7 +27,7 @@ NEWEST_MAX = 50_000
 CSV_HEAD = "time,user,uid,action,path,to,detail,address,via"
 _FORMULA = ("=", "+", "-", "@")
 
-Pages = AsyncGenerator[list[Record], None]
+Pages = AsyncGenerator[list[Record]]
 OnFailure = Callable[[Failure], None] | None
 
 

@@ -8,15 +8,10 @@ for their size. The aim is that frames take less than a tenth more space than wh
 
 from __future__ import annotations
 
-import sys
+from compression import zstd
 
 from dfs.chunk import segments
 from dfs.runtime.network import Buffer
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 FRAME_AIM_BYTES = 32 << 10  # of data that compresses badly
 ESTIMATE_LEVEL = -20  # very fast, and finds only long repetitions

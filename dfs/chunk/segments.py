@@ -29,6 +29,7 @@ import hmac
 import struct
 import sys
 from collections.abc import Iterable, Sequence
+from compression import zstd
 from typing import NamedTuple
 
 from cryptography.exceptions import InvalidTag
@@ -38,11 +39,6 @@ from xxhash import xxh3_64_digest
 
 from dfs.errors import Code, Failure
 from dfs.runtime.network import Buffer
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 SEGMENT_MIN_BYTES, SEGMENT_AIM_BYTES, SEGMENT_MAX_BYTES = 16 << 10, 64 << 10, 256 << 10
 ZSTD_LEVEL = 6

@@ -262,7 +262,7 @@ class AtGateway:
         order = {"do": "rewind", "files": [self._folder_id], "rewind": details}
         try:
             job = await self._finished(route, order, on_snapshot)
-        except (trio.Cancelled, KeyboardInterrupt):
+        except trio.Cancelled, KeyboardInterrupt:
             with trio.move_on_after(STOP_S, shield=True), suppress(Failure):
                 await self._rest.call("DELETE", route)
             raise

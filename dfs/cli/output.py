@@ -148,5 +148,5 @@ def timestamp(time_ns: int) -> str:
     """Format a time as local time with seconds."""
     try:
         return datetime.datetime.fromtimestamp(time_ns / 1e9).strftime("%Y-%m-%d %H:%M:%S")
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         return str(time_ns // 1_000_000_000)

@@ -41,7 +41,7 @@ class _Lister(Protocol):
 
 async def entries_of(
     client: _Lister, directory: int, after_cookie: int = 0
-) -> AsyncGenerator[DirectoryEntry, None]:
+) -> AsyncGenerator[DirectoryEntry]:
     """Yield a directory's entries but `.` and `..`, in its own order. No permission is checked."""
     read = partial(client.read_directory, directory, limit=PAGE_ENTRIES)
     async for page in Pages(read, after_cookie, _next_cookie):

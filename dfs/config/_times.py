@@ -66,7 +66,7 @@ def shown(time_ns: int, zone: tzinfo | None = None) -> str:
     """Return a text that `read` takes for the same second. None is the local zone."""
     try:
         local = (_EPOCH + timedelta(seconds=time_ns // 10**9)).astimezone(zone)
-    except (OverflowError, OSError, ValueError):
+    except OverflowError, OSError, ValueError:
         return f"{time_ns // 10**9} s after 1970"
     return f"{local:%Y-%m-%d %H:%M:%S %Z}"
 
@@ -102,7 +102,7 @@ def read(text: str, *, now_ns: int, zone: tzinfo | None = None, ahead: bool = Fa
         return found._replace(start=found.start.astimezone(zone))
     except _UnclearError as error:
         raise ValueError(f"{text!r} {error}") from None
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         forms = "12h, 30d or 2030-12-31" if ahead else FORMS
         raise ValueError(f"{text[:TEXT_MAX]!r} is no time such as {forms}") from None
 

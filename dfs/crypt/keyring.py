@@ -79,7 +79,7 @@ def find(name: str) -> Unlocked | None:
         return msgspec.structs.replace(msgspec.convert(found, Unlocked), name=name)
     except FileNotFoundError:
         return None
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         text = f"{path} is damaged: remove it, and `dfs crypt unlock` the folder again"
         raise Failure(Code.CONFIG, text) from None
 

@@ -126,7 +126,7 @@ def digest_of(data: bytes) -> str:
 def _decoded(data: bytes) -> _Config | None:
     try:
         return msgspec.json.decode(data, type=_Config)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
 
 

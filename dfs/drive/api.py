@@ -111,7 +111,7 @@ class Api:
     def can_watch(self) -> bool:
         return isinstance(self._transport, StreamingTransport)
 
-    async def watch(self, cursor: str) -> AsyncGenerator[messages.Waited, None]:
+    async def watch(self, cursor: str) -> AsyncGenerator[messages.Waited]:
         """Yield at least one answer. Raises ERRNO if the gateway is too old, or the top is gone."""
         assert isinstance(self._transport, StreamingTransport)
         body, has_answered = msgspec.msgpack.encode(messages.Wait(self.top, cursor)), False

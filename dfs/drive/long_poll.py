@@ -31,7 +31,7 @@ class LongPoll:
         self._failures = 0
         self._watches_from_s = clock.monotonic()
 
-    async def answers(self, cursor: str, *, only_one: bool) -> AsyncGenerator[Waited, None]:
+    async def answers(self, cursor: str, *, only_one: bool) -> AsyncGenerator[Waited]:
         """Yield the answers to one request; none if the gateway lacks `watch`. Raises Failure."""
         if only_one or not self._api.can_watch or self._clock.monotonic() < self._watches_from_s:
             yield await self._in_time(self._api.wait(cursor))

@@ -59,7 +59,7 @@ class Transport(Protocol):
 class StreamingTransport(Protocol):
     """What a `Transport` may be able to do besides."""
 
-    def lines(self, route: str, body: bytes) -> AsyncGenerator[bytes, None]:
+    def lines(self, route: str, body: bytes) -> AsyncGenerator[bytes]:
         """Send a POST, and yield each line of the answer as it arrives. Raises like `send`."""
         ...
 

@@ -51,7 +51,7 @@ class Progress:
             raise StoppedError
 
 
-async def walk(files: Files, top: Item, progress: Progress) -> AsyncGenerator[Item, None]:
+async def walk(files: Files, top: Item, progress: Progress) -> AsyncGenerator[Item]:
     """Yield all names of a tree, each folder before what is in it. Raises EACCES and E2BIG."""
     yield top
     if top.is_folder:

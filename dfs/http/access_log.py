@@ -85,7 +85,7 @@ def _write_at_once(
     try:
         handler.stream.write("".join(texts))
         handler.flush()
-    except (OSError, ValueError):  # like with any line: no answer fails because of the log
+    except OSError, ValueError:  # like with any line: no answer fails because of the log
         handler.handleError(record)
     finally:
         handler.release()

@@ -65,8 +65,8 @@ def _default_context(named: str, *_versions: int) -> ssl.SSLContext:
 
 
 def _empty_context() -> ssl.SSLContext:
-    # Since Python 3.13, create_default_context() refuses authorities without a key usage, which is
-    # how `openssl req -x509` makes them.
+    # create_default_context() refuses authorities without a key usage, which is how
+    # `openssl req -x509` makes them.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate authority suffices
     return context
@@ -82,7 +82,7 @@ def load(context: ssl.SSLContext, path: str, about: str) -> None:
             context.load_verify_locations(cadata=pem)
         else:  # OpenSSL's own forms, such as TRUSTED CERTIFICATE
             context.load_verify_locations(os.path.expanduser(path))
-    except (ssl.SSLError, TypeError):  # the second for letters that are not ASCII
+    except ssl.SSLError, TypeError:  # the second for letters that are not ASCII
         raise Failure(Code.CONFIG, f"{about} {path}: it has no certificate") from None
 
 

@@ -57,6 +57,6 @@ def ask(
         raise Failure(Code.UNAVAILABLE, f"{parts.netloc}: {outgoing.problem_of(error)}") from None
     try:
         found = json.loads(data)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         found = None
     return status, found if isinstance(found, dict) else {}

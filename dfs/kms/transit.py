@@ -189,7 +189,7 @@ class Transit:
         status, content = await self._exchange(method, f"/v1/{path}", body)
         try:
             return status, msgspec.json.decode(content or b"{}", type=_Answer)
-        except (ValueError, RecursionError, msgspec.MsgspecError):
+        except ValueError, RecursionError, msgspec.MsgspecError:
             return status, _Answer()
 
     async def _exchange(self, method: str, target: str, body: bytes) -> tuple[int, bytes]:

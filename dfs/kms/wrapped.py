@@ -58,7 +58,7 @@ def parse_key_file(data: bytes) -> bytes | WrappedKey | None:
         if text.lstrip().startswith("{"):
             return msgspec.json.decode(text, type=WrappedKey)
         key = bytes.fromhex("".join(text.split()))
-    except (ValueError, RecursionError, msgspec.MsgspecError):
+    except ValueError, RecursionError, msgspec.MsgspecError:
         return None
     return key if len(key) == KEY_BYTES else None
 

@@ -416,7 +416,7 @@ class FileSystem:
         """Whether there is anything at the path. Other errors than its absence are raised."""
         try:
             await self.stat(path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
         return True
 
@@ -438,7 +438,7 @@ class FileSystem:
 
     async def walk(
         self, top: Path = "/", onerror: Callable[[OSError], None] | None = None
-    ) -> AsyncGenerator[tuple[str, list[str], list[str]], None]:
+    ) -> AsyncGenerator[tuple[str, list[str], list[str]]]:
         """Yield (path, directory names, other names) from the top down, like `os.walk`.
 
         Names that the caller removes from the directories are skipped. Symbolic links are not

@@ -96,7 +96,7 @@ def decrypting(path: bytes) -> Iterator[None]:
     """A context in which what does not decrypt is reported with that path."""
     try:
         yield
-    except (Failure, binascii.Error):
+    except Failure, binascii.Error:
         raise undecryptable(quoted(path)) from None
 
 

@@ -25,7 +25,7 @@ from dfs.library.records import Stat
 def lstat_or_none(fs: FileSystem, path: str) -> Stat | None:
     try:
         return fs.stat(path, follow_symlinks=False)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

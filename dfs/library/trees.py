@@ -39,7 +39,7 @@ class Visited:
         return stat.S_ISDIR(self.attributes.mode)
 
 
-async def walk(backend: Backend, start: bytes, tally: Tally) -> AsyncGenerator[Visited, None]:
+async def walk(backend: Backend, start: bytes, tally: Tally) -> AsyncGenerator[Visited]:
     """Yield everything at and below `start`, depth first, by name. Symlinks are not followed.
 
     Entries that cannot be found or read are reported to `tally` and skipped.

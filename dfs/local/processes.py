@@ -46,7 +46,7 @@ def find(pid: int) -> Process | None:
         with open(f"/proc/{pid}/stat", encoding="utf-8", errors="replace") as file:
             # The name is in parentheses, and may contain blanks and parentheses.
             fields = file.read().rpartition(")")[2].split()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     if fields[_STATE] in ("Z", "X"):
         return None
@@ -59,7 +59,7 @@ def remembered(root: Root, member: Member) -> Process | None:
     try:
         with open(root.pid_file(member), encoding="utf-8") as file:
             return Process(**json.load(file))
-    except (FileNotFoundError, TypeError, ValueError):
+    except FileNotFoundError, TypeError, ValueError:
         return None
 
 

@@ -243,7 +243,7 @@ class _Builder:
         servers = tuple(replica.server for replica in target.replicas)
         return target.handle, NewChunk(servers, target.wanted, blocks > 0, lent)
 
-    async def _pieces(self, copied: int) -> AsyncGenerator[tuple[int, Buffer], None]:
+    async def _pieces(self, copied: int) -> AsyncGenerator[tuple[int, Buffer]]:
         """Yield offset and data in order. The last piece is not filled up with zeros."""
         lengths = dict(bitmaps.pieces(copied, PIECE_BYTES))
         offsets = sorted((*lengths, *self._fetched))

@@ -7,7 +7,7 @@ site sends is trusted: what cannot be decoded within a bound is BAD_MESSAGE.
 from __future__ import annotations
 
 import dataclasses
-import sys
+from compression import zstd
 from itertools import cycle
 from typing import TypeVar
 
@@ -22,11 +22,6 @@ from dfs.rpc.codec import Message, decode_as, encode
 from dfs.runtime import Env
 from dfs.runtime.network import Buffer
 from dfs.upgrade.levels import OURS, Release
-
-if sys.version_info >= (3, 14):
-    from compression import zstd
-else:
-    from backports import zstd
 
 M = TypeVar("M", bound=Message)
 

@@ -33,7 +33,7 @@ _ZEROS = checksum(bytes(BLOCK_BYTES))
 
 async def rows_between(
     shared: Shared, mark: int, start: bytes, end: bytes
-) -> AsyncGenerator[tuple[bytes, bytes], None]:
+) -> AsyncGenerator[tuple[bytes, bytes]]:
     """Yield position and value of the rows in a range."""
     cursor: Cursor | None = Cursor(at=start)
     while cursor is not None:

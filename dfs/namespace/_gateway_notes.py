@@ -26,5 +26,5 @@ def read(tables: Readable) -> Notes:
     stored = None if entry is None else tables.get(XATTRS, key(decode_entry(entry)[0]) + NAME)
     try:
         return () if stored is None else msgspec.json.decode(decode_blob(stored), type=Notes)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return ()

@@ -112,7 +112,7 @@ def check(at: bytes, value: bytes | None) -> None:
         inode, table, rest = key_number(at), table_of(at), at[9:]
         is_possible = 0 < inode < INODE_END and _is_key(table, rest)
         is_possible = is_possible and (value is None or _is_value(table, inode, value))
-    except (Failure, LookupError, struct.error):
+    except Failure, LookupError, struct.error:
         is_possible = False
     if not is_possible or (at == position(INODES, key(ROOT_INODE)) and value is None):
         raise Failure(Code.BAD_MESSAGE, f"the row at {at[:40].hex()} is impossible")

@@ -49,7 +49,7 @@ def of_answer(status: int, body: bytes, url: str, about: str) -> Failure:
     try:
         error = json.loads(body)
         code, text = str(error["code"]), printable(f"{error['message']} {error['help']}".strip())
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         code, text = "", f"HTTP status {status}, which is no answer of a dfs web gateway"
     if status == 413 and not code:
         text = f"{about or url}: {TOO_LARGE_FOR_PROXY}"

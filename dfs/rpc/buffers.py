@@ -63,7 +63,7 @@ class BufferPool:
 def _loan_type(size_bytes: int) -> Any:
     """The class of the object to which all views of a lent buffer refer.
 
-    Before Python 3.12 only ctypes lets a class expose the memory of another object.
+    With `__buffer__` in place of ctypes, a view's `obj` would not tell the size of the buffer.
     """
 
     def give_back(loan: Any) -> None:

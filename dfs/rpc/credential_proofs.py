@@ -36,7 +36,7 @@ def is_signed(public: bytes, mac: bytes, signature: bytes) -> bool:
 
     try:
         Ed25519PublicKey.from_public_bytes(public).verify(signature, mac)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

@@ -217,5 +217,5 @@ def is_identity(content: bytes) -> bool:
     """Whether that is the identity.json of a chunkserver's data directory."""
     try:
         return bool(json.loads(content)["magic"] == "dfs chunkserver data directory")
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return False

@@ -28,7 +28,7 @@ def is_old(env: Env, path: str) -> bool:
     try:
         directory = _directory(env, path)
         return directory is not None and directory.is_old()
-    except (OSError, Failure):
+    except OSError, Failure:
         return False
 
 

@@ -117,7 +117,7 @@ class MasterDirectory:
             _write_rows(new, rows, lambda count: report(f"{self.path}: {count} rows"))
             new.write(_raft_rows(old, place))
             _verify(new, rows.counts, self._made)
-        except (OSError, Failure):
+        except OSError, Failure:
             _remove(self._env, self._made)  # a full disk must not stay full
             raise
         finally:

@@ -91,7 +91,7 @@ class Devices:
                     os.set_inheritable(devices[0], False)
                     self.held[name] = devices[0]
                     return True
-            except (ConnectionRefusedError, FileNotFoundError):
+            except ConnectionRefusedError, FileNotFoundError:
                 (self._peers / peer).unlink(missing_ok=True)
             except OSError:
                 is_known = False

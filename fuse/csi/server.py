@@ -74,7 +74,7 @@ def _call(
     left_s = min(context.time_remaining() or CALL_MAX_S, CALL_MAX_S)
     try:
         answer = trio.from_thread.run(_answer, name, methods, data, left_s, trio_token=token)
-    except (trio.RunFinishedError, trio.Cancelled):
+    except trio.RunFinishedError, trio.Cancelled:
         answer = RefusedError("UNAVAILABLE", "the driver ends")
     if isinstance(answer, bytes):
         return answer

@@ -365,6 +365,6 @@ def _time_of(name: str) -> int:
     try:
         stamp = name.split("-")[1].removesuffix(SUFFIX)
         moment = datetime.datetime.strptime(stamp, "%Y%m%dT%H%M%S.%fZ")
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return 0
     return int(moment.replace(tzinfo=datetime.UTC).timestamp()) * 1_000_000_000

@@ -87,7 +87,7 @@ def damage_as_failure() -> Iterator[None]:
     """Raise Failure for a record that cannot be decoded. It would end one leader after another."""
     try:
         yield
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         text = "a record of the masters is damaged: see `dfs fsck`"
         raise Failure(Code.ERRNO, text, errno=errno.EIO) from None
 

@@ -106,7 +106,7 @@ class OwnFiles:
         try:
             last = WriteBatch({META: {CLEANED: key(number)}})
             await rewriting.run(last, between_flushes=self._raft.request)
-        except (OSError, Failure):
+        except OSError, Failure:
             await self._remove_unfinished()
             raise
         await self._remove_unfinished()  # its lock file

@@ -134,7 +134,7 @@ def lock_on(tables: Readable, inode: int, now_ns: int) -> str:
 def _lock_in(stored: bytes | None) -> _Lock:
     try:
         return msgspec.json.decode(decode_blob(stored), type=_Object).lock if stored else _Lock()
-    except (msgspec.DecodeError, RecursionError):  # S3 takes such a record for empty, too
+    except msgspec.DecodeError, RecursionError:  # S3 takes such a record for empty, too
         return _Lock()
 
 

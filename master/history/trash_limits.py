@@ -310,7 +310,7 @@ class TrashLimits:
         """The bytes in chunks that only this file has, if only the trash has the file."""
         try:
             return self._bytes_only_of(lost.inode)
-        except (Failure, struct.error):  # an unreadable row must not hold up the other files
+        except Failure, struct.error:  # an unreadable row must not hold up the other files
             return 0
 
     def _bytes_only_of(self, file: int) -> int:

@@ -31,7 +31,7 @@ def id_of(tables: Readable) -> int:
     stored = tables.get(SETTINGS, FOUNDING_KEY)
     try:
         return 0 if stored is None else decode_number(stored)
-    except (Failure, struct.error):  # files stay readable, without disk caches
+    except Failure, struct.error:  # files stay readable, without disk caches
         return 0
 
 

@@ -58,7 +58,7 @@ def readable_chunk(tables: Tables, handle: int) -> Chunk | None:
     """Like `chunk_by_handle`, but None for an unreadable record, so that the leader can go on."""
     try:
         return chunkmap.find_chunk(tables, handle)
-    except (Failure, struct.error):
+    except Failure, struct.error:
         return None
 
 
@@ -90,7 +90,7 @@ def _readable(decode: Callable[[bytes], T], value: bytes) -> T | None:
     """Decode the record, or return None if it is unreadable. `dfs fsck` reports such records."""
     try:
         return decode(value)
-    except (Failure, struct.error):
+    except Failure, struct.error:
         return None
 
 

@@ -239,6 +239,6 @@ if __name__ == "__main__":
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that it cleans up
     try:
         sys.exit(main())
-    except (Exception, KeyboardInterrupt):  # noqa: BLE001 -- Python's own exit code would be 1
+    except Exception, KeyboardInterrupt:  # noqa: BLE001 -- Python's own exit code would be 1
         traceback.print_exc()
         sys.exit(NOT_MADE)

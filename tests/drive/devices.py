@@ -254,7 +254,7 @@ class Device:
                     await engine.run(once=once)
                     status = engine.status()
                     nursery.cancel_scope.cancel()
-        except* (Killed, OSError, sqlite3.OperationalError):
+        except* Killed, OSError, sqlite3.OperationalError:
             if not self._is_killed and not self.folder.was_missed:
                 raise
         self.engine = None

@@ -57,10 +57,10 @@ os.rename("Drive/large", "Drive/renamed")
 
 
 def install_python(directory: Path) -> Path:
-    create = "micromamba create -qy -c conda-forge --platform win-64 python=3.12 -p"
+    create = "micromamba create -qy -c conda-forge --platform win-64 python=3.15 -p"
     subprocess.run([*create.split(), directory], check=True)
     project = tomllib.loads((ROOT / "packaging/client/pyproject.toml").read_text())["project"]
-    install = "-m pip install -q --platform win_amd64 --python-version 3.12 --only-binary :all:"
+    install = "-m pip install -q --platform win_amd64 --python-version 3.15 --only-binary :all:"
     install += " --no-compile"  # the bytecode would be for this Python's version
     places = "--constraint", PINS, "--target", directory / "Lib/site-packages"
     libraries = *project["dependencies"], "cffi", "colorama"  # pip reads markers as for Linux

@@ -52,7 +52,7 @@ def folders_in(module: str, source: str):
             folder = ast.unparse(call.args[3 if called == "Documents" else 0])
             try:
                 yield eval(folder, vars(import_module(module))).partition("/")[0]
-            except (NameError, SyntaxError):
+            except NameError, SyntaxError:
                 yield from COMPUTED.get(module, [f"{folder} in {module}"])
 
 

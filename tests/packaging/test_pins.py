@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 import tomllib
 from importlib.metadata import version
 from pathlib import Path
@@ -26,6 +25,4 @@ def test_the_tests_run_with_the_pinned_versions() -> None:
     if Path(os.environ.get("DFS_PINS", "")).resolve() != PINS.resolve():
         pytest.skip("only scripts/test installs them")
     pinned = pins()
-    if sys.version_info >= (3, 14):  # which has it built in
-        del pinned["backports-zstd"]
     assert {name: version(name) for name in pinned} == pinned

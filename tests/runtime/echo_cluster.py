@@ -37,7 +37,7 @@ async def serve(env: Env, *, task_status: trio.TaskStatus[str] = trio.TASK_STATU
                 await recv_exactly(stream, memoryview(key))
                 await env.run_blocking(lambda: stored(kv, bytes(key)))
                 await send_all(stream, [key])
-        except (OSError, EOFError):
+        except OSError, EOFError:
             stream.close()
 
     async with trio.open_nursery() as nursery:
@@ -59,7 +59,7 @@ async def ask(env: Env, world: World, requests: int) -> list[bytes]:
                 await recv_exactly(stream, memoryview(answer))
             if scope.cancelled_caught:
                 raise TimeoutError
-        except (OSError, EOFError):
+        except OSError, EOFError:
             if stream is not None:
                 stream.close()
             stream = None

@@ -143,7 +143,7 @@ class Archivist:
         try:
             with clock.move_on_after(ORDER_S):
                 self.dump = await sim_recovery.make_dump(self._cluster)
-        except* (Failure, OSError):  # the leader has changed, and another one has the file
+        except* Failure, OSError:  # the leader has changed, and another one has the file
             self._stage.reach["skipped.dump"] += 1
 
     # -- afterwards

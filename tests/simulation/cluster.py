@@ -455,7 +455,7 @@ class SimCluster:
         for chunk in chunks:
             try:
                 await self._check_chunk(client, chunk)
-            except (Failure, Violation):
+            except Failure, Violation:
                 now = queries.chunk_by_handle(self.leading().tables, chunk.handle)
                 if not (now and now.packing):  # else it was packed meanwhile
                     raise

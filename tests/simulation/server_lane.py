@@ -147,7 +147,7 @@ class TwinServerLane(TwinLane):
     async def take(self, offered):
         try:
             about, buffers = await self._read(*_parse(offered))
-        except (Failure, OSError):
+        except Failure, OSError:
             return False
         payload = b"".join(buffers)
         kind = "packed_bytes" if about.items else "replica_bytes"

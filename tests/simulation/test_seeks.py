@@ -49,10 +49,8 @@ def _faults_are_logged(expected_logs):
 
 @contextmanager
 def until_the_node_ends():
-    try:
+    with suppress(NodeEnded):
         yield
-    except* NodeEnded:
-        pass
 
 
 async def started(world: World, *paths: str, **limits: float) -> Store:

@@ -86,7 +86,7 @@ class Minio:
             if not client.list_buckets()["Buckets"]:
                 where = {"LocationConstraint": self.settings.region}
                 client.create_bucket(Bucket=self.settings.bucket, CreateBucketConfiguration=where)
-        except (BotoCoreError, ClientError):
+        except BotoCoreError, ClientError:
             return False
         return True
 

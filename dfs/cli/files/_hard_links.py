@@ -43,7 +43,7 @@ class HardLinks:
             if copy is None or not stat.S_ISREG(copy.mode):
                 return False
             await goal.make_link(path, copy)
-        except (Failure, OSError):  # the copy meets a lasting problem again, and reports it
+        except Failure, OSError:  # the copy meets a lasting problem again, and reports it
             return False
         return True
 

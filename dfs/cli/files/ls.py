@@ -181,7 +181,7 @@ def user_name(uid: int) -> str:
         import pwd
 
         return pwd.getpwuid(uid).pw_name
-    except (KeyError, ImportError):
+    except KeyError, ImportError:
         return str(uid)
 
 
@@ -190,5 +190,5 @@ def group_name(gid: int) -> str:
         import grp
 
         return grp.getgrgid(gid).gr_name
-    except (KeyError, ImportError):
+    except KeyError, ImportError:
         return str(gid)

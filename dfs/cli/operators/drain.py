@@ -145,7 +145,7 @@ def _goes_on(what: Drained) -> Iterator[None]:
     """If the user stops waiting, say that the drain continues."""
     try:
         yield
-    except (KeyboardInterrupt, Failure):
+    except KeyboardInterrupt, Failure:
         again, back = what.command("drain"), what.command("back")
         goes_on = f"the drain goes on; `{again} --wait` waits again, `{back}` takes it back"
         output.remark(f"{what.name}: {goes_on}")

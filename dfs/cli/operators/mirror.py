@@ -63,7 +63,7 @@ def _address(_context: click.Context, _parameter: click.Parameter, text: str) ->
     address = f"0.0.0.0{text}" if text.startswith(":") else text
     try:
         split_address(address)
-    except (ValueError, OSError):
+    except ValueError, OSError:
         raise click.BadParameter(f"say HOST:PORT, such as site-b.example.org:{PORT}.") from None
     return address
 

@@ -7,6 +7,7 @@ import itertools
 import json
 import shutil
 import sys
+from contextlib import suppress
 
 import click
 
@@ -76,10 +77,8 @@ def command(target: Target, interval: float, count: int | None, sort: str, as_js
             else:
                 output.lines(report(found))
 
-    try:
+    with suppress(KeyboardInterrupt):  # the way to end this command
         target.run(work)
-    except* KeyboardInterrupt:
-        pass  # the way to end this command
     return Exit.OK
 
 

@@ -151,7 +151,7 @@ class Copies:
 
     async def _read(
         self, index: int, blocks: int, write: CarriedWrite | None
-    ) -> AsyncGenerator[tuple[int, Buffer], None]:
+    ) -> AsyncGenerator[tuple[int, Buffer]]:
         for at, length in bitmaps.pieces(blocks, PIECE_BYTES):
             old = await self._reader.read(index, at, length)
             yield at, _whole_blocks.patched(old, at, write.packet) if write else old
@@ -162,7 +162,7 @@ class Copies:
         source: int,
         target: PreallocatedChunk,
         generation: int,
-        pieces: AsyncGenerator[tuple[int, Buffer], None],
+        pieces: AsyncGenerator[tuple[int, Buffer]],
         end_bytes: int | None = None,
     ) -> int:
         """Write pieces at their offsets, and sync them. Returns how many blocks the chunk has.

@@ -28,7 +28,7 @@ class Ownership(Enum):
     RELEASING = 2  # it may no more: another client wants the inode, so its changes are committed
 
 
-NONE, OWNED, RELEASING = Ownership  # Python 3.11 is slow at finding a member in its class
+NONE, OWNED, RELEASING = Ownership
 
 
 @dataclass(slots=True, eq=False)

@@ -15,7 +15,7 @@ def connect() -> Any:
     """Return jeepney's connection, which is a context."""
     try:
         return open_dbus_connection("SESSION", auth_timeout=ANSWER_S)
-    except (KeyError, ValueError, RuntimeError):
+    except KeyError, ValueError, RuntimeError:
         raise OSError(errno.EINVAL, "DBUS_SESSION_BUS_ADDRESS names no usable bus") from None
 
 

@@ -55,7 +55,7 @@ class Notifier:
                 for alerts, alert in list(self._due()):
                     await _notify(alert)
                     alerts.note_told(alert)
-            except (OSError, Failure):  # a daemon may still come
+            except OSError, Failure:  # a daemon may still come
                 await trio.sleep(RETRY_S)
 
     def _due(self) -> Iterator[tuple[Alerts, Alert]]:

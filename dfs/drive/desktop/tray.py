@@ -105,7 +105,7 @@ class Tray:
             try:
                 signature, *body = self._answer(fields[HeaderFields.path], member, message.body)
                 answer = new_method_return(message, signature, tuple(body))
-            except (LookupError, TypeError, ValueError):
+            except LookupError, TypeError, ValueError:
                 answer = new_error(message, "org.freedesktop.DBus.Error.UnknownMethod")
             self._connection.send(answer)
         elif member == "NameOwnerChanged" or message.header.message_type is MessageType.error:

@@ -223,7 +223,7 @@ class _File:
     def align_ctime(self, at: Path) -> None:
         """Report the ctime of lstat until the file changes.
 
-        From Python 3.12 on Windows, lstat gives the time of creation and fstat that of the change.
+        On Windows, lstat gives the time of creation and fstat that of the change.
         """
         opened = os.fstat(self._descriptor)
         named = os.lstat(at.name, dir_fd=at.directory)

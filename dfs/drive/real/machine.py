@@ -90,7 +90,7 @@ class Connection:
         finally:
             del self._in_flight[request]
 
-    async def lines(self, route: str, body: bytes) -> AsyncGenerator[bytes, None]:
+    async def lines(self, route: str, body: bytes) -> AsyncGenerator[bytes]:
         await self._until_current()
         with closing(await self.rest.stream(route, body)) as answer:
             while line := await answer.read_line():

@@ -31,10 +31,7 @@ async def trim_when_idle(drop_caches: Callable[[], None]) -> NoReturn:
 
 
 def _trim() -> None:
-    if sys.version_info >= (3, 13):
-        sys._clear_internal_caches()
-    else:
-        sys._clear_type_cache()  # it has thousands of names that compiled code has looked up
+    sys._clear_internal_caches()  # they have thousands of names that compiled code has looked up
     gc.collect()  # also empties the free lists
     if sys.platform == "linux" and hasattr(libc := ctypes.CDLL(None), "malloc_trim"):
         libc.malloc_trim(0)

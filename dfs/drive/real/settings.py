@@ -199,7 +199,7 @@ class Own:
     def followed(self) -> Followed:
         try:
             return msgspec.json.decode(self.followed_path.read_bytes(), type=Followed)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return Followed()
 
     def keep_followed(self, followed: Followed) -> None:
@@ -229,7 +229,7 @@ class Own:
     def accepted(self) -> Accepted | None:
         try:
             return msgspec.json.decode(self.mark_path.read_bytes(), type=Accepted)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return None
 
     def keep_accepted(self, accepted: Accepted) -> None:
@@ -238,7 +238,7 @@ class Own:
     def pending_moves(self) -> list[_Move]:
         try:
             return msgspec.json.decode((self.path / "moves.json").read_bytes(), type=_Moves).moves
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return []
 
     def keep_pending_moves(self, moves: list[_Move]) -> None:
@@ -327,7 +327,7 @@ class Own:
     def last_report(self) -> Report | None:
         try:
             return msgspec.json.decode(self._status.read_bytes(), type=Report)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             return None
 
 

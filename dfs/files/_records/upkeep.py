@@ -41,7 +41,7 @@ def naming_damage(folder: str, name: str) -> Iterator[None]:
     """Raise Failure in place of an error in decoding that record."""
     try:
         yield
-    except (msgspec.DecodeError, ValueError):
+    except msgspec.DecodeError, ValueError:
         raise Failure(Code.ERRNO, _about_damage(folder, name), errno=errno.EIO) from None
 
 
@@ -83,7 +83,7 @@ class Records:
     def _unless_damaged(self, folder: str, name: str) -> Iterator[None]:
         try:
             yield
-        except (msgspec.DecodeError, ValueError):
+        except msgspec.DecodeError, ValueError:
             text = _about_damage(folder, name)
             if self._is_strict:
                 raise Failure(Code.ERRNO, text, errno=errno.EIO) from None

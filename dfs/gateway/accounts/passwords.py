@@ -45,7 +45,7 @@ class Passwords:
             return False
         try:
             return await self._in_turn(lambda: self.hasher.verify(stored, _bytes(password)))
-        except (argon2.exceptions.VerificationError, argon2.exceptions.InvalidHashError):
+        except argon2.exceptions.VerificationError, argon2.exceptions.InvalidHashError:
             return False
 
     async def _in_turn(self, work: Callable[[], T]) -> T:

@@ -60,7 +60,7 @@ class Machine:
 def _user(who: int | str) -> User | None:
     try:
         found = pwd.getpwuid(who) if isinstance(who, int) else pwd.getpwnam(who)
-    except (KeyError, ValueError, OverflowError):
+    except KeyError, ValueError, OverflowError:
         return None
     groups = sorted(set(os.getgrouplist(found.pw_name, found.pw_gid)) - {found.pw_gid})
     return User(found.pw_uid, found.pw_name, found.pw_gid, tuple(groups))
@@ -69,6 +69,6 @@ def _user(who: int | str) -> User | None:
 def _group(which: int | str) -> tuple[int, str] | None:
     try:
         found = grp.getgrgid(which) if isinstance(which, int) else grp.getgrnam(which)
-    except (KeyError, ValueError, OverflowError):
+    except KeyError, ValueError, OverflowError:
         return None
     return found.gr_gid, found.gr_name

@@ -46,7 +46,7 @@ class AncestryFinder:
         """Cache a name that was just seen, because its inode may be asked for soon."""
         self._known.put(inode, (directory, name))
 
-    async def to(self, inode: int) -> AsyncGenerator[Ancestry, None]:
+    async def to(self, inode: int) -> AsyncGenerator[Ancestry]:
         """Yield the paths to an inode: none if it has no name, several for hard links."""
         if not inode:
             return
@@ -61,7 +61,7 @@ class AncestryFinder:
     async def first(self, inode: int) -> Ancestry:
         """Return one path to an inode; () if it has none."""
         async with aclosing(self.to(inode)) as ancestries:
-            return await anext(ancestries, None) or ()  # Python 3.11 fails on a tuple as default
+            return await anext(ancestries, ())
 
     async def path_of(self, inode: int) -> bytes:
         """Return one path of an inode; b"" if it has none."""
@@ -83,7 +83,7 @@ class AncestryFinder:
         async with aclosing(self._names(inode)) as names:
             return await anext(names, None)
 
-    async def _names(self, inode: int) -> AsyncGenerator[tuple[int, Step], None]:
+    async def _names(self, inode: int) -> AsyncGenerator[tuple[int, Step]]:
         known = self._known.get(inode)
         step = None if known is None else await self._checked(inode, *known)
         if known is not None and step is not None:

@@ -119,7 +119,7 @@ class History:
             not right.share_id and right.top == client.root_inode
         )  # as a token may be
 
-    async def lost(self) -> AsyncGenerator[InTrash, None]:
+    async def lost(self) -> AsyncGenerator[InTrash]:
         """Yield all that the folder has lost, by name."""
         folder = self.folder.inode
         ask = partial(self._listed, folder, None)

@@ -60,7 +60,7 @@ async def unless_behind(client: Client, answering: Awaitable[T]) -> T:
     """
     try:
         answer = await answering
-    except (Failure, Refusal):
+    except Failure, Refusal:
         must_be_current(client)
         raise
     try:

@@ -219,7 +219,7 @@ class Finder:
                 return node
         raise os_failure(errno.ENOENT)
 
-    async def all_by_id(self, inode: int) -> AsyncGenerator[Node, None]:
+    async def all_by_id(self, inode: int) -> AsyncGenerator[Node]:
         """Yield a file once for each of its names that the principal reaches."""
         if 0 < inode < snapshot_inodes.HISTORY:
             async with aclosing(self._ancestries.to(inode)) as ancestries:

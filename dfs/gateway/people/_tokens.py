@@ -35,7 +35,7 @@ def public_key_set(text: str) -> str:
     """Return a key set without white space. Raises ValueError."""
     try:
         keys = KeySet.import_key_set(document := json.loads(text)).keys
-    except (JoseError, ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except JoseError, ValueError, KeyError, TypeError, AttributeError, RecursionError:
         raise ValueError('that is no JSON key set, such as {"keys": [{"kty": "RSA", …}]}') from None
     if any(key.is_private for key in keys):
         raise ValueError("it has a private key: give only the public ones")

@@ -103,7 +103,7 @@ def verified(
     """
     try:
         decoded = jwt.decode(token, KeySet.import_key_set(keys), registry=_tokens.registry())  # type: ignore[arg-type]
-    except (JoseError, ValueError, KeyError, TypeError, AttributeError):
+    except JoseError, ValueError, KeyError, TypeError, AttributeError:
         raise RefusedError("the signature of its token is wrong") from None
     claims = decoded.claims
     audience, subject, ends_s = claims.get("aud"), claims.get("sub"), claims.get("exp")

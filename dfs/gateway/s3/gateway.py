@@ -221,7 +221,7 @@ class Gateway:
             return {}
         try:
             bucket = await self.parts.buckets.find(name)
-        except (S3Error, Failure):
+        except S3Error, Failure:
             return {}  # no such bucket, or not yet; the operation itself finds out
         method = request.headers.get("access-control-request-method") or request.method
         return cors.allowed(bucket, request, method)

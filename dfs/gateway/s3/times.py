@@ -40,6 +40,6 @@ def seconds_of(text: str) -> int | None:
         try:
             found = read(text)
             return int((found if found.tzinfo else found.replace(tzinfo=UTC)).timestamp())
-        except (ValueError, TypeError, OverflowError):
+        except ValueError, TypeError, OverflowError:
             pass
     return None

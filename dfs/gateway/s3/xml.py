@@ -102,7 +102,7 @@ def expected(what: str) -> Iterator[None]:
     """A context for work on a document. If the document has another structure, it is malformed."""
     try:
         yield
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         raise S3Error("MalformedXML", f"that is no {what}") from None
 
 

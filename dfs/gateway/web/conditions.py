@@ -102,7 +102,7 @@ def _end_of_second(date: str) -> int | None:
     """What is no date is ignored (RFC 9110, 13.1.4)."""
     try:
         time = parsedate_to_datetime(date)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     seconds = int(time.replace(tzinfo=time.tzinfo or UTC).timestamp())
     return max(-(2**63), min((seconds + 1) * 10**9, 2**63) - 1)

@@ -178,7 +178,7 @@ class _Archive:
         self._listed_bytes += len(entry.listed())
         self._entries.append((entry, source))
 
-    async def pieces(self) -> AsyncGenerator[Buffer, None]:
+    async def pieces(self) -> AsyncGenerator[Buffer]:
         """Yield the archive. Small records are sent together, and large pieces without a copy."""
         small = bytearray()
         try:
@@ -200,7 +200,7 @@ class _Archive:
             self._call.parts.zips.discard(self)
         yield small
 
-    async def _records(self) -> AsyncGenerator[Buffer, None]:
+    async def _records(self) -> AsyncGenerator[Buffer]:
         for entry, source in self._entries:
             yield entry.header()
             start = 0
@@ -215,7 +215,7 @@ class _Archive:
             yield entry.listed()
         yield self._end()
 
-    async def _content(self, source: Source, entry: ZipEntry) -> AsyncGenerator[Buffer, None]:
+    async def _content(self, source: Source, entry: ZipEntry) -> AsyncGenerator[Buffer]:
         """Yield one version of a file. Raises ESTALE if it has none of the planned size."""
         if isinstance(source, bytes):
             yield source

@@ -45,7 +45,7 @@ def blocks_of(output: bytes) -> list[Block]:
     """Return what a worker has written, which is not trusted; nothing if it has failed."""
     try:
         return msgspec.json.decode(output, type=list[Block])
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return []
 
 

@@ -17,7 +17,7 @@ def activity(file_system: str) -> DeviceActivity | None:
         device = int(file_system.partition(":")[2], 16)
         with open(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat", "rb", 0) as file:
             columns = [int(word) for word in file.read().split()]
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if len(columns) <= _BUSY_MS or not columns[_BUSY_MS]:  # the device keeps no statistics
         return None

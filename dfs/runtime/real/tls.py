@@ -92,7 +92,7 @@ class CompiledTlsStream:
             self._awaited, has_thread = self._session.begin_fill(buffer)
             if not has_thread:
                 trio.lowlevel.start_thread_soon(self._session.serve, lambda _: None, "tls")
-        except (OSError, RuntimeError):  # the process may have no more descriptors or threads
+        except OSError, RuntimeError:  # the process may have no more descriptors or threads
             self._awaited = None
             return self._session.end_fill() or self.recv_nowait(buffer)
         try:

@@ -27,7 +27,7 @@ def numbered(parts: list[tuple[int, int, bytes]]) -> Iterator[tuple[Run, bytes]]
         yield Run(number, salt, len(data)), data
 
 
-async def cut(data: bytes, piece_bytes: int) -> AsyncGenerator[Buffer, None]:
+async def cut(data: bytes, piece_bytes: int) -> AsyncGenerator[Buffer]:
     for start in range(0, len(data), piece_bytes):
         yield data[start : start + piece_bytes]
 

@@ -12,7 +12,7 @@ import pytest
 from tests.gateway.web.browser import NODE_MODULES
 from tests.house import ROOT
 
-TSC = NODE_MODULES / ".bin/tsc"
+TSC = NODE_MODULES / "typescript-7/bin/tsc"
 EDITOR_PACKAGES = Path(sys.prefix) / "editor/node_modules"
 OPTIONS = """--allowJs --checkJs --noEmit --strict --skipLibCheck --target es2023 --module es2022
     --lib es2023,dom,dom.iterable --moduleResolution bundler"""

@@ -57,7 +57,7 @@ def test_two_that_change_a_directory_at_once_do_not_stall(
                 began = time.monotonic()
                 try:
                     do(side, who)
-                except (FileNotFoundError, FileExistsError):
+                except FileNotFoundError, FileExistsError:
                     return False
                 finally:
                     took.append(time.monotonic() - began)

@@ -115,7 +115,7 @@ def tree_removal(*commands):
 def fails(attempt):
     try:
         attempt()
-    except (Failure, struct.error, IndexError):
+    except Failure, struct.error, IndexError:
         return True
     return False
 

@@ -62,7 +62,7 @@ class Trees:
                         moments.note(mark)
                     await pace(stage, chance, PER_SECOND)
                 await worker.close_all()
-            except (Wrong, Failure):
+            except Wrong, Failure:
                 if client.session == session or not sessions_expire(stage):
                     raise
         self._slowest.note(worker.slowest.seconds, worker.slowest.step)

@@ -139,7 +139,7 @@ def check_policy(fields: Mapping[str, str], bucket: str, now_s: float) -> Allowe
 def _decoded(text: str) -> dict[str, Any]:
     try:
         policy = json.loads(base64.b64decode(text, validate=True))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise S3Error("InvalidPolicyDocument", "the policy is no JSON in base64") from None
     if not isinstance(policy, dict):
         raise S3Error("InvalidPolicyDocument", "a policy is a JSON object")

@@ -393,7 +393,7 @@ class Source:
     sealer: Sealer | None
     umask: int = 0  # for the copy
 
-    async def pieces(self, call: Call, start: int, stop: int) -> AsyncGenerator[Buffer, None]:
+    async def pieces(self, call: Call, start: int, stop: int) -> AsyncGenerator[Buffer]:
         """Its decrypted bytes."""
         async with aclosing(await _plain(call, self.found, self.sealer, start, stop)) as pieces:
             async for piece in pieces:

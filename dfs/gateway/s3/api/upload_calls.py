@@ -167,7 +167,7 @@ def _completion(call: Call, body: bytes) -> Completion:
     parts = xml.items(xml.read(body, "CompleteMultipartUpload").get("Part"))
     try:
         wanted = [Wanted(int(p["PartNumber"]), str(p["ETag"]), _sums_in(p)) for p in parts]
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         raise S3Error("MalformedXML", "each Part has a PartNumber and an ETag") from None
     if not wanted:
         raise S3Error("MalformedXML", "an upload is completed with a Part at least")

@@ -93,7 +93,7 @@ class Export:
                 key.policy = self._policy_of(key, user)
             except S3Error as error:
                 key.problem = error.message
-            except (AttributeError, KeyError, TypeError):
+            except AttributeError, KeyError, TypeError:
                 key.problem = "its policy is malformed"
             yield key
 

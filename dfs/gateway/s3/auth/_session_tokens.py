@@ -53,7 +53,7 @@ def decode(token: str) -> Session | None:
     try:
         data = base64.urlsafe_b64decode(token.removeprefix(MAGIC) + "==")
         return msgspec.json.decode(data, type=Session)
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         return None
 
 

@@ -84,7 +84,7 @@ def _of_query(query: Mapping[str, str], service: str) -> Claim:
         expires_s = number_in(query["X-Amz-Expires"]) or 0
         signature, at = query["X-Amz-Signature"], query["X-Amz-Date"]
         made = _claim(query["X-Amz-Credential"], names, signature, at, service)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         text = "the URL is signed, but not all X-Amz- parameters are there"
         raise S3Error("AuthorizationHeaderMalformed", text) from None
     if query.get("X-Amz-Algorithm") != ALGORITHM or not 0 < expires_s <= EXPIRY_MAX_S:

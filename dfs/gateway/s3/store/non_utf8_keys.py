@@ -32,7 +32,7 @@ async def meant(files: Files, bucket: Bucket, key: str) -> str:
                 return key
             found.append(name)
             at = there.inode
-    except (S3Error, Failure):
+    except S3Error, Failure:
         return key  # the caller looks for the object, and gets the same error
     return b"/".join(found).decode("utf-8", "surrogateescape") + "/" * is_directory
 

@@ -81,7 +81,7 @@ async def _export(call: Call) -> Response:
         reading.oldest_first(call.parts.client, await _question(call)),
     )
 
-    async def pieces() -> AsyncGenerator[bytes, None]:
+    async def pieces() -> AsyncGenerator[bytes]:
         yield f"\ufeff{reading.CSV_HEAD}\r\n".encode()  # the mark tells Excel that it is UTF-8
         async with aclosing(pages):
             async for page in pages:

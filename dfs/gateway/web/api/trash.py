@@ -235,7 +235,7 @@ async def _top(call: Call) -> Node | None:
 
 async def _collect(
     call: Call,
-    folders: AsyncGenerator[int, None],
+    folders: AsyncGenerator[int],
     seen: set[int],
     found: list[tuple[Node, InTrash]],
     by: int | None = None,
@@ -261,9 +261,7 @@ async def _collect(
     return True
 
 
-async def _losing(
-    call: Call, first: FindLosses | FindLossesOf, shard: int
-) -> AsyncGenerator[int, None]:
+async def _losing(call: Call, first: FindLosses | FindLossesOf, shard: int) -> AsyncGenerator[int]:
     """Yield the folders that have lost names: at and below one, or to one user."""
     pages: Pages[FindLosses | FindLossesOf, Losses | LossesOf] = Pages(
         (await call.parts.client.client_in(shard)).cluster_call,

@@ -218,7 +218,7 @@ async def complete(call: Call) -> File:
     if file is None:
         try:
             file = await _complete(call, upload, _as_asked(call, to))
-        except (Failure, WebError):
+        except Failure, WebError:
             file = (await find(call))[2]  # another request may have completed it meanwhile
             if file is None:
                 raise
@@ -312,7 +312,7 @@ async def _named(call: Call, upload: Upload, to: Destination) -> Node:
             if new.size_bytes != upload.size_bytes:  # a mount has changed the hidden file
                 raise unknown()
             return (await to.publish(upload.hidden, new))[0]
-    except (Failure, WebError):
+    except Failure, WebError:
         if await uploads.has_file(upload):
             raise
     await to.files.commit()

@@ -108,7 +108,7 @@ class _Describer:
             live["getcontenttype"] = type_of(node.name)
         return {DAV + name: value for name, value in live.items()}
 
-    async def pieces(self, first: str, resource: Resource) -> AsyncGenerator[bytes, None]:
+    async def pieces(self, first: str, resource: Resource) -> AsyncGenerator[bytes]:
         """Yield the answer for a folder. Only a page of its entries is held at a time."""
         parts, letters = [documents.opening("multistatus"), first], 0
         async for entry, stored in _entries(self.call, resource):
@@ -124,9 +124,7 @@ async def _stored(call: Call, node: Node | None) -> bytes | None:
     return await attribute_of(call.parts.client, node.inode, DEAD, ROOT) if node else None
 
 
-async def _entries(
-    call: Call, resource: Resource
-) -> AsyncGenerator[tuple[Resource, bytes | None], None]:
+async def _entries(call: Call, resource: Resource) -> AsyncGenerator[tuple[Resource, bytes | None]]:
     folder, has_shared = resource.node, not resource.names and not call.principal.top
     if has_shared and any(await shared_or_away(call)):
         yield Resource((SHARED,), is_virtual=True), None

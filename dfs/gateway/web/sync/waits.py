@@ -51,7 +51,7 @@ async def watch(call: Call) -> Response:
     return Response(200, dict(STREAM_HEADERS), pieces=_lines(await _Poll.of(call)))
 
 
-async def _lines(poll: _Poll) -> AsyncGenerator[bytes, None]:
+async def _lines(poll: _Poll) -> AsyncGenerator[bytes]:
     periods = min(poll.wanted.periods, messages.PERIODS_MAX)
     for left in range(periods, 0, -1):
         looks_up = left % PERIODS_PER_LOOKUP == 0

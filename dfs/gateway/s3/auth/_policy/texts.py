@@ -29,7 +29,7 @@ def decoded(text: str | bytes) -> Any:
         json.dumps(document, ensure_ascii=False, allow_nan=False).encode()
     except json.JSONDecodeError as error:
         raise malformed(f"a policy must be valid JSON: {_json_fault(error)}") from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise malformed("a policy must be valid JSON") from None
     return document
 
@@ -42,7 +42,7 @@ def _without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _json_fault(error: json.JSONDecodeError) -> str:
-    """Say where the text is wrong. Python before 3.13 points behind a trailing comma."""
+    """Say where the text is wrong, and for a trailing comma what to do."""
     comma = error.doc.rfind(",", 0, error.pos + 1)
     after = error.doc[comma + 1 :].lstrip()
     if comma >= 0 and after.startswith(("]", "}")) and len(error.doc) - len(after) >= error.pos:
