@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 SIDECARS = ("provisioner", "resizer", "snapshotter")
 AUTHORITIES = Path("/usr/local/share/ca-certificates")
+BUNDLE = "/etc/ssl/certs/ca-certificates.crt"
 
 
 class Builder:
@@ -27,7 +29,8 @@ class Builder:
         container = self._buildah("from", "scratch")
         self._buildah("copy", container, source, target)
         path = "--env=PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-        self._buildah("config", path, f"--entrypoint={entrypoint}", container)
+        trust = f"--env=SSL_CERT_FILE={BUNDLE}", f"--env=NODE_EXTRA_CA_CERTS={BUNDLE}"
+        self._buildah("config", path, *trust, f"--entrypoint={entrypoint}", container)
         self._buildah("commit", "--rm", container, f"localhost/{name}")
 
     def _export(self, name: str) -> None:
@@ -40,13 +43,30 @@ class Builder:
         self._from_files(f"{name}:test", program, f"/{program.name}", f"[{words}]")
         self._export(f"{name}:test")
 
+    def _debian(self) -> Path:
+        """Debian 12 with this machine's Python and Node.js, and the authorities that it trusts."""
+        base = self._work / "debian"
+        packages = "--include=ca-certificates,libatomic1"
+        subprocess.run(["debootstrap", "--variant=minbase", packages, "bookworm", base], check=True)
+        shutil.copytree(AUTHORITIES, base / AUTHORITIES.relative_to("/"), dirs_exist_ok=True)
+        subprocess.run(["chroot", base, "update-ca-certificates"], check=True)
+        node = Path(shutil.which("node")).resolve().parents[1]
+        for prefix, programs in (Path(sys.base_prefix), ["python3"]), (node, ["node", "npm"]):
+            copy = base / prefix.relative_to("/")
+            shutil.copytree(prefix, copy, symlinks=True, dirs_exist_ok=True)
+            for program in programs:
+                if (
+                    not (link := base / "usr/local/bin" / program).is_symlink()
+                    and not link.exists()
+                ):
+                    link.symlink_to(prefix / "bin" / program)
+        return base
+
     def dfs(self) -> None:
-        """The project's Containerfile, on a Debian 12 that trusts what this machine trusts."""
-        if "localhost/debian" not in self._buildah("images"):
-            base = self._work / "debian"
-            subprocess.run(["debootstrap", "--variant=minbase", "bookworm", base], check=True)
-            shutil.copytree(AUTHORITIES, base / AUTHORITIES.relative_to("/"))
-            self._from_files("debian:12", base, "/")
+        """The project's Containerfile. One image stands in for those that it names."""
+        if "localhost/python" not in self._buildah("images"):
+            self._from_files("python:3.15-slim-bookworm", self._debian(), "/")
+            self._buildah("tag", "python:3.15-slim-bookworm", "node:26-bookworm-slim")
         files = ROOT / "packaging/Containerfile", ROOT / "packaging/Containerfile.dockerignore"
         how = "--isolation=chroot", "--layers", "--pull-never", "--tag=dfs:test"
         self._buildah("build", *how, f"--file={files[0]}", f"--ignorefile={files[1]}", ROOT)
