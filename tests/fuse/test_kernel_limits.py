@@ -34,7 +34,8 @@ in_thread = trio.to_thread.run_sync
 
 # Each program has the file `f` open, prints a line when it is ready, and then waits for one.
 START = """
-import fcntl, mmap, os, sys
+import fcntl, mmap, os, sys, tempfile
+scratch = tempfile.TemporaryFile()
 f = os.open(sys.argv[1], os.O_RDWR)
 mapping = mmap.mmap(f, 0)
 mapping[0]
@@ -81,7 +82,7 @@ async def write_unseen(client, offset, data):
 
 def test_a_mount_that_cannot_act_leaves_mappings_and_sendfile_with_old_bytes_and_sizes(tmp_path):
     text = """
-sent = os.sendfile(copy := os.memfd_create(""), f, 0, 99)
+sent = os.sendfile(copy := scratch.fileno(), f, 0, 99)
 print(mapping[:].decode(), os.pread(copy, sent, 0).decode(), os.pread(f, 99, 0).decode())
 """
 
@@ -98,7 +99,7 @@ def test_dropping_all_pages_does_not_make_the_kernel_forget_a_size(tmp_path):
     """That is all that a mount can do when it is cut off."""
     text = """
 import ctypes
-sent = os.sendfile(copy := os.memfd_create(""), f, 0, 9999)
+sent = os.sendfile(copy := scratch.fileno(), f, 0, 9999)
 libc = ctypes.CDLL(None)
 libc.mmap.restype = ctypes.c_void_p
 at = libc.mmap(None, 8192, mmap.PROT_READ, mmap.MAP_SHARED, f, ctypes.c_long(0))
@@ -253,7 +254,7 @@ def test_a_read_fails_if_the_file_shrinks_while_a_call_here_extends_it(tmp_path,
     reads = """
 import ctypes, errno
 libc = ctypes.CDLL(None, use_errno=True)  # Python would repeat the call
-sent = libc.sendfile(os.memfd_create(""), f, None, ctypes.c_size_t(5))
+sent = libc.sendfile(scratch.fileno(), f, None, ctypes.c_size_t(5))
 print(sent, errno.errorcode.get(ctypes.get_errno()), flush=True)
 """
 
@@ -315,7 +316,8 @@ def test_a_size_arrives_although_the_program_that_has_truncated_never_sleeps(tmp
 
 def test_the_kernel_does_not_pass_on_rwf_append(tmp_path):
     text = """
-os.pwritev(f, [b"mine"], 0, os.RWF_APPEND)
+from tests.support.syscalls import RWF_APPEND, pwrite_with
+pwrite_with(RWF_APPEND, f, b"mine", 0)
 print(os.pread(os.open(sys.argv[1], os.O_RDONLY), 99, 0).decode())
 """
 
@@ -454,7 +456,7 @@ trio.run(mounted, pathlib.Path(sys.argv[1]), body)
 READS = """
 mapping.close()
 os.posix_fadvise(f, 0, 0, os.POSIX_FADV_DONTNEED)
-os.sendfile(os.memfd_create(""), f, 0, 5)
+os.sendfile(scratch.fileno(), f, 0, 5)
 """
 
 
