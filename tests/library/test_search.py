@@ -6,6 +6,7 @@ import asyncio
 import errno
 import json
 import os
+import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -120,7 +121,8 @@ def test_the_command_prints_all_hits(site, capfd):
     assert len(run("file", "--limit", "1003").splitlines()) == 1003
     [hit] = json.loads(run("walrus", "--meta", "raw", "--owner", str(os.geteuid()), "--json"))
     assert (hit["path"], hit["snippet"], hit["size_bytes"]) == (ODD, "a walrus", 8)
-    assert run("--tag", "raw", code=1) == run("--before", "1d", code=1) == ""
+    assert run("--tag", "raw", code=1) == ""
+    assert re.fullmatch(r"'1d' is [\d: -]+ \S+\n", run("--before", "1d", code=1))
     assert "Give words" in run(code=2)
     assert "no size" in run("--min-size", "big", code=2)
     assert "is empty" in run("--tag", "=a", code=2)

@@ -185,7 +185,7 @@ async def test_a_sync_stream_ends_within_a_period_when_its_shard_is_demoted(rig:
 
 @case(
     (Router.lookup, "isolation.note_used(shard_of(entered.inode))", "pass"),
-    (unless_behind, "except (Failure, Refusal):", "except ():"),
+    (unless_behind, "except Failure, Refusal:", "except ():"),
     logs=".",
 )
 async def test_gateways_refuse_only_the_shard_whose_mirror_is_too_far_behind(rig: Rig):

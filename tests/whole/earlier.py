@@ -19,6 +19,7 @@ import pytest
 
 from dfs.local import processes
 from dfs.local.layout import Member, Root
+from dfs.runtime import linux
 from tests.local.driver import Local
 from tests.support import fork_server
 
@@ -43,6 +44,9 @@ def source_of(commit: str, directory: Path) -> Path:
     subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
     build = [sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"]
     subprocess.run(build, cwd=directory, capture_output=True, check=True)
+    # Some releases need calls that not every build of Python has.
+    missing_calls = Path(linux.__file__).read_text() + "\nadd_missing_calls()\n"
+    (directory / "sitecustomize.py").write_text(missing_calls)
     fork_server.install(source=directory, PYTHONPATH=str(directory))
     _built[commit] = directory
     return directory

@@ -9,15 +9,13 @@ from typing import Literal
 Kind = Literal["file", "folder", "link", "special"]
 
 _KINDS: dict[int, Kind] = {stat.S_IFREG: "file", stat.S_IFDIR: "folder", stat.S_IFLNK: "link"}
-_TYPES = mimetypes.MimeTypes().types_map[True] | {  # Python's own table: the same on all machines
-    ".md": "text/markdown",
-    ".webp": "image/webp",
-    ".ogg": "audio/ogg",
-    ".flac": "audio/flac",
-    ".m4a": "audio/mp4",
+# Python's own table is the same on all machines. Browsers know these formats by older names.
+_TYPES = mimetypes.MimeTypes().types_map[True] | {
+    ".avi": "video/x-msvideo",
     ".m4v": "video/mp4",
+    ".mka": "audio/x-matroska",
     ".mkv": "video/x-matroska",
-    ".ogv": "video/ogg",
+    ".wav": "audio/x-wav",
 }
 
 

@@ -14,7 +14,10 @@ import mmap
 import os
 import platform
 import resource
+import sys
 from collections.abc import Mapping
+from contextlib import suppress
+from types import LazyImportType
 
 NOBODY = 65534
 LIMITS = {
@@ -54,6 +57,7 @@ def confine(limits: Mapping[int, int] = LIMITS) -> None:
 
     Modules and libraries cannot be loaded afterwards.
     """
+    resolve_lazy_imports()
     library = ctypes.CDLL("libseccomp.so.2")
     try:
         if os.getuid() == 0:
@@ -68,6 +72,18 @@ def confine(limits: Mapping[int, int] = LIMITS) -> None:
         limit = most if hard == resource.RLIM_INFINITY else min(most, hard)
         resource.setrlimit(kind, (limit, limit))
     _filter_calls(library)
+
+
+def resolve_lazy_imports() -> None:
+    """Load what the loaded modules have put off with `lazy import`, and what those have put off."""
+    seen: set[str] = set()
+    while names := sys.modules.keys() - seen:
+        seen |= names
+        for module in [sys.modules[name] for name in names]:
+            for attribute, value in list(getattr(module, "__dict__", {}).items()):
+                if type(value) is LazyImportType:
+                    with suppress(ImportError):  # those of other systems, and optional ones
+                        getattr(module, attribute)
 
 
 def _filter_calls(library: ctypes.CDLL) -> None:

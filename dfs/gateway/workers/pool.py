@@ -20,6 +20,7 @@ from dfs.runtime.subprocesses import ForkServer
 TIMEOUT_S = 30.0
 _PROGRAM = (
     "import sys; sys.path += sys.argv[1:]; import {} as worker; worker.preload(); "
+    "from dfs.gateway.workers import confinement; confinement.resolve_lazy_imports(); "
     "from dfs.runtime.subprocesses import serve_forks; serve_forks(worker.main)"
 )
 _REMEDIES = {

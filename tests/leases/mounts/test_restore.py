@@ -145,7 +145,7 @@ def test_one_command_undoes_a_wrong_rsync(cluster: Local, sides: Sides, tmp_path
     until_kept(cluster, here, LEAST_NS)
     before, since = described(here / "d"), time.strftime("%F %T", time.localtime(time.time() - 1))
     shell(cluster, here, f"rsync -r --delete --exclude c --exclude link {tmp_path}/ d; : >d/c")
-    listed = json.loads(shell(cluster, there, "dfs trash list -R . --since 1m --json"))
+    listed = json.loads(shell(cluster, there, "dfs trash list -R . --since 1m --json 2>/dev/null;"))
     hows = {one["path"].rpartition("/")[2]: one["how"] for one in listed}
     assert (hows["a"], hows["b"], hows["c"]) == ("replaced", "removed", "emptied")
     assert "--since TIME undoes" in shell(cluster, there, "dfs trash restore d", 1)

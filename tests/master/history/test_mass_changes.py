@@ -218,7 +218,8 @@ async def test_files_that_are_still_being_written_do_not_count(rig: Rig):
 
 @case(logs=RAISED, knobs=SLOW)
 async def test_damage_counts_across_sessions_and_no_lease_is_recalled(rig: Rig):
-    files = await documents(rig.client, rig.ours)
+    async with rig.cluster.client("author") as author:  # a client's own new files do not count
+        files = await documents(author, rig.ours)
     for file in files[:-1]:
         async with rig.cluster.client("script") as client:
             await overwrite(client, *file)

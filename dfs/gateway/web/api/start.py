@@ -55,7 +55,8 @@ async def recent(call: Call) -> FileList:
 
 async def teams(call: Call) -> FileList:
     found = await call.parts.team_folders(call.principal)
-    return await _listed(call, sorted(found, key=lambda node: node.name))
+    limit = call.number("limit", len(found), len(found))
+    return await _listed(call, sorted(found, key=lambda node: node.name)[:limit])
 
 
 async def _file_of(call: Call, identity: int) -> Node | None:
@@ -112,7 +113,7 @@ async def remove_favourite(call: Call) -> None:
 _LIMIT = {"limit": int}
 ROUTES = (
     Route("GET", f"{API}/recent", recent, "The files that changed last", FileList, query=_LIMIT),
-    Route("GET", f"{API}/teams", teams, "Your team folders", FileList),
+    Route("GET", f"{API}/teams", teams, "Your team folders", FileList, query=_LIMIT),
     Route("GET", f"{API}/favourites", favourites, "Your favourites", FileList, query=_LIMIT),
     Route("PUT", f"{FILE}/favourite", add_favourite, "Make it a favourite", status=204),
     Route("DELETE", f"{FILE}/favourite", remove_favourite, "Remove a favourite", status=204),
