@@ -24,6 +24,11 @@ from tests.local.driver import Local
 from tests.support import fork_server
 
 REPOSITORY = Path(__file__).parents[2]
+# The first releases need calls that some builds of Python lack. A read without the flag may wait.
+_ADD_CALLS = """
+add_missing_calls()
+vars(os).setdefault("RWF_NOWAIT", 0)
+"""
 _built: dict[str, Path] = {}  # by commit
 
 
@@ -44,9 +49,8 @@ def source_of(commit: str, directory: Path) -> Path:
     subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
     build = [sys.executable, "setup.py", "--quiet", "build_ext", "--inplace"]
     subprocess.run(build, cwd=directory, capture_output=True, check=True)
-    # Some releases need calls that not every build of Python has.
-    missing_calls = Path(linux.__file__).read_text() + "\nadd_missing_calls()\n"
-    (directory / "sitecustomize.py").write_text(missing_calls)
+    if not (directory / "dfs/runtime/linux.py").exists():
+        (directory / "sitecustomize.py").write_text(Path(linux.__file__).read_text() + _ADD_CALLS)
     fork_server.install(source=directory, PYTHONPATH=str(directory))
     _built[commit] = directory
     return directory
