@@ -229,7 +229,9 @@ class Walk:
                 await self._read(partial(precheck.look, offset, size), size)
         except OSError as error:
             log.error("%s: scrub of %s: %s", self._env.name, self._directory.path, error)
-            return precheck.suspects, True
+            blocks = -(-precheck.length_bytes // BLOCK_BYTES)
+            unread = (1 << blocks) - (1 << offset // BLOCK_BYTES)
+            return precheck.suspects | unread, True
         finally:
             file.close()
         return precheck.suspects, precheck.bad_header

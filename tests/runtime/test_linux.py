@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import signal
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from chunkserver.disk.sectors import read_around
+from dfs.layout import BLOCK_BYTES
 from dfs.rpc.tls_contexts import Encryption
 from dfs.runtime import linux
 from dfs.runtime.real import RealDisk
@@ -81,6 +85,20 @@ def test_a_cached_read_that_ends_early_is_not_taken_for_the_end_of_the_file(
     (path := tmp_path / "file").write_bytes(b"0123456789")
     assert read_cached(path, 0) is None
     assert read_cached(path, 8) == b"89"
+
+
+@pytest.mark.parametrize("code", [errno.ENODATA, errno.EILSEQ, errno.ETIMEDOUT])
+def test_a_devices_own_errors_are_bad_sectors_for_a_direct_read(code, tmp_path, monkeypatch):
+    def preadv(descriptor, buffers, offset):
+        if offset <= BLOCK_BYTES < offset + len(buffers[0]):
+            raise OSError(code, os.strerror(code))
+        return len(buffers[0])
+
+    (path := tmp_path / "file").write_bytes(bytes(3 * BLOCK_BYTES))
+    monkeypatch.setattr(os, "preadv", preadv)
+    with closing(RealDisk().open(str(path))) as file:
+        view = memoryview(bytearray(3 * BLOCK_BYTES))
+        assert read_around(file, view, 0, uncached=True) == (2 * BLOCK_BYTES, [1])
 
 
 def test_importing_the_runtime_adds_the_calls() -> None:

@@ -34,6 +34,19 @@ IOV_MAX = os.sysconf("SC_IOV_MAX")
 TEMPORARY_SUFFIX = ".tmp"
 _PUNCH_HOLE_KEEP_SIZE = 0x02 | 0x01
 _ZERO_RANGE = 0x10
+# What a device can answer to a read. O_DIRECT passes these on, and the page cache makes them EIO.
+_DEVICE_ERRORS = frozenset(
+    {
+        errno.ENODATA,  # a medium error: a bad sector
+        errno.EILSEQ,  # a failed integrity check
+        errno.EBADMSG,  # a wrong checksum of the file system
+        errno.EREMOTEIO,  # an error of the target
+        errno.ENOLINK,  # an error of the transport
+        errno.EBADE,  # a reservation conflict
+        errno.ETIMEDOUT,
+        errno.ETIME,
+    }
+)
 _ZEROS = bytes(1 << 16)
 # The kernel caches files in pieces of up to this size. It drops a piece only as a whole.
 _FOLIO_MAX_BYTES = 2 << 20
@@ -85,6 +98,8 @@ class RealFile:
         try:
             return self._pread_direct(buffer, offset) if len(buffer) else 0
         except OSError as error:
+            if error.errno in _DEVICE_ERRORS:
+                raise OSError(errno.EIO, error.strerror, self._path) from error
             if error.errno != errno.EINVAL:
                 raise
         self.forget(offset, len(buffer))
