@@ -19,7 +19,8 @@ In DATA_DIR/snapshots/, times in UTC:
 
 Space: a dump is about a quarter as large as its keys and values. While it is made, there is also a
 copy of the state file. A dump is not started if it would leave less than `snapshot_reserve_bytes`
-free, which the log needs.
+free, which the log needs. Old dumps are deleted for that space, the oldest first. The newest always
+stays, since it is the last good one if the state turns out to be damaged.
 """
 
 from __future__ import annotations
@@ -247,7 +248,8 @@ class Dumps:
 
     async def _make(self, name: str) -> None:
         copy_path = f"{self._directory}/{COPY}"
-        self._check_space()
+        needed = self._store.used_bytes() * 2 + self._limits.snapshot_reserve_bytes
+        await self._env.run_blocking(partial(self._free_space, needed), "dump")
         await self._raft.flush_applied()
         try:
             await self._store.copy_to(self._env, copy_path)
@@ -265,14 +267,24 @@ class Dumps:
         text = "%s: %s of the state at %d, %d bytes, verified"
         log.info(text, self._env.name, name, header.applied, total_bytes)
 
-    def _check_space(self) -> None:
-        needed = self._store.used_bytes() * 2 + self._limits.snapshot_reserve_bytes
-        free = self._env.disk.space(self._directory).free_bytes
-        if free < needed:
-            text = (
-                f"{self._directory} has {free} bytes free, a dump needs {needed} with its reserve"
-            )
-            raise Failure(Code.DISK, text)
+    def _free_space(self, needed: int) -> None:
+        """Delete the oldest dumps until that much is free. Raises Failure if it would not help."""
+        disk = self._env.disk
+        free = disk.space(self._directory).free_bytes
+        if free >= needed:
+            return
+        leaving, freed = set[str](), 0
+        for name in sorted(filter(_time_of, self._names()), key=_time_of)[:-1]:
+            with closing(disk.open(f"{self._directory}/{name}")) as file:
+                freed += file.size()
+            leaving.add(name)
+            if free + freed >= needed:
+                text = "%s: the oldest %d dumps are deleted to free space for a new one"
+                log.warning(text, self._env.name, len(leaving))
+                self._remove(leaving)
+                return
+        text = f"{self._directory} has {free} bytes free, a dump needs {needed} with its reserve"
+        raise Failure(Code.DISK, text)
 
     async def _write(self, name: str, header: Header, copy: Store) -> None:
         disk, path = self._env.disk, _partial(f"{self._directory}/{name}")
