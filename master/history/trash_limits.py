@@ -141,6 +141,11 @@ class TrashLimits:
         is_short = self._is_spent and self._is_asked() and not self._awaits_packs()
         return Eviction.CHUNKSERVERS_FULL if is_short else None
 
+    def low_space(self) -> Eviction | None:
+        """As `shortage`, but also before any writer lacks it: when the trash would be evicted."""
+        is_low = self._is_spent and not self._awaits_packs()
+        return self.shortage() or (Eviction.CHUNKSERVERS_FULL if is_low else None)
+
     def _awaits_packs(self) -> bool:
         """Whether compaction is about to free space, or may be."""
         return bool(self.freeable_bytes()) or self.are_packs_uncounted(self._evicted_at)

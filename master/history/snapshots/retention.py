@@ -1,6 +1,6 @@
 """Chooses the snapshots to delete. Manual snapshots are never chosen.
 
-A schedule keeps its newest ones. If a writer finds no free space and the trash cannot free enough,
+A schedule keeps its newest ones. If free space is low and the trash cannot free enough,
 old scheduled snapshots are evicted, one after the other, as far as that frees something. That
 includes those of schedules that have ended.
 
@@ -95,7 +95,7 @@ class Retention:
 
     def to_evict(self) -> tuple[Record, Eviction] | None:
         """Return a snapshot that has to go now for lack of space, or None."""
-        reason = self._trash.shortage()
+        reason = self._trash.low_space()
         record = self.evictable(reason) if reason and self._is_due(self._trash.spent_at) else None
         if reason is None or record is None:
             return None

@@ -19,6 +19,7 @@ from dfs.messages.snapshots import BEFORE_REWIND, SetSchedule
 from dfs.namespace.paths import HIDDEN
 from dfs.upgrade.levels import REWIND, SHARDS
 from master.access import space
+from master.history import trash_limits
 from master.history.snapshots import retention, service
 from master.history.snapshots._fallbacks import fallbacks
 from master.state import _occasions
@@ -175,6 +176,20 @@ async def test_a_days_snapshots_are_thinned_before_a_writer_is_refused(rig: Rig)
     await put(rig.client, ROOT_INODE, b"new", content(2, MIB))
     [note] = master_health._evictions(await rig.client.cluster_call(GetClusterStatus()))
     assert "24 snapshots" in note.text
+    assert await listed(rig.client) == [fallback]
+
+
+@case(logs=FULL, knobs=SLOW)
+async def test_snapshots_are_thinned_when_space_is_low_before_any_writer_waits(rig: Rig):
+    fallback = await next_hour(rig.client, keep=25)
+    await hold_in_hourly_ones(rig, 4 * MIB, 24)
+    rig.cluster.leadership().access.space.thins_snapshots = bool  # no volume's limit asks
+    for server in rig.cluster.storing:
+        rig.cluster.world.disk(server).capacity_bytes = ChunkserverLimits().reserve_bytes + 4 * MIB
+    await eventually(rig, rig.cluster.leadership().trash.lacks_space)
+    await rig.clock.sleep(trash_limits.SHORT_S / 2)
+    assert len(await listed(rig.client)) == 25
+    await rig.clock.sleep(trash_limits.SHORT_S)
     assert await listed(rig.client) == [fallback]
 
 
