@@ -142,3 +142,19 @@ async def test_a_cold_file_returns_in_the_shard_to_which_its_volume_has_moved(ri
     counts = {one: (await usage.fresh(one, lambda _: None)).count for one in (home, *others)}
     [use] = (await usage.summed(rig.client, counts)).tiers
     assert (use.name, use.reads, use.cold_reads) == ("smart", 1, 1)
+
+
+@case()
+async def test_days_of_the_trash_reach_volumes_of_other_shards_that_have_none(rig: Rig):
+    can = TrashCan(rig.client, ROOT)
+
+    async def days() -> list[int]:
+        return [(await can.keep(b"/v/%d" % shard)).days for shard in range(3)]
+
+    await can.keep(b"/v", 365)
+    assert await days() == [365, 365, 365]
+    await can.keep(b"/v/2", 7)
+    await can.keep(b"/", 90)
+    assert await days() == [365, 365, 7]
+    await can.keep(b"/v", -1)
+    assert await days() == [90, 90, 7]
