@@ -90,3 +90,7 @@ def install(tree: Path) -> None:
         run("bash", "-euo", "pipefail", "-c", SETUP, tree, environment=environment)
     except subprocess.CalledProcessError:
         raise Refused(f"{tree} could not be installed, for the reason above") from None
+    # Earlier releases use calls that some builds of Python lack, without adding them everywhere.
+    calls = (REPOSITORY / "dfs/runtime/linux.py").read_text() + "\nadd_missing_calls()\n"
+    for packages in tree.glob(".venv/lib/python*/site-packages"):
+        (packages / "sitecustomize.py").write_text(calls)
