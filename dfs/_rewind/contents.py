@@ -35,7 +35,7 @@ from dfs.namespace._copies import MARKS, Policy
 from dfs.namespace._rewinding import is_peoples_xattr, is_systems_xattr
 from dfs.namespace.permissions import owns
 from dfs.namespace.snapshot_inodes import present_of
-from dfs.namespace.storage_classes import when_restored
+from dfs.namespace.storage_classes import key_of, when_restored
 
 _PERMISSIONS = Policy(tuple(acls.NAMES), permissions=True, set_id=True)
 
@@ -108,13 +108,14 @@ class Restorer:
         async with await NewFile.begin(self._files, directory, PRIVATE, namer=namer) as new:
             # Chunks are shared only under the same key.
             own = when_restored(frozen.storage_class, new.attributes.storage_class)
-            await new.take_class(own if old is None else old.storage_class)
+            loses_key = old is not None and key_of(own) > 0 and not key_of(old.storage_class)
+            await new.take_class(own if old is None or loses_key else old.storage_class)
             await keep_home(self._client, old or frozen, new.attributes)
             await self._fill(frozen, new.file)
             inode = (await new.finish()).inode
             if old is None or not stat.S_ISREG(old.mode):
                 await self._permissions(self._root, frozen, inode)
-            elif not await new.inherit(place):
+            elif not await new.inherit(place, with_class=not loses_key):
                 raise os_failure(errno.ESTALE)
             elif old.mode & (stat.S_ISUID | stat.S_ISGID):  # an old program may have known holes
                 await self._root.perform(ops.SetAttributes(inode, ROOT, mode=old.mode & 0o1777))

@@ -6,6 +6,7 @@ import heapq
 import stat
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import Literal
 
@@ -109,13 +110,27 @@ def remaining(applied: Sequence[Node], left: Sequence[Node]) -> list[RewindSkip]
     causes = {node.path(target=target): node.problem for target in (False, True) for node in failed}
     causes.pop(b"", None)
     found = {one.path: one.reason for one in foreseen(left)}
+    copied = {node.path(target=True) for node in applied if node.returns and not node.problem}
     for node in (one for one in left if one.changes):
+        if node.path(target=True) in copied and _is_unshared_copy(node):
+            continue
         cause = causes.get(node.path(target=True)) or causes.get(node.path(target=False))
         found[shown_path(node)] = str(cause or Reason.MEANWHILE)
     for node in applied:  # a later plan cannot tell this from a link that was removed outside
         if node.changes and not node.problem and Remainder.SEPARATED in node.remains:
             found.setdefault(text_of(node.path(target=True)), str(Remainder.SEPARATED))
     return [RewindSkip(path, reason) for path, reason in found.items()]
+
+
+def _is_unshared_copy(node: Node) -> bool:
+    """The masters compare chunks, which a copy under another key does not share.
+
+    A copy gets its mtime last, and a later write would have changed that.
+    """
+    frozen, present = node.frozen, node.present
+    if frozen is None or present is None or replace(node, contents=False).changes:
+        return False
+    return (frozen.size_bytes, frozen.mtime_ns) == (present.size_bytes, present.mtime_ns)
 
 
 def _reason(node: Node) -> str:

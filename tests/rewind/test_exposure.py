@@ -154,7 +154,7 @@ async def test_a_hard_link_in_an_opened_folder_keeps_the_contents_back(rig: Rig)
     await ann.write("a/file", b"public!")
     await ann.change("b", mode=0o775)
     done, seen = await watched_rewind(rig, bob, "good")
-    assert (seen, skips(done)["a/file"]) == ({b"public!"}, Reason.WOULD_OPEN)
+    assert (seen, skips(done).get("a/file")) == ({b"public!"}, Reason.WOULD_OPEN)
 
 
 @case()

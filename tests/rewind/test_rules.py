@@ -377,6 +377,23 @@ async def test_such_links_are_rewound_in_an_encrypted_class_under_a_tight_quota(
 
 
 @case()
+async def test_a_file_comes_back_encrypted_if_it_was_or_is_and_no_repeat_is_advised(rig: Rig):
+    packs, root = Packs(rig.cluster, rig.client, {}), Desk(rig.client)
+    packs.put_key("archive")
+    secret = (await packs.create("secret", key="archive")).number
+    for name in ("was", "is"):
+        await root.write(name, LARGE)
+    await classes.set_class(rig.client, await root.inode("was"), secret, ROOT)
+    await take(rig.client, b"good")
+    for name in ("was", "is"):
+        await root.save(name, LARGE[::-1])
+    await classes.set_class(rig.client, await root.inode("is"), secret, ROOT)
+    assert not (await root.rewind("good")).skips
+    assert await root.contents() == {"was": LARGE, "is": LARGE}
+    assert {(await root.find(name)).storage_class for name in ("was", "is")} == {secret}
+
+
+@case()
 async def test_a_credential_rewinds_such_links_and_a_reader_sees_it(rig: Rig):
     ann, _, root = desks(rig)
     await ann.write("a", LARGE)
