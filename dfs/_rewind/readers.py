@@ -38,7 +38,8 @@ class Gate(NamedTuple):
     def named(self, tag: int) -> list[int]:
         """Return the users or the groups that it treats specially."""
         own = self.uid if tag == acls.USER else self.gid
-        return [own, *(entry.id for entry in acls.parse(self.acl) if entry.tag == tag)]
+        entries = acls.parse(self.acl) if self.mode & stat.S_IRWXG else ()  # as Linux does
+        return [own, *(entry.id for entry in entries if entry.tag == tag)]
 
 
 Gates = tuple[Gate, ...]
@@ -72,23 +73,37 @@ class Readers:
 
     def _users(self, after: Gates, lost: Gates) -> Iterator[Credentials]:
         uids = _distinct(gate.named(acls.USER) for gate in (*after, *lost))
-        memberships = _memberships(after, lost)
+        gids = _distinct(gate.named(acls.GROUP) for gate in (*after, *lost))
         for uid in (one for one in (NOBODY, *uids) if one not in self._known):
             own = tuple(gate.gid for gate in (*after, *lost) if gate.uid == uid)
-            yield from (Credentials(uid, NOBODY, own + groups) for groups in memberships)
+            for gate in lost:
+                # It keeps users out by their uid, for being in none of its groups, or for being
+                # in none of those that it admits.
+                named = gate.named(acls.GROUP)
+                admitted = [gid for gid in named if gate.admits(Credentials(NOBODY, gid))]
+                for excluded in ([], named, admitted):
+                    groups = tuple(gid for gid in gids if gid not in excluded)
+                    yield _in_most_groups(uid, own, groups, passing=after)
 
 
 def _passes(user: Credentials, gates: Gates) -> bool:
     return all(gate.admits(user) for gate in gates)
 
 
-def _memberships(after: Gates, lost: Gates) -> list[tuple[int, ...]]:
-    """Return no group, each one, all, and for each lost gate all that do not get past it."""
-    gids = _distinct(gate.named(acls.GROUP) for gate in (*after, *lost))
-    kept_out = (
-        tuple(gid for gid in gids if not gate.admits(Credentials(NOBODY, gid))) for gate in lost
-    )
-    return [(), *((gid,) for gid in gids), gids, *kept_out]
+def _in_most_groups(
+    uid: int, own: tuple[int, ...], groups: tuple[int, ...], *, passing: Gates
+) -> Credentials:
+    """Return the user who is in as many of these groups as is possible for passing the gates.
+
+    A gate that refuses a user admits none of their groups. So only leaving those can help.
+    """
+    while True:
+        user = Credentials(uid, NOBODY, own + groups)
+        closed = _distinct(gate.named(acls.GROUP) for gate in passing if not gate.admits(user))
+        fewer = tuple(gid for gid in groups if gid not in closed)
+        if fewer == groups:
+            return user
+        groups = fewer
 
 
 def _distinct(lists: Iterable[list[int]]) -> tuple[int, ...]:

@@ -246,7 +246,7 @@ def random_gate(random, kind):
     return Gate(kind | bits, uid, gid, acls.pack(entries))
 
 
-@pytest.mark.seeds(0)
+@pytest.mark.seeds(0, 387674985)
 def test_readers_are_compared_as_by_trying_every_user(seed):
     random, gids = Random(seed), (11, 12, 13)
     memberships = list(chain.from_iterable(combinations(gids, size) for size in range(4)))
