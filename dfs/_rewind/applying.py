@@ -431,6 +431,9 @@ class Applying:
         if frozen is not None and node.has_identity and parent is not None:
             await self._files.commit()
             await IdentityFinder(self._client).revive(frozen.inode, inode, self._inodes[parent])
+        elif frozen is None and node.trashed is not None and parent is not None:
+            # A later version may have taken its shares and comments, and has been removed.
+            await IdentityFinder(self._client).revive(inode, inode, self._inodes[parent])
         self._progress.done += 1
 
 

@@ -113,6 +113,7 @@ class _Planning:
         self._nodes = {story: Node(None, None) for story in (stories.top, *stories.all)}
         self._hidden = set[Story]()  # those below a closed folder
         self._seen = {stories.top}
+        self._claimed = set[tuple[int, int]]()  # directory and id of losses that have a story
         self._tops: dict[int, tuple[Attributes | None, Gates]] = {}  # the folder in each snapshot
 
     async def run(self) -> list[Node]:
@@ -128,7 +129,8 @@ class _Planning:
             for story in self._stories.all
             if story.suspect_since and (story.spot or story.target)
         ]
-        for story in suspected:
+        # The trash's times precede the trail's, so the last loss of a name is the nearest to all.
+        for story in sorted(suspected, key=lambda one: -one.last_move):
             await self._find(story)
             if story.target is not None:
                 await self._find(story.target.parent)
@@ -166,13 +168,15 @@ class _Planning:
         removed_ns = story.spots[-1][0]
         changed_ns = min(story.suspect_since.values(), default=removed_ns)
         frozen = await self._frozen(story, changed_ns)
-        found = await self._losses_at(story.last_spot)
+        losses = await self._losses_at(story.last_spot)
+        found = [one for one in losses if (one.directory, one.id) not in self._claimed]
         if frozen is not None and self._is_in_snapshot(story, changed_ns):
             found = [one for one in found if one.attributes.inode == present_of(frozen.inode)]
         elif story.target is not None:
             settled_ns = self._settled_ns(story, removed_ns)
             found = [one for one in found if one.attributes.btime_ns <= settled_ns < one.lost_ns]
         if trashed := min(found, key=lambda one: abs(one.lost_ns - removed_ns), default=None):
+            self._claimed.add((trashed.directory, trashed.id))
             node.present = trashed.attributes
             node.trashed = None if story.target is None else trashed
         else:

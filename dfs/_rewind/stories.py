@@ -13,6 +13,7 @@ import enum
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from itertools import count
 from typing import NamedTuple
 
 from dfs.audit.records import Record
@@ -47,6 +48,7 @@ class Story:
     suspect_since: dict[Aspect, int] = field(default_factory=dict)
     home: Spot | None = None  # its place before the suspect's changes
     moved_ns: int = 0  # when it last got its place, other than by a rewind
+    last_move: int = 0  # orders the moves of all stories, since those of one commit have one time
     written_ns: int = 0  # by others, last
     colleague_ns: int = 0  # when somebody else last changed its contents or permissions
     chmod_by_save_ns: int = 0  # when the suspect first saved a file with set permissions over it
@@ -86,6 +88,7 @@ class Stories:
         self.top = Story([(0, None)])
         self.has_met_suspect = False
         self.all: list[Story] = []
+        self._moves = count(1)
         self._at: dict[Spot, Story | None] = {}  # None: the name is known to be free
         # What a rewind may bring back to a spot, in the order in which it has gone.
         self._removed = defaultdict[Spot, dict[Story, None]](dict)
@@ -189,6 +192,7 @@ class Stories:
         if story.spot is not None and self._at[story.spot] is story:
             self._at[story.spot] = None
         story.spots.append((record.time_ns, to))
+        story.last_move = next(self._moves)
         if to is not None:
             self._at[to] = story
             return
