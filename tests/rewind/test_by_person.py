@@ -6,6 +6,7 @@ from dfs._rewind.nodes import Reason
 from dfs._rewind.stories import path_bytes
 from dfs.admin import audit_settings
 from dfs.audit.records import path_text
+from dfs.files.identities import IdentityFinder
 from dfs.messages.audit import AuditSettings
 from dfs.messages.common import ROOT
 from dfs.moves import steps
@@ -177,3 +178,25 @@ async def test_permissions_that_came_with_a_save_are_undone(rig: Rig):
     assert skips(await bob.of(ROOT).rewind("good", by=ANN)) == {}
     assert await bob.contents() == dict.fromkeys(paths, b"old")
     assert [(await bob.find(path)).mode & 0o777 for path in paths] == [0o664, 0o660, 0o640]
+
+
+@case()
+async def test_a_file_from_the_trash_gets_its_identity_back_from_a_later_version(rig: Rig):
+    ann, finder = Desk(rig.client, ANN), IdentityFinder(rig.client)
+    await turn_on(rig.client)
+    await ann.write("text", b"good")
+    await rig.client.commit()
+    identity = await finder.assign(await ann.inode("text"), rig.ours)
+    await take(rig.client, b"good")
+    await ann.move("text", "backup")  # Word's save, as WebDAV carries it out
+    await ann.link("backup", "text")
+    await ann.save("text", b"bad")
+    await rig.client.commit()
+    await finder.pass_to(await finder.locate(identity), await ann.inode("text"), rig.ours)
+    await ann.remove("backup")
+    await ann.move("text", "text.locked")
+    await pause(rig)
+    assert (await finder.locate(identity)).holder == await ann.inode("text.locked")
+    await ann.rewind("good", by=ANN)
+    assert await ann.contents() == {"text": b"good"}
+    assert (await finder.locate(identity)).holder == await ann.inode("text")
