@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import errno
 import stat
+from collections import Counter
 from collections.abc import Callable
 from contextlib import aclosing
 from typing import NamedTuple
@@ -135,6 +136,7 @@ class _Planning:
             if story.target is not None:
                 await self._find(story.target.parent)
         await in_parallel(suspected, self._plan)
+        self._leave_hard_links()
         return list(self._nodes.values())
 
     def _place(self, spot: Spot | None) -> Place | None:
@@ -233,8 +235,18 @@ class _Planning:
         node.remains = tuple(one for one in node.remains if is_restored and one != Remainder.CLASS)
         if node.contents and (snapshot := self._before(min(since.values()))) is not None:
             node.loses_since_ns = snapshot.taken_ns * (story.written_ns > snapshot.taken_ns)
-        if node.contents and node.known.nlink > 1 and node.known.inode == present_of(frozen.inode):
-            node.leave(Reason.HARD_LINKS)
+
+    def _leave_hard_links(self) -> None:
+        """A copy would give old contents to one name only, unless the others are removed."""
+        nodes = self._nodes.values()
+        surplus = [node.present for node in nodes if node.place and node.target is None]
+        removed = Counter(file.inode for file in surplus if file is not None)
+        for node in nodes:
+            if node.contents and node.frozen is not None:
+                file = node.known
+                is_same_file = file.inode == present_of(node.frozen.inode)
+                if is_same_file and file.nlink - removed[file.inode] > 1:
+                    node.leave(Reason.HARD_LINKS)
 
     async def _undoes_permissions_of_save(self, story: Story) -> bool:
         """An editor sets them too, to those of the old file. So a colleague's change stays."""
