@@ -63,8 +63,10 @@ async def plan(
     _leave_unread(sides, old, new, nodes)
     folders = (one.attributes for one in old if one.is_folder)
     if not all(sides.can_list(one) or one.flags & JUNCTION for one in folders):
+        seen = Counter(entry.inode for entry in old)
+        all_seen = {entry.inode for entry in old if seen[entry.inode] == entry.attributes.nlink}
         for node in (one for one in nodes.values() if one.moves and one.target is None):
-            if node.known.btime_ns <= snapshot.taken_ns:
+            if node.known.btime_ns <= snapshot.taken_ns and node.known.inode not in all_seen:
                 node.leave(Reason.FROM_CLOSED)
     return list(dict.fromkeys(nodes.values()))
 
