@@ -250,6 +250,10 @@ class Applying:
 
     async def _move_back(self, node: Node) -> None:
         """A file that cannot be renamed back is removed, and later copied from the snapshot."""
+        if node.link_of is not None and node.contents and node.crosses:
+            await self._remove(node)  # until a link replaces it, it could be read at its target
+            del self._inodes[node]
+            return
         try:
             await self._arrive(node)
         except Failure as failure:
