@@ -95,6 +95,8 @@ class _Pairing:
         for entry in self._unpaired():
             self._pair_with_inode(entry, entry.inode)
         await self._trace(snapshot)
+        succeeded = [one for one in self._unpaired() if one.inode in self.traces.successors]
+        await self._pair_by_name(list(filter(self._may_be_restored, succeeded)), only_copies=True)
         for entry in self._unpaired():
             self._pair_with_inode(entry, self.traces.successors.get(entry.inode, 0))
         for _, level in groupby(sorted(self._unpaired(), key=_depth), key=_depth):
@@ -107,6 +109,13 @@ class _Pairing:
         parent = entry.parent and self._partners.get(entry.parent)
         there = parent and self._by_place.get((parent, entry.name))
         return there if there is not None and there in self._free[there.inode] else None
+
+    def _may_be_restored(self, entry: Entry) -> bool:
+        """Whether its name has a file with its mtime, although its successor is another one."""
+        there = self._at_place_of(entry)
+        if there is None or there.inode == self.traces.successors[entry.inode]:
+            return False
+        return there.attributes.mtime_ns == entry.attributes.mtime_ns
 
     def _pair_with_inode(self, entry: Entry, inode: int) -> None:
         names, there = self._free.get(inode, {}), self._at_place_of(entry)
@@ -142,13 +151,13 @@ class _Pairing:
             self.traces.trashed.update(found.trashed)
             self.private.update(found.private)
 
-    async def _pair_by_name(self, entries: list[Entry]) -> None:
+    async def _pair_by_name(self, entries: list[Entry], *, only_copies: bool = False) -> None:
         candidates = ((entry, self._at_place_of(entry)) for entry in entries)
         pairs = [(old, new) for old, new in candidates if new and self._fits(old, new)]
         inodes = [(old.attributes.inode, new.inode) for old, new in pairs]
         for (old, new), comparison in zip(pairs, await compare(self._shard, inodes), strict=True):
             is_equal = comparison.same_contents and not old.is_folder
-            if old.inode in self.traces.trashed:  # only a restored copy keeps it there
+            if only_copies or old.inode in self.traces.trashed:  # only a copy keeps it in the trash
                 is_partner = is_equal and old.attributes.mtime_ns == new.attributes.mtime_ns
             else:
                 is_partner = is_equal or not comparison.is_other_file  # R5

@@ -148,7 +148,9 @@ async def desk_of(rig, caller):
     return Desk(rig.client, caller, "/ours/top")
 
 
-@pytest.mark.seeds(1, 1202, 5038, 6001, 6199, 10396, 704545078, 1050854809, 214466663, weight=4)
+@pytest.mark.seeds(
+    1, 1202, 5038, 6001, 6199, 10396, 704545078, 1050854809, 214466663, 1017369852, weight=4
+)
 def test_a_rewind_equals_its_snapshot_and_can_be_undone(tmp_path, seed):
     async def scenario(rig):
         await there_and_back(rig.cluster, await desk_of(rig, (ROOT, ANN)[seed % 2]), Random(seed))
