@@ -18,7 +18,7 @@ from dfs._rewind.batches import compare, in_parallel
 from dfs._rewind.differences import note_differences
 from dfs._rewind.folder import Folder, RefusedError, time_text
 from dfs._rewind.nodes import Node, Place, Reason, Remainder
-from dfs._rewind.readers import Gates, behind
+from dfs._rewind.readers import Gates, Readers, behind
 from dfs._rewind.stories import ACTIONS, Aspect, Spot, Stories, Story
 from dfs.audit import reading
 from dfs.audit.records import Record, path_text
@@ -137,6 +137,7 @@ class _Planning:
                 await self._find(story.target.parent)
         await in_parallel(suspected, self._plan)
         self._leave_hard_links()
+        self._leave_closed()
         return list(self._nodes.values())
 
     def _place(self, spot: Spot | None) -> Place | None:
@@ -247,6 +248,21 @@ class _Planning:
                 is_same_file = file.inode == present_of(node.frozen.inode)
                 if is_same_file and file.nlink - removed[file.inode] > 1:
                     node.leave(Reason.HARD_LINKS)
+
+    def _leave_closed(self) -> None:
+        """Nothing opens again in which a colleague has put contents while it was closed (R9)."""
+        readers = Readers(self._caller.uid)
+        for story in self._stories.all:
+            added_ns = max(story.written_ns, 0 if story.suspect_since else story.moved_ns)
+            holder = story
+            while added_ns and holder.target is not None:
+                node = self._nodes[holder]
+                is_later = added_ns >= holder.suspect_since.get(Aspect.PERMISSIONS, added_ns + 1)
+                if is_later and node.permissions and node.frozen is not None:
+                    then, now = behind((), node.frozen), behind((), node.known)
+                    if readers.are_more(then, than=now):
+                        node.permissions, node.problem = False, Reason.STAYS_CLOSED
+                holder = holder.target.parent
 
     async def _undoes_permissions_of_save(self, story: Story) -> bool:
         """An editor sets them too, to those of the old file. So a colleague's change stays."""

@@ -40,6 +40,7 @@ class Reason(enum.StrEnum):
         "more people could read it than back then; narrow the permissions of it and of the folders "
         "above, or have their owner rewind these"
     )
+    STAYS_CLOSED = "others have written to it since it was closed; check that, then run `chmod`"
     UPLOAD = "it has an unfinished upload of S3; abort or complete that, then repeat the rewind"
     NOT_EMPTY = "something in it stays"
     UNGUARDED = "a folder above it could not be restored"

@@ -170,6 +170,22 @@ async def test_by_returns_no_file_of_the_trash_to_a_folder_that_was_opened(rig: 
     assert skips(await ann.rewind("good", by=ANN)) == {"own/diary": Reason.WOULD_OPEN}
 
 
+@case()
+async def test_by_opens_no_folder_that_a_colleague_has_filled_while_it_was_closed(rig: Rig):
+    ann, bob = Desk(rig.client, ANN), Desk(rig.client, BOB)
+    await turn_on(rig.client)
+    await ann.mkdir("before", "after")
+    await take(rig.client, b"good")
+    await bob.write("before/file", b"public")
+    await rig.client.commit()
+    await rig.clock.sleep(3)
+    for folder in ("before", "after"):
+        await ann.change(folder, mode=0o770)
+    await bob.write("after/file", b"private")
+    done, seen = await watched_rewind(rig, ann, "good", by=ANN)
+    assert (seen, skips(done)) == ({b"public"}, {"after": Reason.STAYS_CLOSED})
+
+
 async def stir(root, random, count):
     """Change contents, names and permissions. All contents differ."""
     for _ in range(count):
@@ -203,7 +219,7 @@ async def stir(root, random, count):
     await root.client.commit()
 
 
-@pytest.mark.seeds(0, 1, 2, 30263993, 849080457, 353708546, 551340220, weight=3)
+@pytest.mark.seeds(0, 1, 2, 30263993, 849080457, 353708546, 551340220, 754644328, weight=3)
 def test_a_random_rewind_shows_an_outsider_nothing_new_and_names_all_that_differs(tmp_path, seed):
     async def scenario(rig):
         random, root = Random(seed), Desk(rig.client, top="/ours/top")
