@@ -113,6 +113,8 @@ class Exposure:
             return False
         if node.frozen.uid != node.known.uid and not node.permissions:
             return False  # it was handed over
+        if node.contents and _was_elsewhere(node):
+            return True  # its later contents may have been written behind closed folders
         arriving = behind(self._above(node, target=True), node.known)
         return self._readers.are_more(arriving, than=self._then(node))
 
@@ -138,3 +140,10 @@ class Exposure:
         return are_more(moved, than=self._now(node)) and not are_more(
             restored, than=self._then(node)
         )
+
+
+def _was_elsewhere(node: Node) -> bool:
+    """Whether a file of the trash has another name, or was removed from another folder."""
+    folder = node.folder(target=True)
+    home = folder.present.inode if folder and folder.present else None
+    return node.known.nlink > 0 or (node.trashed is not None and node.trashed.directory != home)

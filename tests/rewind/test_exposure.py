@@ -219,7 +219,9 @@ async def stir(root, random, count):
     await root.client.commit()
 
 
-@pytest.mark.seeds(0, 1, 2, 30263993, 849080457, 353708546, 551340220, 754644328, weight=3)
+@pytest.mark.seeds(
+    0, 1, 2, 30263993, 849080457, 353708546, 551340220, 754644328, 215129934, weight=3
+)
 def test_a_random_rewind_shows_an_outsider_nothing_new_and_names_all_that_differs(tmp_path, seed):
     async def scenario(rig):
         random, root = Random(seed), Desk(rig.client, top="/ours/top")
