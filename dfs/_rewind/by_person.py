@@ -254,8 +254,9 @@ class _Planning:
         readers = Readers(self._caller.uid)
         for story in self._stories.all:
             added_ns = max(story.written_ns, 0 if story.suspect_since else story.moved_ns)
-            holder = story
-            while added_ns and holder.target is not None:
+            holder, visited = story, set[Story]()  # targets can form a cycle
+            while added_ns and holder.target is not None and holder not in visited:
+                visited.add(holder)
                 node = self._nodes[holder]
                 is_later = added_ns >= holder.suspect_since.get(Aspect.PERMISSIONS, added_ns + 1)
                 if is_later and node.permissions and node.frozen is not None:

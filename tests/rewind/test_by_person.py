@@ -200,3 +200,16 @@ async def test_a_file_from_the_trash_gets_its_identity_back_from_a_later_version
     await ann.rewind("good", by=ANN)
     assert await ann.contents() == {"text": b"good"}
     assert (await finder.locate(identity)).holder == await ann.inode("text")
+
+
+@case()
+async def test_a_folder_does_not_move_back_below_itself(rig: Rig):
+    ann, bob = Desk(rig.client, ANN), Desk(rig.client, BOB)
+    await turn_on(rig.client)
+    await ann.mkdir("outer", "outer/inner")
+    await take(rig.client, b"good")
+    await ann.move("outer/inner", "inner")
+    await bob.move("outer", "inner/outer")
+    await pause(rig)
+    assert "inner" in skips(await ann.rewind("good", by=ANN))
+    assert await ann.contents() == {"inner": None, "inner/outer": None}
