@@ -104,7 +104,7 @@ class Exposure:
         )
 
     def _is_too_open_in_trash(self, node: Node) -> bool:
-        """Whether it was opened after the snapshot. A copy has the old permissions at once."""
+        """Whether its return could show too much. A copy is as in the snapshot at once."""
         if node.place is not None or node.trashed is None or node.frozen is None or node.is_folder:
             return False
         is_own = present_of(node.frozen.inode) == node.known.inode

@@ -157,7 +157,7 @@ class _Pairing:
         inodes = [(old.attributes.inode, new.inode) for old, new in pairs]
         for (old, new), comparison in zip(pairs, await compare(self._shard, inodes), strict=True):
             is_equal = comparison.same_contents and not old.is_folder
-            if only_copies or old.inode in self.traces.trashed:  # only a copy keeps it in the trash
+            if only_copies or old.inode in self.traces.trashed:  # only a restored copy will do
                 is_partner = is_equal and old.attributes.mtime_ns == new.attributes.mtime_ns
             else:
                 is_partner = is_equal or not comparison.is_other_file  # R5

@@ -1,7 +1,8 @@
 """Runs the jobs of one kind of worker, a bounded number at a time.
 
 A worker is a module with `preload()`, which loads all code that a job may need, and `main(...)`,
-which confines itself, reads standard input and writes standard output.
+which confines itself, reads standard input and writes standard output. Lazy imports are resolved
+once after `preload()`, so that the fork for each job finds them done.
 """
 
 from __future__ import annotations
