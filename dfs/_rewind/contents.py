@@ -17,7 +17,7 @@ from dfs._rewind.batches import compare
 from dfs._rewind.folder import Folder
 from dfs._rewind.nodes import restored_mode
 from dfs.client import OpenFile
-from dfs.client.classes import keep_home
+from dfs.client.classes import keep_home, set_class
 from dfs.errors import os_failure
 from dfs.files._emptying import empty_for_copy
 from dfs.files._metadata import apply_metadata, read_metadata
@@ -134,6 +134,9 @@ class Restorer:
         try:
             if stamp_of(file.attributes) != stamp_of(old) or file.attributes.nlink > old.nlink:
                 raise os_failure(errno.ESTALE)
+            is_replacement = old.inode != present_of(frozen.inode)
+            if is_replacement and key_of(frozen.storage_class) and not key_of(old.storage_class):
+                await set_class(self._client, old.inode, frozen.storage_class, ROOT)
             await empty_for_copy(files, old.inode, source=frozen)
             await self._fill(frozen, file)
             await files.finish(file)

@@ -2,7 +2,7 @@
 
 Owner and permissions of the present file stay, and the present contents go to the trash. A file
 with several names is rewritten in place, so that all of them get the old state. Any other is
-replaced in one step.
+replaced in one step. Contents that were in an encrypted class return to one.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
-from dfs.client.classes import keep_home, number_in
+from dfs.client.classes import keep_home, number_in, protection_in
 from dfs.client.tree import require
 from dfs.errors import os_failure
 from dfs.files._emptying import empty_for_copy
@@ -28,7 +28,7 @@ from dfs.messages.operations import RemoveXattr, SetAttributes, SetXattr
 from dfs.namespace.permissions import WRITE
 from dfs.namespace.shard_inodes import shard_of
 from dfs.namespace.snapshot_inodes import present_of
-from dfs.namespace.storage_classes import when_restored
+from dfs.namespace.storage_classes import key_of, when_restored
 
 # Returns S3's record for a restored file: `dfs.gateway.s3.store.record.of_restored`.
 Records = Callable[[bytes, Attributes, bytes, Attributes], bytes]
@@ -62,6 +62,7 @@ async def restore(
         else:
             async with await NewFile.begin(files, directory, 0o600, replaces=True) as new:
                 made = new.attributes
+                protection = await protection_in(files.client, frozen, shard_of(directory))
                 await version.copy_to(new.file)
                 inode = (await new.finish()).inode
 
@@ -72,6 +73,8 @@ async def restore(
                         own = await number_in(files.client, frozen, shard_of(directory))
                         await new.take_class(when_restored(own, inherited))
                         await keep_home(files.client, frozen, made)
+                    elif not key_of(place.old.storage_class):
+                        await new.protect_as(protection)
                     await _take_attributes(files, frozen, inode, place.old, records)
 
                 await new.publish(choose, adjust)

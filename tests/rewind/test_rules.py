@@ -394,6 +394,27 @@ async def test_a_file_comes_back_encrypted_if_it_was_or_is_and_no_repeat_is_advi
 
 
 @case()
+async def test_so_does_a_single_version_and_a_file_that_is_rewritten_in_place(rig: Rig):
+    packs, ann = Packs(rig.cluster, rig.client, {}), Desk(rig.client, ANN)
+    packs.put_key("archive")
+    secret = (await packs.create("secret", key="archive")).number
+    await Desk(rig.client, BOB).mkdir("fixed")
+    paths = "version", "fixed/file"
+    for path in paths:
+        await ann.write(path, LARGE)
+        await classes.set_class(rig.client, await ann.inode(path), secret, ROOT)
+    await take(rig.client, b"good")
+    for path in paths:
+        await ann.save(path, LARGE[::-1])
+    await ann.of(BOB).change("fixed", mode=0o755)
+    files, frozen = Files(rig.client.env, rig.client, ANN), "/.snapshots/good/ours/version"
+    await from_snapshot.restore(files, await ann.find(frozen), rig.ours, b"version", None, None)
+    assert changes(await ann.rewind("good", "fixed")) == {"file": "contents"}
+    assert await ann.contents() == {"fixed": None} | dict.fromkeys(paths, LARGE)
+    assert [(await ann.find(path)).storage_class for path in paths] == [secret, secret]
+
+
+@case()
 async def test_a_credential_rewinds_such_links_and_a_reader_sees_it(rig: Rig):
     ann, _, root = desks(rig)
     await ann.write("a", LARGE)
