@@ -17,8 +17,8 @@ from typing import NamedTuple
 from dfs._rewind.batches import compare, in_parallel
 from dfs._rewind.differences import note_differences
 from dfs._rewind.folder import Folder, RefusedError, time_text
-from dfs._rewind.nodes import Node, Place, Reason, Remainder
-from dfs._rewind.readers import Gates, Readers, behind
+from dfs._rewind.nodes import Node, Place, Reason, Remainder, gates_of, permissions_differ
+from dfs._rewind.readers import Gates, behind
 from dfs._rewind.stories import ACTIONS, Aspect, Spot, Stories, Story
 from dfs.audit import reading
 from dfs.audit.records import Record, path_text
@@ -137,7 +137,8 @@ class _Planning:
                 await self._find(story.target.parent)
         await in_parallel(suspected, self._plan)
         self._leave_hard_links()
-        self._leave_closed()
+        for story in self._stories.all:
+            self._note_colleagues_work(story)
         return list(self._nodes.values())
 
     def _place(self, spot: Spot | None) -> Place | None:
@@ -231,6 +232,9 @@ class _Planning:
         await self._compare(node)
         node.contents &= Aspect.CONTENTS in since
         node.attributes &= Aspect.CONTENTS in since
+        if node.trashed is not None:  # a version returns with its own permissions
+            version, is_root = node.trashed.attributes, self._caller.uid == 0
+            node.permissions |= permissions_differ(frozen, version, with_owner=is_root)
         node.permissions &= Aspect.PERMISSIONS in since
         is_restored = node.contents or Aspect.PERMISSIONS in since
         node.remains = tuple(one for one in node.remains if is_restored and one != Remainder.CLASS)
@@ -249,21 +253,14 @@ class _Planning:
                 if is_same_file and file.nlink - removed[file.inode] > 1:
                     node.leave(Reason.HARD_LINKS)
 
-    def _leave_closed(self) -> None:
-        """Nothing opens again in which a colleague has put contents while it was closed (R9)."""
-        readers = Readers(self._caller.uid)
-        for story in self._stories.all:
-            added_ns = max(story.written_ns, 0 if story.suspect_since else story.moved_ns)
-            holder, visited = story, set[Story]()  # targets can form a cycle
-            while added_ns and holder.target is not None and holder not in visited:
-                visited.add(holder)
-                node = self._nodes[holder]
-                is_later = added_ns >= holder.suspect_since.get(Aspect.PERMISSIONS, added_ns + 1)
-                if is_later and node.permissions and node.frozen is not None:
-                    then, now = behind((), node.frozen), behind((), node.known)
-                    if readers.are_more(then, than=now):
-                        node.permissions, node.problem = False, Reason.STAYS_CLOSED
-                holder = holder.target.parent
+    def _note_colleagues_work(self, story: Story) -> None:
+        """A colleague may have relied on permissions or a place that the suspect had chosen."""
+        node = self._nodes[story]
+        added_ns = max(story.written_ns, 0 if story.suspect_since else story.moved_ns)
+        holders = story.with_folders(lambda one: one.spot_at(added_ns))
+        if added_ns and any(one.has_suspect_access_at(added_ns) for one in holders):
+            last = story.with_folders(lambda one: one.last_spot)
+            node.kept_behind = gates_of([self._nodes[one] for one in last])
 
     async def _undoes_permissions_of_save(self, story: Story) -> bool:
         """An editor sets them too, to those of the old file. So a colleague's change stays."""

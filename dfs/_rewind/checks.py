@@ -11,12 +11,13 @@ from collections import defaultdict
 from collections.abc import Callable, Container, Iterator, Sequence
 
 from dfs._rewind.exposure import Exposure
-from dfs._rewind.nodes import Node, Place, Reason, would_expose
+from dfs._rewind.nodes import Node, Place, Reason, gates_of, would_expose
 from dfs.messages.common import Credentials
 from dfs.namespace._program_names import COMPANIONS
 from dfs.namespace._rewinding import can, may_chmod
 from dfs.namespace.flags import FIXED, JUNCTION
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, in_group, sticky_forbids
+from dfs.namespace.snapshot_inodes import present_of
 
 
 def restrict(
@@ -46,14 +47,17 @@ def restrict(
 def spare_new_files(nodes: Sequence[Node], is_suspect: Callable[[int, int], bool]) -> None:
     """Keep what others have added, unless its name is needed, or it is a rewound database's log.
 
-    `is_suspect` gets a uid and a time.
+    A new hard link of an old file is no new file. `is_suspect` gets a uid and a time.
     """
+    old_files = {present_of(node.frozen.inode) for node in nodes if node.frozen is not None}
     needed = {node.target for node in nodes}
     rewound = {node.target for node in nodes if node.changes}
     for node in (one for one in nodes if one.moves and one.target is None):
         is_in_the_way = node.place in needed or not rewound.isdisjoint(_related_places(node))
-        if not is_in_the_way and not is_suspect(node.known.uid, node.known.btime_ns):
+        is_new = node.known.inode not in old_files
+        if is_new and not is_in_the_way and not is_suspect(node.known.uid, node.known.btime_ns):
             node.leave()
+            node.kept_behind = gates_of(list(node.with_folders(target=False)))
 
 
 def _is_only_closed(node: Node) -> bool:

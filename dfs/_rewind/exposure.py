@@ -1,7 +1,7 @@
 """Keeps old contents from people whom their old permissions kept out (R9). Pure.
 
 It takes out of a plan what would end up readable by more people, and marks the nodes whose order
-matters while the plan is applied.
+matters while the plan is applied. Later work of colleagues that the plan keeps gets no new readers.
 """
 
 from __future__ import annotations
@@ -35,18 +35,34 @@ class Exposure:
         exposed |= dict.fromkeys(self._exposed_by_links(nodes, changing))
         for node in exposed:
             node.leave(Reason.WOULD_OPEN)
-        return bool(exposed)
+        return bool(exposed) or self._leave_openers(nodes)
+
+    def _leave_openers(self, nodes: Sequence[Node]) -> bool:
+        """Give up the wider permissions above exposed work of colleagues, or else a move."""
+        reopened, moved = dict[Node, None](), dict[Node, None]()
+        for node in filter(self._has_exposed_work, nodes):
+            holders = list(node.with_folders(target=True))
+            if wider := list(filter(self._gets_wider, holders)):
+                reopened |= dict.fromkeys(wider)
+            elif mover := next((one for one in holders if one.crosses or one.trashed), None):
+                moved[mover] = None
+        for node in reopened:
+            node.permissions, node.problem = False, Reason.STAYS_CLOSED
+        for node in moved:
+            node.leave(Reason.STAYS_HERE if node.place else Reason.WOULD_OPEN)
+        return bool(reopened or moved)
 
     def order(self, nodes: Sequence[Node]) -> None:
         """Mark the folders that guard old contents, and the files that must not move first."""
+        for node in (one for one in nodes if one.kept_behind and one.target is not None):
+            _mark_guards(node)
         for node in (one for one in nodes if one.changes and one.target is not None):
             if node.crosses:
                 above, target = self._above(node, target=False), self._above(node, target=True)
                 node.must_move = self._readers.are_more(above, than=target)
             if node.returns or node.crosses or node.permissions:
                 folder = node if node.crosses else node.folder(target=True)
-                while folder is not None and not folder.guards:
-                    folder.guards, folder = True, folder.folder(target=True)
+                _mark_guards(folder)
             if node.contents and node.place is not None and not (node.link_of or node.in_place):
                 node.is_restored_first = self._must_be_restored_first(node)
 
@@ -103,6 +119,19 @@ class Exposure:
             node.returns or are_more(after, than=self._now(node))
         )
 
+    def _has_exposed_work(self, node: Node) -> bool:
+        if not node.kept_behind or node.target is None or node.contents:
+            return False
+        after = self._above(node, target=True)
+        if node.present is not None or node.frozen is not None:
+            after = behind(after, self._final(node))
+        return self._readers.are_more(after, than=node.kept_behind)
+
+    def _gets_wider(self, node: Node) -> bool:
+        return node.permissions and self._readers.are_more(
+            behind((), self._final(node)), than=behind((), node.known)
+        )
+
     def _is_too_open_in_trash(self, node: Node) -> bool:
         """Whether its return could show too much. A copy is as in the snapshot at once."""
         if node.place is not None or node.trashed is None or node.frozen is None or node.is_folder:
@@ -140,6 +169,11 @@ class Exposure:
         return are_more(moved, than=self._now(node)) and not are_more(
             restored, than=self._then(node)
         )
+
+
+def _mark_guards(lowest: Node | None) -> None:
+    while lowest is not None and not lowest.guards:
+        lowest.guards, lowest = True, lowest.folder(target=True)
 
 
 def _was_elsewhere(node: Node) -> bool:

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import enum
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from dfs._rewind.readers import Gates
+from dfs._rewind.readers import Gates, behind
 from dfs.messages._rewind import TrashedFile
 from dfs.messages.common import Attributes
 from dfs.namespace.snapshot_inodes import present_of
@@ -40,7 +40,8 @@ class Reason(enum.StrEnum):
         "more people could read it than back then; narrow the permissions of it and of the folders "
         "above, or have their owner rewind these"
     )
-    STAYS_CLOSED = "others have written to it since it was closed; check that, then run `chmod`"
+    STAYS_CLOSED = "more people could read what others have put in it; check that, then run `chmod`"
+    STAYS_HERE = "more people could read what others have put in it; check that, then move it back"
     UPLOAD = "it has an unfinished upload of S3; abort or complete that, then repeat the rewind"
     NOT_EMPTY = "something in it stays"
     UNGUARDED = "a folder above it could not be restored"
@@ -96,6 +97,7 @@ class Node:
     loses_since_ns: int = 0  # with `--by`: what others have written since then goes, too
     # For `exposure`:
     folders_then: Gates | None = None  # of the folders above it in the snapshot, if they are known
+    kept_behind: Gates | None = None  # if it has a colleague's later work: those that it has now
     outer_folders: Gates = ()  # of a top: those above it now
     junction: Node | None = None  # of the top of a volume in another shard
     guards: bool = False  # its permissions may be all that keeps others from old contents
@@ -155,6 +157,13 @@ class Node:
         place = node._end() if target else node.place
         return None if place is None else place.parent
 
+    def with_folders(self, *, target: bool) -> Iterator[Node]:
+        """Yield it, and the folders above it."""
+        node: Node | None = self
+        while node is not None:
+            yield node
+            node = node.folder(target=target)
+
     def places(self, *, target: bool) -> Iterator[Place]:
         """Yield its place and those of the folders above, now or in the end."""
         node: Node | None = self
@@ -172,6 +181,12 @@ class Node:
 
     def depth(self, *, target: bool) -> int:
         return sum(1 for _ in self.places(target=target))
+
+
+def gates_of(nodes: Sequence[Node]) -> Gates:
+    """Return the present gates of a node and of the folders above it, as far as they are known."""
+    known = (node.known for node in nodes if node.present or node.frozen)
+    return behind(nodes[-1].outer_folders, *known)
 
 
 def permissions_differ(frozen: Attributes, present: Attributes, *, with_owner: bool) -> bool:

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import codecs
 import enum
+import math
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from itertools import count
 from typing import NamedTuple
@@ -71,6 +72,19 @@ class Story:
 
     def spot_at(self, time_ns: int) -> Spot | None:
         return next(spot for since_ns, spot in reversed(self.spots) if since_ns <= time_ns)
+
+    def with_folders(self, spot_of: Callable[[Story], Spot | None]) -> Iterator[Story]:
+        """Yield it, and the folders above it by those spots."""
+        story: Story | None = self
+        while story is not None:
+            yield story
+            spot = spot_of(story)
+            story = None if spot is None else spot.parent
+
+    def has_suspect_access_at(self, time_ns: int) -> bool:
+        """Whether the suspect had changed its place or its permissions by then."""
+        aspects = Aspect.PLACE, Aspect.PERMISSIONS
+        return any(self.suspect_since.get(one, math.inf) <= time_ns for one in aspects)
 
 
 def path_bytes(text: str) -> bytes:

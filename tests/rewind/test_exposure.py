@@ -186,6 +186,46 @@ async def test_by_opens_no_folder_that_a_colleague_has_filled_while_it_was_close
     assert (seen, skips(done)) == ({b"public"}, {"after": Reason.STAYS_CLOSED})
 
 
+@case((Exposure._leave_openers, "moved[mover] = None", "pass"))
+async def test_by_moves_nothing_back_that_a_colleague_has_filled_in_a_closed_folder(rig: Rig):
+    ann, bob = Desk(rig.client, ANN), Desk(rig.client, BOB)
+    await turn_on(rig.client)
+    await ann.mkdir("closed", mode=0o770)
+    await ann.mkdir("open", "folder", "harmless")
+    await ann.write("removed", b"public")
+    await take(rig.client, b"good")
+    await rig.clock.sleep(3)
+    for name, to in {"folder": "closed", "removed": "closed", "harmless": "open"}.items():
+        await ann.move(name, f"{to}/{name}")
+    await rig.client.commit()
+    await bob.write("closed/folder/file", b"private")
+    await bob.write("closed/removed", b"private")
+    await bob.write("open/harmless/file", b"public")
+    await rig.client.commit()
+    await rig.clock.sleep(3)
+    await ann.remove("closed/removed")
+    done, seen = await watched_rewind(rig, ann, "good", by=ANN)
+    assert (seen, changes(done)) == ({b"public"}, {"open/harmless": "rename"})
+    assert skips(done) == {"closed/folder": Reason.STAYS_HERE, "removed": Reason.WOULD_OPEN}
+
+
+@case((Exposure._leave_openers, "reopened |= dict.fromkeys(wider)", "pass"))
+async def test_remove_only_shows_no_new_file_of_a_colleague_to_more_people(rig: Rig):
+    ann, bob = Desk(rig.client, ANN), Desk(rig.client, BOB)
+    await ann.mkdir("closed", "moved", "reopened")
+    await ann.mkdir("safe", mode=0o770)
+    await take(rig.client, b"good")
+    for folder in ("closed", "reopened"):
+        await ann.change(folder, mode=0o770)
+    await ann.move("moved", "safe/moved")
+    await bob.write("closed/file", b"private")
+    await bob.write("safe/moved/file", b"private")
+    await bob.write("reopened/file", b"private", 0o660)
+    done, seen = await watched_rewind(rig, ann, "good", remove_only=ANN)
+    assert (seen, changes(done)) == (set(), {"reopened": "permissions"})
+    assert skips(done) == {"closed": Reason.STAYS_CLOSED, "safe/moved": Reason.STAYS_HERE}
+
+
 async def stir(root, random, count):
     """Change contents, names and permissions. All contents differ."""
     for _ in range(count):
@@ -219,34 +259,41 @@ async def stir(root, random, count):
     await root.client.commit()
 
 
+async def random_rewind(rig, seed, remove_only=None):
+    random, root = Random(seed), Desk(rig.client, top="/ours/top")
+    await Desk(rig.client, ANN).mkdir("top")
+    await turn_on(rig.client)
+    await stir(root, random, 25)
+    await take(rig.client, b"good")
+    good, known = await root.state(), await readable(rig.client, rig.ours)
+    for _ in range(15):  # what was open at any time is nothing new
+        await stir(root, random, 1)
+        known |= await readable(rig.client, rig.ours)
+    caller, by = (ROOT, ANN, BOB)[seed % 3], random.choice((None, None, ANN))
+    whose = {"remove_only": remove_only} if remove_only else {"by": by}
+    try:
+        done, seen = await watched_rewind(rig, root.of(caller), "good", **whose)
+    except Failure as failure:
+        if not (by and "no change of theirs" in failure.message):
+            raise
+        return
+    assert seen <= known
+    assert Reason.MEANWHILE not in skips(done).values()
+    if not (by or remove_only or done.skipped) and caller is ROOT:
+        assert await root.state() == good
+    assert changes(await root.of(caller).preview("good", **whose)) == {}
+
+
 @pytest.mark.seeds(
-    0, 1, 2, 30263993, 849080457, 353708546, 551340220, 754644328, 215129934, weight=3
+    0, 1, 2, 30263993, 849080457, 353708546, 551340220, 754644328, 215129934, 960190005, weight=3
 )
 def test_a_random_rewind_shows_an_outsider_nothing_new_and_names_all_that_differs(tmp_path, seed):
-    async def scenario(rig):
-        random, root = Random(seed), Desk(rig.client, top="/ours/top")
-        await Desk(rig.client, ANN).mkdir("top")
-        await turn_on(rig.client)
-        await stir(root, random, 25)
-        await take(rig.client, b"good")
-        good, known = await root.state(), await readable(rig.client, rig.ours)
-        for _ in range(15):  # what was open at any time is nothing new
-            await stir(root, random, 1)
-            known |= await readable(rig.client, rig.ours)
-        caller, by = (ROOT, ANN, BOB)[seed % 3], random.choice((None, None, ANN))
-        try:
-            done, seen = await watched_rewind(rig, root.of(caller), "good", by=by)
-        except Failure as failure:
-            if not (by and "no change of theirs" in failure.message):
-                raise
-            return
-        assert seen <= known
-        assert Reason.MEANWHILE not in skips(done).values()
-        if by is None and not done.skipped and caller is ROOT:
-            assert await root.state() == good
-        assert changes(await root.of(caller).preview("good", by=by)) == {}
+    play(tmp_path, lambda rig: random_rewind(rig, seed))
 
-    play(tmp_path, scenario)
+
+@pytest.mark.seeds(0, 353708546)
+def test_so_does_one_that_spares_the_new_files_of_others(tmp_path, seed):
+    play(tmp_path, lambda rig: random_rewind(rig, seed, remove_only=ANN))
 
 
 def random_gate(random, kind):
