@@ -18,10 +18,10 @@ from msgspec.structs import replace
 
 from dfs.client._restoring import note_origin
 from dfs.client.paging import Pages
-from dfs.client.shards import places
+from dfs.client.shards import _trash_days
 from dfs.client.tree import Place, Tree, join, naming, require
 from dfs.errors import Failure, ignoring, os_failure, quoted
-from dfs.messages.common import ROOT, Attributes, Credentials, Done
+from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import Keep
 from dfs.messages.trash import (
     LEVEL,
@@ -34,7 +34,6 @@ from dfs.messages.trash import (
     ListLost,
     LostName,
     LostNames,
-    SetKeep,
 )
 from dfs.namespace.permissions import EXECUTE, READ, may
 
@@ -211,25 +210,8 @@ class TrashCan:
         directory = (await self._directories_at(path))[0].inode
         with naming(path):
             if days is not None:
-                await self._set_keep(directory, days)
+                await _trash_days.set_days(self._client, directory, days, self._caller)
             return await self._client.cluster_call(GetKeep(directory), Kept)
-
-    async def _set_keep(self, directory: int, days: int) -> None:
-        """A volume in another shard has a copy of the days above it, unless it has its own."""
-        client = self._client
-
-        async def days_of(inode: int) -> int:
-            return (await client.cluster_call(GetKeep(inode), Kept)).days
-
-        heirs = [
-            (parent, junction.root)
-            for junction in await places.junctions_below(client, directory)
-            for parent, _ in await places.names_of(client, junction.inode)
-            if await days_of(parent) == await days_of(junction.root)
-        ]
-        await client.cluster_call(SetKeep(directory, days, self._caller), Done)
-        for parent, root in heirs:
-            await client.cluster_call(SetKeep(root, await days_of(parent), ROOT), Done)
 
     # -- paths, which may lead through removed directories
 

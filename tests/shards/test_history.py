@@ -1,5 +1,7 @@
 """Snapshots (S9), the trash, versions and storage classes in several shards."""
 
+import trio
+
 from dfs.admin import shard_settings, usage, volumes
 from dfs.client import classes, snapshots, versions
 from dfs.client.restore import Restore
@@ -10,6 +12,7 @@ from dfs.messages.classes import Returns, StorageClass
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, Unlink
 from dfs.moves import steps
+from master.state import trash
 from tests.shards.rig import AWAY, Rig, case, names, refusal
 from tests.support import sim_shards
 from tests.support.short_waits import advance_wall_time, short_retries
@@ -158,3 +161,35 @@ async def test_days_of_the_trash_reach_volumes_of_other_shards_that_have_none(ri
     assert await days() == [365, 365, 7]
     await can.keep(b"/v", -1)
     assert await days() == [90, 90, 7]
+    await can.keep(b"/v/2", -1)
+    assert await days() == [90, 90, 90]
+
+
+@case(logs=AWAY)
+async def test_a_repeated_trash_keep_reaches_a_shard_that_died_between_its_steps(rig: Rig):
+    can = TrashCan(rig.client, ROOT)
+    await can.keep(b"/v/2", 7)
+
+    async def days(*paths: bytes) -> list[int]:
+        return [(await can.keep(path)).days for path in paths]
+
+    async def interrupt(new_days: int) -> None:
+        """Shard 1 stops at the moment when shard 0 has the new days."""
+        command = TrashCan((await rig.command()).client, ROOT)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(command.keep, b"/v", new_days)
+            while trash.days_of(rig.home.leading().tables, rig.above) != new_days:
+                await rig.clock.sleep(0.0001)
+            sim_shards.stop(rig.shards[1])
+            nursery.cancel_scope.cancel()
+        await sim_shards.start_again(rig.shards[1])
+
+    await interrupt(365)
+    assert await days(b"/v", b"/v/1") == [365, 30]
+    await can.keep(b"/v", 365)
+    assert await days(b"/v", b"/v/1", b"/v/2") == [365, 365, 7]
+
+    await interrupt(90)
+    await can.keep(b"/v/1", 365)  # from now on these days are its own
+    await can.keep(b"/v", 90)
+    assert await days(b"/v", b"/v/1") == [90, 365]

@@ -113,6 +113,22 @@ def keep_command(target: Target, directory: str, days: int | None, as_above: boo
         path = await in_cluster(session, directory, "setting")
         kept = await can.keep(path, -1 if as_above else days)
         output.line(f"{output.counted(kept.days, 'day')} at most")
+        if as_above or days is not None:
+            await _name_volumes_left_out(session, path)
         return Exit.OK
 
     return target.run(work)
+
+
+async def _name_volumes_left_out(session: CommandSession, path: bytes) -> None:
+    """A volume that was renamed to here, or attached, has other days that nobody has chosen."""
+    from dfs.client.shards import _trash_days, places
+
+    top = await session.tree.find_or_none(path)  # it may be a removed directory
+    volumes = await _trash_days.with_own_days(session.client, top.inode) if top else []
+    paths = (await places.Places.of(session.client)).paths if volumes else {}
+    for volume in volumes:
+        if volume.root in paths:
+            text = f"the volume {output.shown(paths[volume.root])} keeps its own"
+            text += f" {output.counted(volume.days, 'day')}"
+            output.remark(f"note: {text}; run `dfs trash keep --as-above` on it to make it follow")
