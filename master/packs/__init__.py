@@ -6,6 +6,7 @@
 - `layouts` chooses codes and servers, without I/O; `placing` applies that to the live servers.
 - `jobs` gives new bodies their places, and commits them.
 - `packer` packs and unpacks chunks; `similar` finds what they can share.
+- `_costs` says when that pays.
 - `upkeep` walks through the packs, and has them rewritten; `rebuilding` replaces lost pieces.
 - `following` and `idleness` change the classes of chunks and files.
 - `erasure` frees truncated and overwritten data; `chunk_uses` finds the users of chunks.

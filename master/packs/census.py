@@ -51,7 +51,7 @@ class Rules:
         one = self.classes.get(chunk.storage_class)
         if one is None or chunk.handle >= self.frontier:
             return None
-        is_busy = not is_asked and chunk.busy_s and self.now_s < chunk.busy_s + self._limits.quiet_s
+        is_busy = not is_asked and self.is_busy(chunk)
         if one.after_s == NEVER or (is_busy and not one.key):
             return Goal.UNPACK if chunk.packing else None
         is_old = chunk.packing or self.now_s >= (chunk.made_s or self._born_s) + one.after_s
@@ -59,6 +59,9 @@ class Rules:
             is_old = True
         is_due = (is_old or is_asked) and packing.may_pack(self._tables, chunk, one.number)
         return Goal.PACK if is_due else None
+
+    def is_busy(self, chunk: Chunk) -> bool:
+        return chunk.busy_s > 0 and self.now_s < chunk.busy_s + self._limits.quiet_s
 
 
 def chunks_after(tables: Tables, after: int) -> Iterator[tuple[int, bytes]]:

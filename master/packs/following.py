@@ -13,7 +13,7 @@ Earlier contents in snapshots follow their file only to another key. What cannot
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 
 from dfs.errors import Failure
@@ -71,10 +71,24 @@ class _Users:
     truncated: list[bytes] = field(default_factory=list)  # positions of extents
 
 
-async def follow(shared: Shared, jobs: Jobs, inodes: tuple[int, ...] | None = None) -> Followed:
-    """Look at the chunks of these files, or of all. Raises Failure."""
+async def follow(
+    shared: Shared,
+    jobs: Jobs,
+    inodes: tuple[int, ...] | None = None,
+    observers: Sequence[Callable[[Use], None]] = (),
+) -> Followed:
+    """Look at the chunks of these files, or of all. Raises Failure.
+
+    `observers` see each extent, too, which saves them a walk of their own.
+    """
     following = _Following(shared, jobs)
-    await walk_uses(shared, following.visit, inodes)
+
+    async def visit(use: Use) -> None:
+        for observe in observers:
+            observe(use)
+        await following.visit(use)
+
+    await walk_uses(shared, visit, inodes)
     await following.commit_own()
     await following.decide()
     return following.found

@@ -3,7 +3,8 @@
 A walk through the chunks fills a bounded list for each class, and waits while that is full. A job
 takes chunks from the list, in the order of their files. A class has one job at a time, which
 deduplicates best; a long list gets more. A chunk that fails is tried again a few times, at last
-without sharing any segment, and then left to the next walk.
+without sharing any segment, and then left to the next walk. The walk passes over chunks for which a
+job would not pay (`_costs.prospects`).
 
 Unpacking makes ordinary replicas from the recipe, and then drops the recipe.
 """
@@ -40,6 +41,7 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
 from master.connections import required
+from master.packs._costs.prospects import Prospects
 from master.packs.census import Goal, Rules, chunks_after, plain_bytes
 from master.packs.following import Followed, follow
 from master.packs.jobs import Job, Jobs
@@ -134,18 +136,22 @@ class Packer:
 
     async def _find(self) -> None:
         rules = Rules(self._shared)
+        prospects = Prospects(self._shared, rules)
         wanted: set[tuple[int, Goal | None]] = set()  # with the number of a class
 
         async def visit(value: bytes) -> None:
             chunk = Chunk.decode(value)
-            goal = self._consider(rules, chunk, is_asked=chunk.handle < self.asked_below())
+            is_asked = chunk.handle < self.asked_below()
+            if not is_asked and prospects.postpones(chunk):
+                return
+            goal = self._consider(rules, chunk, is_asked=is_asked)
             wanted.add((chunk.storage_class, goal))
             while goal and self._is_full(goal, chunk.storage_class):
                 self._queue_jobs()
                 await self._env.clock.sleep(WAIT_S)
 
         if rules.classes and rules.frontier:
-            self.followed = await follow(self._shared, self._jobs)
+            self.followed = await follow(self._shared, self._jobs, observers=[prospects.note])
             if self.on_followed is not None:
                 await self.on_followed(self.followed)
             await walk(self._env, partial(chunks_after, self._tables), visit)

@@ -1,0 +1,147 @@
+"""Packing and unpacking cost about what has changed, and are left out where they gain nothing."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from dfs.client import snapshots
+from dfs.layout import BLOCK_BYTES
+from dfs.messages.classes import NEVER
+from master.state import queries
+from master.state.commands import KeepLost
+from master.state.pack_commands import NoteBusy
+from master.state.records import Chunk
+from tests.support.scenarios import content
+from tests.support.sim_packs import CHUNKS, Packs, simulate
+from tests.support.sim_snapshots import take
+
+HOUR_S, DAY_S = 3600, 86_400
+DATA = content(1, 16 * BLOCK_BYTES)
+AGEING = replace(CHUNKS, clock_doubt_s=0.0)
+
+
+async def let_pass(p: Packs, seconds: float) -> None:
+    """Set the clocks forward, and wait for the snapshots and the jobs that are due then."""
+    await p.client.commit()
+    p.world.clock.jump_all_wall_clocks(seconds)
+    p.cluster.leadership().snapshots.wake()
+    await p.world.clock.sleep(1)
+    await p.cluster.leadership().packs.packer.finding.fresh()
+    await p.world.clock.sleep(1)
+
+
+async def only_schedule(p: Packs, every_s: int = 0, keep: int = 0) -> None:
+    for one in (await snapshots.listed(p.client)).schedules:
+        await snapshots.schedule(p.client, one.every_s, 0)
+    if every_s:
+        await snapshots.schedule(p.client, every_s, keep)
+
+
+async def chunk_of(p: Packs, name: bytes) -> Chunk:
+    await p.client.commit()
+    [location] = (await p.client.chunk_map(await p.inode(name), 0, 1)).chunks
+    return queries.chunk_by_handle(p.tables, location.handle)
+
+
+def packed_bytes(p: Packs) -> int:
+    return p.cluster.leading()._shared.meter.packed_bytes
+
+
+def test_a_log_that_grows_every_hour_is_packed_once(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await only_schedule(p, HOUR_S, keep=3)
+        await p.change(after_s=2 * HOUR_S + 60)
+        await p.write(b"log", DATA)
+        for hour in range(7):
+            await let_pass(p, HOUR_S)
+            await p.overwrite(b"log", len(p.files[b"log"]), b"all is well in hour %d\n" % hour)
+        assert packed_bytes(p) == pytest.approx(len(DATA), abs=200)
+        for _ in range(2):
+            await let_pass(p, 2 * HOUR_S)
+        assert (await chunk_of(p, b"log")).packing is not None
+
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+@pytest.mark.parametrize(
+    ("days_in_trash", "has_snapshot", "has_key", "is_packed"),
+    [
+        (2, False, False, False),
+        (9, False, False, True),
+        (2, True, False, True),
+        (2, False, True, True),
+    ],
+)
+def test_a_removed_file_is_packed_unless_it_is_about_to_expire(
+    tmp_path, days_in_trash: int, has_snapshot: bool, has_key: bool, is_packed: bool
+) -> None:
+    async def scenario(p: Packs) -> None:
+        await only_schedule(p)
+        await p.cluster.leading().raft.propose(KeepLost(p.client.root_inode, days_in_trash))
+        if has_key:
+            p.put_key("vault")
+            await p.set_class((await p.create("secret", key="vault")).number)
+        await p.write(b"f", DATA[:100_000])
+        await let_pass(p, 20 * HOUR_S)
+        if has_snapshot:
+            await take(p.client, b"has the file")
+        await p.remove(b"f")
+        await take(p.client, b"lacks the file")
+        await let_pass(p, DAY_S + HOUR_S)
+        assert bool(p.packs()) == is_packed
+        assert bool(p.on_disks(of_packs=True) + p.on_disks(of_packs=False))
+
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+def test_a_small_write_to_a_busy_chunk_stays_small_until_that_is_quiet(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await only_schedule(p)
+        await p.write(b"db", DATA)
+        base = await chunk_of(p, b"db")
+        await p.cluster.leading().raft.propose(NoteBusy((base.handle,)))
+        for day in range(2):
+            await take(p.client, b"day %d" % day)
+            await p.overwrite(b"db", 0, content(day + 2, 4096))
+            await let_pass(p, 2 * DAY_S)
+        assert not p.packs()
+        assert p.on_disks(of_packs=False) == 3 * (len(DATA) + 2 * BLOCK_BYTES)
+        await take(p.client, b"last")
+        await let_pass(p, 4 * DAY_S)
+        await p.until(lambda: not p.on_disks(of_packs=False))
+
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+def test_an_idle_copy_is_not_packed_while_a_changing_one_keeps_their_base(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await only_schedule(p)
+        await p.write(b"changing", DATA)
+        await p.clone(b"changing", b"idle")
+        await p.overwrite(b"idle", 0, b"once")
+        await p.overwrite(b"changing", 0, b"first")
+        await take(p.client, b"s")
+        await p.overwrite(b"changing", 0, b"second")
+        await let_pass(p, 2 * DAY_S)
+        assert not p.packs()
+        await take(p.client, b"t")
+        await let_pass(p, HOUR_S)
+        await p.until(lambda: not p.on_disks(of_packs=False))
+
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+def test_a_class_that_stops_packing_makes_no_whole_copies_for_snapshots(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await p.write(b"f", DATA)
+        for version in range(2):
+            await take(p.client, b"version %d" % version)
+            await p.overwrite(b"f", 0, content(version + 2, 4096))
+            await p.apply()
+        await p.change(after_s=NEVER)
+        await let_pass(p, 1)
+        assert p.on_disks(of_packs=False) == 3 * len(DATA)
+
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
