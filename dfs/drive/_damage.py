@@ -29,12 +29,16 @@ _NO_VERSION = -1
 
 
 class Damage(NamedTuple):
-    """`side` still has the good file at `home`. The other side has its remains at `spoiled`."""
+    """`side` still has the good file at `home`. The other side has its remains at `spoiled`.
+
+    One that `is_doubtful` is a document that was rewritten with the same size, and looks sound.
+    """
 
     side: int
     home: At
     spoiled: At
     synced: Synced
+    is_doubtful: bool = False
 
     @property
     def id(self) -> int:
@@ -43,6 +47,12 @@ class Damage(NamedTuple):
 
 def _is_file(node: Node | None) -> bool:
     return node is not None and not node.key and not node.problem
+
+
+def _has_kept_its_size(upload: Upload, synced: Synced) -> bool:
+    """Encryption in place keeps the size, which edits rarely do."""
+    old, new = synced.local, upload.local
+    return is_document(upload.at.name) and new.size_bytes == old.size_bytes and new.sum != old.sum
 
 
 class DamageFinder:
@@ -80,6 +90,8 @@ class DamageFinder:
             has_vanished = _is_file(seen.on(side)) and seen.on(1 - side) is None
             if has_vanished and (spoiled := self._successor(1 - side, at, synced)):
                 return Damage(side, at, spoiled, synced)
+        if isinstance(step, Upload) and now == at and _has_kept_its_size(step, synced):
+            return Damage(REMOTE, at, at, synced, is_doubtful=True)
         return None
 
     def _is_overwritten(self, home: At, now: At, synced: Synced) -> bool:

@@ -8,7 +8,8 @@ files, and a branch's old file would hide the packed, newer one.
 
 Changes (`dfs.drive._damage`) have a lower limit and a longer window. One may take several steps
 and rounds, so they are counted by name and confirmed by id. A removal that is part of a held or
-confirmed change does not count again. Any hold ends when nothing is left to hold.
+confirmed change does not count again. Doubtful changes never cause a hold, but join one.
+Any hold ends when nothing is left to hold.
 """
 
 from __future__ import annotations
@@ -130,11 +131,13 @@ class MassRemovals:
         count = self._changes[side]
         confirmed = set(count.confirmed)
         new = [one for one in damage if one.id not in confirmed]
+        new.sort(key=lambda one: one.is_doubtful)
         ids, new = tuple(one.id for one in new[: count.allowed]), new[count.allowed :]
         count = replace(count, allowed=count.allowed - len(ids), confirmed=count.confirmed + ids)
-        if new and not count.is_held:
-            count = self._with_changes(count, new)
-        elif not new and count != _Changes() and not _may_hide_some(self._state, steps):
+        certain = [one for one in new if not one.is_doubtful]
+        if certain and not count.is_held:
+            count = self._with_changes(count, certain)
+        elif not certain and count != _Changes() and not _may_hide_some(self._state, steps):
             is_at_work = damage or any(isinstance(step, RemoveFile) for step in steps)
             recent = () if count.is_held else count.recent
             count = _Changes(recent, confirmed=count.confirmed if is_at_work else ())

@@ -94,6 +94,21 @@ def test_damage_waits_through_restarts_and_is_undone(tmp_path, kind):
 
 
 @on_drives
+async def test_a_document_that_has_kept_its_size_joins_a_hold_but_causes_none(drives):
+    _, one = await two_devices(drives, letters(14))
+    for path, data in (good := {path: data.upper() for path, data in letters(14).items()}).items():
+        one.write(path, data)
+    await one.sync()
+    spoil(one, letters(12))
+    one.write("12.txt", good["12.txt"][::-1])
+    one.write("13.txt", b"an edit")
+    assert (await one.sync("incomplete")).held_changes == [0, 13]
+    await decide(one, Engine.undo)
+    await one.sync()
+    assert one.files() == await drives.files() == good | {"13.txt": b"an edit"}
+
+
+@on_drives
 async def test_fifty_of_many_files_wait_and_their_undoing_survives_kills(drives):
     one, good = await drives.device(), letters(110)
     for path, data in good.items():
