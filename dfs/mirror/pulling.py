@@ -321,11 +321,13 @@ class Transfer:
                 continue
             if value and site_rows.table_of(at) == CONTENTS and _is_damaged(value):
                 await self._note_loss()
-            batch.append((at, value and self._classes.own(at, value)))
-            size_bytes += len(at) + len(value or b"")
-            if size_bytes >= most_bytes:
+            own = value and self._classes.own(at, value)
+            row_bytes = len(at) + len(own or b"")
+            if batch and size_bytes + row_bytes > most_bytes:
                 await self._shared.leader.call(StageRows(self._round.number, tuple(batch)), Done)
                 batch, size_bytes = [], 0
+            batch.append((at, own))
+            size_bytes += row_bytes
         if batch:
             await self._shared.leader.call(StageRows(self._round.number, tuple(batch)), Done)
         await self.extents.stage(extents)
