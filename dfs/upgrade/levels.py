@@ -68,6 +68,7 @@ LEVELS = (
     Level("0.19.0", 4),
     Level("0.19.0", 4),
     Level("0.20.0", 4),
+    Level("0.20.0", 4),
 )
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
 RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
@@ -107,6 +108,8 @@ ACCESS_RULES = 19  # the level of `ChargeDirectory`, revoked temporary keys, and
 OWN_UNDOS = 19  # the level from which the snapshot before a rewind belongs to a person
 KEPT_TRUNCATIONS = 19  # the level of `SetAttributes.keep`
 ALERT_SCOPES = 19  # the level from which an alert has its folders, and the owners of its files
+READ_ONLY_TRASH = 20  # the level from which the state machine refuses changes of the trash's files
+ONE_QUOTA_RECORD = 20  # the level from which a new quota leaves one audit record
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -45,8 +45,8 @@ from dfs.namespace.paths import HIDDEN
 from dfs.namespace.records import FORMAT, NUMBER_END, key, key_number
 from dfs.namespace.tables import DENTRIES
 from dfs.rpc import codec
-from dfs.upgrade.levels import IDENTITY, OFFICE, REWIND, SPEED
-from master.state import copy_moves, credentials, name_index, storage_classes
+from dfs.upgrade.levels import IDENTITY, OFFICE, ONE_QUOTA_RECORD, REWIND, SPEED
+from master.state import copy_moves, credentials, name_index, quota_use, storage_classes
 from master.state.chunks import commits_write
 from master.state.commands import RestoreName
 from master.state.transaction import Transaction
@@ -206,6 +206,8 @@ class Recorder:
             return place and (action, place, None, detail)
         if kind is ops.ReplaceChunk and commits_write(self._transaction, operation):
             kind = ops.CommitWrite
+        if kind is ops.SetQuota and self._completes_quota(operation):
+            return None
         if kind in _OF_INODE:
             action, detail = _OF_INODE[kind](operation)
             if kind is ops.SetClass:
@@ -220,6 +222,15 @@ class Recorder:
             swaps = operation.flags & ops.RenameFlags.EXCHANGE
             return self._arrival("exchange" if swaps else "rename", old, operation.new_parent, new)
         return None
+
+    def _completes_quota(self, new: ops.SetQuota) -> bool:
+        """A new quota is set twice: before its tree is counted, and afterwards."""
+        if self._transaction.level < ONE_QUOTA_RECORD or new.state != ops.QuotaState.IN_FORCE:
+            return False
+        old = quota_use.find(self._tables, new.inode) if 0 < new.inode < NUMBER_END else None
+        if old is None or old.state != ops.QuotaState.SETTING:
+            return False
+        return (old.files_max, old.bytes_max) == (new.files_max, new.bytes_max)
 
     def _copy(self, removal: ops.Unlink | ops.RemoveDirectory) -> Place | None:
         """Return the new place, if a removal ends a move between volumes or keys."""

@@ -39,7 +39,7 @@ from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
 from dfs.rpc.codec import decode, decode_as
-from dfs.upgrade.levels import AT_REST, HARDWARE, KEPT_TRUNCATIONS, REWIND, SPEED
+from dfs.upgrade.levels import AT_REST, HARDWARE, KEPT_TRUNCATIONS, READ_ONLY_TRASH, REWIND, SPEED
 from master.history.snapshots import view  # as a module: it imports this package, too
 from master.state import (
     _alerts,
@@ -138,6 +138,7 @@ from master.state.mirror import landing, pins, staging
 from master.state.mirror import records as mirror
 from master.state.mirror._volumes import follow_volume
 from master.state.transaction import Observer, Transaction
+from master.state.trash import _read_only
 from master.tables import Tables
 
 # Operations that also change records outside the namespace.
@@ -181,6 +182,8 @@ def _perform(
             return quotas.reserve_quota(transaction, operation)
         if not transaction.is_answered:
             volume_holds.check(transaction.tables, operation)
+            if transaction.level >= READ_ONLY_TRASH:
+                _read_only.check(transaction.tables, operation)
         rows = numbers.rows_for(transaction, numbered)
         if type(operation) is ops.CloneChunks:
             volume_borders.check_clone(transaction.tables, operation)

@@ -17,6 +17,7 @@ from dfs.messages.operations import (
     MakeLink,
     QuotaState,
     Rename,
+    SetAttributes,
     SetContents,
     SetQuota,
     SetXattr,
@@ -25,7 +26,7 @@ from dfs.messages.operations import (
 from dfs.messages.trash import How
 from dfs.namespace import extents
 from dfs.namespace.records import key
-from dfs.upgrade.levels import IDENTITY
+from dfs.upgrade.levels import IDENTITY, READ_ONLY_TRASH
 from master.state import queries, trash
 from master.state.commands import ForgetLost, KeepLost, RaiseLevel, RestoreName
 from master.state.trash import DAY_NS, LEVEL
@@ -215,6 +216,32 @@ def test_the_contents_of_an_emptied_file_are_a_version(driver: Driver) -> None:
     assert isinstance(driver.command(command), Attributes)
     assert driver.attributes(lost.inode).size_bytes == 1000
     invariants.check(driver.tables)
+
+
+@pytest.mark.parametrize("is_reaped", [False, True])
+def test_a_version_cannot_be_changed_by_its_number(driver: Driver, is_reaped: bool) -> None:
+    inode = written(driver, b"data")
+    driver.now_ns += HOUR_NS
+    driver.set(inode, size_bytes=0)
+    if is_reaped:
+        driver.reap()
+    [(_, lost)] = trash.of_name(driver.tables, inode, b"")
+    driver.command(RaiseLevel(READ_ONLY_TRASH - 1))
+    driver.set(lost.inode, mode=0o600)
+    driver.command(RaiseLevel(READ_ONLY_TRASH))
+    assert driver.fails(SetAttributes(lost.inode, ROOT, size_bytes=1)) == "ENOENT"
+    assert driver.fails(CommitWrite(lost.inode, 2000, ROOT)) == "ENOENT"
+    assert driver.attributes(lost.inode).size_bytes == 1000
+
+
+def test_a_removed_file_can_be_changed_only_while_it_may_be_open(driver: Driver) -> None:
+    driver.command(RaiseLevel(READ_ONLY_TRASH))
+    inode = written(driver, b"data")
+    driver.now_ns += HOUR_NS
+    driver.remove(b"data")
+    assert driver.set(inode, size_bytes=500).size_bytes == 500
+    driver.reap()
+    assert driver.fails(SetAttributes(inode, ROOT, size_bytes=1)) == "ENOENT"
 
 
 def test_a_small_file_is_emptied(driver: Driver) -> None:
