@@ -67,7 +67,7 @@ def test_files_stay_what_people_expect_through_a_few_actions(office):
 
 
 @pytest.mark.long(covered_by="test_files_stay_what_people_expect_through_a_few_actions")
-@pytest.mark.seeds(1, weight=8)
+@pytest.mark.seeds(1, 527777312, weight=8)
 def test_files_stay_what_people_expect(office, seed):
     _play(office, seed)
 

@@ -14,6 +14,7 @@ import stat
 from collections.abc import AsyncGenerator, Sequence
 from dataclasses import dataclass
 from functools import partial
+from posixpath import splitext
 
 from msgspec.structs import replace
 
@@ -29,6 +30,7 @@ from dfs.messages.names import GetNames, Names
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import BringBack, How, ListLost, LostName, LostNames, ShowLost
 from dfs.namespace import saves
+from dfs.namespace._program_names import document_of
 from dfs.namespace.permissions import EXECUTE, READ, may, owns
 from dfs.namespace.saves import GAP_NS
 from dfs.namespace.shard_inodes import shard_of
@@ -101,6 +103,18 @@ def _of_other_files(lost: Sequence[LostName], file: Attributes) -> set[int]:
         else:
             own_born_ns, other_born_ns = one.born_ns, None
     return others
+
+
+def _may_be_step_of_save(last: bytes, name: bytes) -> bool:
+    """Whether a save of `name` may have lost the old file as `last`.
+
+    The backup name of another document, such as `b.txt~` for `a.txt`, shows a rename.
+    """
+    original = document_of(last) or splitext(last)[0]
+    ending = splitext(name)[1]
+    if last != name and original != name and ending and original.endswith(ending):
+        return False
+    return last == name or saves.is_temporary(last) or saves.may_be_backup(last, name)
 
 
 class History:
@@ -232,11 +246,7 @@ class History:
         lost = await self._client.cluster_call(GetNames(inode, lost=True), Names)
         places = [(folder, last) for folder, last in lost.names if last]
         here = [last for folder, last in places if folder == self.folder.inode]
-        may_be_save = any(
-            last == name or saves.is_temporary(last) or saves.may_be_backup(last, name)
-            for last in here
-        )
-        return bool(places) and not may_be_save
+        return bool(places) and not any(_may_be_step_of_save(last, name) for last in here)
 
     async def _has_name(self, inode: int) -> bool:
         with ignoring(errno.ENOENT):

@@ -388,6 +388,19 @@ def test_a_snapshot_of_a_file_that_has_moved_on_is_no_version_of_the_next_one(tm
     on_site(tmp_path, work, masters=1)
 
 
+@pytest.mark.parametrize("last_name", ["b.txt.locked", "b.txt~"])
+def test_nor_is_one_that_was_lost_under_a_backup_name_of_another_document(tmp_path, last_name):
+    async def work(site):
+        ann, first = await site.user(ANN), await site.put(ANN, "/ann/a.txt", b"old")
+        await snapshots.create(site.mount, b"then")
+        await ann.good("PATCH", f"files/{first}", {"file_name": last_name})
+        await ann.good("DELETE", f"content/ann/{last_name}")
+        second = await site.put(ANN, "/ann/a.txt", b"new")
+        assert (await ann.good("GET", f"files/{second}/versions"))["versions"] == []
+
+    on_site(tmp_path, work, masters=1)
+
+
 def test_a_receiver_takes_only_a_copy_out_of_a_share(tmp_path):
     async def work(site):
         ann, bob = await site.user(ANN), await site.user(BOB, 1)
