@@ -133,6 +133,10 @@ def mount(
         serve, ready = partial(_serve, reloading, place, sys.stderr), Ready().started
         sys.exit(_supervised(place, serve, ready) if keep else serve(ready))
     log_path = os.path.abspath(os.path.expanduser(log_file or _default_log_path(place.mountpoint)))
+    if not log_file:
+        from dfs.runtime.real import _own_log
+
+        _own_log.mark(log_path)
     sys.exit(_start_in_background(reloading, place, log_path, keep=keep))
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import logging
+import os
 import subprocess
 import sys
 from collections.abc import Callable
@@ -14,6 +15,7 @@ import pytest
 
 from dfs.config import Log
 from dfs.daemon.logs import LogHandler, formatter
+from dfs.runtime.real import _own_log
 from tests.conftest import ExpectedLogs
 
 LIMITS = Log(similar_lines=3, similar_interval_s=60.0, max_kinds=4)
@@ -221,6 +223,7 @@ def test_a_log_that_its_path_does_not_lead_to_stays_where_it_is(tmp_path: Path) 
 
 PROGRAM = """
 import logging
+import os
 from dfs.daemon.process import log_to_stderr
 log_to_stderr("node-1", log_format="json")
 for i in range(1000):
@@ -249,3 +252,24 @@ def test_an_unknown_format_is_refused(role: str, tmp_path: Path) -> None:
     )
     assert done.returncode == 2
     assert "xml" in done.stderr
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+def test_only_a_log_whose_path_dfs_has_chosen_is_rotated_when_full(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_own: bool
+) -> None:
+    monkeypatch.setattr(os, "environ", dict(os.environ))
+    monkeypatch.setattr(_own_log, "FULL_BYTES", 8)
+    path = tmp_path / "a.log"
+    _own_log.mark(str(path if is_own else tmp_path / "another.log"))
+    with path.open("a") as stream:
+        log = Written()
+        log.handler = LogHandler(stream, LIMITS)
+        for text in ("one", "two", "three", "four", "five"):
+            log.say(text)
+            log.now += 2
+    rotated = {"a.log.old": "three\nfour\n", "a.log": "five\n"}
+    whole = {"a.log": "one\ntwo\nthree\nfour\nfive\n"}
+    assert {one.name: one.read_text() for one in tmp_path.iterdir()} == (
+        rotated if is_own else whole
+    )

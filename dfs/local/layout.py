@@ -9,7 +9,7 @@ ROOT/s3-key.json            the first key of the S3 gateway, mode 0600
 ROOT/web-login.json         the first login and token of the web gateway, mode 0600
 ROOT/master-1.toml          configuration of one process; also chunkserver-1.toml
 ROOT/master-1/              its data; also chunkserver-1/, and search-1/ with the index
-ROOT/logs/master-1.log      its standard output and error
+ROOT/logs/master-1.log      its standard output and error; `.log.old` has what came before
 ROOT/run/master-1.json      its pid and start time (`processes`)
 ROOT/shard-1/               a further shard: the same layout, with ROOT's key
 """

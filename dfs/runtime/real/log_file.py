@@ -6,12 +6,16 @@ log is a terminal, a pipe or the journal, nothing is done.
 
 Nothing is done either if the path does not lead to the file. That is so in a service which sees
 other files than the rest of the system (PrivateTmp=, ProtectHome=). Nobody would find a new log.
+
+A file whose path dfs has chosen (`dfs.runtime.real._own_log`) is also rotated here.
 """
 
 from __future__ import annotations
 
 import os
 import stat
+
+from dfs.runtime.real import _own_log
 
 _DESCRIPTORS = "/proc/self/fd"
 
@@ -26,14 +30,14 @@ class LogFile:
         self._path = path if path and _is_at(path, file) else ""
 
     def reopen(self) -> None:
-        """Continue in a new file, unless the old one still has its name.
+        """Continue in a new file, unless the old one still has its name and is not full.
 
         Raises OSError; then the old file stays in use.
         """
         if not self._path:
             return
         old = os.fstat(self._descriptor)
-        if _is_at(self._path, old):
+        if _is_at(self._path, old) and not _own_log.rotate_if_full(self._path, old.st_size):
             return
         mode = stat.S_IMODE(old.st_mode)
         new = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, mode)
