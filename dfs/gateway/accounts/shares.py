@@ -258,6 +258,18 @@ class Shares:
             if share is not None and await self._has_ended(share):
                 await self.remove(share)
 
+    async def remove_expired(self, before_ns: int) -> None:
+        """Remove all shares that expired before that time, or whose token is gone."""
+        async for _, share in self._shares.each():
+            has_lost_token = share.token and not await self.tokens.line(share.token)
+            if has_lost_token or 0 < share.expires_ns < before_ns:
+                await self.remove(share)
+
+    async def remove_empty_lists(self) -> None:
+        async for key, ids in self._lists.each():
+            if not ids:
+                await self._lists.remove_if(key, lambda found: not found)
+
     async def end_all(self, uid: int) -> None:
         """Remove the shares that the person has made, or has received by name."""
         for key in (f"from-{uid}", f"to-{uid}"):

@@ -13,7 +13,7 @@ from functools import partial
 
 import msgspec
 
-from dfs.client import Client, snapshots
+from dfs.client import Client
 from dfs.client.shards.isolation import unless_away
 from dfs.errors import ignoring
 from dfs.files._records.catalogue import anchor_keys, identity_key, name_key
@@ -25,9 +25,9 @@ from dfs.gateway.accounts.shares import Share, Shares
 from dfs.gateway.common.election import Turn
 from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.common.rights import Node
+from dfs.gateway.web._expired_records import is_gone_for_good
 from dfs.gateway.web.shared_file_replacement import RECORD_S, Replacements
 from dfs.messages.names import GetNames, Names
-from dfs.namespace.saves import GAP_NS
 from dfs.periodic import Periodic
 from dfs.runtime import Env
 
@@ -149,15 +149,7 @@ class Comments:
     async def _is_gone_for_good(self, anchor: Share) -> bool:
         if not anchor.identity:
             return not (anchor.folder and anchor.has_name) and not await self._exists(anchor.inode)
-        now_ns = self._client.now_ns()
-        exists = bool(await self._identities.holder_of(anchor.identity))
-        if exists != anchor.has_name:
-            await self._anchors.update(anchor, has_name=exists, seen_ns=now_ns)
-            return False
-        if exists or now_ns < anchor.seen_ns + GAP_NS:  # it may be in the middle of a save
-            return False
-        kept = (await snapshots.listed(await self._client.client_of(anchor.identity))).snapshots
-        return all(snapshot.taken_ns > anchor.seen_ns for snapshot in kept)
+        return await is_gone_for_good(self._client, self._identities, self._anchors, anchor)
 
     async def _exists(self, inode: int) -> bool:
         with ignoring(errno.ENOENT):

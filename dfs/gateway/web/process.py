@@ -9,6 +9,7 @@ from dfs.client import Client
 from dfs.gateway.accounts.mail import MailSender
 from dfs.gateway.accounts.system_users import Machine
 from dfs.gateway.common.process import Listening, Service, serve
+from dfs.gateway.web._expired_records import ExpiredRecords
 from dfs.gateway.web.admin.charts import Samples
 from dfs.gateway.web.editing.saver import Saver
 from dfs.gateway.web.gateway import Gateway, Server
@@ -44,6 +45,7 @@ def jobs_of(parts: Parts) -> list[Periodic]:
         parts.shares._terms.job,
         parts.login_checks.counts.job,
         *parts.comments.jobs,
+        ExpiredRecords(parts.client, parts.sessions, parts.shares, parts.comments.anchors).job,
         parts.locks.job,
         parts.backups.job,
         parts.identities.job,

@@ -1,0 +1,91 @@
+"""Sessions, tokens and shares that nobody ends are removed once they cannot be used again."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from dfs.client import snapshots
+from dfs.files.documents import Documents
+from dfs.gateway.accounts.tokens import Token, digest_of
+from dfs.gateway.web.process import jobs_of
+from tests.gateway.web.site import ANN, BOB, Site, on_site
+from tests.support.short_waits import advance_wall_time
+from tests.support.sim_snapshots import take
+
+DAY_S, DAY_NS = 86_400, 86_400 * 10**9
+
+
+async def sweep(site: Site, *, after_s: float = DAY_S / 4) -> None:
+    """Each call is a new gateway's job, so the turn of the last one must be over."""
+    await advance_wall_time(site.scene.clock, after_s)
+    (job,) = (one for one in jobs_of(site.gateways[0].parts) if one.name == "expired-records")
+    await job._pass()
+    assert not job.problem
+
+
+async def stored(site: Site, folder: str) -> list[str]:
+    return await Documents(site.mount.shared.env, site.mount, object, folder).names()
+
+
+def test_ended_sessions_go_at_once_and_expired_tokens_and_links_a_month_later(
+    tmp_path: Path,
+) -> None:
+    async def work(site: Site) -> None:
+        parts, ann = site.gateways[0].parts, await site.user(ANN)
+        file = await site.put(ANN, "/ann/a")
+        await ann.good("POST", f"files/{file}/share", {"link": True})
+        (lasting,) = await parts.shares.all()
+        await ann.good("POST", f"files/{file}/share", {"users": ["bob"]})
+        (expiring,) = await parts.shares.received(BOB)
+        expires_ns = parts.env.clock.wall_ns() + 10 * DAY_NS
+        await parts.shares.set(expiring.id, expires_ns=expires_ns)
+        secret = await parts.tokens.create(Token(BOB.uid, expires_ns=expires_ns))
+        await parts.tokens.create(Token(BOB.uid, parent=digest_of(secret)))
+        await parts.sessions.begin(BOB.uid, "a browser", "127.0.0.1")
+
+        async def counts() -> list[int]:
+            kinds = "sessions", "tokens", "shares", "share-lists"
+            return [len(await stored(site, kind)) for kind in kinds]
+
+        await sweep(site, after_s=29 * DAY_S)
+        assert await counts() == [1, 3, 2, 2]
+        await sweep(site, after_s=2 * DAY_S)
+        assert await counts() == [0, 3, 2, 2]
+        await sweep(site, after_s=10 * DAY_S)
+        await sweep(site)  # a token may have been read before the one that made it
+        assert await counts() == [0, 1, 1, 1]
+        assert await parts.shares.given(ANN.uid) == [lasting]
+
+    on_site(tmp_path, work)
+
+
+def test_a_share_ends_when_nothing_can_bring_its_file_back(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        parts, ann = site.gateways[0].parts, await site.user(ANN)
+        file = await site.put(ANN, "/ann/a")
+        await ann.good("POST", f"files/{file}/share", {"users": ["bob"]})
+        await ann.good("POST", f"files/{file}/comments", {"text": "Read this."})
+        (share,) = await parts.shares.all()
+        began_ns = await parts.shares.began_ns(share)
+
+        async def left_after_sweeps() -> int:
+            for _ in range(2):
+                await sweep(site)
+                await parts.comments.tidy()
+            return len(await stored(site, "shares"))
+
+        await ann.good("DELETE", "content/ann/a")
+        assert await left_after_sweeps() == 1  # the trash has the file
+        await take(site.mount, b"kept")
+        await ann.good("DELETE", "trash")
+        await site.scene.clock.sleep(30)
+        assert await left_after_sweeps() == 1  # an older snapshot may have it
+        (share,) = await parts.shares.all()
+        assert (share.has_name, await parts.shares.began_ns(share)) == (False, began_ns)
+
+        for snapshot in (await snapshots.listed(site.mount)).snapshots:
+            await snapshots.remove(site.mount, snapshot)
+        assert await left_after_sweeps() == 0
+        assert await stored(site, "share-lists") == await stored(site, "anchor-lists") == []
+
+    on_site(tmp_path, work)
