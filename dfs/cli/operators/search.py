@@ -234,7 +234,7 @@ def run_command(
     """
     from dfs.daemon.process import log_as, run_process
     from dfs.daemon.reloading import Reloading
-    from dfs.gateway.search import process
+    from dfs.gateway.search import _allocator, process
     from dfs.runtime.real import RealEnv
     from dfs.runtime.real.sd_notify import Ready
 
@@ -246,6 +246,7 @@ def run_command(
     env = RealEnv("search")
     log_as("search", reloading.config)
     os.nice(NICENESS)
+    _allocator.map_large_buffers()
     serve = partial(process.run, env, reloading.config, wanted, task_status=Ready())
     sys.exit(run_process(serve, reload=partial(reloading.again, env)))
 

@@ -52,6 +52,7 @@ REST_S, RESTLESS_S = 1.5, 30.0  # after the second, a file that keeps changing i
 ROUND_S, ROUND_LETTERS, AT_ONCE = 1.0, 8 << 20, 8
 PAUSE_S, AGAIN_S = 0.25, 5.0
 _BEHIND_S = 10.0  # an index that lacks older changes makes an exact search incomplete
+_STAMPS_MAX = 64
 WAITING_MAX, LISTED_AT_ONCE = 20_000, 1000
 
 
@@ -323,11 +324,19 @@ class Indexer:
         )
         return True
 
+    async def _remove_old_stamps(self) -> None:
+        """Each new index leaves the stamp of a lost one. An index without its stamp is rebuilt."""
+        written_ns = {id: await self._stamps.written_ns(id) for id in await self._stamps.names()}
+        for id in sorted(written_ns, key=written_ns.__getitem__)[:-_STAMPS_MAX]:
+            await self._stamps.remove(id)
+
     async def _commit(self) -> None:
         progress, done, self._round = self._progress, self._round, _Round()
         new = [one for one in done.changes.values() if one is not None]
         if new and not is_mirror(self._client):
             progress.stamp = await self._stamps.put(progress.id, lambda old: (old or 0) + 1)
+            if progress.stamp == 1:
+                await self._remove_old_stamps()
         progress.waiting = list(self._waiting)
         new.append(Document(PROGRESS, msgspec.json.encode(progress).decode()))
         gone = [inode for inode, one in done.changes.items() if one is None and inode != PROGRESS]

@@ -13,15 +13,16 @@ from dfs.admin.health import judge
 from dfs.client.masters.direct_queries import ask_all
 from dfs.client.tree import Tree
 from dfs.files.documents import Documents
+from dfs.gateway.search import indexer
 from dfs.gateway.search.documents import IGNORE
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Engine
 from dfs.messages.common import ROOT
 from dfs.messages.feed import TurnFeedOff
 from dfs.messages.operations import MakeLink, RemoveXattr, Rename, SetAttributes, SetXattr, Unlink
-from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User
+from tests.gateway.web.site import ANN, BOB, EVE, GUEST, Site, User, on_site
 from tests.support import documents
-from tests.support.searching import rest, searching
+from tests.support.searching import rest, searching, start_process
 
 
 @pytest.fixture(autouse=True)
@@ -239,6 +240,23 @@ def test_the_index_resumes_and_is_rebuilt_when_it_must(tmp_path: Path, engine: E
         assert (await found(ann, "walrus"), len(cleared)) == (["a", "b walrus", "c"], 2)
 
     searching(tmp_path, engine, work)
+
+
+def test_a_new_index_removes_the_oldest_stamps_of_lost_ones(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(indexer, "_STAMPS_MAX", 2)
+
+    async def work(site: Site) -> None:
+        stamps = Documents(site.mount.shared.env, site.mount, int, "search")
+        for lost in ("oldest", "older", "old"):
+            await stamps.add(lost, 7)
+        await start_process(site, Embedded(str(tmp_path / "index")))
+        await rest(site)
+        site.scene.world.crash("search")
+        names = await stamps.names()
+        assert (len(names), "old" in names) == (2, True)
+
+    (tmp_path / "index").mkdir()
+    on_site(tmp_path, work)
 
 
 def test_late_words_get_snippets_and_old_encodings_are_shown(

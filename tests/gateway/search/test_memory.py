@@ -1,0 +1,32 @@
+"""The search process does not keep the memory of its commits and purges."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+PROGRAM = """
+import re, sys
+from dfs.gateway.search import _allocator
+from dfs.gateway.search.embedded import Embedded
+from dfs.gateway.search.engine import Document
+
+def heap_mib():
+    return int(re.search(r"RssAnon:\\s*(\\d+)", open("/proc/self/status").read())[1]) >> 10
+
+_allocator.map_large_buffers()
+engine = Embedded(sys.argv[1])
+engine.open()
+before = heap_mib()
+for round in range(20):
+    for inode in range(5, 8):
+        engine.change([], [], [Document(inode, "{}", text=f"round {round}")])
+    list(engine.purge())
+print(heap_mib() - before)
+"""
+
+
+def test_rewriting_a_tiny_index_leaves_the_heap_small(tmp_path: Path) -> None:
+    grown_mib = subprocess.check_output([sys.executable, "-c", PROGRAM, tmp_path])
+    assert int(grown_mib) < 20
