@@ -43,6 +43,7 @@ _STUCK_LOOK_S = 0.5
 SESSIONS_REMEMBERED = 65_536
 _FAILURES_REMEMBERED = 16_384  # chunks
 LIMITED_REMEMBERED = 4096  # sessions of one credential
+_CREDENTIALS_REMEMBERED = 8192  # twice as many as can exist at a time
 
 
 class Fence:
@@ -61,7 +62,9 @@ class Fence:
         self._ended: dict[int, None] = {}
         self._newest: dict[int | Identity, float] = {}  # sender -> when its newest connection began
         # The same for each credential, whose clients could name any session.
-        self._newest_limited: dict[str, dict[int | Identity, float]] = {}
+        self._newest_limited = LruCache[str, dict[int | Identity, float]](
+            most_entries=_CREDENTIALS_REMEMBERED
+        )
         self._shut_out: dict[int, float] = {}  # server -> its connections until then do not count
         self._admitted: dict[int, int] = {}  # session -> number of its changes in progress
         # By handle: the session and the chunk's version of the last change that has failed.
@@ -108,7 +111,8 @@ class Fence:
     def _refuse_overtaken(self, sender: int | Identity, connection: Connection) -> None:
         known, most = self._newest, SESSIONS_REMEMBERED
         if connection.credential is not None:
-            known = self._newest_limited.setdefault(connection.credential.name, {})
+            known = self._newest_limited.get(connection.credential.name) or {}
+            self._newest_limited.put(connection.credential.name, known)
             most = LIMITED_REMEMBERED
         newest = known.get(sender, -math.inf)
         if connection.begun_at < newest:

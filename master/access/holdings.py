@@ -57,6 +57,16 @@ class HoldingRules:
     def _sessions_of(self, credential: Credential) -> dict[int, None]:
         return self._reporters.setdefault(credential.number, {})
 
+    def _forget_unused_credentials(self) -> None:
+        """Credentials come and go, as with the volumes of Kubernetes."""
+        if len(self._reporters) < 2 * credentials.RECORDS_MAX:
+            return
+        for number, sessions in list(self._reporters.items()):
+            if not any(map(self._sessions.find, sessions)):
+                del self._reporters[number]
+                self._lock_counts.pop(number, None)
+                self._recount_at.pop(number, None)
+
     def _lease_count(self, credential: Credential) -> int:
         held_by = self._leases.table.held_by
         return sum(len(held_by(session)) for session in self._sessions_of(credential))
@@ -92,6 +102,7 @@ class HoldingRules:
         request.message = replace(message, inodes=opens)
         if not message.introduces:
             return []
+        self._forget_unused_credentials()
         known = (*self._sessions_of(scope.credential), session)
         self._reporters[scope.credential.number] = dict.fromkeys(filter(self._sessions.find, known))
         count = len(request.payload) // 8

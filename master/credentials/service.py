@@ -85,7 +85,15 @@ class CredentialService:
         used_at = self._used_at.get(request.message.name, self._began_at)
         left_s = used_at + ADMISSION_S + MARGIN_S - self._clock.boottime()
         await at_work(self._clock, request, self._clock.sleep(max(0.0, left_s)))
+        self._forget_dropped()
         return Done()
+
+    def _forget_dropped(self) -> None:
+        """Forget the credentials whose records have made way for new ones."""
+        for by_name in (self._used_at, self._shares):
+            if len(by_name) > 2 * credentials.RECORDS_MAX:
+                for name in [one for one in by_name if not credentials.find(self._tables, one)]:
+                    del by_name[name]
 
     def end_revoked(self) -> None:
         """Close the connections and drop the sessions of credentials that are not active."""
