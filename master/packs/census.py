@@ -2,9 +2,9 @@
 
 Only frozen chunks are packed, so no writer is in the way. A chunk is due once it is as old as its
 class says, unless it is busy. A packed chunk is unpacked if it is busy, or if its class never
-packs. It is packed again if its class has changed. A chunk without extents is left alone: it is
-only a base, and goes when its overlays are packed. In a class with a key no chunk counts as busy,
-since its replicas would be plaintext.
+packs. It is packed again if its class has changed, or first of all if it has a tail. A chunk
+without extents is left alone: it is only a base, and goes when its overlays are packed. In a class
+with a key no chunk counts as busy, since its replicas would be plaintext.
 """
 
 from __future__ import annotations
@@ -16,11 +16,13 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from dfs.chunk.handles import FILES_END
+from dfs.chunk.recipes import Shape
 from dfs.layout import BLOCK_BYTES, CHUNK_BYTES
 from dfs.messages.classes import NEVER
 from dfs.namespace import extents
 from dfs.namespace.queries import find_inode
 from dfs.namespace.records import key, key_number
+from master.packs._costs.replica_shapes import ReplicaShapes
 from master.packs.walks import walk
 from master.shared import Shared
 from master.state import packing, queries, snapshots, storage_classes
@@ -29,6 +31,7 @@ from master.state.records import Chunk
 from master.tables import CHUNKS, Tables
 
 NS = 10**9
+_MEASURED_MAX = 4096  # chunks about which one census asks chunkservers
 
 
 class Goal(enum.Enum):
@@ -53,7 +56,10 @@ class Rules:
             return None
         is_busy = not is_asked and self.is_busy(chunk)
         if one.after_s == NEVER or (is_busy and not one.key):
-            return Goal.UNPACK if chunk.packing else None
+            if chunk.packing is None:
+                return None
+            should_cut = chunk.has_tail and packing.may_pack(self._tables, chunk, one.number)
+            return Goal.PACK if should_cut else Goal.UNPACK
         is_old = chunk.packing or self.now_s >= (chunk.made_s or self._born_s) + one.after_s
         if one.key and is_mirror(self._tables):  # the source may have encrypted it already
             is_old = True
@@ -99,15 +105,63 @@ class Census:
     began_s: float = 0.0  # monotonic
 
 
-async def take(shared: Shared, census: Census) -> Census:
+class _Waiting:
+    """Adds up the bytes of replicated chunks, by class.
+
+    A file tells the size only of the chunks that it has now. The others are measured, as far as one
+    census may ask. The rest of those counts with their mean size.
+    """
+
+    def __init__(self, tables: Tables, shapes: ReplicaShapes | None, sums: Counter[int]) -> None:
+        self._tables = tables
+        self._shapes = shapes
+        self._sums = sums
+        self._to_measure: list[Chunk] = []
+        self._unmeasured = Counter[int]()  # chunks, by class
+        self._measured = 0
+        self._measured_bytes = 0
+
+    def add(self, chunk: Chunk, estimated_bytes: int) -> None:
+        if self._shapes is None or self._is_told_by_file(chunk):
+            self._sums[chunk.storage_class] += estimated_bytes
+        elif (shape := self._shapes.known(chunk)) is None and len(self._to_measure) < _MEASURED_MAX:
+            self._to_measure.append(chunk)
+        else:
+            self._add_shape(chunk, shape)
+
+    def _is_told_by_file(self, chunk: Chunk) -> bool:
+        for _, extent in extents.between(self._tables, chunk.inode, chunk.index, 1):
+            has_own_blocks = extent.blocks > chunk.borrowed.bit_count()
+            return extent.handle == chunk.handle and extent.cut_bytes is None and has_own_blocks
+        return False
+
+    def _add_shape(self, chunk: Chunk, shape: Shape | None) -> None:
+        if shape is None:
+            self._unmeasured[chunk.storage_class] += 1
+        else:
+            self._sums[chunk.storage_class] += shape.data_bytes
+            self._measured += 1
+            self._measured_bytes += shape.data_bytes
+
+    async def finish(self) -> None:
+        found = await self._shapes.of(self._to_measure) if self._shapes else {}
+        for chunk in self._to_measure:
+            self._add_shape(chunk, found.get(chunk.handle))
+        mean_bytes = self._measured_bytes // max(1, self._measured) or BLOCK_BYTES
+        for number, count in self._unmeasured.items():
+            self._sums[number] += count * mean_bytes
+
+
+async def take(shared: Shared, census: Census, shapes: ReplicaShapes | None = None) -> Census:
     """Walk through all chunks, and add them to an empty census."""
     tables, rules = shared.tables, Rules(shared)
+    waiting = _Waiting(tables, shapes, census.waiting)
 
     async def visit(value: bytes) -> None:
         chunk = Chunk.decode(value)
         size = plain_bytes(tables, chunk)
         if chunk.packing is None:
-            census.waiting[chunk.storage_class] += size
+            waiting.add(chunk, size)
         else:
             census.plain[chunk.packing.storage_class] += size
         if chunk.handle < census.below and rules.goal(chunk, is_asked=True):
@@ -115,4 +169,5 @@ async def take(shared: Shared, census: Census) -> Census:
             census.left_bytes += size
 
     await walk(shared.env, partial(chunks_after, tables), visit)
+    await waiting.finish()
     return census

@@ -3,11 +3,13 @@
 Such data is still in use as far as packs know: its chunk has a tail, or is the base of an overlay.
 It dies when the chunk or the overlay is packed anew. This module has that done early, for `dfs
 class compact` and for classes with `erase_within_s`. `upkeep` then rewrites the packs.
+`compact` also frees the dead blocks of chunks that are not packed (`_costs.dead_blocks`).
 """
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator
+from typing import NamedTuple
 
 import trio
 
@@ -15,6 +17,8 @@ from dfs.errors import Failure
 from dfs.messages.classes import Remaining
 from dfs.namespace.records import key
 from master.connections import required
+from master.packs._costs.dead_blocks import Rewrite, of_classes
+from master.packs._costs.replica_shapes import ReplicaShapes
 from master.packs.census import Rules, plain_bytes
 from master.packs.following import Followed, follow
 from master.packs.jobs import Jobs
@@ -30,15 +34,25 @@ ERASE = "erase"  # a kind of job
 REPACKED_AT = 0.125  # of `erase_within_s`; `upkeep.ERASED_AT` of it may pass after that
 
 
+class _Asked(NamedTuple):
+    """What is left of one `compact`."""
+
+    handles: list[int]  # of the chunks to pack
+    rewrites: list[Rewrite]
+    until: float  # monotonic
+
+
 class Erasure:
     """`freeze` makes all present chunks frozen. The leadership sets it."""
 
-    def __init__(self, shared: Shared, jobs: Jobs, packer: Packer) -> None:
+    def __init__(
+        self, shared: Shared, jobs: Jobs, packer: Packer, shapes: ReplicaShapes | None = None
+    ) -> None:
         self._shared, self._env, self._tables = shared, shared.env, shared.tables
         self._jobs = jobs
         self._packer = packer
-        # By the classes of a running `compact`: the chunks to pack, and until when that holds.
-        self._asked: dict[tuple[int, ...], tuple[list[int], float]] = {}
+        self._shapes = shapes
+        self._asked: dict[tuple[int, ...], _Asked] = {}  # by the classes of a running `compact`
         self.freeze: Callable[[], Awaitable[None]] = required(trio.lowlevel.checkpoint)
 
     async def repack_due(self, found: Followed) -> None:
@@ -67,22 +81,26 @@ class Erasure:
     async def repack_now(self, numbers: tuple[int, ...]) -> Remaining:
         """Go on with the chunks of these classes, and return what is left. Raises Failure."""
         clock = self._env.clock
-        self._asked = {of: one for of, one in self._asked.items() if one[1] > clock.monotonic()}
+        self._asked = {of: one for of, one in self._asked.items() if one.until > clock.monotonic()}
         if numbers in self._asked:
-            handles, _ = self._asked.pop(numbers)
+            handles, rewrites, _ = self._asked.pop(numbers)
         else:
             found = await follow(self._shared, self._jobs)
             if problem := next(filter(None, map(found.problems.get, numbers)), ""):
                 return Remaining(1, 0, 0, problem)
             handles = [handle for handle, number in found.wasteful.items() if number in numbers]
-            await self._freeze(handles)
+            rewrites = await of_classes(self._shared, self._shapes, numbers) if self._shapes else []
+            await self._freeze(handles + [rewrite.handle for rewrite in rewrites])
         lacking = self._packer.ask_for(self._chunks(handles[:DUE_MAX]))
         left = [chunk.handle for chunk in lacking] + handles[DUE_MAX:]
-        if left:
-            self._asked[numbers] = left, clock.monotonic() + ASKED_S
+        pending = self._packer.ask_to_rewrite(rewrites[:DUE_MAX])
+        lacking += self._chunks(rewrite.handle for rewrite in pending)
+        pending += rewrites[DUE_MAX:]
+        if left or pending:
+            self._asked[numbers] = _Asked(left, pending, clock.monotonic() + ASKED_S)
         size_bytes = sum(plain_bytes(self._tables, chunk) for chunk in lacking)
         problems = (self._jobs.problem(chunk.storage_class) for chunk in lacking)
-        return Remaining(len(left), size_bytes, 0, next(filter(None, problems), ""))
+        return Remaining(len(left) + len(pending), size_bytes, 0, next(filter(None, problems), ""))
 
     async def _freeze(self, handles: list[int]) -> None:
         if handles and max(handles) >= snapshots.catalog(self._tables).frontier:

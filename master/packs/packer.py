@@ -6,7 +6,8 @@ deduplicates best; a long list gets more. A chunk that fails is tried again a fe
 without sharing any segment, and then left to the next walk. The walk passes over chunks for which a
 job would not pay (`_costs.prospects`).
 
-Unpacking makes ordinary replicas from the recipe, and then drops the recipe.
+Unpacking makes ordinary replicas from the recipe, and then drops the recipe. A rewrite frees the
+dead blocks of a chunk that keeps its replicas, by packing and unpacking it (`_costs.dead_blocks`).
 """
 
 from __future__ import annotations
@@ -41,7 +42,9 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.chunks.work_queue import Start, WorkKind
 from master.connections import required
+from master.packs._costs.dead_blocks import WORTHWHILE_SHARE, DeadBlocks, Rewrite
 from master.packs._costs.prospects import Prospects
+from master.packs._costs.replica_shapes import ReplicaShapes
 from master.packs.census import Goal, Rules, chunks_after, plain_bytes
 from master.packs.following import Followed, follow
 from master.packs.jobs import Job, Jobs
@@ -50,7 +53,14 @@ from master.packs.walks import Repeated, interval_s, walk
 from master.shared import Shared
 from master.state import chunkmap, queries, storage_classes
 from master.state.level import level_at_least
-from master.state.pack_commands import BeginUnpacking, CommitPacked, CommitUnpacked, NoteBusy
+from master.state.pack_commands import (
+    BeginUnpacking,
+    CommitPacked,
+    CommitUnpacked,
+    CutTail,
+    NoteBusy,
+)
+from master.state.packing import may_pack
 from master.state.records import Chunk
 
 log = logging.getLogger(__name__)
@@ -71,17 +81,25 @@ class _Due:
     failures: int = 0
     at: float = 0.0  # monotonic; not before
     is_running: bool = False
+    rewrite: Rewrite | None = None  # then it is packed whatever its class and its use say
 
 
 class Packer:
     """The packing of one leadership."""
 
     def __init__(
-        self, shared: Shared, chunkservers: Chunkservers, resync: Resync, jobs: Jobs
+        self,
+        shared: Shared,
+        chunkservers: Chunkservers,
+        resync: Resync,
+        jobs: Jobs,
+        shapes: ReplicaShapes | None = None,
     ) -> None:
         self._shared, self._env, self._tables = shared, shared.env, shared.tables
         self._limits, self._meter = shared.limits, shared.meter
         self._chunkservers, self._resync, self._jobs = chunkservers, resync, jobs
+        self._shapes = shapes or ReplicaShapes(shared, chunkservers)
+        self._rewrites_from = 0  # the handle at which the next walk looks for dead blocks
         self._due: dict[int, dict[int, _Due]] = {}  # by class and handle
         self._given_up: dict[int, int] = {}  # by class: the last chunk left to the next walk
         self._packing = jobs.queue.owner(self._turn_to_pack)  # keys: class, and which of its jobs
@@ -125,6 +143,28 @@ class Packer:
         self._queue_jobs()
         return lacking
 
+    def ask_to_rewrite(self, rewrites: Iterable[Rewrite]) -> list[Rewrite]:
+        """Have the dead blocks of these chunks freed. Returns the rewrites that are not over."""
+        rules = Rules(self._shared)
+        pending = [one for one in rewrites if self._consider_rewrite(rules, one)]
+        self._queue_jobs()
+        return pending
+
+    def _consider_rewrite(self, rules: Rules, rewrite: Rewrite) -> bool:
+        chunk = queries.readable_chunk(self._tables, rewrite.handle)
+        if chunk is None:
+            return False
+        if not self._may_rewrite(rules, chunk, rewrite):
+            return bool(chunk.packing and self._consider(rules, chunk, is_asked=False))
+        if waiting := self._make_due(chunk, is_asked=False):
+            waiting.rewrite = rewrite
+        return True
+
+    def _may_rewrite(self, rules: Rules, chunk: Chunk, rewrite: Rewrite | None) -> bool:
+        if rewrite is None or rewrite.version != chunk.version or chunk.handle >= rules.frontier:
+            return False
+        return may_pack(self._tables, chunk, chunk.storage_class)
+
     def recheck_failure(self, number: int) -> None:
         """Walk early if the chunk that could not be packed has left that class, or is deleted."""
         if number not in self._given_up:
@@ -137,6 +177,7 @@ class Packer:
     async def _find(self) -> None:
         rules = Rules(self._shared)
         prospects = Prospects(self._shared, rules)
+        dead = DeadBlocks(self._shared, self._shapes, prospects.is_settled, self._rewrites_from)
         wanted: set[tuple[int, Goal | None]] = set()  # with the number of a class
 
         async def visit(value: bytes) -> None:
@@ -151,11 +192,14 @@ class Packer:
                 await self._env.clock.sleep(WAIT_S)
 
         if rules.classes and rules.frontier:
-            self.followed = await follow(self._shared, self._jobs, observers=[prospects.note])
+            observers = prospects.note, dead.note
+            self.followed = await follow(self._shared, self._jobs, observers=observers)
             if self.on_followed is not None:
                 await self.on_followed(self.followed)
             await walk(self._env, partial(chunks_after, self._tables), visit)
             self._queue_jobs()
+            self.ask_to_rewrite(await dead.rewrites(WORTHWHILE_SHARE, prospects.needs_no_rewrite))
+            self._rewrites_from = dead.next_first
         for number in rules.classes:
             for goal in Goal:  # a chunk that has failed may be gone, or stay as it is
                 if (number, goal) not in wanted and not self._due.get(number):
@@ -165,12 +209,19 @@ class Packer:
     def _consider(self, rules: Rules, chunk: Chunk, *, is_asked: bool) -> Goal | None:
         goal = rules.goal(chunk, is_asked=is_asked)
         if goal is Goal.UNPACK:
-            self._unpacking.add(WorkKind.UNPACKING, chunk.handle)
+            waiting = self._due.get(chunk.storage_class, {}).get(chunk.handle)
+            if waiting is None or not waiting.is_running:  # its job may still cut its tail
+                self._unpacking.add(WorkKind.UNPACKING, chunk.handle)
         elif goal is Goal.PACK:
-            due = self._due.setdefault(chunk.storage_class, {})
-            if chunk.handle not in due and len(due) < DUE_MAX:
-                due[chunk.handle] = _Due(plain_bytes(self._tables, chunk), is_asked)
+            self._make_due(chunk, is_asked=is_asked)
         return goal
+
+    def _make_due(self, chunk: Chunk, *, is_asked: bool) -> _Due | None:
+        """Return the chunk's entry in the list of its class; None if the list is full."""
+        due = self._due.setdefault(chunk.storage_class, {})
+        if chunk.handle not in due and len(due) < DUE_MAX:
+            due[chunk.handle] = _Due(plain_bytes(self._tables, chunk), is_asked)
+        return due.get(chunk.handle)
 
     def _is_full(self, goal: Goal, number: int) -> bool:
         """Whether the walk has to wait. It does not wait for a class whose jobs fail."""
@@ -217,10 +268,14 @@ class Packer:
                 continue
             chunk = queries.readable_chunk(self._tables, handle)
             is_ours = chunk is not None and chunk.storage_class == number
-            if chunk and is_ours and rules.goal(chunk, is_asked=waiting.is_asked) is Goal.PACK:
+            if chunk and is_ours and self._is_wanted(rules, chunk, waiting):
                 yield chunk
             else:
                 del due[handle]
+
+    def _is_wanted(self, rules: Rules, chunk: Chunk, waiting: _Due) -> bool:
+        is_due = rules.goal(chunk, is_asked=waiting.is_asked) is Goal.PACK
+        return is_due or self._may_rewrite(rules, chunk, waiting.rewrite)
 
     def _turn_to_pack(self, _: WorkKind, key: tuple[int, int]) -> Start | None:
         number = key[0]
@@ -280,6 +335,7 @@ class Packer:
 
     async def _pack_batch(self, job: Job, worker: int, batch: Sequence[Chunk]) -> None:
         jobs, storage_class = self._jobs, job.storage_class
+        busy = self._staying_busy(storage_class, batch)
         locations = {}
         for chunk in batch:
             try:
@@ -314,7 +370,7 @@ class Packer:
             degraded = {pack for pack in sorted(older) if not jobs.placing.is_whole(pack)}
             some = [c for c in some if degraded.isdisjoint(pack for pack, _ in c.uses)]
             await jobs.commit(job, CommitPacked(storage_class.number, packed.bodies, tuple(some)))
-        self._count(storage_class.number, chunks)
+        await self._conclude(storage_class, chunks, busy)
         for failure in left_out:
             self._left_out(storage_class.number, locations[failure.handle].version, failure)
         if left_out:
@@ -335,17 +391,45 @@ class Packer:
         if some:
             yield some
 
-    def _count(self, number: int, chunks: Sequence[PackedChunk]) -> None:
-        """Take the chunks that the commit has not skipped off the list."""
-        for chunk in chunks:
-            now = queries.readable_chunk(self._tables, chunk.handle)
-            if now is not None and now.packing is not None and now.packing.pack == chunk.pack:
-                del self._due[number][chunk.handle]
-                self._chunkservers.notes.drop_chunk(chunk.handle)
-                self._meter.packed_bytes += chunk.plain_bytes
-                self.done = self.done[0] + 1, self.done[1] + chunk.plain_bytes
-                self._jobs.succeeded(number, Goal.PACK.name)
+    def _staying_busy(self, storage_class: StorageClass, batch: Sequence[Chunk]) -> set[int]:
+        """Return the busy chunks that are packed only to free dead blocks. A commit forgets use."""
+        rules, busy = Rules(self._shared), set[int]()
+        for chunk in () if storage_class.key else batch:
+            waiting = self._due[storage_class.number][chunk.handle]
+            lenders = chunk.bases if waiting.rewrite else ()
+            bases = (queries.readable_chunk(self._tables, base.handle) for base in lenders)
+            if not waiting.is_asked and any(map(rules.is_busy, (chunk, *filter(None, bases)))):
+                busy.add(chunk.handle)
+        return busy
+
+    async def _conclude(
+        self, storage_class: StorageClass, chunks: Sequence[PackedChunk], busy: set[int]
+    ) -> None:
+        """Take the chunks that the commit has not skipped off the list, and go on with rewrites."""
+        due = self._due[storage_class.number]
+        committed = [chunk for chunk in chunks if self._is_committed(chunk)]
+        for chunk in committed:
+            self._chunkservers.notes.drop_chunk(chunk.handle)
+        for chunk in committed:
+            if (rewrite := due[chunk.handle].rewrite) and rewrite.truncated:
+                await self._jobs.propose(
+                    CutTail(chunk.handle, rewrite.truncated, chunk.length_bytes)
+                )
+        if handles := tuple(chunk.handle for chunk in committed if chunk.handle in busy):
+            await self._jobs.propose(NoteBusy(handles))
+        rules = Rules(self._shared)
+        for chunk in committed:
+            del due[chunk.handle]
+            self._meter.packed_bytes += chunk.plain_bytes
+            self.done = self.done[0] + 1, self.done[1] + chunk.plain_bytes
+            self._jobs.succeeded(storage_class.number, Goal.PACK.name)
+            if now := queries.readable_chunk(self._tables, chunk.handle):
+                self._consider(rules, now, is_asked=False)
         self.on_committed()
+
+    def _is_committed(self, chunk: PackedChunk) -> bool:
+        now = queries.readable_chunk(self._tables, chunk.handle)
+        return now is not None and now.packing is not None and now.packing.pack == chunk.pack
 
     def _left_out(self, number: int, version: int, why: LeftOut) -> None:
         level = logging.WARNING if why.code == Code.CORRUPT else logging.INFO

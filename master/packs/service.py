@@ -39,6 +39,7 @@ from master.chunks.resync import Resync
 from master.chunks.servers import Chunkservers
 from master.connections import required
 from master.packs import census, readability
+from master.packs._costs.replica_shapes import ReplicaShapes
 from master.packs.chunk_uses import Use, walk_uses
 from master.packs.classes import ClassDefinitions
 from master.packs.erasure import Erasure
@@ -72,7 +73,8 @@ class PackService:
         self._shared, self._tables = shared, shared.tables
         self.placing = Placing(shared, chunkservers)
         self.jobs = Jobs(shared, chunkservers, resync, self.placing)
-        self.packer = Packer(shared, chunkservers, resync, self.jobs)
+        self._shapes = ReplicaShapes(shared, chunkservers)
+        self.packer = Packer(shared, chunkservers, resync, self.jobs, self._shapes)
         self.upkeep = Upkeep(shared, chunkservers, repair, self.jobs)
         self.search = PackSearch(shared, chunkservers, self.jobs)
         self._definitions = ClassDefinitions(shared, chunkservers, self.jobs)
@@ -90,7 +92,7 @@ class PackService:
             lambda: shared.limits.repair_interval_s,
         )
         self.polls = self._storage_watch, self.upkeep.job, self._deletions.job, self._checks.job
-        self.erasure = Erasure(shared, self.jobs, self.packer)
+        self.erasure = Erasure(shared, self.jobs, self.packer, self._shapes)
         self.until_reaped: Callable[[], Awaitable[None]] = required(trio.lowlevel.checkpoint)
         self._followed_s = 0.0  # a census from before may lack chunks that `apply` has made due
         self.packer.on_followed = self.erasure.repack_due
@@ -159,6 +161,7 @@ class PackService:
                 self.packer.done,
                 began_s=self._shared.env.clock.monotonic(),
             ),
+            self._shapes,
         )
 
     def _must_be_possible(self) -> None:

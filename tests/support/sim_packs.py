@@ -15,6 +15,7 @@ from dfs.admin.health import judge
 from dfs.chunk.handles import is_of_pack
 from dfs.client import Client, classes
 from dfs.client.masters.direct_queries import ask_all
+from dfs.messages.chunks import Clearing
 from dfs.messages.classes import ClassUse, StorageClass
 from dfs.messages.cluster import ClusterStatus, GetClusterStatus
 from dfs.messages.common import ROOT
@@ -85,6 +86,15 @@ class Packs:
         await self.client.set_attributes(change)
         await self.client.commit()
         self.files[name] = self.files[name][:size_bytes].ljust(size_bytes, b"\0")
+
+    async def punch(self, name: bytes, offset: int, length_bytes: int) -> None:
+        file = await self.client.open_file(await self.inode(name), ROOT, write=True)
+        await file.clear(offset, length_bytes, Clearing.HOLE)
+        await file.sync()
+        await file.close()
+        old = self.files[name]
+        new = old[:offset] + bytes(length_bytes) + old[offset + length_bytes :]
+        self.files[name] = new[: len(old)]
 
     async def set_class(self, number: int, *names: bytes) -> None:
         """Give these files a class; without names, the root directory."""

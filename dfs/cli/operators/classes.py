@@ -378,7 +378,8 @@ async def compact_command(session: CommandSession, name: str | None) -> None:
     """Rewrite all packs that have dead data or an outdated code, and wait.
 
     Data is dead once no file, no snapshot and nothing in the trash has it. Without this command,
-    packs are rewritten when over 5 % of a class is dead. It also waits for the deletions in outside
+    packs are rewritten when over 5 % of a class is dead. It also rewrites the chunks that are not
+    packed and keep over 5 % of overwritten or truncated data, waits for the deletions in outside
     buckets, and says what still keeps removed data.
     """
     for shard in await session.client.clients():

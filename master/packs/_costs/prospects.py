@@ -46,7 +46,7 @@ class Prospects:
             self._seen.add(one.handle)
             if use.is_current:
                 self._current.add(one.handle)
-        if self._lifetimes.lasts(use, self.wait_s(chunk)):
+        if self._lifetimes.lasts(use, self._wait_s(chunk)):
             self._lasting.add(chunk.handle)
             for base in use.bases:  # a small overlay would be packed with far more than it lends
                 if lent[base.handle].bit_count() > base.borrowed.bit_count():
@@ -55,24 +55,34 @@ class Prospects:
             for handle in lent:
                 self._pinned.add(handle)
 
-    def wait_s(self, chunk: Chunk) -> int:
+    def _wait_s(self, chunk: Chunk) -> int:
         """Return how old a chunk has to be for a job, and for how long it has to last after it."""
         one = self._rules.classes.get(chunk.storage_class)
         return DAY_S if one is None or one.after_s == NEVER else one.after_s
 
-    def is_expiring(self, chunk: Chunk) -> bool:
+    def is_settled(self, chunk: Chunk) -> bool:
+        """Whether it is frozen, and old enough for a job."""
+        is_old = self._rules.now_s >= chunk.made_s + self._wait_s(chunk)
+        return is_old and chunk.handle < self._rules.frontier
+
+    def needs_no_rewrite(self, chunk: Chunk) -> bool:
+        """Whether its dead blocks go soon anyway, because it expires or is packed."""
+        is_due = self._rules.goal(chunk, is_asked=False) is Goal.PACK
+        return self._is_expiring(chunk) or (is_due and not self.postpones(chunk))
+
+    def _is_expiring(self, chunk: Chunk) -> bool:
         return chunk.handle in self._seen and chunk.handle not in self._lasting
 
     def postpones(self, chunk: Chunk) -> bool:
         """Whether the chunk keeps its present form, even if it is due."""
         one = self._rules.classes.get(chunk.storage_class)
-        if one is None or one.key:
+        if one is None or one.key or chunk.has_tail:
             return False
         if one.after_s == NEVER:
             return chunk.handle in self._seen and chunk.handle not in self._current
-        if chunk.packing is not None:  # it is busy, has a tail to erase, or leaves another class
+        if chunk.packing is not None:  # it is busy, or leaves another class
             return False
-        return self.is_expiring(chunk) or self._mostly_borrows_replicas(chunk)
+        return self._is_expiring(chunk) or self._mostly_borrows_replicas(chunk)
 
     def _mostly_borrows_replicas(self, chunk: Chunk) -> bool:
         staying = sum(blocks.bit_count() for base, blocks in chunk.bases if self._stays(base))

@@ -1,4 +1,7 @@
-"""Packing and unpacking cost about what has changed, and are left out where they gain nothing."""
+"""Packing and unpacking cost about what has changed, and are left out where they gain nothing.
+
+Dead blocks leave the disks in every class.
+"""
 
 from __future__ import annotations
 
@@ -6,9 +9,10 @@ from dataclasses import replace
 
 import pytest
 
-from dfs.client import snapshots
+from dfs.client import classes, snapshots
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.classes import NEVER
+from master.packs._costs import dead_blocks
 from master.state import queries
 from master.state.commands import KeepLost
 from master.state.pack_commands import NoteBusy
@@ -19,6 +23,7 @@ from tests.support.sim_snapshots import take
 
 HOUR_S, DAY_S = 3600, 86_400
 DATA = content(1, 16 * BLOCK_BYTES)
+HOT = 1
 AGEING = replace(CHUNKS, clock_doubt_s=0.0)
 
 
@@ -143,5 +148,98 @@ def test_a_class_that_stops_packing_makes_no_whole_copies_for_snapshots(tmp_path
         await p.change(after_s=NEVER)
         await let_pass(p, 1)
         assert p.on_disks(of_packs=False) == 3 * len(DATA)
+
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+async def lose_most_of_three_files(p: Packs) -> list[Chunk]:
+    """Change files after a snapshot, which is then removed. Returns their first chunks."""
+    await only_schedule(p)
+    for seed, name in enumerate((b"overwritten", b"punched", b"cut")):
+        await p.write(name, content(seed, len(DATA)))
+    first = [await chunk_of(p, name) for name in p.files]
+    snapshot = await take(p.client, b"before")
+    await p.overwrite(b"overwritten", 0, content(7, 14 * BLOCK_BYTES))
+    await p.punch(b"punched", 0, 14 * BLOCK_BYTES)
+    await p.truncate(b"cut", 2 * BLOCK_BYTES - 1000)
+    await snapshots.remove(p.client, snapshot)
+    return first
+
+
+async def stored_bytes(p: Packs) -> int:
+    """Return what the blocks of the replicas on one server take, without holes."""
+    store = p.cluster.storing["chunkserver-1"].store
+    blocks = [await store.run(store.find(h), lambda r: r.blocks.written) for h in store.handles()]
+    return sum(one.bit_count() for one in blocks) * BLOCK_BYTES
+
+
+@pytest.mark.parametrize("how", ["hot", "busy", "compact"])
+def test_dead_blocks_leave_chunks_that_keep_their_replicas(tmp_path, monkeypatch, how: str) -> None:
+    monkeypatch.setattr(dead_blocks, "CANDIDATES_MAX", 2)
+
+    async def scenario(p: Packs) -> None:
+        await p.set_class(0 if how == "busy" else HOT)
+        first = await lose_most_of_three_files(p)
+        if how == "busy":
+            handles = [chunk.handle for chunk in first]
+            handles.append((await chunk_of(p, b"overwritten")).handle)
+            await p.cluster.leading().raft.propose(NoteBusy(tuple(handles)))
+        if how == "compact":
+            await p.world.clock.sleep(5)
+            await p.compact()
+        else:
+            await classes.freeze(p.client)
+            await p.world.clock.sleep(5)
+            await let_pass(p, HOUR_S)
+            assert not packed_bytes(p)
+            for _ in range(3):
+                await let_pass(p, DAY_S)
+            await p.cluster.until_clean()
+        assert not p.packs()
+        assert await stored_bytes(p) == (16 + 2 + 2) * BLOCK_BYTES
+        before = packed_bytes(p)
+        await let_pass(p, DAY_S)
+        await p.compact()
+        assert packed_bytes(p) == before
+        await p.truncate(b"cut", len(DATA))
+        assert not (await p.cluster.fsck(p.client, deep=True)).findings
+
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+def test_no_chunk_is_rewritten_for_a_few_blocks_or_for_those_that_others_need(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await only_schedule(p)
+        await p.set_class(HOT)
+        await p.write(b"whole", DATA)
+        await p.clone(b"whole", b"cut")
+        await p.truncate(b"cut", 1000)
+        await p.write(b"a", content(2, len(DATA)))
+        await p.clone(b"a", b"b")
+        await p.overwrite(b"a", 0, content(3, 4 * BLOCK_BYTES))
+        await p.overwrite(b"b", 0, content(4, 4 * BLOCK_BYTES))
+        await p.write(b"small change", content(5, len(DATA)))
+        await classes.freeze(p.client)
+        await p.overwrite(b"small change", 0, b"new")
+        await classes.freeze(p.client)
+        await let_pass(p, 2 * DAY_S)
+        assert not packed_bytes(p)
+
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+def test_waiting_is_what_the_replicas_of_bases_tails_and_snapshots_store(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await p.write(b"removed", DATA)
+        await p.write(b"image", content(9, len(DATA)))
+        await lose_most_of_three_files(p)
+        for block in range(3):
+            await p.overwrite(b"image", block * BLOCK_BYTES, b"new")
+            await classes.freeze(p.client)
+        await take(p.client, b"s")
+        await p.remove(b"removed")
+        await p.world.clock.sleep(5)
+        await p.cluster.until_clean()
+        assert (await p.use()).waiting_bytes == await stored_bytes(p)
 
     simulate(tmp_path, 3, scenario, knobs=AGEING)

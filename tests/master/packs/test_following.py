@@ -9,8 +9,6 @@ import pytest
 
 from dfs.client import classes, snapshots
 from dfs.layout import BLOCK_BYTES
-from dfs.messages.chunks import Clearing
-from dfs.messages.common import ROOT
 from master.state.pack_commands import NoteBusy
 from tests.support.scenarios import content
 from tests.support.sim_packs import CHUNKS, Packs, simulate
@@ -103,15 +101,6 @@ def test_apply_names_a_file_that_is_written_meanwhile_and_busy_data_keeps_its_ke
     simulate(tmp_path, 3, scenario)
 
 
-async def punch(p: Packs, name: bytes, offset: int, length_bytes: int) -> None:
-    file = await p.client.open_file(await p.inode(name), ROOT, write=True)
-    await file.clear(offset, length_bytes, Clearing.HOLE)
-    await file.sync()
-    await file.close()
-    old = p.files[name]
-    p.files[name] = (old[:offset] + bytes(length_bytes) + old[offset + length_bytes :])[: len(old)]
-
-
 @pytest.mark.parametrize("is_asked", [True, False])
 def test_truncated_overwritten_and_punched_data_is_erased(tmp_path, is_asked: bool) -> None:
     async def scenario(p: Packs) -> None:
@@ -123,7 +112,7 @@ def test_truncated_overwritten_and_punched_data_is_erased(tmp_path, is_asked: bo
         assert all(map(p.is_on_disks, secrets))
         await p.truncate(b"truncated", AT)
         await p.overwrite(b"overwritten", AT, b"x" * 32)
-        await punch(p, b"punched", AT, 32)
+        await p.punch(b"punched", AT, 32)
         await (p.compact() if is_asked else p.world.clock.sleep(20))
         assert not any(map(p.is_on_disks, secrets))
         await p.truncate(b"truncated", len(DATA))
@@ -154,7 +143,7 @@ def test_after_any_history_all_files_leave_their_old_key(tmp_path, expected_logs
                 case 3:
                     await p.overwrite(name, offset, content(step + 2, 40_000))
                 case 4:
-                    await punch(p, name, offset, 2 * BLOCK_BYTES)
+                    await p.punch(name, offset, 2 * BLOCK_BYTES)
                 case 5:
                     await p.set_class(chance.choice(numbers), name)
                 case 6 if len(p.files) > 1:
