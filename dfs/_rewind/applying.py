@@ -73,8 +73,6 @@ class Applying:
         try:
             await self._in_turn([one for one in wanted if one.guards and one.place], self._narrow)
             await self._files.commit()
-            early = [node for node in files if node.is_restored_first]
-            await self._together(early, self._restore_early)
             await self._change_names(wanted, [node for node in changing if node.target is None])
             await self._restore_files(files)
             await self._in_turn([one for one in wanted[::-1] if one.is_folder], self._finish)
@@ -91,6 +89,7 @@ class Applying:
         # A version's record is found only under the file's present name.
         await self._together([one for one in wanted if one.trashed and one.place], self._revert)
         await self._together([node for node in surplus if not node.is_folder], self._remove)
+        await self._together([one for one in wanted if one.is_restored_first], self._restore_early)
         folders = [node for node in surplus if node.is_folder]
         folders.sort(key=lambda node: -node.depth(target=False))
         needed = {place.parent for node in renamed for place in node.places(target=False)}
@@ -250,6 +249,8 @@ class Applying:
 
     async def _move_back(self, node: Node) -> None:
         """A file that cannot be renamed back is removed, and later copied from the snapshot."""
+        if node.link_of is not None and node.link_of in self.failed:
+            raise DependencyError(node.link_of.problem)
         if node.link_of is not None and node.contents and node.crosses:
             await self._remove(node)  # until a link replaces it, it could be read at its target
             del self._inodes[node]
@@ -374,7 +375,7 @@ class Applying:
     async def _restore_early(self, node: Node) -> None:
         """Without space for a second file it moves first, like the others."""
         with ignoring(errno.EDQUOT):
-            await self._restore_contents(node, in_place=False)
+            await self._restore_contents(node, in_place=node.in_place)
             self._copied_early = True
 
     async def _restore_file(self, node: Node) -> None:

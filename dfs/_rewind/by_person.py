@@ -242,15 +242,19 @@ class _Planning:
             node.loses_since_ns = snapshot.taken_ns * (story.written_ns > snapshot.taken_ns)
 
     def _leave_hard_links(self) -> None:
-        """A copy would give old contents to one name only, unless the others are removed."""
+        """A copy would give old contents to one name only, unless the others are removed.
+
+        The trail does not tell who has written a file through a name that is gone by now.
+        """
         nodes = self._nodes.values()
         surplus = [node.present for node in nodes if node.place and node.target is None]
         removed = Counter(file.inode for file in surplus if file is not None)
-        for node in nodes:
+        for story, node in self._nodes.items():
             if node.contents and node.frozen is not None:
                 file = node.known
-                is_same_file = file.inode == present_of(node.frozen.inode)
-                if is_same_file and file.nlink - removed[file.inode] > 1:
+                has_links = file.nlink - removed[file.inode] > 1
+                had_links = story.is_rewound and node.frozen.nlink > 1
+                if file.inode == present_of(node.frozen.inode) and (has_links or had_links):
                     node.leave(Reason.HARD_LINKS)
 
     def _note_colleagues_work(self, story: Story) -> None:

@@ -56,6 +56,7 @@ class Exposure:
         """Mark the folders that guard old contents, and the files that must not move first."""
         for node in (one for one in nodes if one.kept_behind and one.target is not None):
             _mark_guards(node)
+        names = _staying_names(nodes)
         for node in (one for one in nodes if one.changes and one.target is not None):
             if node.crosses:
                 above, target = self._above(node, target=False), self._above(node, target=True)
@@ -63,8 +64,9 @@ class Exposure:
             if node.returns or node.crosses or node.permissions:
                 folder = node if node.crosses else node.folder(target=True)
                 _mark_guards(folder)
-            if node.contents and node.place is not None and not (node.link_of or node.in_place):
-                node.is_restored_first = self._must_be_restored_first(node)
+            if node.contents and node.place is not None and not node.link_of:
+                sharing = names[node.known.inode] if node.in_place else [node]
+                node.is_restored_first = self._must_be_restored_first(node, sharing)
 
     # -- gates
 
@@ -150,10 +152,7 @@ class Exposure:
     def _exposed_by_links(self, nodes: Sequence[Node], changing: list[Node]) -> Iterator[Node]:
         """A file that is rewritten in place shows its contents under all of its names."""
         rewritten = {one.known.inode: one for one in changing if one.in_place and one.contents}
-        staying = defaultdict[int, list[Node]](list)
-        for node in nodes if rewritten else ():
-            if node.present is not None and node.place is not None and node.target is not None:
-                staying[node.present.inode].append(node)
+        staying = _staying_names(nodes if rewritten else ())
         for inode, file in rewritten.items():
             for name in staying[inode]:
                 after = behind(self._above(name, target=True), self._final(file))
@@ -161,14 +160,30 @@ class Exposure:
                 if self._readers.are_more(after, than=then):
                     yield file
 
-    def _must_be_restored_first(self, node: Node) -> bool:
-        """Whether its target is too open for its present contents, and its place is safe."""
+    def _must_be_restored_first(self, file: Node, names: Sequence[Node]) -> bool:
+        """Whether a target is too open for its present contents, and all its places are safe."""
         are_more = self._readers.are_more
-        moved = behind(self._above(node, target=True), node.known)
-        restored = behind(self._above(node, target=False), self._final(node))
-        return are_more(moved, than=self._now(node)) and not are_more(
-            restored, than=self._then(node)
+
+        def exposes_present_contents(name: Node) -> bool:
+            moved = behind(self._above(name, target=True), file.known)
+            return are_more(moved, than=self._now(name))
+
+        def exposes_old_contents(name: Node) -> bool:
+            restored = behind(self._above(name, target=False), self._final(file))
+            return are_more(restored, than=self._then(name if name.frozen else file))
+
+        return any(map(exposes_present_contents, names)) and not any(
+            map(exposes_old_contents, names)
         )
+
+
+def _staying_names(nodes: Sequence[Node]) -> dict[int, list[Node]]:
+    """Return the present names that are not removed, by their inode."""
+    found = defaultdict[int, list[Node]](list)
+    for node in nodes:
+        if node.present is not None and node.place is not None and node.target is not None:
+            found[node.present.inode].append(node)
+    return found
 
 
 def _mark_guards(lowest: Node | None) -> None:

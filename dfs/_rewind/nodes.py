@@ -102,7 +102,7 @@ class Node:
     junction: Node | None = None  # of the top of a volume in another shard
     guards: bool = False  # its permissions may be all that keeps others from old contents
     must_move: bool = False  # its place is open to people whom its target keeps out
-    is_restored_first: bool = False  # it gets its contents before any name changes
+    is_restored_first: bool = False  # it gets its contents before any name is moved
 
     @property
     def known(self) -> Attributes:

@@ -99,7 +99,7 @@ async def test_a_folder_above_that_was_opened_counts_too(rig: Rig):
     (Applying._narrow, "if node.frozen is None or", "if True or"),
     (Applying._restore_contents, "if node.permissions:", "if False:"),
     (Exposure.leave_exposed, "node.copy_instead()", "pass"),
-    (Exposure.order, "self._must_be_restored_first(node)", "False"),
+    (Exposure.order, "self._must_be_restored_first(node, sharing)", "False"),
 )
 async def test_no_step_of_a_rewind_shows_private_contents(rig: Rig):
     root = Desk(rig.client)
@@ -285,7 +285,19 @@ async def random_rewind(rig, seed, remove_only=None):
 
 
 @pytest.mark.seeds(
-    0, 1, 2, 30263993, 849080457, 353708546, 551340220, 754644328, 215129934, 960190005, weight=3
+    0,
+    1,
+    2,
+    30263993,
+    849080457,
+    353708546,
+    551340220,
+    754644328,
+    215129934,
+    960190005,
+    1052,
+    1060,
+    weight=3,
 )
 def test_a_random_rewind_shows_an_outsider_nothing_new_and_names_all_that_differs(tmp_path, seed):
     play(tmp_path, lambda rig: random_rewind(rig, seed))
