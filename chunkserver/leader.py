@@ -549,7 +549,7 @@ class ControlConnection:
                 try:
                     await self._env.run_blocking(work, directory.path)
                 except OSError as error:
-                    raise Failure(Code.DISK, f"{directory.quarantine.path}: {error}") from None
+                    raise directory.failure(error) from None
                 left += directory.quarantine.handles()
         return Remains(tuple(left), tuple(heapq.nsmallest(UNKNOWN_LISTED, self._unknown)))
 

@@ -128,7 +128,10 @@ class RememberedMasters:
     def _is_of_shard_0(self, directory: str) -> bool:
         """A file that cannot be read does not count as missing. The leader checks the cluster."""
         has_joined = self._stored_cluster(directory) > 0
-        return has_joined and not self._env.disk.exists(f"{directory}/{_SHARD}")
+        try:
+            return has_joined and not self._env.disk.exists(f"{directory}/{_SHARD}")
+        except OSError:
+            return False
 
     def _stored_cluster(self, directory: str) -> int:
         return self._read_number(directory, _CLUSTER, _CLUSTER_MAGIC)

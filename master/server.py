@@ -148,7 +148,10 @@ class MasterServer:
     ) -> None:
         """Serve until `stop` is set. Then transfer leadership and stop."""
         env, shared = self._shared.env, self._shared
-        await remove_copy(shared)
+        try:
+            await remove_copy(shared)
+        except OSError as error:
+            env.fatal(f"the disk of {shared.config.data_dir} refuses changes: {error}")
         async with trio.open_nursery() as self._nursery:
             await self._nursery.start(self._monitor.run)
             listening = partial(

@@ -34,7 +34,6 @@ Threads: calls for one handle need its turn, except `note_removed`. One `add` ru
 
 from __future__ import annotations
 
-import errno
 import logging
 import struct
 from collections.abc import Callable, Iterable
@@ -45,6 +44,7 @@ from chunkserver.disk.format import Header
 from dfs.chunk.checksums import checksum
 from dfs.messages.chunks import ReplicaState
 from dfs.runtime import Env, File
+from dfs.runtime._disk_errors import Cause, cause_of
 
 log = logging.getLogger(__name__)
 
@@ -177,7 +177,7 @@ class HeaderIndex:
         try:
             file.pwrite([content], offset)
         except OSError as error:
-            if error.errno != errno.EIO:
+            if cause_of(error) is not Cause.IO_ERROR:
                 raise
             log.info("%s: the index %s is given up: %s", self._env.name, self.path, error)
             self.is_given_up = True

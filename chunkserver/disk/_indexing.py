@@ -48,7 +48,13 @@ async def _add_pending(env: Env, directory: DataDir, turns: ChunkQueues) -> None
     index = directory.index
     headers = index.pending.copy()
     # Not in the lane: on a shared file system, its time and errors may be those of other programs.
-    await env.run_abandonable(partial(env.disk.sync_file_system, directory.path), directory.path)
+    sync = partial(env.disk.sync_file_system, directory.path)
+    try:
+        await env.run_abandonable(sync, directory.path)
+    except OSError:  # the next sync would succeed, whether or not these headers are on the disk
+        for handle in headers:
+            index.pending.pop(handle, None)
+        raise
     await directory.run(index.create_file, waits=True)
     for handles in _in_portions(list(headers)):
         directory.must_be_writable()

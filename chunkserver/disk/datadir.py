@@ -21,9 +21,10 @@
 identity.json: {"magic": "dfs chunkserver data directory", "format": 1, "cluster": NAME,
 "server": ID, "directory": 32 hex digits}.
 
-If a disk answers a change with EIO or EROFS, it becomes read-only and unhealthy until the server
-restarts: after a failed sync nobody knows what the page cache still holds. A block that the disk
-cannot read is a damaged block. The disk counts as failed only after `read_errors_max` of them.
+If a disk answers a change with an I/O error (`dfs.runtime._disk_errors`), it becomes read-only and
+unhealthy until the server restarts: after a failed sync nobody knows what the page cache still
+holds. A block that the disk cannot read is a damaged block. The disk counts as failed only after
+`read_errors_max` of them. A shortage, as of descriptors, counts against neither disk nor replica.
 
 An empty directory is not written to before it is known to be more than a mount point (`monitor`). A
 directory that loses its identity while the server runs has failed.
@@ -64,6 +65,7 @@ from dfs.errors import Code, Failure, unknown_format
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import DiskReport, DiskState, Emptying
 from dfs.runtime import DiskSpace, Env, File
+from dfs.runtime._disk_errors import Cause, cause_of, is_shortage, is_unreadable
 from dfs.runtime.disk import UNKNOWN, Encryption
 from dfs.upgrade.directories import explained
 
@@ -85,7 +87,6 @@ _HUNG = "it has stopped answering"
 _SEEK_S = 0.005
 _EMPTY = "the directory is empty"
 _SCAN_HANGS = "it hangs or is very slow, and has not been read yet"
-_UNHEALTHY = frozenset({errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO, errno.EUCLEAN})
 
 
 class DataDir:
@@ -327,23 +328,26 @@ class DataDir:
         return bool(headers) and replace(headers[0][0], sequence=0, boot=0, touched=0) == record
 
     def scan_file(self, path: str, name: str, damaged: dict[int, str]) -> Header | None:
-        """The corrected header of one file; None if it is no replica, or cannot be read."""
+        """The corrected header of one file; None if it is no replica, or cannot be read.
+
+        Raises OSError after a shortage, which says nothing about the file.
+        """
         try:
             handle = int(name, 16)
-            file = self._env.disk.open(path)
-        except (ValueError, OSError) as error:
+        except ValueError as error:
             log.error("%s: %s is no replica: %s", self._env.name, path, error)
             return None
         try:
-            headers = headers_after_stop(file, path)
-            size = file.size()
+            with closing(self._env.disk.open(path)) as file:
+                headers = headers_after_stop(file, path)
+                size = file.size()
         except OSError as error:
+            if is_shortage(error):
+                raise
             log.error("%s: %s cannot be read: %s", self._env.name, path, error)
             self.unreadable.append(handle)
             self.count_read_errors(1)
             return None
-        finally:
-            file.close()
         if headers and headers[0][0].handle == handle:
             header = headers[0][0]
             state = layout.state_after_stop(header, self._boot)
@@ -469,9 +473,9 @@ class DataDir:
                 file, handle, about, writable=writable, known=known, boot=self._boot
             )
         except OSError as error:
-            _, bad = sectors.read_around(file, memoryview(bytearray(DATA_OFFSET)), 0)
-            file.close()
-            if bad and error.errno == errno.EIO:
+            with closing(file):
+                is_bad = is_unreadable(error) and _has_unreadable_header(file)
+            if is_bad:
                 text = f"{self._about(path)}: the disk cannot read its header"
                 raise Failure(Code.DISK, text, errno=errno.EIO) from None
             raise
@@ -643,8 +647,8 @@ class DataDir:
             with closing(self._env.disk.open(f"{self.path}/identity.json")) as file:
                 file.forget(0, file.size())
                 sectors.read_start(file, 0, sectors.SECTOR_BYTES)
-        except OSError:
-            return False
+        except OSError as error:
+            return is_shortage(error)
         return True
 
     def take(self, length_bytes: int, handle: int = 0) -> None:
@@ -681,14 +685,19 @@ class DataDir:
             raise Failure(Code.CHAIN_BROKEN, text, detail=self._address)
 
     def failure(self, error: OSError) -> Failure:
-        """The Failure for an OSError of this disk. The error may make the disk unhealthy."""
-        code = error.errno or errno.EIO
-        if code in _UNHEALTHY:
+        """The Failure for an OSError of this disk. The error may make the disk unhealthy.
+
+        Its errno is ENOSPC, EROFS, ENOMEM for any shortage, or else EIO.
+        """
+        cause = cause_of(error)
+        if cause in (Cause.IO_ERROR, Cause.DISK_FAILED):
             self._condemn(error)
-        if code == errno.EDQUOT:
+        if cause is Cause.NO_SPACE:
             code = errno.ENOSPC
-        if code not in (errno.ENOSPC, errno.EROFS):
-            code = errno.EIO
+        elif cause is Cause.SHORTAGE:
+            code = errno.ENOMEM
+        else:
+            code = errno.EROFS if error.errno == errno.EROFS else errno.EIO
         text = f"{self._about(self.path)}: {error.strerror or error}"
         return Failure(Code.DISK, text, errno=code, detail=self._address)
 
@@ -731,6 +740,15 @@ class DataDir:
 
 
 _OWN_NAMES = ("lock", "lost+found", "identity.json.tmp")
+
+
+def _has_unreadable_header(file: File) -> bool:
+    """False if this cannot be found out, so that the caller's own error counts."""
+    try:
+        _, bad = sectors.read_around(file, memoryview(bytearray(DATA_OFFSET)), 0)
+    except OSError:
+        return False
+    return bool(bad)
 
 
 def _check_identity(content: bytes, path: str, cluster: str, server: int) -> str:

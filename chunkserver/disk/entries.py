@@ -7,7 +7,6 @@ An entry outlives the open file, so it keeps what the header on the disk may not
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
@@ -61,12 +60,13 @@ class ReplicaEntry:
     def open(self) -> Replica:
         replica = self.directory.open(self.handle, known=self.state if self.recovered else None)
         self.contradicts_index = self.is_from_index and not self.describes(replica)
-        if self.contradicts_index and self.directory.writable:
-            try:
+        try:
+            replica.blocks.remember_damage(replica.blocks.missing())
+            if self.contradicts_index and self.directory.writable:
                 self.directory.index.erase(self.handle)
-            except OSError:
-                replica.close()
-                raise
+        except OSError:
+            replica.close()
+            raise
         return replica
 
     def remove(self) -> None:
@@ -86,8 +86,12 @@ async def together(
     def attempt(some: list[ReplicaEntry]) -> list[tuple[ReplicaEntry, T]]:
         done = []
         for entry in some:
-            with suppress(OSError, Failure):
+            try:
                 done.append((entry, work(entry)))
+            except OSError as error:  # a failed sync would not fail again
+                entry.directory.failure(error)
+            except Failure:
+                continue
         return done
 
     async def on_disk(directory: DataDir) -> None:

@@ -82,9 +82,9 @@ class IncomingReplicas:
         """
         found: list[Header] = []
         is_usable = self._directory.writable or self._directory.scan_hangs
-        if not is_usable or not self._env.disk.exists(self._path):
-            return found
         try:
+            if not is_usable or not self._env.disk.exists(self._path):
+                return found
             listed = self._env.disk.list_directory(self._path)
             names = [name for name in listed if name != INDEX_NAME]
             for name in names:

@@ -93,8 +93,7 @@ class DiskMonitor:
         clock = self._env.clock
         while directory.is_missing:
             await clock.wait(directory.taken_up, _LOOK_S)
-            is_back = await self._env.run_blocking(directory.has_identity, directory.path)
-            if is_back and await self._take_up(directory, if_empty=False):
+            if await self._is_back(directory) and await self._take_up(directory, if_empty=False):
                 log.info("%s: disk %s is there now", self._env.name, directory.path)
                 self._on_new()
         health = directory.health
@@ -104,6 +103,13 @@ class DiskMonitor:
                 await self._take_back(directory)
             is_sure = not health.needs_probes
             await clock.sleep(clock.about(self._limits.disk_probe_s) if is_sure else _LOOK_S)
+
+    async def _is_back(self, directory: DataDir) -> bool:
+        try:
+            return await self._env.run_blocking(directory.has_identity, directory.path)
+        except OSError as error:  # it stays missing, and is looked for again
+            log.debug("%s: %s: %s", self._env.name, directory.path, error)
+            return False
 
     async def _probe(self, directory: DataDir) -> bool:
         """Time one sync. Returns False if the disk has stalled meanwhile, or has failed."""

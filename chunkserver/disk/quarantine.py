@@ -21,7 +21,7 @@ import json
 import logging
 import re
 from collections.abc import Container, Iterable
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass
 
 from dfs.layout import BLOCK_BYTES
@@ -55,6 +55,7 @@ class Quarantine:
         self._env, self.path, self._limit_bytes = env, path, limit_bytes
         self._kept: dict[str, QuarantineEntry] = {}
         self._numbers = itertools.count()
+        self._has_unsynced_removals = False
 
     def load(self) -> None:
         """Create the directory if it is missing, and read what is in it."""
@@ -74,8 +75,12 @@ class Quarantine:
         return QuarantineEntry(name, int(handle, 16), WHOLE_REPLICA, int(number), self._size(name))
 
     def _size(self, name: str) -> int:
-        with closing(self._env.disk.open(f"{self.path}/{name}")) as file:
-            return file.size()
+        """0 if the file cannot be opened, which may be why it is here. It must stay listed."""
+        try:
+            with closing(self._env.disk.open(f"{self.path}/{name}")) as file:
+                return file.size()
+        except OSError:
+            return 0
 
     # -- counts
 
@@ -179,8 +184,10 @@ class Quarantine:
         gone = [kept for kept in self._all() if kept.handle in handles]
         for kept in gone:
             self._remove(kept)
-        if gone:
+        self._has_unsynced_removals |= bool(gone)
+        if self._has_unsynced_removals:
             self._env.disk.sync_directory(self.path)
+            self._has_unsynced_removals = False
 
     def clear(self) -> tuple[int, int]:
         """Delete everything, as an operator has ordered. Returns the number of files and bytes."""
@@ -193,9 +200,8 @@ class Quarantine:
         return files, size
 
     def _remove(self, kept: QuarantineEntry) -> None:
-        if self._kept.pop(kept.name, None) is None:
-            return  # another thread has removed it
-        self._env.disk.unlink(f"{self.path}/{kept.name}")
-        note = f"{self.path}/{kept.name}{NOTE_SUFFIX}"
-        if self._env.disk.exists(note):
-            self._env.disk.unlink(note)
+        """A file stays listed until it is gone, or an erasure would take it for deleted."""
+        for suffix in ("", NOTE_SUFFIX):
+            with suppress(FileNotFoundError):  # another thread may have removed it
+                self._env.disk.unlink(f"{self.path}/{kept.name}{suffix}")
+        self._kept.pop(kept.name, None)

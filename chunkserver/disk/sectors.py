@@ -1,30 +1,25 @@
 """Reads around bad sectors, and treats every failed sync as a failed disk.
 
-Reading: a disk answers EIO for a whole read if one sector is bad. The sectors around it can still
-be read, and are. Other errors are raised. Syncing: after any error the disk counts as failed.
+Reading: a disk fails a whole read if one sector is bad. The sectors around it can still be read,
+and are. A shortage, or the failure of the whole disk, is raised (`dfs.runtime._disk_errors`).
+Syncing: after any error the disk counts as failed.
 """
 
 from __future__ import annotations
 
-import errno
-
 from dfs.layout import BLOCK_BYTES
 from dfs.runtime import File
+from dfs.runtime._disk_errors import failed_sync, is_unreadable
 
 SECTOR_BYTES = 512
 
 
 def datasync(file: File) -> None:
-    """`File.datasync`. Every error becomes EIO, which makes the disk unhealthy (`datadir`).
-
-    The kernel reports the error once, and then takes the pages for clean. So the next sync would
-    succeed: see fsync(2), and "Can Applications Recover from fsync Failures?" (Rebello et al.,
-    2020).
-    """
+    """`File.datasync`. Every error becomes EIO, which makes the disk unhealthy (`datadir`)."""
     try:
         file.datasync()
     except OSError as error:
-        raise _failed_sync(error) from error
+        raise failed_sync(error) from error
 
 
 def write_out(file: File, offset: int = 0, *, wait: bool) -> None:
@@ -32,11 +27,7 @@ def write_out(file: File, offset: int = 0, *, wait: bool) -> None:
     try:
         file.write_out(offset, wait=wait)
     except OSError as error:
-        raise _failed_sync(error) from error
-
-
-def _failed_sync(error: OSError) -> OSError:
-    return OSError(errno.EIO, f"a sync failed: {error.strerror or error}")
+        raise failed_sync(error) from error
 
 
 def read_around(
@@ -59,12 +50,10 @@ def read_around(
 
 
 def read_cached(file: File, view: memoryview, offset: int) -> int | None:
-    """`File.pread_cached`. Returns None also if the disk cannot read the range."""
+    """`File.pread_cached`. Returns None after an error, too: the read that waits judges it."""
     try:
         return file.pread_cached(view, offset)
-    except OSError as error:
-        if error.errno != errno.EIO:
-            raise
+    except OSError:
         return None
 
 
@@ -87,10 +76,10 @@ def salvage(file: File, offset: int, length_bytes: int, *, uncached: bool = Fals
 
 
 def _read(file: File, view: memoryview, offset: int, uncached: bool) -> int | None:
-    """Returns the number of bytes; None after EIO."""
+    """Returns the number of bytes; None if the disk cannot read the range."""
     try:
         return file.pread_uncached(view, offset) if uncached else file.pread_into(view, offset)
     except OSError as error:
-        if error.errno != errno.EIO:
+        if not is_unreadable(error):
             raise
         return None

@@ -33,6 +33,7 @@ from chunkserver.disk._indexing import update_index
 from chunkserver.disk._isolation import Isolation
 from chunkserver.disk._read_order import ReadOrder
 from chunkserver.disk._replica_index import ReplicaIndex
+from chunkserver.disk._unreadable import note_unreadable
 from chunkserver.disk.changes import Part as Part
 from chunkserver.disk.damage import Damage, with_damage
 from chunkserver.disk.datadir import DataDir
@@ -714,7 +715,7 @@ class Store(ReplicaIndex):
             if error.code is Code.CORRUPT:
                 await self.lose(entry, error.message)
             else:
-                self._note_unreadable(entry)
+                note_unreadable(self.damage, entry)
             raise self._named(error) from None
         self._has_opened(entry, replica)
         if entry.contradicts_index:  # the caller has checked its request against the index
@@ -727,7 +728,7 @@ class Store(ReplicaIndex):
         if entry.distrusted:
             replica.distrust()
             entry.distrusted = False
-        replica.blocks.remember_damage(entry.damaged | replica.blocks.missing())
+        replica.blocks.remember_damage(entry.damaged)
         replica.blocks.doubtful |= entry.doubtful
         if replica.state > entry.state or entry.contradicts_index:
             self._queue_reports([entry.handle])  # no client may ever ask for it, as for a piece
@@ -778,13 +779,6 @@ class Store(ReplicaIndex):
         errors, replica.blocks.read_errors = replica.blocks.read_errors, 0
         if errors:
             entry.directory.count_read_errors(errors)
-
-    def _note_unreadable(self, entry: ReplicaEntry) -> None:
-        """The disk cannot read the replica's checksums, so all its blocks count as damaged."""
-        if not self.damage.blocks(entry.handle):
-            blocks = block_bits(0, max(1, block_count(entry.length_bytes)))
-            self.damage.saw(entry.handle, entry.version, blocks)
-            entry.directory.count_read_errors(1)
 
     def _named(self, error: Failure) -> Failure:
         self.meter.damaged_reads += error.code is Code.CORRUPT

@@ -147,7 +147,11 @@ class PackStorage:
 
     def _files(self, directory: str, suffix: str) -> dict[str, bytes]:
         disk, found = self._env.disk, {}
-        for name in sorted(disk.list_directory(directory)) if disk.exists(directory) else ():
+        try:
+            exists = disk.exists(directory)
+        except PermissionError:  # a server that needs none may be unable to look
+            exists = False
+        for name in sorted(disk.list_directory(directory)) if exists else ():
             if name.endswith(suffix) and name.isprintable() and not name.startswith("._"):
                 try:
                     found[name.removesuffix(suffix)] = disk.read_file(f"{directory}/{name}")

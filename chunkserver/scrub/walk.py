@@ -11,11 +11,15 @@ The position of the walk, a pause by an operator and the known damage are stored
 verifies the blocks that were damaged. Replicas made behind the position are left to the next pass.
 That begins `scrub_interval_s` after the beginning of the present one.
 
+Invariant: the walk passes a replica only when it is verified, or is known to be damaged or gone.
+After an error that proves neither, such as a lack of descriptors, it waits and tries again.
+
 Readers report data that does not match (`CheckBlocks`). These blocks are verified at once.
 """
 
 from __future__ import annotations
 
+import errno
 import logging
 from collections.abc import Callable
 from contextlib import suppress
@@ -25,6 +29,7 @@ from typing import TypeVar
 import trio
 
 from chunkserver.disk import format as layout
+from chunkserver.disk._unreadable import note_unreadable
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.disk.store import Store
@@ -32,6 +37,7 @@ from chunkserver.scrub import state as scrub_state
 from chunkserver.scrub.precheck import Precheck
 from chunkserver.scrub.state import ScrubState
 from chunkserver.scrub.throttle import Throttle, allowed_rate
+from dfs import backoff
 from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.layout import BLOCK_BYTES
@@ -45,6 +51,7 @@ T = TypeVar("T")
 _BLOCKS_PER_TURN = 16  # blocks that are verified before others get the turn
 # After so many seconds the wall clock is read again, since it may have been set.
 _LONGEST_WAIT_S = 3600.0
+_RETRY_S, _RETRY_MAX_S = 1.0, 600.0  # for a replica that could not be verified
 
 
 class Walk:
@@ -178,9 +185,9 @@ class Walk:
         ahead = self._ahead()
         log.info("%s: scrub of %s: %d replicas to verify", name, path, len(ahead))
         for handle, size in ahead:
-            if not await self._go_on():
+            found = await self._verify_with_retries(handle)
+            if found is None:
                 return
-            found = await self._verify_replica(handle)
             self._ahead_bytes -= size
             self.state.verified(handle, size, found)
             self._show()
@@ -199,15 +206,28 @@ class Walk:
         self._ahead_bytes = sum(size for _, size in ahead)
         return ahead
 
+    async def _verify_with_retries(self, handle: int) -> int | None:
+        """As `_verify_replica`. Returns None if the disk has failed first."""
+        failures = 0
+        while await self._go_on():
+            try:
+                return await self._verify_replica(handle)
+            except Failure as failure:
+                _log_unverified(handle, failure)
+            failures += 1
+            delay_s = backoff.delay_s(failures, first_s=_RETRY_S, most_s=_RETRY_MAX_S)
+            await self._env.clock.sleep(delay_s)
+        return None
+
     async def _verify_replica(self, handle: int) -> int:
-        """Verify a replica. Returns the number of newly found damaged blocks."""
-        if not self._store.has(handle):
-            return 0
+        """Verify a replica. Returns the number of newly found damaged blocks, or raises Failure."""
+        if not self._store.has(handle) or self._store.find(handle).directory is not self._directory:
+            return 0  # it is gone, or has moved
         suspects, bad_header = await self._precheck(handle)
         known = self._store.damage.blocks(handle)
         found = 0
         if suspects or known or bad_header:
-            found = await verify(self._store, handle, suspects | known, header=bad_header)
+            found = await _verify(self._store, handle, suspects | known, header=bad_header)
         version = self._store.version_of(handle)
         if known & self._store.damage.blocks(handle) and version is not None:
             self._store.damage.again(handle, version)
@@ -221,7 +241,7 @@ class Walk:
         try:
             file, precheck = await self._read(begin, DATA_OFFSET + first_bytes)
         except OSError:
-            return 0, True  # `verify` finds the reason
+            return self._all_blocks(handle), True  # `verify` finds the reason
         try:
             for offset in range(step, precheck.length_bytes, step):
                 size = min(step, precheck.length_bytes - offset)
@@ -235,6 +255,10 @@ class Walk:
         finally:
             file.close()
         return precheck.suspects, precheck.bad_header
+
+    def _all_blocks(self, handle: int) -> int:
+        length_bytes = self._store.find(handle).length_bytes if self._store.has(handle) else 0
+        return layout.block_bits(0, layout.block_count(length_bytes))
 
     async def _read(self, work: Callable[[], T], size_bytes: int) -> T:
         """Read in a thread, then pause. This is not client work, so it bypasses the disk's lane."""
@@ -311,6 +335,15 @@ async def verify(store: Store, handle: int, blocks: int, *, header: bool = False
 
     A replica that cannot be read at all counts as one. Errors are logged.
     """
+    try:
+        return await _verify(store, handle, blocks, header=header)
+    except Failure as failure:
+        _log_unverified(handle, failure)
+        return 1
+
+
+async def _verify(store: Store, handle: int, blocks: int, *, header: bool) -> int:
+    """The same. Raises Failure if it stays unknown whether the replica is sound."""
     before = store.damage.blocks(handle)
     try:
         if header:
@@ -326,6 +359,16 @@ async def verify(store: Store, handle: int, blocks: int, *, header: bool = False
     except Failure as error:
         if error.code is Code.NO_REPLICA:
             return 0  # the replica was deleted meanwhile
-        log.warning("replica %x cannot be verified: %s", handle, error.message)
+        if store.has(handle):
+            entry = store.find(handle)
+            is_unreadable = error.code is Code.DISK and error.errno == errno.EIO
+            if not (is_unreadable and entry.directory.writable):
+                raise
+            note_unreadable(store.damage, entry)
+        _log_unverified(handle, error)
         return 1
     return (store.damage.blocks(handle) & ~before).bit_count()
+
+
+def _log_unverified(handle: int, failure: Failure) -> None:
+    log.warning("replica %x cannot be verified: %s", handle, failure.message)

@@ -116,7 +116,10 @@ class Dumps:
 
     def _due_in_s(self) -> float:
         interval_s = self._limits.snapshot_interval_s
-        mine = [name for name in self._names() if name.startswith(f"{BY_CLOCK}-")]
+        try:
+            mine = [name for name in self._names() if name.startswith(f"{BY_CLOCK}-")]
+        except OSError:  # the next dump reports it
+            return interval_s * _RETRY_FRACTION
         if not mine:
             return interval_s * _FIRST_FRACTION
         age_s = (self._env.clock.wall_ns() - _time_of(mine[-1])) / 1e9

@@ -18,7 +18,7 @@ class DiskSpace:
     """The space on the leader's disk, as of now."""
 
     def __init__(self, shared: Shared) -> None:
-        self._disk, self._data_dir = shared.env.disk, shared.config.data_dir
+        self._env, self._data_dir = shared.env, shared.config.data_dir
         self._store, self._limits = shared.store, shared.limits
 
     def has_for_contents(self) -> bool:
@@ -35,5 +35,15 @@ class DiskSpace:
         return self._has(int(margin * self._limits.names_reserve_bytes))
 
     def _has(self, reserve_bytes: int) -> bool:
-        free_bytes = min(self._disk.space(self._data_dir).free_bytes, self._store.left_bytes())
+        free_bytes = min(self._free_on_disk(), self._store.left_bytes())
         return free_bytes > reserve_bytes or free_bytes + self._store.spare_bytes() > reserve_bytes
+
+    def _free_on_disk(self) -> int:
+        """A guess would either admit too much or delete history. So another master takes over."""
+        try:
+            return self._env.disk.space(self._data_dir).free_bytes
+        except OSError as error:
+            self._env.fatal(
+                f"the free space of {self._data_dir} cannot be measured: {error}; "
+                "see to its disk and start this master again"
+            )

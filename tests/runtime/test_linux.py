@@ -8,7 +8,7 @@ import re
 import signal
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
@@ -99,6 +99,42 @@ def test_a_devices_own_errors_are_bad_sectors_for_a_direct_read(code, tmp_path, 
     with closing(RealDisk().open(str(path))) as file:
         view = memoryview(bytearray(3 * BLOCK_BYTES))
         assert read_around(file, view, 0, uncached=True) == (2 * BLOCK_BYTES, [1])
+
+
+@pytest.mark.parametrize("is_sandbox", [True, False])
+def test_a_write_out_is_skipped_in_a_sandbox_but_fails_if_the_disk_refuses(
+    is_sandbox: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A device's "operation not supported" is reported once, and the next sync would succeed."""
+
+    def refuse(descriptor: int, offset: int, *, wait: bool) -> None:
+        if not is_sandbox:
+            linux.sync_file_range(descriptor, offset, wait=wait)
+        raise OSError(errno.EOPNOTSUPP, "refused")
+
+    monkeypatch.setattr("dfs.runtime.real.disk.sync_file_range", refuse)
+    outcome = nullcontext() if is_sandbox else pytest.raises(OSError, match="refused")
+    with closing(RealDisk().open(f"{tmp_path}/file", write=True, create=True)) as file, outcome:
+        file.write_out(wait=True)
+
+
+def test_a_name_that_cannot_be_looked_up_is_not_taken_for_absent(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    (tmp_path / "loop").symlink_to("loop")
+    assert not RealDisk().exists(f"{tmp_path}/none")
+    assert not RealDisk().exists(f"{tmp_path}/file/below")
+    with pytest.raises(OSError, match=os.strerror(errno.ELOOP)):
+        RealDisk().exists(f"{tmp_path}/loop")
+
+
+def test_any_failed_sync_of_a_directory_is_an_io_error(tmp_path, monkeypatch):
+    def fsync(descriptor):
+        raise OSError(errno.ENOSPC, "thin pool")
+
+    monkeypatch.setattr(os, "fsync", fsync)
+    with pytest.raises(OSError, match="a sync failed: thin pool") as caught:
+        RealDisk().sync_directory(str(tmp_path))
+    assert caught.value.errno == errno.EIO
 
 
 def test_importing_the_runtime_adds_the_calls() -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import random
 from collections.abc import Callable
 
@@ -221,5 +222,22 @@ def test_commits_from_before_a_replacement_never_come_back() -> None:
         store.write(WriteBatch({"two": {b"a": b"new"}}))
         node.world.restart("node")
         assert content(node.open())["two"] == {b"a": b"new"}
+
+    node.world.run(main)
+
+
+def test_a_log_that_cannot_be_looked_up_is_not_taken_for_empty() -> None:
+    node = Node(1)
+
+    async def main() -> None:
+        store = node.open()
+        store.write(FORMAT)
+        store.write(WriteBatch({"one": {b"key": b"acknowledged"}}))
+        node.world.crash("node")
+        node.world.disk("node").fail(PATH + SUFFIX, errno.EUCLEAN, "stat")
+        with pytest.raises(Failure, match="cannot be read"):
+            node.open()
+        node.world.disk("node").repair()
+        assert node.open().get("one", b"key") == b"acknowledged"
 
     node.world.run(main)

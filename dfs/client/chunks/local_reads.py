@@ -35,6 +35,7 @@ from dfs.messages.chunks import FindReplica, LoadBlocks, ReplicaFile
 from dfs.messages.metadata import ChunkLocation, Replica
 from dfs.rpc import Pool
 from dfs.runtime import Env, File
+from dfs.runtime._disk_errors import is_shortage
 from dfs.runtime.lock import Lock
 from dfs.upgrade import levels
 
@@ -157,6 +158,8 @@ class LocalReplicas:
             return None
         except (OSError, ValueError) as error:
             log.info("replicas of %s cannot be read directly: %s", replica.address, error)
+            if isinstance(error, OSError) and is_shortage(error):
+                return None
         self._elsewhere[replica.address] = None
         return None
 

@@ -26,6 +26,7 @@ from dfs.runtime.disk import DeviceActivity, DiskSpace, Encryption
 from dfs.runtime.linux import pread_nowait, sync_file_range, syncfs
 from dfs.runtime.network import Buffer, remaining
 from dfs.runtime.real import _devices
+from dfs.runtime.real._names import changing_directory, exists
 from dfs.runtime.real.encryption import encryption
 from dfs.runtime.real.key_value import RealKeyValue, sync_directory, verify_file
 from dfs.runtime.real.private_files import open_private
@@ -34,19 +35,6 @@ IOV_MAX = os.sysconf("SC_IOV_MAX")
 TEMPORARY_SUFFIX = ".tmp"
 _PUNCH_HOLE_KEEP_SIZE = 0x02 | 0x01
 _ZERO_RANGE = 0x10
-# What a device can answer to a read. O_DIRECT passes these on, and the page cache makes them EIO.
-_DEVICE_ERRORS = frozenset(
-    {
-        errno.ENODATA,  # a medium error: a bad sector
-        errno.EILSEQ,  # a failed integrity check
-        errno.EBADMSG,  # a wrong checksum of the file system
-        errno.EREMOTEIO,  # an error of the target
-        errno.ENOLINK,  # an error of the transport
-        errno.EBADE,  # a reservation conflict
-        errno.ETIMEDOUT,
-        errno.ETIME,
-    }
-)
 _ZEROS = bytes(1 << 16)
 # The kernel caches files in pieces of up to this size. It drops a piece only as a whole.
 _FOLIO_MAX_BYTES = 2 << 20
@@ -54,6 +42,15 @@ _BOOT_ID = "/proc/sys/kernel/random/boot_id"
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.fallocate.argtypes = [ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64]
+
+
+def _has_sync_file_range() -> bool:
+    """A sandbox refuses the call before the kernel can find fault with the descriptor."""
+    try:
+        sync_file_range(-1, 0, wait=False)
+    except OSError as error:
+        return error.errno == errno.EBADF
+    return True
 
 
 class RealFile:
@@ -98,8 +95,6 @@ class RealFile:
         try:
             return self._pread_direct(buffer, offset) if len(buffer) else 0
         except OSError as error:
-            if error.errno in _DEVICE_ERRORS:
-                raise OSError(errno.EIO, error.strerror, self._path) from error
             if error.errno != errno.EINVAL:
                 raise
         self.forget(offset, len(buffer))
@@ -154,7 +149,8 @@ class RealFile:
         try:
             sync_file_range(self._fd, offset, wait=wait)
         except OSError as error:
-            if error.errno not in (errno.ENOSYS, errno.EOPNOTSUPP, errno.EPERM):  # of sandboxes
+            is_refusal = error.errno in (errno.ENOSYS, errno.EOPNOTSUPP, errno.EPERM)
+            if not is_refusal or _has_sync_file_range():  # then the disk has said so
                 raise
 
     def truncate(self, length_bytes: int) -> None:
@@ -277,18 +273,18 @@ class RealDisk:
         if os.path.isdir(path):
             return
         self.make_directory(os.path.dirname(path))
-        try:
-            os.mkdir(path, 0o700)
-        except FileExistsError:
-            if not os.path.isdir(path):
-                raise
-        sync_directory(os.path.dirname(path))
+        with changing_directory(os.path.dirname(path)):
+            try:
+                os.mkdir(path, 0o700)
+            except FileExistsError:
+                if not os.path.isdir(path):
+                    raise
 
     def list_directory(self, path: str) -> list[str]:
         return sorted(os.listdir(path))
 
     def exists(self, path: str) -> bool:
-        return os.path.exists(path)
+        return exists(path)
 
     def sync_directory(self, path: str) -> None:
         self._slow_sync()
@@ -334,7 +330,9 @@ class RealDisk:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
             os.close(fd)
-            raise OSError(error.errno, "another process holds this lock", path) from None
+            is_held = isinstance(error, BlockingIOError)
+            why = "another process holds this lock" if is_held else error.strerror
+            raise OSError(error.errno, why, path) from None
         self._locks.append(fd)
 
     def unlock_all(self) -> None:

@@ -29,6 +29,7 @@ import lmdb.verify
 
 from dfs.errors import Code, Failure, unknown_format
 from dfs.runtime.disk import WriteBatch
+from dfs.runtime.real._names import changing_directory, exists
 from dfs.runtime.write_ahead_log import SUFFIX
 
 LOCK_SUFFIX = "-lock"  # the suffix of LMDB's file with the table of readers
@@ -57,7 +58,7 @@ class RealKeyValue:
         self._open()
 
     def _open(self) -> None:
-        fresh = not os.path.exists(self._path)
+        fresh = not exists(self._path)
         if not fresh:
             check_file(self._path)
             _check_tables(self._path, self._names)
@@ -149,7 +150,7 @@ class RealKeyValue:
             cursor.putmulti(pairs)
 
     def copy_to(self, path: str) -> None:
-        if os.path.exists(path):
+        if exists(path):
             raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), path)
         try:
             self._environment.copy(path, compact=True)
@@ -169,7 +170,7 @@ class RealKeyValue:
             sync_directory(os.path.dirname(self._path))
             self._close()
             # The old file's table of readers is not valid for the new one.
-            if os.path.exists(self._path + LOCK_SUFFIX):
+            if exists(self._path + LOCK_SUFFIX):
                 os.unlink(self._path + LOCK_SUFFIX)
             self._open()
             self._renew = True
@@ -271,7 +272,7 @@ def verify_file(path: str) -> None:
     size_bytes = os.path.getsize(path)
     if size_bytes:
         _verify(path, size_bytes)
-    elif os.path.exists(path + SUFFIX):  # the log is made only after the file's first commit
+    elif exists(path + SUFFIX):  # the log is made only after the file's first commit
         raise Failure(Code.DISK, f"the store {path} is truncated: it is empty, but has a log")
 
 
@@ -303,11 +304,8 @@ def _sync_file(path: str) -> None:
 
 def sync_directory(path: str) -> None:
     """Make the names in a directory durable."""
-    fd = os.open(path or ".", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
+    with changing_directory(path):
+        pass
 
 
 def _raise(error: lmdb.Error, path: str) -> NoReturn:

@@ -21,6 +21,7 @@ from dfs.messages.scrubbing import ScrubAction
 from tests.chunkserver.disk.stores import get, put, store_on
 from tests.conftest import ExpectedLogs
 from tests.simulation.world import World
+from tests.support.errnos import UNKNOWN_ERRNO
 
 MIB = 1 << 20
 PATH = "/a/replicas/0/{:016x}"
@@ -550,6 +551,74 @@ def test_an_unusable_state_file_costs_a_pass(expected_logs: ExpectedLogs) -> Non
         saved = scrub_state.decode(s.env.disk.read_file("/a/scrub.json"))
         assert saved.last is not None
         assert saved.last.replicas == 3
+
+    simulated(main)
+
+
+@pytest.mark.parametrize("code", [errno.ENODATA, errno.EBADMSG, errno.EPERM, UNKNOWN_ERRNO])
+def test_any_error_in_the_middle_of_a_replica_is_a_bad_block_and_the_rest_is_read(
+    code: int, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("block [25] is damaged")
+
+    async def main(s: Scrubbed) -> None:
+        await s.fill(1, 6 * BLOCK_BYTES)
+        s.media.spoil(PATH.format(0), DATA_OFFSET + 2 * BLOCK_BYTES + 512, 512, code)
+        s.media.flip_bit(PATH.format(0), DATA_OFFSET + 5 * BLOCK_BYTES, cached=False)
+        await s.pass_through()
+        assert s.store.damage.blocks(0) == 1 << 2 | 1 << 5
+        assert (s.walk.status().read_errors, s.walk.status().state) == (1, "waiting")
+        assert [due.handle for due in s.due()] == [0]
+
+    simulated(main, scrub_read_bytes=BLOCK_BYTES)
+
+
+@pytest.mark.parametrize("offset", [0, DATA_OFFSET + 2 * BLOCK_BYTES])
+def test_a_shortage_makes_the_scrub_wait_and_blames_nothing(
+    offset: int, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("Cannot allocate memory|block 3 is damaged")
+
+    async def main(s: Scrubbed) -> None:
+        await s.fill(1, 4 * BLOCK_BYTES)
+        s.media.flip_bit(PATH.format(0), DATA_OFFSET + 3 * BLOCK_BYTES, cached=False)
+        s.media.spoil(PATH.format(0), offset, 512, errno.ENOMEM)
+        with s.env.clock.move_on_after(20):
+            await s.pass_through()
+        assert (s.walk.state.last, s.due(), s.walk.status().read_errors) == (None, [], 0)
+        s.media.repair()
+        await s.pass_through()
+        assert s.store.damage.blocks(0) == 1 << 3
+
+    simulated(main, scrub_read_bytes=BLOCK_BYTES)
+
+
+def test_a_replica_that_may_not_be_opened_is_reported_as_damaged(
+    expected_logs: ExpectedLogs,
+) -> None:
+    expected_logs("Permission denied")
+
+    async def main(s: Scrubbed) -> None:
+        await s.fill(2)
+        await s.restart()
+        s.media.fail(PATH.format(1), errno.EACCES)
+        await s.pass_through()
+        assert [(due.handle, due.damaged) for due in s.due()] == [(1, True)]
+
+    simulated(main)
+
+
+def test_a_pass_is_not_complete_if_the_disk_fails_at_its_last_replica(
+    expected_logs: ExpectedLogs,
+) -> None:
+    expected_logs("No such device")
+
+    async def main(s: Scrubbed) -> None:
+        await s.fill(1)
+        s.media.spoil(PATH.format(0), DATA_OFFSET, 512, errno.ENODEV)
+        with s.env.clock.move_on_after(20):
+            await s.pass_through()
+        assert (s.walk.state.last, s.walk.status().state) == (None, "failed")
 
     simulated(main)
 

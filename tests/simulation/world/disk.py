@@ -56,11 +56,13 @@ class Media:
         self._directories: dict[str, None] = {"/": None}
         self._unsynced_names: list[_NameChange] = []
         self._errors: dict[tuple[str, str], int] = {}
+        self._calls_to_error = self._single_error = 0
         self._syncs_to_crash = 0
         self._crash_after_sync = False
         self._operations_to_crash = 0
         self._crash_loses_power = True
         self.read_delay_s = 0.0
+        self.bad_sector_error = errno.EIO
         self.spindles: dict[str, Spindle] = {}  # by prefix; other paths have no queue
         self._hanging: dict[str, trio.Event] = {}  # by prefix; set when it goes on
 
@@ -85,6 +87,14 @@ class Media:
         """Refuse `read`, `write`, `sync` or `any` on paths that begin so, with that errno."""
         self._errors[prefix, operation] = code
 
+    def fail_once(self, nth: int, code: int) -> None:
+        """Refuse the nth call from now on with that errno, whatever it is; 0 disarms."""
+        self._calls_to_error, self._single_error = nth, code
+
+    @property
+    def will_fail_once(self) -> bool:
+        return bool(self._calls_to_error)
+
     def repair(self) -> None:
         """End all errors set by `fail` and `spoil`."""
         self._errors.clear()
@@ -108,8 +118,9 @@ class Media:
         """Damage a byte on the platter, and, unless not `cached`, in the page cache as well."""
         self.inode(path).flip_bit(offset, cached=cached)
 
-    def spoil(self, path: str, offset: int, length_bytes: int) -> None:
-        """Have reads that touch the range answer EIO until it is written over: bad sectors."""
+    def spoil(self, path: str, offset: int, length_bytes: int, code: int = errno.EIO) -> None:
+        """Have reads that touch the range fail until it is written over: bad sectors."""
+        self.bad_sector_error = code
         self.inode(path).spoil(offset, length_bytes)
 
     def damage_store(self, path: str) -> None:
@@ -173,7 +184,12 @@ class Media:
         if self.spindles and (prefix := self.file_system(path)):
             env.finish_in(self.spindles[prefix].queue(requests))
 
-    def check(self, path: str, operation: str) -> None:
+    def check(self, path: str, operation: str, *, is_mapped: bool = False) -> None:
+        """`is_mapped`: the access is no system call, so `fail_once` does not count it."""
+        if self._calls_to_error and not is_mapped:
+            self._calls_to_error -= 1
+            if not self._calls_to_error:
+                raise OSError(self._single_error, os.strerror(self._single_error), path)
         for (prefix, refused), code in self._errors.items():
             if path.startswith(prefix) and refused in (operation, "any"):
                 raise OSError(code, os.strerror(code), path)
@@ -370,7 +386,8 @@ class SimFile:
     def _check_read(self, offset: int, length_bytes: int) -> None:
         self._check("read")
         if self._inode.is_spoilt(offset, length_bytes):
-            raise OSError(errno.EIO, os.strerror(errno.EIO), self._path)
+            code = self._media.bad_sector_error
+            raise OSError(code, os.strerror(code), self._path)
 
     def _check(self, operation: str, partly: Callable[[], None] | None = None) -> None:
         self._env.check_alive()
@@ -462,7 +479,9 @@ class SimDisk:
         return self._media.list_directory(self._at(path, "read"))
 
     def exists(self, path: str) -> bool:
-        return self._media.exists(self._at(path))
+        path = self._at(path)
+        self._media.check(path, "stat")
+        return self._media.exists(path)
 
     def sync_directory(self, path: str) -> None:
         path = self._at(path)

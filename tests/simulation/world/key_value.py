@@ -177,4 +177,4 @@ class SimKeyValue:
         self._env.check_alive()
         if not self._open:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF), self._path)
-        self._media.check(self._path, operation)
+        self._media.check(self._path, operation, is_mapped=operation != "write")
