@@ -259,6 +259,13 @@ static void on_write_buf(fuse_req_t request, fuse_ino_t inode, struct fuse_bufve
     theirs.write_buf(request, inode, data, offset, file);
 }
 
+static struct {
+    void *mem;
+    size_t size;
+} held; /* the request that was put back, until it is handed out */
+
+enum { REQUEST_DATA_MAX_BYTES = 1 << 20 }; /* what lanes and runs take */
+
 static void on_init(void *data, struct fuse_conn_info *info)
 {
     if (theirs.init)
@@ -267,6 +274,10 @@ static void on_init(void *data, struct fuse_conn_info *info)
     /* A request that the kernel holds back keeps pages locked of which the mount does not know. */
     info->max_background = UINT16_MAX;
     info->congestion_threshold = 9; /* the kernel's default, which limits read-ahead */
+    /* libfuse allows 256 pages in a request, however large they are, and derives that number from `max_write`.
+     * An INIT that was put back may have been answered before, and the kernel keeps the first limit. */
+    if (!held.mem && info->max_write > REQUEST_DATA_MAX_BYTES)
+        info->max_write = REQUEST_DATA_MAX_BYTES;
     connection = *info;
     agreed = info;
 }
@@ -350,10 +361,6 @@ struct fuse_session *new_session_versioned(struct fuse_args *arguments, const vo
 }
 
 static void *spare; /* memory for a request, which nobody uses just now */
-static struct {
-    void *mem;
-    size_t size;
-} held; /* the request that was put back, until it is handed out */
 
 static void keep_memory(struct fuse_buf *);
 

@@ -20,7 +20,7 @@ from contextlib import suppress
 CONNECTION = 1
 PR_SET_PDEATHSIG = 1
 REQUEST, ANSWER = struct.Struct("=4xIQ"), struct.Struct("=IiQ")  # the heads of both
-REQUEST_MAX_BYTES = 8 << 20
+REQUEST_MAX_BYTES = 2048 * os.sysconf("SC_PAGE_SIZE")  # the kernel refuses less than its largest
 INTERRUPT = 36  # the only request that does not have a new number
 NUMBER_STEP, GUESSES = 2, 1000  # guesses between two looks at the mount
 PAUSE_S = 0.05

@@ -6,11 +6,13 @@ import errno
 import json
 import logging
 import os
+import re
 import signal
 import subprocess
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -83,6 +85,18 @@ def test_a_read_that_meets_the_unmount_does_not_skip_the_final_sync(
         with refused(errno.ECONNABORTED):
             os.mkdir(place / "d")
         assert running.wait_end() == (0, "closed 1")
+
+
+def test_requests_stay_within_one_mib_where_pages_are_larger(place: Path, tmp_path: Path) -> None:
+    """The kernel gets the limit in pages. Its own are smaller, so it sends a quarter of that."""
+    source, library = Path(__file__).with_name("large_pages.c"), tmp_path / "large_pages.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
+    within = "env", f"LD_PRELOAD={os.environ.get('LD_PRELOAD', '')} {library}"
+    with mount_process(place, tmp_path / "log", within=within):
+        (place / "f").write_bytes(data := os.urandom(2 << 20))
+        assert (place / "f").read_bytes() == data
+    offsets = [int(at) for at in re.findall(r"at (\d+): written", (tmp_path / "log").read_text())]
+    assert max(end - start for start, end in pairwise([*offsets, len(data)])) <= (1 << 20) // 4
 
 
 def test_sigterm_unmounts_an_idle_mount(running: MountProcess, place: Path) -> None:
