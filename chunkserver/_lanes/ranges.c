@@ -1,5 +1,6 @@
 /* See `ranges.h`. The originals are `Blocks.read` and `chunkserver/packs/stored_ranges.py`. */
 #include "ranges.h"
+#include "nowait.h"
 
 #include <openssl/evp.h>
 #include <stddef.h>
@@ -14,7 +15,7 @@ static uint8_t *read_cached(const File *file, uint64_t start, uint64_t length, R
         return NULL;
     struct iovec into = {range->buffer + range->buffered_bytes, length};
     range->buffered_bytes += length;
-    ssize_t count = preadv2(file->descriptor, &into, 1, file->data_offset + start, RWF_NOWAIT);
+    ssize_t count = pread_nowait(file->descriptor, &into, file->data_offset + start);
     return count == (ssize_t)length ? into.iov_base : NULL;
 }
 

@@ -13,13 +13,18 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
+import platform
 import signal
+import sys
 
 RWF_NOWAIT = 0x08
 _MFD_CLOEXEC = 0x01
 _SYNC_FILE_RANGE_WRITE = 0x02
 _SYNC_FILE_RANGE_WRITE_AND_WAIT = 0x07
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434  # on all architectures but Alpha and MIPS
+# For musl, which has no function of that name. These are the numbers for 64-bit programs.
+_PREADV2_BY_MACHINE = {"x86_64": 327, "aarch64": 286, "riscv64": 286, "loongarch64": 286}
+_PREADV2 = _PREADV2_BY_MACHINE.get(platform.machine()) if sys.maxsize > 1 << 32 else None
 
 
 def add_missing_calls() -> None:
@@ -50,7 +55,10 @@ def pread_nowait(descriptor: int, buffer: memoryview, offset: int) -> int:
         return os.preadv(descriptor, [buffer], offset, RWF_NOWAIT)
     first = ctypes.c_char.from_buffer(buffer)
     vector = (ctypes.c_size_t * 2)(ctypes.addressof(first), buffer.nbytes)  # a struct iovec
-    return _call("preadv64v2", descriptor, vector, 1, ctypes.c_int64(offset), RWF_NOWAIT)
+    if _PREADV2 is None or hasattr(_libc, "preadv64v2"):
+        return _call("preadv64v2", descriptor, vector, 1, ctypes.c_int64(offset), RWF_NOWAIT)
+    arguments = _PREADV2, descriptor, ctypes.addressof(vector), 1, offset, 0, RWF_NOWAIT
+    return _call("syscall", *map(ctypes.c_long, arguments))
 
 
 def sync_file_range(descriptor: int, offset: int, *, wait: bool) -> None:

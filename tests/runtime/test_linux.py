@@ -10,6 +10,7 @@ import subprocess
 import sys
 from contextlib import closing, nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -69,6 +70,27 @@ def test_cached_reads_give_the_same_without_the_flags_of_preadv(
     request.getfixturevalue("lean_python")
     assert read_cached(path, 4) == usual
     assert usual in (b"456789", None)  # some file systems have no such reads
+
+
+def test_cached_reads_give_the_same_with_a_c_library_that_lacks_them(
+    tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (path := tmp_path / "file").write_bytes(b"0123456789")
+    usual = read_cached(path, 4)
+    request.getfixturevalue("lean_python")
+    monkeypatch.setattr(linux, "_libc", SimpleNamespace(syscall=linux._libc.syscall))
+    assert read_cached(path, 4) == usual
+
+
+def test_a_lane_reads_the_same_with_a_c_library_that_lacks_preadv2(tmp_path: Path) -> None:
+    root, program = Path(__file__).parents[2], tmp_path / "program"
+    source = root / "tests/chunkserver/lanes/old_musl.c"
+    subprocess.run(["cc", "-Wall", "-Werror", f"-I{root}", "-o", program, source], check=True)
+    (path := tmp_path / "file").write_bytes(b"012345")
+    with open(path, "rb") as file:
+        done = subprocess.run([program], stdin=file, capture_output=True, check=False)
+    expected = (0, b"2345") if read_cached(path, 2) else (errno.EOPNOTSUPP, b"")
+    assert (done.returncode, done.stdout) == expected
 
 
 def test_a_cached_read_that_ends_early_is_not_taken_for_the_end_of_the_file(
