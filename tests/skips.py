@@ -25,7 +25,7 @@ OF_THE_MACHINE = (
 )
 SET_UP_BY_HAND = ("needs (fsx|pjdfstest)", "(buildah|debootstrap|busybox) is not installed")
 INSTALLED_ONLY_FOR_ALL = (
-    "(sshd|testparm|vault) is not installed",
+    "(btrfs-progs|sshd|testparm|vault) is not installed",
     "iproute2",
     "modelled hardware needs the packages",
 )

@@ -3,7 +3,7 @@
 Two figures tell a busy disk from a broken one, and neither depends on the length of its queue:
 
     stall          for how long it has had work, and has completed nothing
-    service time   its busy time, divided by the requests that it has completed
+    service time   its busy time without discards, divided by the requests that it has completed
 
 Both come from the kernel's counters of the device, which also see the single requests of a long
 sync. Without such counters, the work of the lane and timed probes take their place. Probes also
@@ -129,4 +129,5 @@ class DiskHealth:
             self._sample_start = None
         elif now - then >= _SAMPLE_S and requests >= _SAMPLE_REQUESTS:
             self._sample_start = now, activity
-            self._of_device.add(busy_s / requests)
+            discard_s = max(0.0, activity.discard_s - before.discard_s)  # long even on sound disks
+            self._of_device.add((busy_s - discard_s) / requests)

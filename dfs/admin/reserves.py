@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from dfs.admin.chunkservers import held_on, unit_of
 from dfs.admin.formatting import counted
 from dfs.messages.cluster import ClusterStatus
+from dfs.runtime._pools import FileSystemSizes
 
 
 @dataclass(frozen=True)
@@ -79,5 +80,5 @@ def space(status: ClusterStatus) -> Space:
         held_bytes=held_on(disks),
         fits_bytes=status.fits_bytes,
         free_bytes=sum(disk.free_bytes for disk in distinct),
-        total_bytes=sum(disk.total_bytes for disk in distinct),
+        total_bytes=sum(map(FileSystemSizes(disks).total_bytes, distinct)),
     )

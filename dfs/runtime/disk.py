@@ -22,7 +22,8 @@ class DiskSpace:
     total_bytes: int
     free_bytes: int
     lacks_inodes: bool = False  # no further file can be created
-    file_system: str = ""  # "KERNEL:DEVICE", equal for all its users until a reboot; "": unknown
+    # "KERNEL:STORAGE", equal until a reboot for all who share that space; "": unknown
+    file_system: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +34,7 @@ class DeviceActivity:
     moved_bytes: int
     busy_s: float
     in_flight: int  # requests that it has now
+    discard_s: float = 0.0  # the time that its completed discards have taken, as for fstrim
 
 
 ENCRYPTED, IN_THE_CLEAR, UNKNOWN, NO_SWAP = "yes", "no", "unknown", "none"
@@ -235,7 +237,7 @@ class Disk(Protocol):
     def activity(self, file_system: str) -> DeviceActivity | None:
         """Return the counters of the device below a `DiskSpace.file_system`. Never blocks.
 
-        None if it has no single device, as with ZFS, Btrfs and tmpfs.
+        Those of a Btrfs are sums over its devices. None if there are none, as with ZFS and tmpfs.
         """
         ...
 

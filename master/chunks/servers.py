@@ -53,6 +53,7 @@ from dfs.messages.common import Done
 from dfs.rpc import Connection, Handlers, Request
 from dfs.rpc.codec import Message
 from dfs.rpc.key_report import GetKeys
+from dfs.runtime._pools import FileSystemSizes
 from dfs.upgrade.levels import Release
 from master._health.conditions import Condition
 from master.chunks import _copysets, disk_epochs, placement
@@ -320,7 +321,8 @@ class Chunkservers:
             shares = [sum(size(d) // users.get(d.file_system, 1) for d in on) for on in machines]
             return placement.capacity(shares, copies, fewest)
 
-        total = capacity(lambda disk: disk.total_bytes)
+        sizes = FileSystemSizes([disk for disks in machines for disk in disks])
+        total = capacity(sizes.total_bytes)
         free = capacity(lambda disk: disk.free_bytes)
         return max(total, free), free
 

@@ -220,6 +220,7 @@ class RealDisk:
     def __init__(self, sync_delay_s: float = 0.0) -> None:
         self._sync_delay_s = sync_delay_s
         self._locks: list[int] = []
+        self._storage = _devices.StorageNames()
 
     def boot(self) -> int:
         with open(_BOOT_ID, "rb") as file:
@@ -300,11 +301,13 @@ class RealDisk:
 
     def space(self, path: str) -> DiskSpace:
         status = os.statvfs(path)
+        device = os.stat(path).st_dev
+        storage = self._storage.name_of(path, device=device, file_system_id=status.f_fsid)
         return DiskSpace(
             total_bytes=status.f_blocks * status.f_frsize,
             free_bytes=status.f_bavail * status.f_frsize,
             lacks_inodes=status.f_files > 0 and status.f_favail == 0,
-            file_system=f"{self._kernel:x}:{os.stat(path).st_dev:x}",
+            file_system=f"{self._kernel:x}:{storage}",
         )
 
     def activity(self, file_system: str) -> DeviceActivity | None:

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
+from chunkserver.disk.datadir import DataDir
 from dfs.admin import reserves
+from dfs.messages.cluster import DiskReport
 from tests.cli.conftest import Dfs
 from tests.support.scenarios import content
 from tests.support.sim_packs import Packs, simulate
@@ -41,6 +44,26 @@ def test_the_weakest_pack_decides(tmp_path, expected_logs) -> None:
         assert reserves.survival(await p.status()).chunkservers == 1
 
     simulate(tmp_path, 4, scenario)
+
+
+def test_datasets_of_one_pool_share_its_free_space_and_add_their_data(tmp_path, monkeypatch):
+    free_bytes, held_bytes = 90 << 30, 20 << 30
+
+    def as_a_dataset(directory: DataDir) -> DiskReport:
+        sizes = {"total_bytes": free_bytes + held_bytes, "free_bytes": free_bytes}
+        return replace(report(directory), file_system="1:zfs-a", held_bytes=held_bytes, **sizes)
+
+    async def scenario(p: Packs) -> None:
+        await p.world.clock.sleep(5)
+        status = await p.status()
+        datasets = sum(len(server.disks) for server in status.servers)
+        pool_bytes, space = free_bytes + datasets * held_bytes, reserves.space(status)
+        assert (space.total_bytes, space.free_bytes) == (pool_bytes, free_bytes)
+        assert p.cluster.leadership().chunkservers.space() == (pool_bytes // 3, free_bytes // 3)
+
+    report = DataDir.report
+    monkeypatch.setattr(DataDir, "report", as_a_dataset)
+    simulate(tmp_path, 3, scenario)
 
 
 def test_a_file_system_that_servers_share_counts_once(dfs: Dfs) -> None:
