@@ -22,6 +22,7 @@ from tests.simulation.mutants.kinds import DIRECTED
 from tests.simulation.run import innermost
 from tests.simulation.taps import Taps
 from tests.support import sim_recovery
+from tests.support.errnos import UNKNOWN_ERRNO
 from tests.support.scenarios import read_file
 from tests.support.sim_disk_cache import (
     CACHE_FILE,
@@ -285,6 +286,15 @@ async def test_a_power_cut_leaves_entries_without_their_data(s: Packs) -> None:
     meter = await read_all(s, cache_dir_bytes=limit_bytes)
     assert meter.hit_bytes >= SIZE
     assert meter.errors > 0
+
+
+@scenario(NOT_ADDED)
+async def test_any_kind_of_error_is_a_miss(s: Packs) -> None:
+    await read_all(s)
+    for code in (errno.EMFILE, errno.EDQUOT, errno.ESHUTDOWN, UNKNOWN_ERRNO):
+        s.world.disk(NODE).fail(CACHE_DIR, code, "read")
+        meter = await read_all(s)
+        assert (meter.hit_bytes, meter.errors > 0) == (0, True), code
 
 
 @scenario(NOT_ADDED)

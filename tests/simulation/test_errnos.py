@@ -1,22 +1,24 @@
-"""One error at each call that a whole server makes on its disk, from its start on.
-
-The server may end with one line, but not with a traceback, and it loses nothing that was synced.
-"""
+"""Errors other than EIO on the disks of whole servers."""
 
 from __future__ import annotations
 
 import errno
 from contextlib import suppress
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
+from dfs.client import Client
 from dfs.errors import Failure
+from dfs.messages.scrubbing import ControlScrub, ScrubAction
 from tests.conftest import ExpectedLogs
 from tests.simulation.cluster import SYNC_CHUNKS, SimCluster
 from tests.simulation.world import World
+from tests.simulation.world.disk import SimDisk, SimFile
 from tests.support.errnos import UNKNOWN_ERRNO
 from tests.support.scenarios import content, read_file, write_file
+from tests.support.sim_repair import located, simulate
 from tests.support.sweeps import moments
 
 DATA = content(1, 1000)
@@ -28,7 +30,10 @@ class Cluster(SimCluster):
 
 
 def survives(directory: Path, node: str, nth: int, code: int) -> bool:
-    """Returns whether there was an nth call."""
+    """Let one call fail, counted from the server's start. Returns whether there was an nth call.
+
+    The server may end with one line, but not with a traceback, and loses nothing that was synced.
+    """
     world = World(1)
     media = world.disk(node)
 
@@ -67,3 +72,38 @@ def test_a_server_survives_an_error_at_any_one_call(
     expected_logs("master|chunkserver|dfs.client")
     calls = next(nth for nth in moments(seed) if not survives(tmp_path, node, nth, code))
     assert calls > 50
+
+
+def test_a_replica_that_the_scrub_may_not_open_is_replaced(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("chunkserver|master")
+
+    async def scenario(cluster: SimCluster, client: Client) -> None:
+        inode = await write_file(client, b"file", DATA, sync=True)
+        (chunk,) = await located(client, [inode])
+        world, node = cluster.world, "chunkserver-1"
+        await cluster.stop(node)
+        world.restart(node)
+        await world.clock.sleep(2)
+        media = world.disk(node)
+        (path,) = (path for path in media.files("/") if path.endswith(f"/{chunk.handle:016x}"))
+        forbidden, opened = media.inode(path), SimDisk.open
+
+        def open_unless_forbidden(disk: SimDisk, name: str, **options: bool) -> SimFile:
+            file = opened(disk, name, **options)
+            if file._inode is forbidden:
+                raise PermissionError(errno.EACCES, "Permission denied", name)
+            return file
+
+        with mock.patch.object(SimDisk, "open", open_unless_forbidden):
+            start = ControlScrub(ScrubAction.START)
+            await client.shared.pool.call(cluster.chunkservers[1], start, timeout_s=2.0)
+            with world.clock.fail_after(120):
+                while not any("/quarantine/" in name for name in media.files("/")):
+                    await world.clock.sleep(1)
+            assert await cluster.until_redundant(60)
+            await cluster.check_replicas(client, inode, 3)
+        assert await read_file(client, b"file") == DATA
+
+    simulate(tmp_path, 3, scenario)
