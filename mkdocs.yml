@@ -63,6 +63,7 @@ nav:
       - operate/key-management.md
       - operate/tenants.md
       - operate/volumes.md
+      - operate/usage.md
       - operate/shards.md
       - operate/moving-volumes.md
       - operate/encrypted-disks.md

@@ -12,6 +12,7 @@ from typing import Any
 
 import trio
 
+from chunkserver._disk_files import DiskListing
 from chunkserver._disk_requests import DiskRequests
 from chunkserver._lanes.engine import Engine
 from chunkserver._lanes.service import Lanes
@@ -117,6 +118,7 @@ class ChunkServer:
                 **self._orders(data_path, member, admission, pool),
                 FetchReplica: copier.handle,
                 **packs.orders(copier),
+                **DiskListing(self._env, self.store).handlers(),
             }
             server = self._env, self._endpoint, self._config, self.store, self._address
             control = ControlConnection(*server, orders, copier.busy)

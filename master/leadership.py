@@ -371,6 +371,7 @@ class Leadership:
                 nursery.start_soon(self.mirror.run)
                 nursery.start_soon(self.access.run)
                 nursery.start_soon(self.usage.job.run)
+                nursery.start_soon(self.usage.disks_job.run)
                 nursery.start_soon(self.usage.retention.job.run)
                 nursery.start_soon(self.upgrade.run)
                 nursery.start_soon(self._timekeeping.run)

@@ -736,6 +736,7 @@ class DataDir:
             pack_reserve_bytes=self.free_for(BODY) - free if is_usable else 0,
             held_bytes=self._usage.held_bytes,
             file_system=self._space.file_system,
+            is_listable=True,
         )
 
 

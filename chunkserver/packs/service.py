@@ -16,6 +16,7 @@ import trio
 from chunkserver.disk.format import pack_bitmap
 from chunkserver.disk.store import Store
 from chunkserver.packs import labels, rewriting, verifying
+from chunkserver.packs._measuring import measure_items
 from chunkserver.packs.access import BodyAccess
 from chunkserver.packs.busy import BusyChunks
 from chunkserver.packs.packing import PackJob
@@ -29,6 +30,7 @@ from dfs.chunk.checksums import checksum, piece_checksums
 from dfs.chunk.handles import CUT_GENERATION, UNPACKED_GENERATION
 from dfs.config import Chunkserver
 from dfs.errors import Code, Failure
+from dfs.messages._disk_usage import MeasureItems
 from dfs.messages.chunks import (
     ChunkData,
     DataMap,
@@ -166,6 +168,7 @@ class PackService:
             ReadContents: lambda request: labels.contents(self.access, request.message),
             CheckBody: lambda request: verifying.check_body(self.access, request.message.place),
             ReadTable: self._from_packs,
+            MeasureItems: lambda r: measure_items(self.access, self._sources()[1], r.message),
             CheckItems: lambda request: verifying.check_items(self._parts, request.message),
             CheckRecipes: lambda r: verifying.check_recipes(self._sources()[1], r.message),
         }

@@ -40,10 +40,11 @@ class Forecast(NamedTuple):
     days_left: float | None
 
 
-async def progress(client: Client, since_ns: int) -> UsageProgress:
+async def progress(client: Client, since_ns: int, *, with_disks: bool = False) -> UsageProgress:
     """Return the newest count. If it is older than that, the leader begins another."""
     await must_have_level(client, "usage reports")
-    answer: UsageProgress = await client.cluster_call(GetUsage(since_ns))
+    request = GetUsage(since_ns, disks_since_ns=since_ns if with_disks else None)
+    answer: UsageProgress = await client.cluster_call(request)
     return answer
 
 

@@ -42,6 +42,13 @@ def split_at(length_bytes: int) -> int:
     return bool(length_bytes % BLOCK_BYTES) << length_bytes // BLOCK_BYTES
 
 
+def bytes_within(blocks: int, length_bytes: int) -> int:
+    """Return how many bytes these blocks have in a chunk of that length."""
+    whole = blocks & covered(0, length_bytes)
+    last_bytes = length_bytes % BLOCK_BYTES if blocks & split_at(length_bytes) else 0
+    return whole.bit_count() * BLOCK_BYTES + last_bytes
+
+
 def runs(blocks: int) -> list[tuple[int, int]]:
     """Return the ranges of set bits."""
     found, at = list[tuple[int, int]](), 0

@@ -57,6 +57,7 @@ class DiskReport(Message, tag=140):
     held_bytes: int | None = None  # what the directory takes; None until that is counted
     file_system: str = ""  # as in `DiskSpace`
     damaged: tuple[tuple[int, bytes], ...] = ()  # some replicas, each with a bitmap of such blocks
+    is_listable: bool = False  # its server knows `dfs.messages._disk_usage`: from 0.20.0 on
 
 
 class Setup(Message, tag=453):

@@ -1,10 +1,11 @@
-"""Who fills the cluster: `dfs usage`. From level 11 on. Wire ids 1270 to 1279.
+"""Who fills the cluster: `dfs usage`. From level 11 on. Wire ids 1270 to 1275.
 
 Bytes are those of files, as `du` counts them: before replication, compression and deduplication.
 """
 
 from __future__ import annotations
 
+from dfs.messages._disk_usage import DiskUsage
 from dfs.rpc.codec import Message
 
 AGES_DAYS = (1, 7, 30, 90, 365)  # the upper ends of the age groups; the last group has none
@@ -12,9 +13,13 @@ TIER_DAYS = 30  # for which the reads of a `TierUse` are counted
 
 
 class GetUsage(Message, tag=1270):
-    """Answers `UsageProgress`. It starts a count unless one has begun at `since_ns` or later."""
+    """Answers `UsageProgress`. It starts a count unless one has begun at `since_ns` or later.
+
+    `disks_since_ns` says the same of the count of the disks. From 0.20.0 on.
+    """
 
     since_ns: int = 0
+    disks_since_ns: int | None = None
 
 
 class UsageGroup(Message, tag=1271):
@@ -71,10 +76,13 @@ class SpaceSample(Message, tag=1273):
 class UsageProgress(Message, tag=1274):
     """`count` is the newest finished one. The running one has seen `counted` of `inodes`.
 
-    `samples` are hourly, the oldest first. The last one is of now.
+    `samples` are hourly, the oldest first. The last one is of now. `disks` is the newest
+    finished count of the disks. `counted_disk_files` is None unless another one is under way.
     """
 
     count: UsageCount | None
     counted: int
     inodes: int
     samples: tuple[SpaceSample, ...]
+    disks: DiskUsage | None = None  # from 0.20.0 on
+    counted_disk_files: int | None = None

@@ -245,6 +245,10 @@ class Disk(Protocol):
         """Yield what each file below a directory takes of the disk. Errors skip files."""
         ...
 
+    def allocated_files(self, path: str) -> Iterator[tuple[str, int]]:
+        """The same, each with its path within the directory. Subdirectories take 0 bytes."""
+        ...
+
     def encryption(self, path: str) -> Encryption: ...
 
     def lock(self, path: str) -> None:

@@ -33,6 +33,7 @@ from master.shared import Shared
 from master.state import queries, space_samples, storage_classes, volumes
 from master.state.level import level_at_least
 from master.state.trash import DAY_NS
+from master.usage._disks.service import DiskCounter
 from master.usage.retention import Retained, Retention
 from master.usage.walking import walk
 
@@ -71,6 +72,8 @@ class UsageService:
         self._is_wanted = False
         self._counted = 0
         self._finished = trio.Event()
+        self._disks = DiskCounter(shared, chunkservers)
+        self.disks_job = self._disks.job
         self.retention = Retention(shared)
         self.job = LeaderJob(
             shared.env, "usage", self._work, lambda: LOOK_S, expected=(Failure, struct.error)
@@ -81,6 +84,8 @@ class UsageService:
 
     async def _get(self, request: Request) -> UsageProgress:
         message: GetUsage = request.message
+        if message.disks_since_ns is not None:
+            await self._disks.renew(message.disks_since_ns, wait_s=WAIT_S)
         if self._newest is None or self._newest.began_ns < message.since_ns:
             self._is_wanted = True
             self.job.wake()
@@ -88,7 +93,10 @@ class UsageService:
         now = self._sample()
         earlier = (one for one in space_samples.listed(self._tables) if one.at_ns < now.at_ns)
         inodes = queries.counts(self._tables).inodes
-        return UsageProgress(self._newest, self._counted, inodes, (*earlier, now))
+        answer = UsageProgress(self._newest, self._counted, inodes, (*earlier, now))
+        if message.disks_since_ns is None:
+            return answer
+        return replace(answer, disks=self._disks.newest, counted_disk_files=self._disks.progress)
 
     async def _work(self) -> None:
         if self._is_wanted:

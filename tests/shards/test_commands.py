@@ -65,7 +65,11 @@ def test_reports_and_settings(shards: Sharded, tmp_path):
     assert shards.json("stat", "/v/1/file")[0]["class"] == "archive"
     shards.run("class", "apply", "/v")
     assert shards.json("stat", "/v/1/file")[0]["packed_chunks"] == 1
-    assert shards.json("usage")["volumes"][0]["path"] == "/v/1"
+    used = shards.json("usage")
+    assert used["volumes"][0]["path"] == "/v/1"
+    live = [one["disks"]["parts"]["live"] for one in (used, *used["shards"])]
+    assert live[0] == sum(live[1:]) > 0
+    assert used["disks"]["total_bytes"] == used["shards"][0]["disks"]["total_bytes"]  # one disk
     assert [one["path"] for one in shards.json("quota", "list")] == ["/v/0", "/v/1"]
     assert json.loads(shards.run("top", "--json", "--interval", 0.2))["problems"] == {}
     status = shards.json("status")

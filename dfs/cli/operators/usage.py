@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from itertools import zip_longest
 from typing import Any
 
 import click
 from msgspec.structs import asdict
 
-from dfs.admin import usage
+from dfs.admin import _disk_usage, usage
 from dfs.cli import output
 from dfs.cli.operators.accounts import registry_of
 from dfs.cli.target import CommandSession, SilentShards, in_session, shard_filter
+from dfs.messages._disk_usage import DiskUsage
 from dfs.messages.classes import UNLIMITED
 from dfs.messages.usage import (
     AGES_DAYS,
@@ -36,8 +38,13 @@ REPORT_S = 5.0
 async def command(session: CommandSession, as_json: bool) -> int:
     """Show space by volume, owner, storage class and age, and when the disks will be full.
 
-    Sizes are those that `du` shows, before replication and compression. The columns for the trash
-    and snapshots leave out what present files share. The leader reads all inodes for this.
+    The first table divides the chunkservers' disks into live data, trash, snapshots, dead parts,
+    waiting work, overhead and the rest. Its sizes include all copies. If a new count takes longer
+    than 30 s, the last one is shown with its age.
+
+    The other sizes are those that `du` shows, before replication and compression. The columns for
+    the trash and snapshots leave out what present files share. The leader reads all inodes for
+    this.
 
     A class with --then also shows how many of its reads in the last 30 days were cold: they found a
     file that idleness had moved. A file counts once for each day on which it is used.
@@ -45,30 +52,65 @@ async def command(session: CommandSession, as_json: bool) -> int:
     clock = session.env.clock
     reported_at = clock.monotonic()
 
-    def report(progress: UsageProgress) -> None:
+    def report(text: str) -> None:
         nonlocal reported_at
         if clock.monotonic() >= reported_at + REPORT_S:
             reported_at = clock.monotonic()
-            output.remark(f"{progress.counted} of {progress.inodes} inodes are counted")
+            output.remark(text)
 
-    silent, counts, samples = SilentShards(session), {}, {}
+    def report_inodes(progress: UsageProgress) -> None:
+        report(f"{progress.counted} of {progress.inodes} inodes are counted")
+
+    def report_disks(files: int) -> None:
+        report(f"{files} files of the chunkservers are counted")
+
+    silent, counts, samples, disks = SilentShards(session), {}, {}, {}
     for shard in await session.client.clients(silent.add):
-        found = await usage.fresh(shard, report)
+        found = await usage.fresh(shard, report_inodes)
         assert found.count is not None
         counts[shard], samples[shard.shard] = found.count, found.samples
+        disks[shard.shard] = await _disk_usage.fresh(shard, found.count.began_ns, report_disks)
+    now_ns = max((one.samples[-1].at_ns for one in disks.values()), default=0)
     names = {}
     if session.client.first_client in counts:  # that shard has the accounts, and it answers
         names = {one.uid: one.name for one in await registry_of(session).accounts.all()}
     if list(counts) == [session.client.first_client] and len(session.client.shards) == 1:
         (count,), (own,) = counts.values(), samples.values()
-        lines = [usage.outlook(own), *_tables(count, names)]
-        output.result(_space(own) | _as_dict(count), lines, as_json)
+        (answer,) = disks.values()
+        lines = [usage.outlook(own), "", *_disk_lines(answer.disks, [answer], now_ns)]
+        lines += _tables(count, names)
+        found_json = _space(own) | _as_dict(count) | _disks_dict(answer.disks, now_ns)
+        output.result(found_json, lines, as_json)
     elif counts:
         count = await usage.summed(session.client, counts)
         lines = [f"shard {number}: {usage.outlook(own)}" for number, own in samples.items()]
-        lines += _tables(count, names)
-        output.result(_space_of_all(samples) | _as_dict(count), lines, as_json)
+        of_all = _disk_usage.summed({number: one.disks for number, one in disks.items()})
+        lines += ["", *_disk_lines(of_all, disks.values(), now_ns), *_tables(count, names)]
+        found_json = _space_of_all(samples) | _as_dict(count) | _disks_dict(of_all, now_ns)
+        for one in found_json["shards"]:
+            one.update(_disks_dict(disks[one["shard"]].disks, now_ns))
+        output.result(found_json, lines, as_json)
     return silent.exit_code()
+
+
+def _disk_lines(
+    disks: DiskUsage | None, answers: Iterable[UsageProgress], now_ns: int
+) -> list[str]:
+    if disks is None:
+        return list(dict.fromkeys(map(_disk_usage.why_none, answers)))
+    parts = _disk_usage.parts(disks)
+    every = [*parts, *_disk_usage.beside_parts(disks)]
+    rows = [["on the disks", "with all copies"]]
+    rows += [[one.title, output.human_bytes(one.disk_bytes)] for one in every]
+    rows.append(["total", output.human_bytes(sum(one.disk_bytes for one in every))])
+    if any(one.bucket_bytes for one in parts):
+        cells = ["in outside buckets", *(output.human_bytes(one.bucket_bytes) for one in parts)]
+        rows = [[*row, cell] for row, cell in zip_longest(rows, cells, fillvalue="")]
+    return [*output.table(rows, right=frozenset((1, 2))), *_disk_usage.remarks(disks, now_ns)]
+
+
+def _disks_dict(disks: DiskUsage | None, now_ns: int) -> dict[str, Any]:
+    return {"disks": None if disks is None else _disk_usage.as_json(disks, now_ns)}
 
 
 def _tables(count: UsageCount, names: dict[int, str]) -> list[str]:

@@ -318,11 +318,16 @@ class RealDisk:
         return self.boot()
 
     def allocated_sizes(self, path: str) -> Iterator[int]:
+        return (size_bytes for _, size_bytes in self.allocated_files(path))
+
+    def allocated_files(self, path: str) -> Iterator[tuple[str, int]]:
         for directory, _, names in os.walk(path):
-            yield 0  # so that the caller can pause among empty directories
+            within = os.path.relpath(directory, path)
+            yield within, 0  # so that the caller can pause among empty directories
             for name in names:
                 with suppress(OSError):
-                    yield 512 * os.lstat(os.path.join(directory, name)).st_blocks
+                    size_bytes = 512 * os.lstat(os.path.join(directory, name)).st_blocks
+                    yield name if within == os.curdir else f"{within}/{name}", size_bytes
 
     def encryption(self, path: str) -> Encryption:
         return encryption(path)

@@ -95,6 +95,8 @@ def test_usage_is_plotted_by_volume(tmp_path: Path) -> None:
         assert b"/&lt;acme&gt;" in page
         assert b"<rect" in page
         assert b"<polyline" in page
+        assert b"Dead parts" in page
+        assert b"The count of the disks began" in page
 
     on_site(tmp_path, work)
 

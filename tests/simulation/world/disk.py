@@ -514,6 +514,11 @@ class SimDisk:
     def allocated_sizes(self, path: str) -> Iterator[int]:
         return iter([self._media.inode(name).used_bytes for name in self._media.files(f"{path}/")])
 
+    def allocated_files(self, path: str) -> Iterator[tuple[str, int]]:
+        for name in self._media.files(f"{path}/"):
+            if self._media.exists(name):
+                yield name.removeprefix(f"{path}/"), self._media.inode(name).used_bytes
+
     def encryption(self, path: str) -> Encryption:
         return Encryption(UNKNOWN, UNKNOWN)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from dfs.admin import usage, volumes
+from dfs.admin import _disk_usage, usage, volumes
 from dfs.client import Client
 from dfs.client.shards.isolation import note_missed
 from dfs.gateway.web.admin.charts import line_chart
@@ -13,7 +13,7 @@ from dfs.gateway.web.admin.frame import Page, Values, shard_client
 from dfs.gateway.web.admin.people import team_paths
 from dfs.gateway.web.call import Call
 from dfs.gateway.web.pages import size_text
-from dfs.messages.usage import UsageCount, UsageGroup
+from dfs.messages.usage import UsageCount, UsageGroup, UsageProgress
 
 FRESH_NS = 900 * 10**9  # an older count is shown while the leader makes the next one
 BARS_MAX = 10
@@ -59,6 +59,20 @@ def _plots(count: UsageCount, names: dict[int, str], teams: dict[int, str]) -> l
     return [plot for plot in plots if plot.bars]
 
 
+def _disks(found: UsageProgress) -> Values:
+    """Return the table of what the disks are used for."""
+    if found.disks is None:
+        return {"parts": [], "remarks": [_disk_usage.why_none(found)]}
+    parts = _disk_usage.parts(found.disks)
+    return {
+        "parts": parts,
+        "held_bytes": sum(one.disk_bytes for one in parts),
+        "bucket_bytes": sum(one.bucket_bytes for one in parts),
+        "beside": _disk_usage.beside_parts(found.disks),
+        "remarks": _disk_usage.remarks(found.disks, now_ns=found.samples[-1].at_ns),
+    }
+
+
 async def _owners(call: Call) -> dict[int, str]:
     names = {}
     for account in await call.parts.accounts.all():
@@ -82,13 +96,15 @@ async def _with_paths(call: Call, shard: Client, count: UsageCount) -> UsageCoun
 async def _usage(call: Call) -> Values:
     client = await shard_client(call)
     since_ns = client.now_ns() - FRESH_NS
-    found = await usage.progress(client, since_ns)
+    found = await usage.progress(client, since_ns, with_disks=True)
     used = [(sample.at_ns // 10**9, sample.used_bytes) for sample in found.samples]
     blocked = (one for one in await volumes.listed(call.parts.client, note_missed) if one.blocked)
     count = found.count and await _with_paths(call, client, found.count)
+    is_old = found.count is None or found.count.began_ns < since_ns
     return {
         "progress": found,
-        "is_counting": found.count is None or found.count.began_ns < since_ns,
+        "is_counting": is_old or found.counted_disk_files is not None,
+        "disks": _disks(found),
         "outlook": usage.outlook(found.samples, size_text),
         "chart": line_chart(
             "The disks as in df, including what other programs store there",
