@@ -23,7 +23,7 @@ diskCache:
 
 masters:
   ids: [1, 2, 3] # by pod. A master that has lost its disk needs a new id.
-  size: 20Gi # counts at the installation only, as for chunkservers
+  size: 60Gi # see docs/operate/sizing.md; counts at the installation only, as for chunkservers
   storageClass: "" # of its disk, which should be local; by default the default class
   config: "" # more lines for master.toml
   resources: {requests: {cpu: 250m, memory: 512Mi}}
@@ -32,7 +32,7 @@ masters:
 
 chunkservers:
   replicas: 3
-  size: 100Gi
+  size: 100Gi # for the files, the trash and the snapshots
   storageClass: ""
   zoneLabel: topology.kubernetes.io/zone # of nodes
   config: "" # more lines for chunkserver.toml
