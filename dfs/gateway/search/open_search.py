@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import logging
 from collections.abc import Iterator, Sequence
+from itertools import batched
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -20,6 +21,7 @@ log = logging.getLogger(__name__)
 INDEX, PAGE, TIMEOUT_S, ANSWER_MAX_BYTES = "dfs", 5000, 60.0, 256 << 20
 BULK_MAX_BYTES = 5 << 20  # small instances of Amazon's service take 10 MiB
 TOO_LARGE = 413
+_CHOICES_MAX = 400  # in one query, which may have 1,024 clauses; a choice takes up to two
 Json = dict[str, Any]
 
 _TOKENS = {"type": "text", "analyzer": "whitespace", "norms": False}
@@ -159,20 +161,27 @@ class OpenSearch:
         return bool(self._ask("GET", "/_stats/merge")["_all"]["total"]["merges"]["current"])
 
     def search(self, query: Query) -> list[tuple[int, str]]:
-        choices = [_all([{"terms": {"labels": labels}} for labels in one]) for one in query.choices]
-        parts: list[Json] = [{"bool": {"should": choices, "minimum_should_match": 1}}]
-        parts += (_term(query.field, term) for term in query.terms)
+        parts = [_term(query.field, term) for term in query.terms]
         parts += ({"term": {"labels": label}} for label in query.labels)
         if query.since_ns is not None:
             parts.append({"range": {"mtime_ns": {"gte": query.since_ns}}})
         for field, least, most in query.ranges:
             parts.append({"range": {field: {"gte": least, "lte": most}}})
-        paging = {
-            "from": query.offset,
-            "size": query.limit,
-            "sort": ["inode"] if query.by_inode else [{"mtime_ns": "desc"}, "inode"],
-        }
-        return self._found(_all(parts), paging)
+        order = ["inode"] if query.by_inode else [{"mtime_ns": "desc"}, "inode"]
+        batches = batched(query.choices, _CHOICES_MAX, strict=False)
+        queries = [_all([_one_of(choices), *parts]) for choices in batches]
+        if len(queries) == 1:
+            paging = {"from": query.offset, "size": query.limit, "sort": order}
+            return self._found(queries[0], paging)
+        # Each query may have any hit up to the end of the page.
+        end = query.offset + query.limit
+        best: list[Json] = []
+        for one in queries:
+            by_id = {
+                hit["_id"]: hit for hit in best + self._hits(one, {"size": end, "sort": order})
+            }
+            best = sorted(by_id.values(), key=_rank)[:end]
+        return list(map(_stored, best[query.offset :]))
 
     def each(self, label: str) -> Iterator[tuple[int, str]]:
         query, paging = {"term": {"labels": label}}, {"size": PAGE, "sort": ["inode"]}
@@ -184,9 +193,27 @@ class OpenSearch:
         return int(self._ask("GET", "/_count")["count"])
 
     def _found(self, query: Json, paging: Json) -> list[tuple[int, str]]:
+        return list(map(_stored, self._hits(query, paging)))
+
+    def _hits(self, query: Json, paging: Json) -> list[Json]:
         request = {"query": query, "track_total_hits": False, "_source": ["stored"]}
-        answer = self._ask("POST", "/_search", request | paging)
-        return [(int(one["_id"]), one["_source"]["stored"]) for one in answer["hits"]["hits"]]
+        hits: list[Json] = self._ask("POST", "/_search", request | paging)["hits"]["hits"]
+        return hits
+
+
+def _stored(hit: Json) -> tuple[int, str]:
+    return int(hit["_id"]), hit["_source"]["stored"]
+
+
+def _rank(hit: Json) -> tuple[int, ...]:
+    """Return the key by which OpenSearch has sorted: any time, the newest first, and the inode."""
+    *times_ns, inode = hit["sort"]
+    return *(-one for one in times_ns), inode
+
+
+def _one_of(choices: Sequence[Sequence[Sequence[str]]]) -> Json:
+    either = [_all([{"terms": {"labels": labels}} for labels in one]) for one in choices]
+    return {"bool": {"should": either, "minimum_should_match": 1}}
 
 
 def _bulk_lines(action: int | Document) -> bytes:

@@ -132,10 +132,14 @@ class Service:
         for reach in asked.reaches:
             labels = places.setdefault(reach.caller, [])
             labels += (f"i{reach.top}", *self.indexer.folders.listable(reach.top, reach.caller))
-        choices = [
-            [labels, reader_labels(caller)] if must_read and caller.uid else [labels]
-            for caller, labels in places.items()
-        ]
+        choices, unconditional = list[list[list[str]]](), list[str]()
+        for caller, labels in places.items():
+            if must_read and caller.uid:
+                choices.append([labels, reader_labels(caller)])
+            else:
+                unconditional += labels
+        if unconditional:
+            choices.append([unconditional])
         labels = [f"k{asked.kind}"] * bool(asked.kind) + [f"o{asked.uid}"] * (asked.uid is not None)
         field, terms = ("text", words.text_terms) if in_text else ("name", words.name_terms)
         offset = max(0, asked.offset)

@@ -21,6 +21,7 @@ from dfs.gateway.search._tags import IGNORE, labels_of
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Document, Engine, Query, Range
 from dfs.gateway.search.open_search import OpenSearch
+from dfs.gateway.search.words import Term
 from dfs.http import json_client
 from dfs.messages.common import ROOT
 from dfs.messages.operations import (
@@ -422,3 +423,24 @@ def test_an_old_index_of_opensearch_is_begun_anew(opensearch: str) -> None:
         assert json_client.ask("PUT", url + path, body, headers, timeout_s=60)[0] < 300
     engine = OpenSearch(url)
     assert (engine.count(), engine.open(), engine.count()) == (1, "", 0)
+
+
+def test_an_engine_searches_the_shares_of_many_givers(engine: Engine) -> None:
+    """Each giver is a choice: some folders, and the labels of what that giver may read."""
+    givers = range(1, 1201)
+    engine.open()
+    readable = [Document(n, "", f"p{n} u{n}", text="word", mtime_ns=n % 7) for n in givers]
+    of_others = [Document(5000 + n, "", f"p{n} u{n + 1}", text="word") for n in givers]
+    of_two = Document(9000, "", "p1 u1 p1200 u1200", text="word", mtime_ns=9)
+    engine.change([], [], [*readable, *of_others, of_two])
+    choices = [[[f"i{n}", f"p{n}"], ["a", f"u{n}", f"g{n}"]] for n in givers]
+    query = Query("text", [Term(("word",))], [], choices, None, 0, 500)
+
+    def all_pages(query: Query) -> list[int]:
+        pages = (engine.search(query._replace(offset=offset)) for offset in (0, 500, 1000))
+        return [inode for page in pages for inode, _ in page]
+
+    assert all_pages(query._replace(by_inode=True)) == [*givers, 9000]
+    first, *others = all_pages(query)
+    assert (first, sorted(others)) == (9000, list(givers))
+    assert [n % 7 for n in others] == sorted((n % 7 for n in givers), reverse=True)
