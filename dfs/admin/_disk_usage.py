@@ -63,8 +63,17 @@ def why_none(progress: UsageProgress) -> str:
 
 
 def distinct(file_systems: Iterable[FileSystemUse]) -> list[FileSystemUse]:
-    """Return each once, though several data directories may be on it. The last measure counts."""
-    return list({one.name or at: one for at, one in enumerate(file_systems)}.values())
+    """Return each once, though several data directories may be on it. The last measure counts.
+
+    Its size is at least that of its files and its free space. A ZFS dataset reports less, since it
+    leaves out the other datasets of its pool. Files may also have been deleted during the count.
+    """
+    found: dict[object, FileSystemUse] = {}
+    for at, one in enumerate(file_systems):
+        held_bytes = one.held_bytes + (found[one.name].held_bytes if one.name in found else 0)
+        total_bytes = max(one.total_bytes, held_bytes + one.free_bytes + one.reserve_bytes)
+        found[one.name or at] = replace(one, total_bytes=total_bytes, held_bytes=held_bytes)
+    return list(found.values())
 
 
 def merged(file_systems: Sequence[FileSystemUse]) -> FileSystemUse:
@@ -73,6 +82,7 @@ def merged(file_systems: Sequence[FileSystemUse]) -> FileSystemUse:
         total_bytes=sum(one.total_bytes for one in file_systems),
         free_bytes=sum(one.free_bytes for one in file_systems),
         reserve_bytes=sum(one.reserve_bytes for one in file_systems),
+        held_bytes=sum(one.held_bytes for one in file_systems),
     )
 
 
@@ -115,20 +125,13 @@ def parts(usage: DiskUsage) -> list[Line]:
 
 
 def beside_parts(usage: DiskUsage) -> list[Line]:
-    """Return the rest of the disks.
-
-    The free space is measured after the files. If some were deleted in between, or the file system
-    shares blocks between them, they take more than is used. That is subtracted from the free space.
-    """
+    """Return the rest of the disks."""
     space = merged(usage.file_systems)
-    left_bytes = max(0, space.total_bytes - sum(one.disk_bytes for one in usage.amounts))
-    reserve_bytes = min(space.reserve_bytes, left_bytes)
-    free_bytes = min(space.free_bytes, left_bytes - reserve_bytes)
-    other_bytes = left_bytes - reserve_bytes - free_bytes
+    other_bytes = space.total_bytes - space.held_bytes - space.reserve_bytes - space.free_bytes
     return [
         Line("other", "not of dfs", "other programs, and the file systems themselves", other_bytes),
-        Line("reserve", "reserve", "free, but not for new files", reserve_bytes),
-        Line("free", "free", "", free_bytes),
+        Line("reserve", "reserve", "free, but not for new files", space.reserve_bytes),
+        Line("free", "free", "", space.free_bytes),
     ]
 
 

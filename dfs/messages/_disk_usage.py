@@ -41,6 +41,7 @@ class FileSystemUse(Message, tag=1277):
     total_bytes: int
     free_bytes: int
     reserve_bytes: int
+    held_bytes: int = 0  # of the listed files; the leader fills it in
 
 
 class DiskUsage(Message, tag=1278):

@@ -1,14 +1,17 @@
 """What administrators learn about volumes: usage, the audit trail, and fsck."""
 
+import pytest
+
 from dfs.admin import top, usage
 from dfs.chunk.checksums import piece_checksums
 from dfs.client.restore import Restore
+from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES, ROOT_INODE
 from dfs.messages import operations as ops
 from dfs.messages.audit import AuditSettings
 from dfs.messages.chunks import WriteChunk
 from dfs.messages.common import ROOT
-from dfs.messages.usage import SpaceSample
+from dfs.messages.usage import GetUsage, SpaceSample
 from dfs.messages.volumes import SetVolume, VolumeStep
 from dfs.namespace.records import key
 from master.check.findings import Found
@@ -24,7 +27,7 @@ from master.tables import SETTINGS
 from tests.master.state.machine_driver import Driver
 from tests.support.sim_snapshots import take
 from tests.support.sim_trash import ALICE
-from tests.volumes.rig import Rig, case, discard, put
+from tests.volumes.rig import Rig, case, discard, outcome, put
 
 BLOCKS = bytes(range(256)) * (BLOCK_BYTES // 256) * 8
 
@@ -52,6 +55,15 @@ async def test_usage_counts_what_only_history_holds_once(rig: Rig):
     assert list(map(usage.class_label, count.classes)) == ["standard"]
     await rig.clock.sleep(1)
     assert len(space_samples.listed(rig.tables)) == 1
+
+
+@case()
+async def test_a_credential_of_a_volume_gets_no_usage(rig: Rig):
+    client = await rig.honest()
+    request = GetUsage(0, disks_since_ns=0)
+    assert await outcome(rig.client.cluster_call(request)) == "ok"
+    with pytest.raises(Failure, match="credential"):
+        await client.cluster_call(request)
 
 
 def test_the_forecast_follows_the_last_two_weeks():

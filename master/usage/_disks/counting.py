@@ -12,6 +12,7 @@ from functools import partial
 from typing import NamedTuple
 
 import trio
+from msgspec.structs import replace
 
 from dfs._parallel import for_each
 from dfs.admin._disk_usage import distinct, merged
@@ -110,11 +111,12 @@ class Count:
         server, disk = place
         found = Counter[Kind]()
         try:
-            self._file_systems.append(await self._list(server, disk.path, found))
+            file_system = await self._list(server, disk.path, found)
         except Failure as failure:
             self._uncounted.append(f"{disk.path} of chunkserver {server}: {failure.message}")
         else:
             self._on_disks.update(found)
+            self._file_systems.append(replace(file_system, held_bytes=found.total()))
 
     async def _list(self, server: int, disk: str, found: Counter[Kind]) -> FileSystemUse:
         pages = 0

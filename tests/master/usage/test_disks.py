@@ -300,12 +300,19 @@ def test_older_clients_start_no_count_and_older_leaders_are_understood(tmp_path)
 def test_shards_add_up_and_a_file_system_of_several_counts_once(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await p.write(b"file", content(1, BLOCK), sync=True)
-        shared, own = FileSystemUse("shared", 1 << 30, 1 << 29, 0), FileSystemUse("", 1 << 20, 0, 0)
-        one = msgspec.structs.replace(await counted(p.client), file_systems=(shared, own))
-        found = _disk_usage.as_json(_disk_usage.summed({0: one, 1: one, 2: None}), 0)
-        assert found["parts"] == {name: 2 * size for name, size in parts_of(one).items()}
-        assert found["total_bytes"] == (1 << 30) + (2 << 20)
-        assert found["held_bytes"] + found["other_bytes"] == (1 << 29) + (2 << 20)
+        usage = await counted(p.client)
+        held_bytes, free_bytes = sum(parts_of(usage).values()), 1 << 30
+
+        def sum_on(name: str, total_bytes: int) -> dict:
+            file_system = FileSystemUse(name, total_bytes, free_bytes, 0, held_bytes)
+            one = msgspec.structs.replace(usage, file_systems=(file_system,))
+            return _disk_usage.as_json(_disk_usage.summed({0: one, 1: one, 2: None}), 0)
+
+        assert sum_on("", 2 * free_bytes)["total_bytes"] == 4 * free_bytes
+        assert sum_on("shared", 2 * free_bytes)["other_bytes"] == free_bytes - 2 * held_bytes
+        found = sum_on("zfs-pool", free_bytes + held_bytes)  # each dataset knows only its own data
+        assert (found["total_bytes"], found["other_bytes"]) == (free_bytes + 2 * held_bytes, 0)
+        assert found["parts"] == {name: 2 * size for name, size in parts_of(usage).items()}
         assert found["uncounted"] == ["shard 2: its disks are not counted"]
 
     simulate(tmp_path, 3, scenario)
