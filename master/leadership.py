@@ -246,7 +246,7 @@ class Leadership:
         self.maintenance.durability.coded_packs = packs.upkeep.coded_packs
         packs.on_defined = self.idleness.read_classes
         packs.erasure.freeze = self.snapshots.freeze
-        packs.until_reaped = self.reaper.until_reaped
+        packs.until_reaped = limits.until_reaped = self.reaper.until_reaped
         self.snapshots.on_frozen = self._note_snapshot
         packs.upkeep.lacks_space, packs.upkeep.on_freed = limits.lacks_space, limits.note_emptied
         limits.freeable_bytes = packs.upkeep.freeable_bytes

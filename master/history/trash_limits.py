@@ -1,17 +1,20 @@
-"""Purges lost names when they expire, and earlier if the trash is too large or space runs out.
+"""Purges lost names when they expire, and evicts history if it is too large or space is low.
 
     too many names                   any names go
     too many bytes of small files    small files go
-    the masters' disks are full      any names go, twice as many at each look
-    the chunkservers are nearly full files go whose chunks nothing else refers to
+    the masters' disks are low       any names go, twice as many at each look; and snapshots
+    the chunkservers are low         files go whose chunks nothing else refers to; and snapshots
 
-Each time those go first that would have ended next, of the user who has most. Every such eviction
-is logged, and recorded for `dfs status`. If the trash cannot free enough, old scheduled snapshots
-go (`master.history.snapshots.retention`). While either can free space, a full cluster is only busy:
-clients are asked to wait (OVERLOADED) and get no ENOSPC. Dead items of packs count as free space,
-since compaction frees it without removing anything.
+This is the one policy for low space. It begins at a low watermark, before any writer has to wait,
+and evicts up to a high one. The oldest history goes first: what was lost before the oldest snapshot
+that may be evicted (`master.history.snapshots.retention`), then that snapshot, and so on. So a
+removed file that snapshots have, too, goes right after the last of them. Space that is on its way
+counts as free: evicted chunks until they are deleted, and dead items of packs.
 
-The credentials of a volume count as one user, whose newest records go first.
+Among names, those go first that would have ended next, of the user who has most. The credentials of
+a volume count as one user, whose newest records go first. Every eviction is logged, and recorded
+for `dfs status`. While history can free space, a full cluster is only busy: clients are asked to
+wait (OVERLOADED) and get no ENOSPC. Only for such a writer do a mirror's marks go (`shortage`).
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ import heapq
 import logging
 import math
 import struct
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from itertools import islice
@@ -56,13 +59,15 @@ log = logging.getLogger(__name__)
 
 NAMES_MAX = 1_000_000
 CONTENTS_MOST = 0.25  # share of `contents_bytes` that the trash may have
-FREE_LEAST = 0.1  # share of the cluster's capacity; with less free space the trash is evicted
-FREED_LEAST = 0.01  # share of it that is freed at least for a writer who waits
+FREE_LEAST = 0.1  # the low watermark: this share of the cluster's capacity is free
+FREED_LEAST = 0.01  # the high watermark is so much above it; volumes are blocked up to there
+_MASTERS_MARGIN = 1.05  # the masters' watermark, as a factor of the reserve at which writers wait
 AT_ONCE = 256  # names that are purged together
 EXTENTS_SEEN = 64  # of a longer file, these stand for all
 LOOK_S = 5.0
 SHORT_S = 60.0  # seconds for which space has to be low, unless a writer waits
 DELETED_S = 15.0  # until deleted replicas show as free space, after their grace
+_REPORTED_BEATS = 2  # heartbeats until a server has reported the space of deleted replicas
 
 
 class Measure(NamedTuple):
@@ -71,6 +76,13 @@ class Measure(NamedTuple):
     load: Load | None
     gain: Callable[[Lost], int]  # how much of it goes with a record; 0: the record stays
     reason: Eviction = Eviction.TOO_MANY_NAMES
+
+
+class _Pending(NamedTuple):
+    """The estimated space of one eviction, which the chunkservers do not report as free yet."""
+
+    size_bytes: float
+    until: float
 
 
 class _Batch(NamedTuple):
@@ -90,17 +102,26 @@ class TrashLimits:
         self._limits, self._disk_space = shared.limits, DiskSpace(shared)
         self._leases, self._chunkservers = leases, chunkservers
         self._retention_ns = shared.retention_ns  # so a clock jump empties nothing
-        self._short_since = math.inf  # the chunkservers have been nearly full since then
+        self._low_since_ns = math.inf  # the chunkservers have been below the watermark since then
         self._asked_at = -math.inf  # when a writer has last found no space on them
-        self._space_until = self._names_until = -math.inf  # when all that was freed shows
-        self._freed: deque[tuple[float, int]] = deque()  # bytes, and when they show; one a look
+        self._space_until = self._names_until = -math.inf  # writers wait for space until then
+        self._pending: list[_Pending] = []
+        self._paused_until = -math.inf  # when an eviction of unknown size shows
         self._names_wanted = 0  # at the last look, to free space on the masters
-        self._rests_until = -math.inf  # a search for chunks has found too few
-        self.spent_at = -math.inf  # when the trash last could not free enough
+        self.spent_at = -math.inf  # when history last could not free enough chunks
         self._is_spent = False  # whether that still holds
+        self._are_names_spent = False  # the same for the masters' disks
         self._useless_bytes = -1  # the bytes in the trash when it last could free no chunks at all
         self.snapshots_can_free_space: Callable[[Eviction], bool] = required(lambda _: False)
         self.staying_snapshots: Callable[[], list[snapshots.Record]] = required(list)
+        self.oldest_snapshot: Callable[[Eviction], snapshots.Record | None] = required(
+            lambda _: None
+        )
+        # Returns the bytes of chunks that this frees.
+        self.evict_snapshot: Callable[[snapshots.Record, Eviction], Awaitable[int]] = required(
+            _evict_nothing
+        )
+        self.until_reaped: Callable[[], Awaitable[None]] = required(trio.lowlevel.checkpoint)
         self.freeable_bytes: Callable[[], int] = required(int)  # by the compaction of packs
         # Whether the dead bytes of packs have not been counted since that time.
         self.are_packs_uncounted: Callable[[float], bool] = required(lambda _: False)
@@ -135,24 +156,29 @@ class TrashLimits:
         return self._now() < self._names_until
 
     def shortage(self) -> Eviction | None:
-        """Return which space writers lack that the trash cannot free, if any."""
-        if self._is_spent and not self._disk_space.has_for_names():
+        """Return which space writers lack that the trash and snapshots cannot free, if any."""
+        if self._are_names_spent and not self._disk_space.has_for_names():
             return Eviction.MASTERS_FULL
         is_short = self._is_spent and self._is_asked() and not self._awaits_packs()
         return Eviction.CHUNKSERVERS_FULL if is_short else None
 
-    def low_space(self) -> Eviction | None:
-        """As `shortage`, but also before any writer lacks it: when the trash would be evicted."""
-        is_low = self._is_spent and not self._awaits_packs()
-        return self.shortage() or (Eviction.CHUNKSERVERS_FULL if is_low else None)
+    def pending_bytes(self) -> float:
+        """Return how much space of evicted chunks is still on its way."""
+        now = self._now()
+        self._pending = [one for one in self._pending if now < one.until]
+        return sum(one.size_bytes for one in self._pending)
 
     def _awaits_packs(self) -> bool:
         """Whether compaction is about to free space, or may be."""
         return bool(self.freeable_bytes()) or self.are_packs_uncounted(self._evicted_at)
 
-    def note_evicted(self) -> None:
-        """Something has gone early. Nothing else does until it is known what that has freed."""
-        self._evicted_at = self._now()
+    def note_evicted(self, size_bytes: float | None = None) -> None:
+        """Something has gone early. Without a size, nothing else does until the space shows."""
+        self._evicted_at, self._space_until = self._now(), self._shown_at()
+        if size_bytes is None:
+            self._paused_until = self._space_until
+        elif size_bytes:
+            self._pending.append(_Pending(size_bytes, self._space_until))
 
     def _now(self) -> float:
         return self._env.clock.monotonic()
@@ -229,47 +255,56 @@ class TrashLimits:
 
     async def _relieve_masters(self) -> None:
         """Purge more names at each look, since nobody knows how much space a name takes."""
-        if self._disk_space.has_for_names():
-            self._names_wanted = 0
+        if self._disk_space.has_for_names(_MASTERS_MARGIN):
+            self._names_wanted, self._are_names_spent = 0, False
             return
         is_first = not self._names_wanted
         self._names_wanted = min(2 * self._names_wanted or AT_ONCE, NAMES_MAX)
         measure = Measure(None, _as_one, Eviction.MASTERS_FULL)
-        forgotten = await self._take(measure, self._names_wanted)
+        forgotten = await self._evict_oldest(measure, self._names_wanted)
         if forgotten:
             self._names_until = self._now() + 2 * LOOK_S
-        if forgotten < self._names_wanted and not is_first:
-            self.spent_at, self._is_spent = self._now(), True
+        self._are_names_spent = forgotten < self._names_wanted and not is_first
 
     async def _relieve_chunkservers(self) -> None:
+        await self._note_deleted()
         began, need = self._now(), self._missing_bytes()
-        if need > 0 and began < self._rests_until and not self._is_asked():
-            return
-        if need > 0 and self.are_packs_uncounted(self._evicted_at):
-            return
-        self._is_spent = self._is_spent and self._names_wanted > 0
         if need <= 0:
+            self._is_spent = False
+            return
+        is_resting = began < self.spent_at + SHORT_S and not self._is_asked()
+        if is_resting or began < self._paused_until or self.are_packs_uncounted(self._evicted_at):
             return
         measure = Measure(Load.CHUNKS, self._own_bytes, Eviction.CHUNKSERVERS_FULL)
-        freed = await self._take(measure, need)
+        freed = await self._evict_oldest(measure, need)
         if not freed and self._is_last_resort():
             held = self._amounts(Load.CHUNKS).total()
             gain = partial(self._unheld_bytes, self.staying_snapshots())
             freed = await self._take(measure._replace(gain=gain), need)
             self._useless_bytes = -1 if freed else held
-        if freed:
-            self.note_evicted()
-            self._space_until = self._shown_at()
-            self._freed.append((self._space_until, freed))
-        if freed < need:
-            self.spent_at, self._is_spent = began, True
-            self._rests_until = self._now() + SHORT_S
+        self._is_spent = freed < need
+        if self._is_spent:
+            self.spent_at = self._now()
+
+    async def _evict_oldest(self, measure: Measure, need: float) -> float:
+        """Evict names and snapshots by their age until the need is met. Returns their gain."""
+        freed = 0.0
+        while freed < need:
+            snapshot = self.oldest_snapshot(measure.reason)
+            if snapshot is None:
+                return freed + await self._take(measure, need - freed)
+            gain = partial(_if_lost_before, snapshot.taken_ns, measure.gain)
+            freed += await self._take(measure._replace(gain=gain), need - freed)
+            if freed < need:
+                size_bytes = await self.evict_snapshot(snapshot, measure.reason)
+                # On the masters' disks, the next look shows what a snapshot has freed.
+                freed += size_bytes if measure.load == Load.CHUNKS else need
+        return freed
 
     def _is_last_resort(self) -> bool:
         """Whether a writer would get ENOSPC next.
 
-        Then files with shared chunks go, too: they may share them only with each other, or with
-        snapshots that can go next.
+        Then files with shared chunks go, too: they may share them only with each other.
         """
         is_coming = self.snapshots_can_free_space(Eviction.CHUNKSERVERS_FULL)
         return self._is_asked() and not is_coming and self._now() >= self._space_until
@@ -277,17 +312,24 @@ class TrashLimits:
     # -- how much space the chunkservers need
 
     def _missing_bytes(self) -> float:
-        """How much has to be freed now, beyond what is being deleted already."""
-        now, (total, free) = self._now(), self._chunkservers.space()
-        missing = FREE_LEAST * total - free
-        self._short_since = min(self._short_since, now) if missing > 0 else math.inf
-        while self._freed and self._freed[0][0] <= now:
-            self._freed.popleft()
-        if self._is_asked():
-            missing = max(missing, FREED_LEAST * total, 1)
-        elif now < self._short_since + SHORT_S or self._awaits_servers():
-            return 0
-        return missing - max(sum(freed for _, freed in self._freed), self.freeable_bytes())
+        """How much has to be freed now, beyond what is on its way."""
+        now_ns, (total, free) = self._retention_ns(), self._chunkservers.space()
+        low_bytes, high_bytes = FREE_LEAST * total, (FREE_LEAST + FREED_LEAST) * total
+        self._low_since_ns = min(self._low_since_ns, now_ns) if free < low_bytes else math.inf
+        coming = max(self.pending_bytes(), self.freeable_bytes())
+        if self._is_asked():  # the writer's disks are full, whatever the others have
+            return max(high_bytes - free, FREED_LEAST * total, 1) - coming
+        is_lasting = now_ns >= self._low_since_ns + SHORT_S * 1e9 and not self._awaits_servers()
+        return high_bytes - free - coming if is_lasting and free + coming < low_bytes else 0
+
+    async def _note_deleted(self) -> None:
+        """Once all replicas are deleted, their space must not count a second time for long."""
+        if not self.pending_bytes():
+            return
+        await self.until_reaped()
+        if not any(queries.deletions(self._tables, s.id, 1) for s in self._chunkservers.alive()):
+            shown_at = self._now() + _REPORTED_BEATS * self._limits.heartbeat_s
+            self._pending = [one._replace(until=min(one.until, shown_at)) for one in self._pending]
 
     def _is_asked(self) -> bool:
         return self._now() < self._asked_at + 2 * LOOK_S
@@ -361,6 +403,8 @@ class TrashLimits:
                 evicted[uid] += len(batch.victims)
             freed += batch.gain
             await trio.lowlevel.checkpoint()
+        if freed and measure.load == Load.CHUNKS:
+            self.note_evicted(freed)
         for uid, names in evicted.items():
             text = "%s: %d names that %s has removed left the trash early: %s"
             log.warning(
@@ -395,6 +439,15 @@ class TrashLimits:
             elif lost.volume and measure.reason is Eviction.TOO_MANY_NAMES:
                 gained += 1  # a directory goes after its names; no older record goes in its place
         return _Batch(victims, postponed, gained, last)
+
+
+def _if_lost_before(time_ns: int, gain: Callable[[Lost], int], lost: Lost) -> int:
+    """A volume's newest records go whatever their age, so that a flood displaces only itself."""
+    return gain(lost) if lost.lost_ns < time_ns or lost.volume else 0
+
+
+async def _evict_nothing(_record: snapshots.Record, _reason: Eviction) -> int:
+    return 0
 
 
 def _load_bytes(lost: Lost) -> int:

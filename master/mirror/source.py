@@ -2,8 +2,8 @@
 
 A source has the mirror's base, the next mark, and those that dumps need. It takes one only when the
 mirror asks and something has changed. After a mark the first write to a chunk copies some of it, so
-marks are further apart the more was copied since the last one. If space runs out, marks go before
-any snapshot (M7).
+marks are further apart the more was copied since the last one. Marks go for space only if a writer
+waits, and other history cannot free enough (M7).
 """
 
 from __future__ import annotations

@@ -72,11 +72,11 @@ def test_only_files_go_that_free_room_and_no_more_than_are_needed(
             await snapshots.create(client, b"mine")
             await make(client, {b"empty": 0})
             await advance_wall_time(s.clock, AGE_S)
-            await make(client, {b"old": MIB, b"other": MIB})
+            await make(client, {b"old": 2 * MIB, b"other": 2 * MIB})
             await remove(client, b"held", b"empty")
             await advance_wall_time(s.clock, 4 * AGE_S)
             await remove(client, b"old", b"other")
-            await squeeze(s, MIB // 4)
+            await squeeze(s, MIB // 8)  # and 1.6 MiB more up to the high watermark
             await s.clock.sleep(SHORT_S / 2)  # servers with room may be away for so long
             if is_one_away:
                 s.kill(s.servers[:1])

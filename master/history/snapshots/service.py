@@ -48,7 +48,7 @@ from dfs.runtime.broadcast import Broadcast
 from dfs.runtime.lock import Lock
 from master.clients.disk_space import DiskSpace
 from master.connections import required
-from master.history.snapshots import diff
+from master.history.snapshots import _holdings, diff
 from master.history.snapshots._changes import needs_snapshot
 from master.history.snapshots.retention import OCCASIONS_NS, Retention
 from master.history.snapshots.scheduling import Timetable
@@ -109,6 +109,8 @@ class SnapshotService:
         self._trash_limits, self._retention_ns = trash.limits, shared.retention_ns
         trash.limits.snapshots_can_free_space = self.can_free_space
         trash.limits.staying_snapshots = self._retention.staying
+        trash.limits.oldest_snapshot = self._retention.evictable
+        trash.limits.evict_snapshot = self._evict
         self._asked, self._to_take = trio.open_memory_channel[CreateSnapshot](JOBS_MAX)
         self._retry_at = 0.0  # monotonic
         self._alert_retry_at = 0.0
@@ -370,9 +372,26 @@ class SnapshotService:
             log.info("%s: snapshot %r is removed", *about)
         else:
             log.warning("%s: snapshot %r is removed early: %s", *about, reason.text)
-            self._trash_limits.note_evicted()
         self._changed.notify_all()
         self.on_change()
+
+    async def _evict(self, record: snapshots.Record, reason: Eviction) -> int:
+        """Remove a snapshot for lack of space. Returns the bytes of the chunks that this frees."""
+        size_bytes = await _holdings.own_bytes(self._tables, record)
+        if not self._retention.may_evict(record):  # an alert may have protected it meanwhile
+            return 0
+        await self._drop(record, reason)
+        while await self._sweep():  # only then is it known what the others hold
+            pass
+        self._trash_limits.note_evicted(size_bytes)
+        return size_bytes
+
+    async def _sweep(self) -> bool:
+        """Hand on or drop some rows of a removed snapshot. Returns whether there was one."""
+        is_deleting = next(snapshots.deleting(self._tables), 0) > 0
+        if is_deleting:
+            await commit(self._leases, SweepPast(self._limits.reap_batch))
+        return is_deleting
 
     # -- the tasks
 
@@ -468,34 +487,27 @@ class SnapshotService:
                 await commit(self._leases, DismissAlert(alert.number))
         if not snapshots.catalog(self._tables).last:
             return False
-        if next(snapshots.deleting(self._tables), 0):
-            await commit(self._leases, SweepPast(self._limits.reap_batch))
+        if await self._sweep():
             return True
         if not self.turn.locked():
             async with self.turn:
                 await self._drop_hidden()
         if (surplus := self._retention.next()) is not None:
             await self._drop(surplus)
-        elif not self._has_marks() and (evicted := self._retention.to_evict()) is not None:
-            await self._drop(*evicted)
         elif (thinned := self._retention.to_thin()) is not None:
-            await self._drop(thinned, Eviction.CHUNKSERVERS_FULL)
+            await self._evict(thinned, Eviction.CHUNKSERVERS_FULL)
         return surplus is not None
 
-    def _has_marks(self) -> bool:
-        """They go before any snapshot (`master.mirror.source`)."""
-        return bool(mirror.marks(self._tables))
-
     def note_evicted(self) -> None:
-        """Marks go for lack of space. No snapshot does until it is known what that has freed."""
+        """Marks go for lack of space. Nothing else does until it is known what that has freed."""
         self._retention.note_evicted()
-        self._trash_limits.note_evicted()
 
     def thins(self) -> bool:
         """See `Retention.thins`."""
         return self._retention.thins()
 
     def can_free_space(self, reason: Eviction) -> bool:
-        """Whether a snapshot is being removed, or can be evicted to free that kind of space."""
+        """Whether a snapshot is being removed, or a mark or snapshot can go for that space."""
         is_deleting = next(snapshots.deleting(self._tables), 0) > 0
-        return is_deleting or self._has_marks() or self._retention.evictable(reason) is not None
+        has_marks = bool(mirror.marks(self._tables))
+        return is_deleting or has_marks or self._retention.evictable(reason) is not None

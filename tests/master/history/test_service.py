@@ -16,7 +16,6 @@ from dfs.messages.cluster import GetClusterStatus
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Unlink
 from dfs.messages.snapshots import LEVEL, CreateSnapshot
-from master.history import trash_limits
 from master.history.snapshots import retention
 from master.history.snapshots.summary import summary
 from master.state import evictions
@@ -128,7 +127,6 @@ def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
     expected_logs("is yet to be resynced here")  # a write that is repeated after a full disk
     expected_logs("has no replica of chunk")  # a full disk could not create it
     monkeypatch.setattr(retention, "PROTECTED_NS", 0)
-    monkeypatch.setattr(trash_limits, "SHORT_S", 10.0)
     size = 4 * MIB
 
     async def main(s: Scene) -> None:
@@ -144,10 +142,10 @@ def test_old_snapshots_make_room_for_a_writer_and_the_newest_never_do(
             for server in s.servers:
                 room = ChunkserverLimits().reserve_bytes + 2 * size + MIB // 2
                 s.world.disk(server).capacity_bytes = room
-            await s.clock.sleep(trash_limits.SHORT_S + 10)
+            await s.clock.sleep(2)
             assert s.cluster.leadership().trash.lacks_space()
             before = (await snapshots.listed(client)).snapshots
-            assert len(before) == 5  # nobody has asked for space
+            assert len(before) == 5  # space has not been low for long, and no writer has asked
             # The reserve for packs takes a third of what one snapshot frees.
             await write_file(client, b"new", content(2, size // 2), sync=True)
             with pytest.raises(Failure) as caught:

@@ -13,6 +13,7 @@ from dfs.client.chunks.locations import ChunkLocations
 from dfs.client.chunks.preallocation import ChunkPreallocator
 from dfs.client.chunks.writer import ChunkWriter
 from dfs.client.file.data_cache import KnownFile
+from dfs.config import ChunkserverLimits
 from dfs.errors import Code, Failure
 from dfs.gateway.common import mirror as gateways
 from dfs.messages import operations as ops
@@ -24,6 +25,7 @@ from dfs.namespace import site_rows
 from dfs.namespace.records import Extent, Inode, encode_entry, key, key2
 from dfs.namespace.tables import EXTENTS, INODES
 from master.backup import dumps
+from master.history import trash_limits
 from master.history.snapshots import retention
 from master.history.snapshots.retention import Retention
 from master.mirror import dump_holds, follower, roles, source
@@ -32,6 +34,7 @@ from master.state import machine
 from master.state.commands import AdjustInode
 from master.state.mirror import landing, records
 from master.tables import CHUNKS
+from tests.master.history.expiring import next_hour
 from tests.mirror.rules.common import (
     DATA,
     codes,
@@ -112,8 +115,8 @@ async def m5_a_full_mirror_frees_no_snapshot(sites: Sites) -> None:
         await sites.until_current()
         await sites.b.take_scheduled_snapshot()
     sites.taps.replace(retention, "PROTECTED_NS", 0)
-    sites.taps.replace(Retention, "_is_due", lambda *_: True)
-    short_of_space(sites, sites.b)
+    disk_space = sites.b.cluster.leadership().trash.limits._disk_space
+    sites.taps.replace(disk_space, "has_for_names", lambda *_: False)
     await sites.clock.sleep(12)
     assert len(sites.b.snapshot_names()) == 4
 
@@ -153,6 +156,32 @@ async def m7_marks_go_when_the_source_lacks_space(sites: Sites) -> None:
     await sites.must_be_equal()
     assert sites.link_bytes - before < 20 << 10
     assert sites.a.snapshot_names() == [b"stays"]
+
+
+@rule(evict_what_marks_hold=edit(Retention.staying, " or one.number in marks", ""))
+async def m7_snapshots_go_early_and_marks_only_for_a_writer(sites: Sites) -> None:
+    await mirrored(sites)
+    async with sites.a.client(hard=True) as client:
+        fallback = (await next_hour(client)).name
+        await write(client, b"marked", DATA)
+        await sites.until_current()
+        sites.cut_link()
+        await sites.clock.sleep(2 * source.WAIT_S)  # the mirror's last request takes no mark
+        marked = (await next_hour(client)).name
+        await client.perform(ops.Unlink(1, b"marked", ROOT))
+        await write(client, b"later", DATA)
+        await next_hour(client)
+        await client.perform(ops.Unlink(1, b"later", ROOT))
+        marks = records.marks(sites.a.tables)
+        [disk] = map(sites.world.disk, sites.a.cluster.storing)
+        disk.capacity_bytes -= disk.free_bytes() - ChunkserverLimits().reserve_bytes
+        sites.taps.replace(trash_limits, "SHORT_S", 0.0)
+        await sites.clock.sleep(4 * trash_limits.LOOK_S)
+        assert sites.a.snapshot_names() == [fallback, marked]
+        assert records.marks(sites.a.tables) == marks
+        await write(client, b"new", content(2, MIB // 2))
+        assert not records.marks(sites.a.tables)
+        assert sites.a.snapshot_names() == [fallback]
 
 
 @rule(

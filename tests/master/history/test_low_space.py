@@ -1,0 +1,189 @@
+"""Trash and snapshots give way together: early, the oldest first, and no more than is needed."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from functools import partial
+
+import pytest
+
+from dfs.client import Client
+from dfs.config import Chunkserver
+from dfs.messages.common import ROOT
+from dfs.messages.operations import Rename, SetAttributes, Unlink
+from master.history.trash_limits import FREE_LEAST, LOOK_S, SHORT_S
+from master.state import _occasions, evictions, snapshots, trash
+from master.state.commands import ProtectSnapshot
+from tests.master.history.expiring import next_hour
+from tests.simulation.cluster import SimCluster
+from tests.support.scenarios import content, read_file, simulate, write_file
+from tests.support.short_waits import advance_wall_time
+from tests.support.sim_snapshots import SLOW
+from tests.support.small_clusters import SmallCluster
+
+KIB, DAY_S = 1 << 10, 86_400
+KNOBS = replace(SLOW, clock_doubt_s=0.0)
+FILE_BYTES = 256 * KIB
+EVICTED = "removed early|left the trash early"
+
+
+class OneDiskEach(SmallCluster):
+    """Its servers keep no reserve, so that the size of a disk is the usable space."""
+
+    def _chunkserver_config(self, n: int) -> Chunkserver:
+        config = super()._chunkserver_config(n)
+        limits = replace(config.limits, reserve_bytes=0)
+        return replace(config, data_dirs=config.data_dirs[:1], limits=limits)
+
+
+simulate_small = partial(simulate, chunkservers=1, masters=1, kind=OneDiskEach)
+
+
+def leave_free(cluster: SimCluster, size_bytes: int) -> None:
+    for server in cluster.storing:
+        disk = cluster.world.disk(server)
+        disk.capacity_bytes += size_bytes - disk.free_bytes()
+
+
+def lost(cluster: SimCluster) -> list[bytes]:
+    return [name for name, _, _ in trash.in_directory(cluster.leading().tables, 1)]
+
+
+def kept(cluster: SimCluster) -> list[int]:
+    return sorted(one.number for one in snapshots.up_to(cluster.leading().tables))
+
+
+# -- steady work: each step replaces the data of the step one day earlier
+
+Work = Callable[[Client, bytes, bytes], Awaitable[object]]
+
+
+async def remove_and_create(client: Client, name: bytes, data: bytes) -> None:
+    await client.perform(Unlink(client.root_inode, name, ROOT))
+    await write_file(client, name, data, sync=True)
+
+
+async def rename_over(client: Client, name: bytes, data: bytes) -> None:
+    await write_file(client, b"new", data, sync=True)
+    await client.perform(Rename(client.root_inode, b"new", client.root_inode, name, 0, ROOT))
+
+
+async def truncate_and_write(client: Client, name: bytes, data: bytes) -> None:
+    inode = (await client.lookup(client.root_inode, name)).inode
+    await client.perform(SetAttributes(inode, ROOT, size_bytes=0))
+    await write_file(client, name, data, sync=True)
+
+
+async def write_in_place(client: Client, name: bytes, data: bytes) -> None:
+    await write_file(client, name, data, sync=True)
+
+
+WORKS = (remove_and_create, rename_over, truncate_and_write, write_in_place)
+
+
+def replace_a_fifth_each_day(tmp_path, works: tuple[Work, ...], days: int, files: int, **cluster):
+    """Schedules, the trash and the storage class have their defaults."""
+
+    async def scenario(cluster: SimCluster) -> None:
+        clock, model = cluster.world.clock, {}
+        leave_free(cluster, 5 * files * FILE_BYTES)
+        async with cluster.client(hard=True) as client:
+            for step in range(days * files):
+                await advance_wall_time(clock, DAY_S / files)
+                await clock.sleep(LOOK_S)  # for the snapshots that are due
+                name, data = b"%d" % (step % files), content(step, FILE_BYTES)
+                work = works[step % len(works)] if name in model else write_in_place
+                began = clock.monotonic()
+                await work(client, name, data)
+                assert clock.monotonic() - began < 1, f"a write waits on day {step // files + 1}"
+                model[name] = data
+                await clock.sleep(LOOK_S)
+            assert {name: await read_file(client, name) for name in model} == model
+        tables, now_ns = cluster.leading().tables, clock.wall_ns()
+        assert evictions.recent(tables, now_ns)
+        assert min(one.taken_ns for one in snapshots.up_to(tables)) < now_ns - DAY_S * 10**9
+        cluster.check_invariants()
+
+    simulate_small(tmp_path, scenario, knobs=replace(KNOBS, pack_interval_s=60.0), **cluster)
+
+
+def test_no_write_waits_in_five_days_of_steady_work(tmp_path, expected_logs):
+    expected_logs(EVICTED, required=True)
+    replace_a_fifth_each_day(tmp_path, WORKS, days=5, files=6)
+
+
+@pytest.mark.long(covered_by="test_no_write_waits_in_five_days_of_steady_work")
+@pytest.mark.parametrize("work", WORKS)
+def test_no_write_waits_with_any_kind_of_work(tmp_path, expected_logs, work):
+    expected_logs(EVICTED, required=True)
+    replace_a_fifth_each_day(tmp_path, (work,), days=10, files=12)
+
+
+@pytest.mark.long(covered_by="test_no_write_waits_in_five_days_of_steady_work")
+@pytest.mark.timeout(900)
+def test_no_write_waits_in_60_days_of_steady_work(tmp_path, expected_logs):
+    expected_logs(EVICTED, required=True)
+    replace_a_fifth_each_day(tmp_path, WORKS, days=60, files=12, chunkservers=3)
+
+
+# -- the order, and the amount
+
+
+async def fill_with_history(cluster: SimCluster, client: Client, hours: int) -> list[int]:
+    """Each hourly snapshot has one file, which is removed after it. Returns their numbers."""
+    await write_file(client, b"live", content(0, 40 * FILE_BYTES), sync=True)
+    taken = [await next_hour(client)]  # the fallback
+    for hour in range(hours):
+        await write_file(client, b"%d" % hour, content(hour, FILE_BYTES), sync=True)
+        taken.append(await next_hour(client))
+        await advance_wall_time(cluster.world.clock, 30)  # younger files are not kept
+        await client.perform(Unlink(client.root_inode, b"%d" % hour, ROOT))
+    return [one.number for one in taken]
+
+
+async def lack(cluster: SimCluster, size_bytes: float) -> None:
+    """Shrink the disks until that much is missing below the low watermark, for a minute."""
+    clock = cluster.world.clock
+    [disk] = map(cluster.world.disk, cluster.storing)
+    used_bytes = disk.capacity_bytes - disk.free_bytes()
+    disk.capacity_bytes = int((used_bytes - size_bytes) / (1 - FREE_LEAST - 1 / 50))  # for packs
+    await clock.sleep(2 * LOOK_S)
+    await advance_wall_time(clock, SHORT_S)
+
+
+def test_the_oldest_go_at_once_and_what_is_being_deleted_counts_as_free(tmp_path, expected_logs):
+    expected_logs(EVICTED, required=True)
+
+    async def scenario(cluster: SimCluster) -> None:
+        clock = cluster.world.clock
+        async with cluster.client() as client:
+            fallback, *hourly = await fill_with_history(cluster, client, hours=5)
+            await write_file(client, b"recent", content(9, FILE_BYTES), sync=True)
+            await advance_wall_time(clock, 30)
+            await client.perform(Unlink(client.root_inode, b"recent", ROOT))
+            await lack(cluster, 2 * FILE_BYTES)
+            await clock.sleep(LOOK_S)
+            left = [fallback, *hourly[3:]], [b"3", b"4", b"recent"]
+            assert (kept(cluster), lost(cluster)) == left
+            assert cluster.leadership().trash.lacks_space()
+            await clock.sleep(2 * cluster.knobs.deletion_grace_s + 2 * LOOK_S)
+            assert (kept(cluster), lost(cluster)) == left
+            assert not cluster.leadership().trash.lacks_space()
+
+    simulate_small(tmp_path, scenario, knobs=replace(KNOBS, deletion_grace_s=10.0))
+
+
+def test_a_protected_snapshot_and_its_removed_files_stay(tmp_path, expected_logs):
+    expected_logs(EVICTED, required=True)
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            fallback, target, _ = await fill_with_history(cluster, client, hours=2)
+            await cluster.leadership().leases.propose(ProtectSnapshot(target, 0))
+            assert target in _occasions.protected(cluster.leading().tables, client.now_ns())
+            await lack(cluster, 4 * FILE_BYTES)
+            await cluster.world.clock.sleep(2 * LOOK_S)
+            assert (kept(cluster), lost(cluster)) == ([fallback, target], [b"0"])
+
+    simulate_small(tmp_path, scenario, knobs=KNOBS)
