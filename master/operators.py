@@ -49,6 +49,7 @@ from dfs.messages.search import SearchStatus
 from dfs.namespace import _gateway_notes
 from dfs.rpc import Handlers, Request
 from dfs.upgrade.levels import OURS
+from master.backup._space import lacking_bytes
 from master.chunks import margins, repair_plan
 from master.chunks._durability import Estimator
 from master.chunks.deletions import Deletions
@@ -238,15 +239,20 @@ class Operators:
         store, limits = self._store, self._limits
         try:
             free_bytes = self._env.disk.space(self._data_dir).free_bytes
+            dump_lacks_bytes = lacking_bytes(
+                self._env.disk,
+                self._data_dir,
+                state_bytes=store.used_bytes(),
+                reserve_bytes=limits.snapshot_reserve_bytes,
+            )
         except OSError:  # the directory is gone, or its disk fails
-            free_bytes = 0
-        dump_bytes = 2 * store.used_bytes() + limits.snapshot_reserve_bytes
+            free_bytes, dump_lacks_bytes = 0, limits.snapshot_reserve_bytes
         return MasterDisk(
             self._data_dir,
             min(free_bytes, store.left_bytes()) + store.spare_bytes(),
             limits.names_reserve_bytes,
             is_map_full=store.left_bytes() < free_bytes,
-            dump_lacks_bytes=max(0, dump_bytes - free_bytes) if limits.snapshot_interval_s else 0,
+            dump_lacks_bytes=dump_lacks_bytes if limits.snapshot_interval_s else 0,
             stalled_s=store.stalled_s(self._env),
             sync_s=store.recent_flush_s,
         )

@@ -66,6 +66,7 @@ class Store:
         self.on_flushed: Callable[[WriteBatch], None] | None = None  # while it is rewritten
         self.on_threaded_flush: Callable[[], None] = lambda: None  # when one begins
         self.replacements = 0  # how often another file has become the store
+        self.written_bytes = 0  # about how much was flushed or replaced since the start
         self.flushes = 0
         self.flush_timings = Timings()
 
@@ -223,6 +224,7 @@ class Store:
 
     def _seal(self, only: str | None = None) -> WriteBatch:
         assert not self._sealed, "one flush at a time"
+        unsealed_bytes = self._active_bytes
         if only is None or len(self._active) == 1:
             self._sealed, self._active, self._active_bytes = self._active, {}, 0
         else:
@@ -230,6 +232,7 @@ class Store:
             self._sealed = {only: changes}
             sizes = (len(key) + len(value or b"") for key, value in changes.items())
             self._active_bytes -= sum(sizes) + len(changes) * _ENTRY_OVERHEAD_BYTES
+        self.written_bytes += unsealed_bytes - self._active_bytes
         return WriteBatch(dict(self._sealed))
 
     def write_now(self, batch: WriteBatch) -> None:
@@ -261,6 +264,7 @@ class Store:
             self._active, self._active_bytes = {}, 0
             self.replacements += 1
             await env.run_blocking(partial(self._key_value.replace_with, path), "raft")
+            self.written_bytes += self.used_bytes()
             self._forget_reads()
 
     # -- rewriting (`master.store_rewriting`)

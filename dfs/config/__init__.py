@@ -218,7 +218,7 @@ class MasterLimits:
     rebalance_copies_at_once: int = 2  # replicas that rebalancing copies at a time
     drain_page: int = 1024  # replicas of a drained disk that are listed at a time
     snapshot_interval_s: float = 3600.0  # interval of the metadata dumps in snapshots/; 0: none
-    snapshots_kept: int = 24  # number of metadata dumps that are kept
+    snapshots_kept: int = 24  # for how many of these intervals metadata dumps are kept
     snapshot_reserve_bytes: int = 256 << 20  # no dump is made that would leave less free space
     # Rate at which a running master dumps uncompressed metadata. It uses about half a processor.
     dump_bytes_per_s: int = 48 << 20
@@ -247,6 +247,8 @@ class MasterLimits:
     repair_disk_bytes_per_s: int = 80 << 20
     # Percentage of disks that fail in a year, for the estimate of durability in `dfs status`.
     disk_failure_percent: float = 2.0
+    # For how long a large dump is put off at most, if little has changed; 0: not at all.
+    dump_delay_max_s: float = 43_200.0
 
 
 @dataclass(frozen=True)

@@ -77,6 +77,7 @@ _MAY_BE_ZERO = frozenset(
         "keep_entries",
         "lane_stream_bytes_per_s",
         "lanes",
+        "dump_delay_max_s",
         "local_replicas",
         "max_lanes",
         "read_ahead_bytes",

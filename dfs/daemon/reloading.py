@@ -45,6 +45,7 @@ CHANGEABLE = frozenset(
         "deletion_grace_full_s",
         "deletion_grace_s",
         "dump_bytes_per_s",
+        "dump_delay_max_s",
         "snapshots_kept",
         "max_sessions",
         "min_replicas",

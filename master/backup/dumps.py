@@ -1,6 +1,6 @@
 """Makes, verifies and sends the dumps of a running master.
 
-They are made regularly and on request.
+They are made on request, and regularly as far as the state changes (`master.backup._retention`).
 
 Every master makes dumps of its own state, so that each surviving disk has some. First the state
 file is copied. LMDB can do this during reads and writes, and the copy has the state of one applied
@@ -10,25 +10,27 @@ with its digest, and gets its name. Reading the whole state also finds damage on
 
 In DATA_DIR/snapshots/, times in UTC:
 
-    snapshot-20240131T235959.123Z.dump   made regularly; the newest `snapshots_kept` stay
+    snapshot-20240131T235959.123Z.dump   made regularly; at most `snapshots_kept` stay
     asked-20240131T235959.123Z.dump      made by `dfs meta dump`; the newest two stay, since
                                          one may still be fetched when the next is there
-    after-20240131T235959.123Z.dump      made by the leader after a snapshot of the file system;
-                                         the newest two stay
+    after-20240131T235959.123Z.dump      made by the leader after a snapshot that no schedule has
+                                         taken; two stay, but no longer than the regular ones
     copying.mdb, *.dump.new              unfinished; deleted at the next start
 
 Space: a dump is about a quarter as large as its keys and values. While it is made, there is also a
-copy of the state file. A dump is not started if it would leave less than `snapshot_reserve_bytes`
-free, which the log needs. Old dumps are deleted for that space, the oldest first. The newest always
-stays, since it is the last good one if the state turns out to be damaged.
+copy of the state file. No dump leaves less than `snapshot_reserve_bytes` free, which the log needs.
+Old dumps are deleted for that space, the oldest first, also when the state itself grows into it.
+The newest is the last good one if the state turns out to be damaged. So it goes only if its
+successor does not fit beside it, and only after the whole copy has been read.
 """
 
 from __future__ import annotations
 
 import datetime
 import logging
+import math
 from collections.abc import Callable, Container, Iterator
-from contextlib import AbstractAsyncContextManager, closing, contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 
 import trio
@@ -41,6 +43,7 @@ from dfs.namespace.records import FORMAT
 from dfs.rpc import Handlers, Reply, Request
 from dfs.runtime import Env
 from dfs.runtime.disk import Disk
+from master.backup import _retention, _space
 from master.backup import format as dump
 from master.backup.format import Header, Reader
 from master.raft import RaftNode, formats
@@ -52,14 +55,15 @@ from master.store import JOURNAL, META, Store
 
 log = logging.getLogger(__name__)
 
-DIRECTORY = "snapshots"
-SUFFIX, PARTIAL = ".dump", ".dump.new"
+DIRECTORY = _space.DIRECTORY
+SUFFIX, PARTIAL = _space.SUFFIX, ".dump.new"
 BY_CLOCK, ASKED, AFTER = "snapshot", "asked", "after"
 AFTER_APART_S = 300.0  # the least time between two dumps that follow snapshots
 COPY = "copying.mdb"
 _ASKED_KEPT = 2
 _FIRST_FRACTION = 1 / 12  # of the interval, until the first dump
-_RETRY_FRACTION = 1 / 12  # of the interval: the wait after a failed attempt
+_RETRY_FRACTION = 1 / 12  # of the interval: the wait after a failed or delayed attempt
+_RESERVE_LOOK_S = 10.0
 
 
 class Dumps:
@@ -74,6 +78,7 @@ class Dumps:
         self._asked: DumpFile | None = None  # the requested dump that is queued
         self._failed: tuple[str, Failure] | None = None  # the last dump that failed
         self._snapshot_taken = trio.Event()  # since the last dump that follows one began
+        self._written_bytes = -math.inf  # by the store, at the last regular dump of this process
         self._nursery: trio.Nursery | None = None
         self.around: Callable[[], AbstractAsyncContextManager[None]] = nullcontext  # each dump
 
@@ -90,9 +95,10 @@ class Dumps:
             interval_s = self._limits.snapshot_interval_s
             if interval_s:
                 self._nursery.start_soon(self._follow_snapshots)
+                self._nursery.start_soon(self._keep_reserve)
             while interval_s:
                 await self._env.clock.sleep(self._due_in_s())
-                if not await self._make_one(BY_CLOCK):
+                if not (self._is_earned() and await self._make_one(BY_CLOCK)):
                     await self._env.clock.sleep(interval_s * _RETRY_FRACTION)
             await trio.sleep_forever()
 
@@ -107,6 +113,17 @@ class Dumps:
             await self._make_one(AFTER)
             await self._env.clock.sleep(AFTER_APART_S)
 
+    async def _keep_reserve(self) -> None:
+        """Delete old dumps before the state lacks space, and clients have to wait."""
+        while True:
+            await self._env.clock.sleep(_RESERVE_LOOK_S)
+            needed = self._limits.snapshot_reserve_bytes
+            try:
+                if self._free_bytes() < needed:
+                    await self._env.run_blocking(partial(self._free_space, needed), "dump")
+            except OSError as error:  # the next dump reports it
+                log.info("%s: old dumps cannot be deleted: %s", self._env.name, error)
+
     def _prepare(self) -> None:
         self._env.disk.make_directory(self._directory)
         remove_store(self._env.disk, f"{self._directory}/{COPY}")
@@ -117,13 +134,27 @@ class Dumps:
     def _due_in_s(self) -> float:
         interval_s = self._limits.snapshot_interval_s
         try:
-            mine = [name for name in self._names() if name.startswith(f"{BY_CLOCK}-")]
+            mine = self._names_of(BY_CLOCK)
         except OSError:  # the next dump reports it
             return interval_s * _RETRY_FRACTION
         if not mine:
             return interval_s * _FIRST_FRACTION
-        age_s = (self._env.clock.wall_ns() - _time_of(mine[-1])) / 1e9
-        return min(max(interval_s - age_s, 1.0), interval_s)
+        return min(max(interval_s - self._age_s(mine[-1]), 1.0), interval_s)
+
+    def _is_earned(self) -> bool:
+        try:
+            mine = self._names_of(BY_CLOCK)
+            return not mine or _retention.is_earned(
+                self._limits,
+                size_bytes=self._size_of(mine[-1]),
+                age_s=self._age_s(mine[-1]),
+                written_bytes=self._store.written_bytes - self._written_bytes,
+            )
+        except OSError:  # the last dump may be of no use
+            return True
+
+    def _age_s(self, name: str) -> float:
+        return (self._env.clock.wall_ns() - _time_of(name)) / 1e9
 
     # -- handlers
 
@@ -189,9 +220,16 @@ class Dumps:
         return Reply(about, [data])
 
     def _names(self) -> list[str]:
-        disk = self._env.disk
-        found = disk.list_directory(self._directory) if disk.exists(self._directory) else []
-        return [name for name in found if name.endswith(SUFFIX)]
+        return _space.names_in(self._env.disk, self._directory)
+
+    def _names_of(self, kind: str) -> list[str]:
+        return [name for name in self._names() if name.startswith(f"{kind}-")]
+
+    def _size_of(self, name: str) -> int:
+        return _space.size_of(self._env.disk, f"{self._directory}/{name}")
+
+    def _free_bytes(self) -> int:
+        return self._env.disk.space(self._directory).free_bytes
 
     def _describe(self, name: str) -> DumpFile:
         with reading(self._env.disk, f"{self._directory}/{name}") as (reader, total_bytes):
@@ -230,10 +268,12 @@ class Dumps:
     def _remove(self, names: Container[str]) -> None:
         for name in self._names():
             if name in names:
-                self._env.disk.unlink(f"{self._directory}/{name}")
+                with suppress(FileNotFoundError):  # `_keep_reserve` was faster
+                    self._env.disk.unlink(f"{self._directory}/{name}")
         self._env.disk.sync_directory(self._directory)
 
     async def _make_this(self, name: str, kind: str) -> bool:
+        written_bytes = self._store.written_bytes
         try:
             async with self.around():
                 await self._make(name)
@@ -244,20 +284,26 @@ class Dumps:
             await self._env.run_blocking(partial(self._remove_unfinished, name), "dump")
             return False
         else:
-            await self._env.run_blocking(partial(self._prune, kind), "dump")
+            if kind == BY_CLOCK:
+                self._written_bytes = written_bytes
+            try:
+                await self._env.run_blocking(partial(self._prune, kind), "dump")
+            except OSError as error:  # they go after the next one
+                log.error("%s: old dumps cannot be deleted: %s", self._env.name, error)
             return True
         finally:
             self._making = None
 
     async def _make(self, name: str) -> None:
         copy_path = f"{self._directory}/{COPY}"
-        needed = self._store.used_bytes() * 2 + self._limits.snapshot_reserve_bytes
-        await self._env.run_blocking(partial(self._free_space, needed), "dump")
+        state_bytes = self._store.used_bytes()
+        await self._env.run_blocking(partial(self._free_space_for_copy, state_bytes), "dump")
         await self._raft.flush_applied()
         try:
             await self._store.copy_to(self._env, copy_path)
             with closing(Store.open(self._env, copy_path, self._config.raft)) as copy:
                 header = header_of(copy, self._config, self._env.clock.wall_ns())
+                await self._free_space_for_dump(header, copy)
                 await self._write(name, header, copy)
         finally:
             await self._env.run_blocking(partial(remove_store, self._env.disk, copy_path), "dump")
@@ -270,24 +316,38 @@ class Dumps:
         text = "%s: %s of the state at %d, %d bytes, verified"
         log.info(text, self._env.name, name, header.applied, total_bytes)
 
-    def _free_space(self, needed: int) -> None:
-        """Delete the oldest dumps until that much is free. Raises Failure if it would not help."""
-        disk = self._env.disk
-        free = disk.space(self._directory).free_bytes
-        if free >= needed:
+    def _free_space_for_copy(self, state_bytes: int) -> None:
+        """Raises Failure if the dump would not fit even without all old ones."""
+        reserve_bytes = self._limits.snapshot_reserve_bytes
+        sizes = {"state_bytes": state_bytes, "reserve_bytes": reserve_bytes}
+        if lacking := _space.lacking_bytes(self._env.disk, self._config.data_dir, **sizes):
+            text = f"{self._directory} has {self._free_bytes()} bytes free, a dump needs {lacking}"
+            raise Failure(Code.DISK, f"{text} more with its reserve: free some space there")
+        self._free_space(2 * state_bytes + reserve_bytes)
+
+    async def _free_space_for_dump(self, header: Header, copy: Store) -> None:
+        """If the dump may not fit, measure it. That also shows that the copy is readable."""
+        needed = self._limits.snapshot_reserve_bytes
+        if self._free_bytes() >= needed + copy.used_bytes():
             return
-        leaving, freed = set[str](), 0
-        for name in sorted(filter(_time_of, self._names()), key=_time_of)[:-1]:
-            with closing(disk.open(f"{self._directory}/{name}")) as file:
-                freed += file.size()
-            leaving.add(name)
-            if free + freed >= needed:
-                text = "%s: the oldest %d dumps are deleted to free space for a new one"
-                log.warning(text, self._env.name, len(leaving))
-                self._remove(leaving)
-                return
-        text = f"{self._directory} has {free} bytes free, a dump needs {needed} with its reserve"
-        raise Failure(Code.DISK, text)
+        frames = dump.frames(header, copy, self._limits.dump_frame_bytes)
+        while frame := await self._env.run_blocking(partial(next, frames, b""), "dump"):
+            needed += len(frame)
+            await self._pause()
+        await self._env.run_blocking(partial(self._free_space, needed, keep_newest=False), "dump")
+
+    def _free_space(self, needed: int, *, keep_newest: bool = True) -> None:
+        """Delete the oldest dumps until that much is free, as far as there are any."""
+        by_age = sorted(filter(_time_of, self._names()), key=_time_of)
+        leaving, free = list[str](), self._free_bytes()
+        for name in by_age[:-1] if keep_newest else by_age:
+            if free < needed:
+                leaving.append(name)
+                free += self._size_of(name)
+        if leaving:
+            text = "%s: the oldest %d dumps are deleted, since the disk is nearly full"
+            log.warning(text, self._env.name, len(leaving))
+            self._remove(leaving)
 
     async def _write(self, name: str, header: Header, copy: Store) -> None:
         disk, path = self._env.disk, _partial(f"{self._directory}/{name}")
@@ -326,10 +386,13 @@ class Dumps:
             log.error("%s: %s cannot be removed: %s", self._env.name, path, error)
 
     def _prune(self, kind: str) -> None:
-        kept = self._limits.snapshots_kept if kind == BY_CLOCK else _ASKED_KEPT
-        mine = [name for name in self._names() if name.startswith(f"{kind}-")]
-        for name in mine[:-kept]:
-            self._env.disk.unlink(f"{self._directory}/{name}")
+        mine = self._names_of(kind)
+        if kind != BY_CLOCK:
+            self._remove(mine[:-_ASKED_KEPT])
+            return
+        surplus = mine[: -_retention.count_kept(self._limits, [_time_of(one) for one in mine])]
+        expired_ns = max(map(_time_of, surplus), default=0)
+        self._remove(surplus + [one for one in self._names_of(AFTER) if _time_of(one) < expired_ns])
 
 
 def header_of(store: Store, config: Master, time_ns: int) -> Header:

@@ -19,7 +19,6 @@ from dfs.messages.operations import MakeDirectory, RemoveDirectory
 from dfs.messages.recovery import DumpFile, FetchDump, FindDump
 from dfs.rpc import Reply, Request
 from master.backup.actions import listed
-from master.backup.dumps import BY_CLOCK
 from master.backup.format import Reader
 from master.server import MasterServer
 from master.state import queries
@@ -269,34 +268,6 @@ def test_a_dump_that_cannot_be_made_is_told_and_harms_nobody(
             cluster.world.disk(cluster.leader()).capacity_bytes = 1 << 40
             made = await client.cluster_call(FindDump("", True))
             assert (await until_ready(cluster, client, made)).ready
-
-    simulate_quick(tmp_path, scenario)
-
-
-def test_the_oldest_dumps_go_for_a_new_one_but_never_the_last(tmp_path, expected_logs):
-    expected_logs("the oldest 1 dumps are deleted|no snapshot-")
-
-    async def scenario(cluster: SimCluster) -> None:
-        name, clock = cluster.leader(), cluster.world.clock
-        media, dumps = cluster.world.disk(name), cluster.leading().handlers()[FindDump].__self__
-
-        def finished() -> list[str]:
-            return [one for one in dump_files(cluster, name, "snapshot-") if one.endswith(".dump")]
-
-        async def dump_while_lacking(lacking_bytes: int) -> bool:
-            media.capacity_bytes = 1 << 40
-            needed = 2 * dumps._store.used_bytes() + dumps._limits.snapshot_reserve_bytes
-            media.capacity_bytes -= media.free_bytes() - needed + lacking_bytes
-            return await dumps._make_one(BY_CLOCK)
-
-        while len(finished()) < 3 or dumps._making:
-            await clock.sleep(0.1)
-        dumps._limits = replace(dumps._limits, snapshots_kept=24)
-        before = finished()
-        assert not await dump_while_lacking(1 << 20)
-        assert finished() == before
-        assert await dump_while_lacking(1)
-        assert finished()[:-1] == before[1:]
 
     simulate_quick(tmp_path, scenario)
 

@@ -120,7 +120,7 @@ class SnapshotService:
         self.on_look: Callable[[], None] = lambda: None  # at least every `LOOK_S`
         self._timetable, self._meter = Timetable(shared), shared.meter
         self._meter.schedule_problem = ""
-        self.on_change: Callable[[], None] = lambda: None  # a snapshot is shown, or removed
+        self.on_change: Callable[[], None] = lambda: None  # an unscheduled one is shown, or removed
         self.on_frozen: Callable[[], None] = required(lambda: None)  # a snapshot is shown
 
     def handlers(self) -> Handlers:
@@ -294,7 +294,8 @@ class SnapshotService:
             text = "%s: the new snapshot may lack a dead client's last appends to inodes %s"
             log.warning(text, self._env.name, ", ".join(map(str, taking.unended)))
         self._changed.notify_all()
-        self.on_change()
+        if not command.every_s:
+            self.on_change()
         self.on_frozen()
         return snapshot
 
@@ -373,7 +374,8 @@ class SnapshotService:
         else:
             log.warning("%s: snapshot %r is removed early: %s", *about, reason.text)
         self._changed.notify_all()
-        self.on_change()
+        if not record.every_s:
+            self.on_change()
 
     async def _evict(self, record: snapshots.Record, reason: Eviction) -> int:
         """Remove a snapshot for lack of space. Returns the bytes of the chunks that this frees."""

@@ -88,7 +88,7 @@ def test_overdue_schedules_take_one_each_and_an_ended_one_keeps_its_own(tmp_path
             history = (await client.cluster_call(GetClusterStatus())).history
             assert (history.snapshots, history.schedules, history.late_s) == (3, 3, 0)
             dumps = s.world.disk(s.cluster.leader()).files("/data/snapshots/after-")
-            assert len(list(dumps)) == 1, "a dump follows, but not each snapshot"
+            assert not list(dumps), "scheduled snapshots are left to the regular dumps"
 
     play(tmp_path, main, knobs=SLOW)
 

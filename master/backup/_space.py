@@ -1,0 +1,34 @@
+"""Measures what dumps take and need of a master's disk. All calls block."""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+
+from dfs.runtime.disk import Disk
+
+DIRECTORY, SUFFIX = "snapshots", ".dump"
+
+
+def names_in(disk: Disk, directory: str) -> list[str]:
+    """Return the names of the finished dumps."""
+    found = disk.list_directory(directory) if disk.exists(directory) else []
+    return [name for name in found if name.endswith(SUFFIX)]
+
+
+def size_of(disk: Disk, path: str) -> int:
+    """A dump that was deleted meanwhile has 0 bytes."""
+    with suppress(FileNotFoundError), closing(disk.open(path)) as file:
+        return file.size()
+    return 0
+
+
+def lacking_bytes(disk: Disk, data_dir: str, *, state_bytes: int, reserve_bytes: int) -> int:
+    """Return how much space a new dump would lack even without all old ones.
+
+    It needs a copy of the state, and is at most as large as that.
+    """
+    directory = f"{data_dir}/{DIRECTORY}"
+    lacking = 2 * state_bytes + reserve_bytes - disk.space(data_dir).free_bytes
+    if lacking > 0:
+        lacking -= sum(size_of(disk, f"{directory}/{name}") for name in names_in(disk, directory))
+    return max(0, lacking)

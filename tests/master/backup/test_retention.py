@@ -1,0 +1,186 @@
+"""Dumps cost work and space in proportion to change, and old ones give way."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from dfs.config import MasterLimits
+from dfs.errors import Code, Failure
+from dfs.messages.cluster import GetClusterStatus
+from dfs.runtime import Env
+from master.backup import _retention
+from master.backup import format as dump_format
+from master.backup.dumps import AFTER, ASKED, BY_CLOCK
+from tests.simulation.cluster import SimCluster
+from tests.support.scenarios import content, write_file
+from tests.support.short_waits import with_defaults
+from tests.support.sim_snapshots import SLOW
+from tests.support.small_clusters import simulate_small
+
+KIB, MIB, GIB, HOUR_S = 1 << 10, 1 << 20, 1 << 30, 3600
+DIRECTORY = "/data/snapshots"
+DELETED = "dumps are deleted"
+
+
+def dump_hours(limits: MasterLimits, size_bytes: int, written_per_hour: int) -> list[int]:
+    """Return the hours of a week in which a dump is made."""
+    made = [0]
+    for hour in range(1, 7 * 24 + 1):
+        hours = hour - made[-1]
+        last = {"size_bytes": size_bytes, "age_s": hours * HOUR_S}
+        if _retention.is_earned(limits, **last, written_bytes=hours * written_per_hour):
+            made.append(hour)
+    return made
+
+
+@pytest.mark.parametrize(
+    ("size_bytes", "written_per_hour", "delay_max_s", "apart_hours", "kept"),
+    [
+        (4 * MIB, 0, 12 * HOUR_S, 1, 24),
+        (10 * MIB, 0, 12 * HOUR_S, 3, 9),
+        (4 * GIB, 0, 12 * HOUR_S, 12, 3),
+        (4 * GIB, 110 * MIB, 12 * HOUR_S, 4, 7),
+        (4 * GIB, GIB, 12 * HOUR_S, 1, 24),
+        (4 * GIB, 0, 0, 1, 24),
+        (4 * GIB, 0, 48 * HOUR_S, 48, 2),
+    ],
+)
+def test_the_more_changes_the_more_dumps_there_are(
+    size_bytes, written_per_hour, delay_max_s, apart_hours, kept
+):
+    limits = MasterLimits(dump_delay_max_s=delay_max_s)
+    hours = dump_hours(limits, size_bytes, written_per_hour)
+    assert hours == list(range(0, 7 * 24 + 1, apart_hours))
+    assert _retention.count_kept(limits, [hour * HOUR_S * 10**9 for hour in hours]) == kept
+
+
+def test_a_wrong_clock_neither_stops_dumps_nor_expires_all():
+    limits = MasterLimits()
+    assert _retention.is_earned(limits, size_bytes=GIB, age_s=-HOUR_S, written_bytes=0)
+    times_ns = [hour * HOUR_S * 10**9 for hour in (*range(24), 10_000)]
+    assert _retention.count_kept(limits, times_ns) == 14
+
+
+def finished(cluster: SimCluster, kind: str = "") -> list[str]:
+    names = cluster.world.env(cluster.leader()).disk.list_directory(DIRECTORY)
+    return [name for name in names if name.startswith(kind) and name.endswith(".dump")]
+
+
+async def store_small_files(cluster: SimCluster, seeds: range) -> None:
+    async with cluster.client() as client:
+        for seed in seeds:
+            await write_file(client, b"%d" % seed, content(seed, 15 * KIB), sync=True)
+
+
+@with_defaults(MasterLimits, snapshot_interval_s=2.0, snapshots_kept=10, dump_delay_max_s=24.0)
+def test_a_large_state_is_dumped_after_change_or_a_restart_or_the_longest_delay(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(_retention, "FREE_BYTES", KIB)
+
+    async def scenario(cluster: SimCluster) -> None:
+        clock = cluster.world.clock
+
+        async def is_dumped_within(seconds: float) -> bool:
+            newest = finished(cluster, BY_CLOCK)[-1]
+            await clock.sleep(seconds)
+            return finished(cluster, BY_CLOCK)[-1] != newest
+
+        await store_small_files(cluster, range(40))
+        assert await cluster.leading()._dumps._make_one(AFTER)
+        await clock.sleep(4)
+        assert not await is_dumped_within(10)
+        await store_small_files(cluster, range(40, 44))
+        assert await is_dumped_within(4)
+        assert not await is_dumped_within(18)
+        assert await is_dumped_within(8)
+        assert len(finished(cluster)) == 2
+        cluster.world.restart(cluster.leader())
+        await clock.sleep(0.1)
+        newest = cluster.world.env("master-1").disk.list_directory(DIRECTORY)[-1]
+        await cluster.until_leader()
+        await clock.sleep(4)
+        assert finished(cluster)[-1] > newest
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+async def make_dumps(cluster: SimCluster, count: int) -> list[str]:
+    await store_small_files(cluster, range(10))
+    await cluster.world.clock.sleep(10)  # until the state has stopped growing
+    for _ in range(count):
+        assert await cluster.leading()._dumps._make_one(BY_CLOCK)
+    return finished(cluster)
+
+
+def leave_free(cluster: SimCluster, size_bytes: int) -> None:
+    disk = cluster.world.disk(cluster.leader())
+    disk.capacity_bytes += size_bytes - disk.free_bytes()
+
+
+def test_a_new_dump_never_fails_because_of_old_ones(tmp_path, expected_logs):
+    expected_logs(f"{DELETED}|no asked-")
+
+    async def scenario(cluster: SimCluster) -> None:
+        old, dumps = await make_dumps(cluster, 3), cluster.leading()._dumps
+        size_bytes = len(cluster.world.env("master-1").disk.read_file(f"{DIRECTORY}/{old[0]}"))
+
+        async def dump_while_lacking(lacking_bytes: int) -> bool:
+            needed = 2 * dumps._store.used_bytes() + dumps._limits.snapshot_reserve_bytes
+            leave_free(cluster, needed - lacking_bytes)
+            async with cluster.client() as client:
+                lacks = (await client.cluster_call(GetClusterStatus())).disk.dump_lacks_bytes
+            is_made = await dumps._make_one(ASKED)
+            assert is_made == (not lacks)
+            return is_made
+
+        assert not await dump_while_lacking(4 * size_bytes)
+        assert finished(cluster) == old
+        assert await dump_while_lacking(size_bytes // 2)
+        assert finished(cluster, BY_CLOCK) == old[1:]
+        assert await dump_while_lacking(5 * size_bytes // 2)
+        assert not finished(cluster, BY_CLOCK)
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+@pytest.mark.parametrize("is_readable", [True, False])
+def test_the_newest_dump_goes_only_for_the_dump_of_a_readable_state(
+    tmp_path, expected_logs, monkeypatch, is_readable
+):
+    expected_logs(DELETED if is_readable else "no asked-", required=True)
+
+    def unreadable(*_: object) -> Iterator[bytes]:
+        yield b"a first frame"
+        raise Failure(Code.DISK, "the state is damaged")
+
+    async def scenario(cluster: SimCluster) -> None:
+        old, dumps = await make_dumps(cluster, 1), cluster.leading()._dumps
+        copy_to = dumps._store.copy_to
+
+        async def copy_and_fill_the_disk(env: Env, path: str) -> None:
+            await copy_to(env, path)
+            leave_free(cluster, dumps._limits.snapshot_reserve_bytes + 10 * KIB)
+
+        monkeypatch.setattr(dumps._store, "copy_to", copy_and_fill_the_disk)
+        if not is_readable:
+            monkeypatch.setattr(dump_format, "frames", unreadable)
+        assert await dumps._make_one(ASKED) == is_readable
+        assert finished(cluster, BY_CLOCK) == ([] if is_readable else old)
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+def test_old_dumps_go_before_the_state_lacks_space_but_not_the_newest(tmp_path, expected_logs):
+    expected_logs(DELETED, required=True)
+
+    async def scenario(cluster: SimCluster) -> None:
+        old, reserve_bytes = await make_dumps(cluster, 4), MasterLimits().snapshot_reserve_bytes
+        for lacking_bytes, left in ((KIB, old[1:]), (MIB, old[-1:])):
+            leave_free(cluster, reserve_bytes - lacking_bytes)
+            await cluster.world.clock.sleep(11)
+            assert finished(cluster) == left
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
