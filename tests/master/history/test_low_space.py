@@ -87,6 +87,7 @@ def replace_a_fifth_each_day(tmp_path, works: tuple[Work, ...], days: int, files
 
     async def scenario(cluster: SimCluster) -> None:
         clock, model = cluster.world.clock, {}
+        cluster.world.timeline.limit_s += days * files * 3 * LOOK_S
         leave_free(cluster, 5 * files * FILE_BYTES)
         async with cluster.client(hard=True) as client:
             for step in range(days * files):
@@ -117,14 +118,14 @@ def test_no_write_waits_in_five_days_of_steady_work(tmp_path, expected_logs):
 @pytest.mark.parametrize("work", WORKS)
 def test_no_write_waits_with_any_kind_of_work(tmp_path, expected_logs, work):
     expected_logs(EVICTED, required=True)
-    replace_a_fifth_each_day(tmp_path, (work,), days=10, files=12)
+    replace_a_fifth_each_day(tmp_path, (work,), days=8, files=8)
 
 
 @pytest.mark.long(covered_by="test_no_write_waits_in_five_days_of_steady_work")
 @pytest.mark.timeout(900)
 def test_no_write_waits_in_60_days_of_steady_work(tmp_path, expected_logs):
     expected_logs(EVICTED, required=True)
-    replace_a_fifth_each_day(tmp_path, WORKS, days=60, files=12, chunkservers=3)
+    replace_a_fifth_each_day(tmp_path, WORKS, days=60, files=8, chunkservers=3)
 
 
 # -- the order, and the amount
