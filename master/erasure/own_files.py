@@ -3,6 +3,8 @@
 The log is trimmed first, then the store is rewritten, and last the copies that were made of the old
 store go. The master serves meanwhile. The new store has the cleaning's number under "cleaned" (#)
 in its table `raft`. A store that is fetched from another master has that master's number instead.
+
+The store is also rewritten when most of its file is free, since LMDB never shortens a file.
 """
 
 from __future__ import annotations
@@ -29,6 +31,8 @@ log = logging.getLogger(__name__)
 CLEANED, REWRITTEN = b"cleaned", "rewriting.mdb"
 LOOK_S, IDLE_S, AGAIN_S = 0.2, 3600.0, 30.0
 TRIMMING = "it trims its log"
+# A state file with so much free space in it is rewritten. That copies a third of what it frees.
+_SPARE_SHARE, _SPARE_LEAST_BYTES = 0.75, 4 << 20
 
 
 class OwnFiles:
@@ -74,6 +78,20 @@ class OwnFiles:
             self._step = f"it cannot clean its files: {error}"
             self._asked, self._again_at = 0, self._env.clock.monotonic() + AGAIN_S
             log.info("%s: %s", self._env.name, self._step)
+        if self.job.last_success_ns and not number:  # a master that starts has other work
+            await self._shrink_if_due()
+
+    async def _shrink_if_due(self) -> None:
+        store = self._store
+        try:
+            size_bytes, spare_bytes = store.used_bytes(), store.spare_bytes()
+            is_due = spare_bytes >= max(_SPARE_LEAST_BYTES, _SPARE_SHARE * size_bytes)
+            if is_due and not self._raft.is_installing:
+                await self._rewrite(WriteBatch(), store.replacements)
+                text = "%s: its state file has shrunk from %d to %d bytes"
+                log.info(text, self._env.name, size_bytes, store.used_bytes())
+        except (OSError, Failure) as error:
+            log.info("%s: its state file cannot shrink now: %s", self._env.name, error)
 
     async def _clean(self, number: int) -> None:
         if not self._is_rewritten(number):
@@ -83,7 +101,7 @@ class OwnFiles:
                 await self._env.clock.sleep(LOOK_S)
             await self._raft.flush_all()
             self._step = "it rewrites its store"
-            await self._rewrite(number, replacements)
+            await self._rewrite(WriteBatch({META: {CLEANED: key(number)}}), replacements)
         replacements = self._store.replacements
         self._step = "it waits for a check or another master to finish with a copy of its store"
         async with self._shared.check_copy:
@@ -96,7 +114,7 @@ class OwnFiles:
         self._done, self._step = (number, replacements), ""
         log.info("%s: its store, log and dumps have no erased data any more", self._env.name)
 
-    async def _rewrite(self, number: int, replacements: int) -> None:
+    async def _rewrite(self, last: WriteBatch, replacements: int) -> None:
         config, store = self._shared.config, self._store
         length_bytes = store.used_bytes() - store.spare_bytes()
         check_free_space(
@@ -104,7 +122,6 @@ class OwnFiles:
         )
         rewriting = Rewriting(self._env, store, self._path, config, replacements)
         try:
-            last = WriteBatch({META: {CLEANED: key(number)}})
             await rewriting.run(last, between_flushes=self._raft.request)
         except OSError, Failure:
             await self._remove_unfinished()
