@@ -4,7 +4,7 @@
     DIR/lock                   held by the running process; its content has no meaning (`probe`)
     DIR/replicas/H/HANDLE      one file per replica, see `format`; HANDLE is 16 hex digits, H the
                                handle shifted right by 12 bits in hex: 4096 consecutive chunks share
-                               a directory
+                               a directory, which goes when it is empty (`_subdirectories`)
     DIR/arriving/HANDLE        replicas that are being moved here (`incoming`), or created with
                                their data (`_group_commit`)
     DIR/arriving/0             the headers of the replicas at rest, see `_header_index`
@@ -44,6 +44,7 @@ import os
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
 from typing import TypeVar
 
 import trio
@@ -53,6 +54,7 @@ from chunkserver.disk import format as layout
 from chunkserver.disk import sectors
 from chunkserver.disk._header_index import HeaderIndex
 from chunkserver.disk._health import DiskHealth
+from chunkserver.disk._subdirectories import Subdirectories
 from chunkserver.disk.format import DATA_OFFSET, Header
 from chunkserver.disk.headers import headers_after_stop
 from chunkserver.disk.io_threads import Lane
@@ -118,8 +120,7 @@ class DataDir:
         self._usage = Usage(env, self.path)
         self._encryption = Encryption(UNKNOWN, UNKNOWN)
         self._written_bytes = 0  # bytes written since `_space` was measured
-        self._made: dict[str, None] = {}  # subdirectories that exist
-        self._synced: dict[str, None] = {}  # subdirectories that were synced since the start
+        self.subdirectories = Subdirectories(env, f"{self.path}/replicas")
         self._new_names: dict[int, None] = {}  # replicas whose names are not durable yet
 
     @property
@@ -299,7 +300,8 @@ class DataDir:
         indexed = {f"{handle:016x}": header for handle, header in self._load_index().items()}
         for name in self._env.disk.list_directory(f"{self.path}/replicas"):
             directory = f"{self.path}/replicas/{name}"
-            self._made[directory] = None
+            self.subdirectories.existing[directory] = None
+            self.subdirectories.note_change(directory)
             self.scan_steps += 1
             for entry in self._env.disk.list_directory(directory):
                 self.scan_steps += 1
@@ -406,9 +408,9 @@ class DataDir:
         self.index.erase(handle)
         path = self.replica_path(handle)
         with self._must_be_permitted():
-            self.free_space_for_name(handle)
             self._new_names[handle] = None
-            file = self._env.disk.open(path, write=True, create=True)
+            create = partial(self._env.disk.open, path, write=True, create=True)
+            file = self.subdirectories.create_in(self._directory_of(handle), create)
         if file.size() > layout.HEADER_BYTES:
             file.close()
             self.set_aside(handle, "conflicts with a new replica")
@@ -418,13 +420,8 @@ class DataDir:
 
     def free_space_for_name(self, handle: int) -> None:
         """Make the directory for the replica's file, if it is missing."""
-        self._make_subdirectory(self._directory_of(handle))
-
-    def _make_subdirectory(self, directory: str) -> None:
-        if directory not in self._made:
-            self._env.disk.space(f"{self.path}/replicas")  # ENOENT below an unmounted disk
-            self._env.disk.make_directory(directory)
-            self._made[directory] = None
+        self.subdirectories.note_change(self._directory_of(handle))
+        self.subdirectories.make(self._directory_of(handle))
 
     def receive(self, path: str, handle: int) -> None:
         """Give a file on this disk the replica's name. Durable. Raises OSError."""
@@ -436,7 +433,8 @@ class DataDir:
         self.index.erase(handle)
         with self._must_be_permitted():
             self._new_names[handle] = None
-            self._env.disk.rename(path, self.replica_path(handle))
+            rename = partial(self._env.disk.rename, path, self.replica_path(handle))
+            self.subdirectories.create_in(self._directory_of(handle), rename)
 
     def create_at(self, path: str, handle: int, version: int) -> Replica:
         """Create a replica in a file that is renamed later. Nothing is durable. Raises OSError."""
@@ -444,7 +442,7 @@ class DataDir:
         self.take(DATA_OFFSET, handle)
         with self._must_be_permitted():
             self.free_space_for_name(handle)
-            self._make_subdirectory(os.path.dirname(path))
+            self.subdirectories.make(os.path.dirname(path))
             if disk.exists(path):
                 disk.unlink(path)
             file = disk.open(path, write=True, create=True)
@@ -485,11 +483,13 @@ class DataDir:
 
     def remove(self, handle: int) -> None:
         """Delete the replica's file, as the master has ordered."""
+        self.subdirectories.note_change(self._directory_of(handle))
         self._env.disk.unlink(self.replica_path(handle))
         self.index.note_removed(handle)
 
     def remove_durably(self, handle: int) -> None:
         """Delete the replica's file, which has moved. No power loss brings it back."""
+        self.subdirectories.note_change(self._directory_of(handle))
         self._env.disk.unlink(self.replica_path(handle))
         self.index.note_removed(handle)
         self._env.disk.sync_directory(self._directory_of(handle))
@@ -522,7 +522,7 @@ class DataDir:
         if not self.has_durable_name(handle):
             directory = self._directory_of(handle)
             self._env.disk.sync_directory(directory)
-            self._synced[directory] = None
+            self.subdirectories.synced[directory] = None
             self._new_names.pop(handle, None)
 
     def sync_entries(self, handles: Collection[int]) -> None:
@@ -534,7 +534,8 @@ class DataDir:
 
     def has_durable_name(self, handle: int) -> bool:
         """Whether `sync_entry` has nothing to do."""
-        return handle not in self._new_names and self._directory_of(handle) in self._synced
+        is_synced = self._directory_of(handle) in self.subdirectories.synced
+        return is_synced and handle not in self._new_names
 
     def _about(self, path: str) -> str:
         return f"{self._address} {path}"

@@ -101,6 +101,8 @@ class DiskMonitor:
             works = await self._probe(directory)
             if works and health.is_hung and directory.path not in self._verdict.hung_disks:
                 await self._take_back(directory)
+            if works:
+                await self._remove_empty_directories(directory)
             is_sure = not health.needs_probes
             await clock.sleep(clock.about(self._limits.disk_probe_s) if is_sure else _LOOK_S)
 
@@ -126,6 +128,14 @@ class DiskMonitor:
             busy_s = max(0.0, self._device_busy_s(directory) - busy_before_s)
             directory.health.probed(took_s - busy_s, beside=max(before, after))
         return took_s < STUCK_S
+
+    async def _remove_empty_directories(self, directory: DataDir) -> None:
+        subdirectories = directory.subdirectories
+        if directory.writable and (idle := subdirectories.idle()):
+            try:
+                await directory.run(partial(subdirectories.remove_if_empty, idle), waits=True)
+            except Failure as failure:
+                log.info("%s: an empty directory stays: %s", self._env.name, failure.message)
 
     def _device_busy_s(self, directory: DataDir) -> float:
         activity = self._env.disk.activity(directory.file_system)

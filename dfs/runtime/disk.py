@@ -218,6 +218,10 @@ class Disk(Protocol):
         """Create a directory and its parents. An existing one is no error."""
         ...
 
+    def remove_directory(self, path: str) -> None:
+        """Remove an empty directory. Raises OSError, with ENOTEMPTY if it has names."""
+        ...
+
     def list_directory(self, path: str) -> list[str]:
         """Return the names in order."""
         ...

@@ -41,7 +41,11 @@ PAUSE_LEAST_S = 1.0
 # These count hours by their pauses, so a step of a day ends 24 pauses in a row.
 COUNTERS = ("chunkserver.packs.busy",)
 # These decide by the monotonic clock whether their work is due, and use it for nothing else.
-MONOTONIC_SCHEDULES = ("master.history.audit", "dfs.gateway.web.shared_file_replacement")
+MONOTONIC_SCHEDULES = (
+    "master.history.audit",
+    "chunkserver.disk._subdirectories",
+    "dfs.gateway.web.shared_file_replacement",
+)
 
 _NUMBER = struct.Struct("q")
 _WALL_AT, _JOBS_AT = 0, _NUMBER.size

@@ -154,6 +154,16 @@ def test_directories_are_made_with_their_parents_and_listed_in_order(place: Plac
         place.disk.make_directory(place.path("x/y/a"))
 
 
+def test_only_an_empty_directory_is_removed(place: Place) -> None:
+    place.disk.make_directory(place.path("x"))
+    place.disk.write_file(place.path("x/a"), b"")
+    with pytest.raises(OSError, match="not empty"):
+        place.disk.remove_directory(place.path("x"))
+    place.disk.unlink(place.path("x/a"))
+    place.disk.remove_directory(place.path("x"))
+    assert not place.disk.exists(place.path("x"))
+
+
 def test_space_is_sensible(place: Place) -> None:
     space = place.disk.space(place.directory)
     assert 0 < space.free_bytes <= space.total_bytes

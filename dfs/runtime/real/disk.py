@@ -281,6 +281,9 @@ class RealDisk:
                 if not os.path.isdir(path):
                     raise
 
+    def remove_directory(self, path: str) -> None:
+        os.rmdir(path)
+
     def list_directory(self, path: str) -> list[str]:
         return sorted(os.listdir(path))
 

@@ -279,6 +279,13 @@ class Media:
             self.make_directory(posixpath.dirname(path))
             self._directories[path] = None
 
+    def remove_directory(self, path: str) -> None:
+        """Directories change durably here, so the removals in this one must be durable, too."""
+        if self.list_directory(path):
+            raise OSError(errno.ENOTEMPTY, os.strerror(errno.ENOTEMPTY), path)
+        self.sync_names(path)
+        del self._directories[path]
+
     def list_directory(self, path: str) -> list[str]:
         self.check_directory(path)
         paths = [*self._names, *self._directories]
@@ -474,6 +481,9 @@ class SimDisk:
 
     def make_directory(self, path: str) -> None:
         self._media.make_directory(self._at(path))
+
+    def remove_directory(self, path: str) -> None:
+        self._media.remove_directory(self._at(path, "write"))
 
     def list_directory(self, path: str) -> list[str]:
         return self._media.list_directory(self._at(path, "read"))
