@@ -7,15 +7,18 @@ several snapshots, and of a name in the trash, until it is freed.
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from itertools import islice, takewhile
 
 import trio
 
+from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
 from dfs.namespace.records import Extent, Inode, key_number, range_of
 from dfs.namespace.tables import EXTENTS, INODES, Readable
-from master.state import past, queries, snapshots
+from master.state import past, queries, snapshots, trash_usage
 from master.state.references import freed_blocks
 from master.state.snapshots import Record
 from master.tables import Tables
@@ -30,8 +33,10 @@ def has_old_chunks(tables: Readable, record: Record, staying: list[Record], limi
     return any(extent.handle >= frontier for extent in extents)
 
 
-def has_removed_files(tables: Readable, record: Record, staying: list[Record], limit: int) -> bool:
+def has_removed_files(tables: Tables, record: Record, staying: list[Record], limit: int) -> bool:
     """The same for the chunks of files in the trash. With too many rows to tell, it may."""
+    if next(trash_usage.shares(tables, trash_usage.Load.CHUNKS), None) is None:
+        return False
     frontier = _frontier_before(record, staying)
     held = list(islice(_held(tables, record, INODES), limit))
     for old in held:
@@ -48,10 +53,11 @@ async def own_bytes(tables: Tables, record: Record) -> int:
     frontier = _frontier_before(record, islice(snapshots.up_to(tables, record.number - 1), 1))
     blocks, after = 0, b""
     while page := list(islice(_held(tables, record, EXTENTS, after), PAGE)):
-        for extent in _extents(tables, page):
-            chunk = queries.readable_chunk(tables, extent.handle)
-            if chunk is not None and extent.handle >= frontier:
-                blocks += freed_blocks(tables, chunk, extent.blocks)
+        with suppress(Failure, struct.error):  # an unreadable row only lowers the estimate
+            for extent in _extents(tables, page):
+                chunk = queries.readable_chunk(tables, extent.handle)
+                if chunk is not None and extent.handle >= frontier:
+                    blocks += freed_blocks(tables, chunk, extent.blocks)
         after = page[-1].encode()
         await trio.lowlevel.checkpoint()
     return blocks * BLOCK_BYTES

@@ -17,8 +17,10 @@ A snapshot that a rewind or an alert protects is never chosen (`master.state._oc
 from __future__ import annotations
 
 import math
+import struct
 from collections.abc import Iterator
 
+from dfs.errors import Failure
 from dfs.messages.trash import Eviction
 from master.history.snapshots import _holdings
 from master.history.snapshots._fallbacks import fallbacks
@@ -157,4 +159,7 @@ class Retention:
         if reason == Eviction.MASTERS_FULL:
             return next(past.held_by(self._tables, record.number), None) is not None
         asked = self._tables, record, staying, LOOKS_AT
-        return _holdings.has_old_chunks(*asked) or _holdings.has_removed_files(*asked)
+        try:
+            return _holdings.has_old_chunks(*asked) or _holdings.has_removed_files(*asked)
+        except Failure, struct.error:  # an unreadable row must not hold up other evictions
+            return False

@@ -379,14 +379,18 @@ class SnapshotService:
 
     async def _evict(self, record: snapshots.Record, reason: Eviction) -> int:
         """Remove a snapshot for lack of space. Returns the bytes of the chunks that this frees."""
+        await self._sweep_all()  # while that fails, a removal frees nothing
         size_bytes = await _holdings.own_bytes(self._tables, record)
         if not self._retention.may_evict(record):  # an alert may have protected it meanwhile
             return 0
         await self._drop(record, reason)
-        while await self._sweep():  # only then is it known what the others hold
-            pass
+        await self._sweep_all()  # only then is it known what the others hold
         self._trash_limits.note_evicted(size_bytes)
         return size_bytes
+
+    async def _sweep_all(self) -> None:
+        while await self._sweep():
+            pass
 
     async def _sweep(self) -> bool:
         """Hand on or drop some rows of a removed snapshot. Returns whether there was one."""

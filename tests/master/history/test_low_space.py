@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from dfs.client import Client
-from dfs.config import Chunkserver
+from dfs.config import Chunkserver, MasterLimits
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes, Unlink
 from master.history.trash_limits import FREE_LEAST, LOOK_S, SHORT_S
@@ -186,5 +186,27 @@ def test_a_protected_snapshot_and_its_removed_files_stay(tmp_path, expected_logs
             await lack(cluster, 4 * FILE_BYTES)
             await cluster.world.clock.sleep(2 * LOOK_S)
             assert (kept(cluster), lost(cluster)) == ([fallback, target], [b"0"])
+
+    simulate_small(tmp_path, scenario, knobs=KNOBS)
+
+
+def test_history_leaves_the_masters_disks_before_names_are_refused(tmp_path, expected_logs):
+    expected_logs("the masters' disks were full", required=True)
+
+    async def scenario(cluster: SimCluster) -> None:
+        disk, clock = cluster.world.disk(cluster.leader()), cluster.world.clock
+        async with cluster.client() as client:
+            fallback, _, newer = await fill_with_history(cluster, client, hours=2)
+            await client.commit()
+            disk.capacity_bytes += (
+                int(1.03 * MasterLimits().names_reserve_bytes) - disk.free_bytes()
+            )
+            while b"0" in lost(cluster):
+                assert not cluster.leadership().trash.lacks_space()
+                await clock.sleep(0.5)
+            assert b"1" in lost(cluster)
+            assert kept(cluster) in ([fallback, newer], [fallback])
+            await clock.sleep(3 * LOOK_S)
+            assert (kept(cluster), lost(cluster)) == ([fallback], [])
 
     simulate_small(tmp_path, scenario, knobs=KNOBS)
