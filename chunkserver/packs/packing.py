@@ -3,6 +3,7 @@
 It works on a group of chunks at a time: one large chunk, or many small ones. The leader names
 similar chunks, whose recipes say which segments exist. New segments go into the present body, in
 the order of the files, and so does each recipe. A full body is written at once, in its final code.
+What a chunk takes over from a packed base is not read (`_reuse`).
 
 So a job holds one group and one body in memory, however much it packs. A chunk that cannot be read
 is left out. If a body cannot be written, the job fails.
@@ -16,6 +17,7 @@ from contextlib import suppress
 from functools import partial
 from typing import NamedTuple
 
+from chunkserver.packs import _reuse
 from chunkserver.packs.reader import Key, PackReader, Parts
 from chunkserver.packs.sources import Sources
 from dfs.chunk import item_sets, segments
@@ -47,12 +49,22 @@ TRAILER_BYTES = 512  # without its chunks
 
 
 class _Cut(NamedTuple):
-    """A chunk that has been read."""
+    """A chunk that has been read and cut."""
 
     location: ChunkLocation
     shape: Shape
-    segments: list[Segment]
+    taken: _reuse.Placed
+    segments: dict[int, Segment]  # all others, by their offset in the data
     probes: tuple[bytes, ...]
+
+
+class _Read(NamedTuple):
+    """A chunk before it is cut. `gaps` have what is not `taken`, each with its offset."""
+
+    location: ChunkLocation
+    shape: Shape
+    taken: _reuse.Placed
+    gaps: list[tuple[int, memoryview]]
 
 
 async def write_body(parts: Parts, job: int, builder: BodyBuilder, trailer: Trailer) -> NewBody:
@@ -76,6 +88,8 @@ class PackJob:
         self._bodies: list[NewBody] = []
         self._chunks: list[PackedChunk] = []
         self._left_out: list[LeftOut] = []
+        self._reusable = dict(order.reusable)
+        self._unread: dict[int, int] = {}  # bytes, by chunk
         self._begin_body()
 
     async def run(self) -> Packed:
@@ -85,10 +99,16 @@ class PackJob:
             for group in self._groups(some, await self._sources.shapes(some)):
                 if read_bytes < JOB_BYTES and len(self._bodies) < PACKS_PER_JOB // 2:
                     await self._pack(group)
-                    read_bytes += sum(shape.data_bytes for _, shape in group)
+                    for chunk, shape in group:
+                        read_bytes += shape.data_bytes - self._unread.get(chunk.handle, 0)
         if self._builder.items:
             await self._end_body()
-        return Packed(tuple(self._bodies), tuple(self._chunks), tuple(self._left_out))
+        return Packed(
+            bodies=tuple(self._bodies),
+            chunks=tuple(self._chunks),
+            left_out=tuple(self._left_out),
+            unread=tuple(self._unread.items()),
+        )
 
     def _groups(
         self, chunks: Sequence[ChunkLocation], shapes: Sequence[Shape | Failure]
@@ -113,25 +133,41 @@ class PackJob:
         read = []
         for chunk, shape in group:
             try:
-                read.append((chunk, shape, await self._sources.data(chunk, shape)))
+                read.append(await self._read(chunk, shape))
             except Failure as failure:
                 self._leave_out(chunk, failure)
-        cuts = await self._env.run_blocking(lambda: [self._cut(*one) for one in read], "packs")
+        cuts = await self._env.run_blocking(lambda: [self._cut(one) for one in read], "packs")
         question = FindSimilar(self._order.job, tuple((c.location.handle, c.probes) for c in cuts))
         similar: SimilarChunks = await self._parts.ask(question)
         for cut, recipes in zip(cuts, similar.recipes, strict=True):
             if recipes is not None:
                 await self._store(cut, await self._older(cut, recipes, frozenset(similar.usable)))
 
-    def _cut(self, chunk: ChunkLocation, shape: Shape, data: bytearray) -> _Cut:
-        found = segments.cut(data, self._key)
-        return _Cut(chunk, shape, found, segments.probes((s.fingerprint for s in found), self._key))
+    async def _read(self, chunk: ChunkLocation, shape: Shape) -> _Read:
+        taken: _reuse.Placed = {}
+        if usable := self._reusable.get(chunk.handle):
+            taken = _reuse.in_best_packs(await _reuse.offered(self._reader, chunk, shape), usable)
+        gaps = _reuse.Gaps(shape, taken)
+        data = await self._sources.data(chunk, gaps.shape)
+        if taken:
+            self._unread[chunk.handle] = shape.data_bytes - len(data)
+        return _Read(chunk, shape, taken, list(gaps.split(data)))
+
+    def _cut(self, read: _Read) -> _Cut:
+        found = {}
+        for at, data in read.gaps:
+            for segment in segments.cut(data, self._key):
+                found[at] = segment
+                at += len(segment.data)
+        marks = [part.fingerprint for part in read.taken.values()]
+        marks += [segment.fingerprint for segment in found.values()]
+        return _Cut(read.location, read.shape, read.taken, found, segments.probes(marks, self._key))
 
     async def _older(
         self, cut: _Cut, recipes: Sequence[tuple[int, int, int]], usable: frozenset[int]
     ) -> dict[bytes, Key]:
         """Return the chunk's segments that older packs have, as far as it may use these."""
-        missing = {s.fingerprint for s in cut.segments if s.fingerprint not in self._stored}
+        missing = {mark for mark, _ in cut.segments.values() if mark not in self._stored}
         found: dict[bytes, Part] = {}
         for handle, pack, item in recipes:
             if len(found) == len(missing):
@@ -140,25 +176,27 @@ class PackJob:
                 for part in (await self._reader.recipe(handle, (pack, item))).parts:
                     if part.fingerprint in missing and part.pack in usable:
                         found.setdefault(part.fingerprint, part)
+        used = {part.pack for part in cut.taken.values()}
         gains = Counter[int]()
         for part in found.values():
-            gains[part.pack] += part.length_bytes
-        best = dict(gains.most_common(OLDER_PACKS_MAX))
+            if part.pack not in used:
+                gains[part.pack] += part.length_bytes
+        best = used | {pack for pack, _ in gains.most_common(OLDER_PACKS_MAX - len(used))}
         return {mark: (p.pack, p.item) for mark, p in found.items() if p.pack in best}
 
     async def _store(self, cut: _Cut, older: dict[bytes, Key]) -> None:
         stored = self._stored
-        new = list(
-            {
-                m: (m, data) for m, data in cut.segments if m not in older and m not in stored
-            }.values()
-        )
+        distinct = dict(cut.segments.values())
+        new = [(m, data) for m, data in distinct.items() if m not in older and m not in stored]
         for at in range(0, len(new), COMPRESSED_AT_ONCE):
             some = new[at : at + COMPRESSED_AT_ONCE]
             items = await self._env.run_blocking(partial(self._compressed, some), "packs")
             for (mark, _), item in zip(some, items, strict=True):
                 stored[mark] = await self._add(item)
-        parts = [Part(m, len(data), *(older.get(m) or stored[m])) for m, data in cut.segments]
+        placed = dict(cut.taken)
+        for at, (mark, data) in cut.segments.items():
+            placed[at] = Part(mark, len(data), *(older.get(mark) or stored[mark]))
+        parts = [placed[at] for at in sorted(placed)]
         await self._add_recipe(cut, Recipe(cut.location.handle, cut.shape, parts))
 
     def _compressed(self, some: Sequence[tuple[bytes, memoryview]]) -> list[bytes]:

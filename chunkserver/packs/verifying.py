@@ -6,6 +6,7 @@ good replicas. So this server checks, with nothing cached from before:
 - every copy and piece against its digest, and every item against the index;
 - that the parity gives the data back;
 - every chunk through its stored recipe, old segments included, against its source's checksums;
+  but not the segments that it already reads from the same items (`_reuse`);
 - the length and digest of each segment and frame, on which small reads rely instead;
 - that a rewritten body has the items of the old one.
 
@@ -24,14 +25,16 @@ from functools import partial
 import xxhash
 from msgspec.structs import replace
 
+from chunkserver.packs import _reuse
 from chunkserver.packs.access import STEP_BYTES, BodyAccess
 from chunkserver.packs.packing import GROUP_CHUNKS
 from chunkserver.packs.reader import PackReader, Parts, read_run, runs
 from chunkserver.packs.sources import Sources
-from dfs.chunk import bodies, codes, item_sets
+from dfs.chunk import bitmaps, bodies, codes, item_sets
 from dfs.chunk.bodies import Index
 from dfs.chunk.recipes import Recipe, Shape
 from dfs.errors import Code, Failure
+from dfs.messages.metadata import ChunkLocation
 from dfs.messages.packs import (
     CheckItems,
     CheckRecipes,
@@ -64,7 +67,7 @@ async def verify(
         )
         for (location, pack, item), shape in zip(some, shapes, strict=True):
             try:
-                await _check_chunk(reader, location.handle, (pack, item), shape)
+                await _check_chunk(reader, location, (pack, item), shape)
             except Failure as failure:
                 left_out.append(LeftOut(location.handle, failure.code, failure.message))
                 is_right &= failure is shape or failure.code is Code.STALE_VERSION
@@ -116,9 +119,10 @@ async def _check_items(
 
 
 async def _check_chunk(
-    reader: PackReader, handle: int, at: tuple[int, int], source: Shape | Failure
+    reader: PackReader, chunk: ChunkLocation, at: tuple[int, int], source: Shape | Failure
 ) -> None:
-    recipe = await _read_all(reader, handle, at)
+    handle = chunk.handle
+    recipe = await _read_all(reader, handle, at, was=chunk)
     if isinstance(source, Failure):
         raise source
     found = recipe.shape
@@ -126,12 +130,20 @@ async def _check_chunk(
         raise Failure(Code.CORRUPT, f"the recipe of chunk {handle:x} differs from its replicas")
 
 
-async def _read_all(reader: PackReader, handle: int, at: tuple[int, int]) -> Recipe:
+async def _read_all(
+    reader: PackReader, handle: int, at: tuple[int, int], was: ChunkLocation | None = None
+) -> Recipe:
+    """Read a chunk through a recipe, apart from what that has taken over from what it `was`."""
     recipe = await reader.recipe(handle, at)
     if not recipe.adds_up:
         raise Failure(Code.CORRUPT, f"the recipe of chunk {handle:x} has a wrong length")
-    for offset in range(0, recipe.shape.length_bytes, READ_BYTES):
-        await reader.read(recipe, offset, READ_BYTES, _checks_parts=True)
+    blocks = bitmaps.touched(0, recipe.shape.length_bytes)
+    if was is not None:
+        with suppress(Failure):  # then all is read
+            taken = _reuse.taken_by(recipe, await _reuse.offered(reader, was, recipe.shape))
+            blocks &= ~recipe.shape.blocks | _reuse.Gaps(recipe.shape, taken).shape.blocks
+    for offset, length_bytes in bitmaps.pieces(blocks, READ_BYTES):
+        await reader.read(recipe, offset, length_bytes, _checks_parts=True)
     return recipe
 
 

@@ -173,7 +173,11 @@ class ReportBusy(Message, tag=545):
 
 
 class PackChunks(Message, tag=550):
-    """Write these chunks into new packs, numbered from `first_pack` on. Answers Packed."""
+    """Write these chunks into new packs, numbered from `first_pack` on. Answers Packed.
+
+    `reusable` has chunks, each with the packs in which it may take over segments of its own recipe
+    or of its bases' without reading them. Older servers ignore that, and read everything.
+    """
 
     job: int
     storage_class: int
@@ -183,6 +187,7 @@ class PackChunks(Message, tag=550):
     pack_bytes: int
     definition: StorageClass | None = None
     uses_frames: bool = False  # from level 14 on
+    reusable: tuple[tuple[int, tuple[int, ...]], ...] = ()
 
 
 class LeftOut(Message, tag=551):
@@ -199,6 +204,7 @@ class Packed(Message, tag=552):
     bodies: tuple[NewBody, ...]
     chunks: tuple[PackedChunk, ...]
     left_out: tuple[LeftOut, ...]
+    unread: tuple[tuple[int, int], ...] = ()  # chunks, each with the bytes that it has taken over
 
 
 class RewritePack(Message, tag=553):

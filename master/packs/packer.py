@@ -15,12 +15,13 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import partial
+from functools import cache, partial
 from itertools import islice
 
 import msgspec
 
 from dfs.errors import Code, Failure
+from dfs.layout import BLOCK_BYTES
 from dfs.messages.classes import NEVER, StorageClass
 from dfs.messages.common import Done
 from dfs.messages.metadata import ChunkLocation
@@ -72,6 +73,9 @@ COMMITTED_AT_ONCE = 128  # chunks
 ALONE_AFTER, GIVEN_UP_AFTER = 2, 4  # failures of a chunk
 ASKED_S = 10.0  # for so long a request to pack everything holds, unless it is repeated
 WAIT_S = 0.25
+_LARGE_BASE_SHARE = (
+    0.25  # of an overlay's data; waiting for smaller ones would make many small packs
+)
 
 
 @dataclass(slots=True)
@@ -82,6 +86,15 @@ class _Due:
     at: float = 0.0  # monotonic; not before
     is_running: bool = False
     rewrite: Rewrite | None = None  # then it is packed whatever its class and its use say
+
+
+def _waits_for_base(chunk: Chunk, due: dict[int, _Due]) -> bool:
+    """Whether a large base is packed first. The overlay can then take over its segments."""
+    size_bytes = due[chunk.handle].size_bytes + chunk.borrowed.bit_count() * BLOCK_BYTES
+    return any(
+        handle in due and blocks.bit_count() * BLOCK_BYTES > _LARGE_BASE_SHARE * size_bytes
+        for handle, blocks in chunk.bases
+    )
 
 
 class Packer:
@@ -268,10 +281,12 @@ class Packer:
                 continue
             chunk = queries.readable_chunk(self._tables, handle)
             is_ours = chunk is not None and chunk.storage_class == number
-            if chunk and is_ours and self._is_wanted(rules, chunk, waiting):
-                yield chunk
-            else:
+            if not (chunk and is_ours and self._is_wanted(rules, chunk, waiting)):
                 del due[handle]
+            elif _waits_for_base(chunk, due):
+                waiting.at = now + WAIT_S
+            else:
+                yield chunk
 
     def _is_wanted(self, rules: Rules, chunk: Chunk, waiting: _Due) -> bool:
         is_due = rules.goal(chunk, is_asked=waiting.is_asked) is Goal.PACK
@@ -353,6 +368,7 @@ class Packer:
             pack_bytes=self._limits.pack_bytes,
             definition=storage_class,
             uses_frames=level_at_least(self._tables, FRAMES),
+            reusable=tuple(self._reusable(storage_class.number, batch)),
         )
         packed: Packed = await jobs.order(worker, order)
         left_out, chunks = packed.left_out, packed.chunks
@@ -370,11 +386,23 @@ class Packer:
             degraded = {pack for pack in sorted(older) if not jobs.placing.is_whole(pack)}
             some = [c for c in some if degraded.isdisjoint(pack for pack, _ in c.uses)]
             await jobs.commit(job, CommitPacked(storage_class.number, packed.bodies, tuple(some)))
-        await self._conclude(storage_class, chunks, busy)
+        await self._conclude(storage_class, chunks, busy, dict(packed.unread))
         for failure in left_out:
             self._left_out(storage_class.number, locations[failure.handle].version, failure)
         if left_out:
             jobs.failed(storage_class.number, Goal.PACK.name, left_out[0].message)
+
+    def _reusable(
+        self, number: int, batch: Sequence[Chunk]
+    ) -> Iterator[tuple[int, tuple[int, ...]]]:
+        """Yield chunks, each with the packs of its sources from which it may take over segments."""
+        is_whole = cache(self._jobs.placing.is_whole)
+        for chunk in batch:
+            bases = (queries.readable_chunk(self._tables, base.handle) for base in chunk.bases)
+            packings = (one.packing for one in (chunk, *bases) if one and one.packing)
+            packs = {n for one in packings if one.storage_class == number for n in one.packs}
+            if packs and not self._is_alone(number, chunk.handle):
+                yield chunk.handle, tuple(filter(is_whole, sorted(packs)))
 
     def _commands(self, chunks: Sequence[PackedChunk]) -> Iterator[list[PackedChunk]]:
         """Divide the chunks, so that each part is quick to apply and fits into a log entry."""
@@ -403,7 +431,11 @@ class Packer:
         return busy
 
     async def _conclude(
-        self, storage_class: StorageClass, chunks: Sequence[PackedChunk], busy: set[int]
+        self,
+        storage_class: StorageClass,
+        chunks: Sequence[PackedChunk],
+        busy: set[int],
+        unread_bytes: dict[int, int],
     ) -> None:
         """Take the chunks that the commit has not skipped off the list, and go on with rewrites."""
         due = self._due[storage_class.number]
@@ -420,7 +452,7 @@ class Packer:
         rules = Rules(self._shared)
         for chunk in committed:
             del due[chunk.handle]
-            self._meter.packed_bytes += chunk.plain_bytes
+            self._meter.packed_bytes += chunk.plain_bytes - unread_bytes.get(chunk.handle, 0)
             self.done = self.done[0] + 1, self.done[1] + chunk.plain_bytes
             self._jobs.succeeded(storage_class.number, Goal.PACK.name)
             if now := queries.readable_chunk(self._tables, chunk.handle):

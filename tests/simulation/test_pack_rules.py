@@ -15,6 +15,7 @@ import trio
 from chunkserver.packs import reader
 from dfs.chunk import segments
 from dfs.chunk.checksums import piece_checksums
+from dfs.chunk.recipes import Recipe
 from dfs.client import classes, snapshots
 from dfs.client.chunks.fetching import ChunkFetcher
 from dfs.client.prefetch import whole_chunks
@@ -305,6 +306,26 @@ def test_a_rewrite_with_bad_memory_replaces_nothing(tmp_path: Path) -> None:
         assert not steps.bad_memory
 
     play(tmp_path, 4, scenario)
+
+
+def test_segments_that_are_taken_over_in_a_wrong_order_replace_nothing(tmp_path: Path) -> None:
+    async def scenario(p: Packs, taps: Taps) -> None:
+        await coded(p, 0, 0, 1000 * KIB)
+        await p.overwrite(b"f", 0, b"new")
+        swapped: list[Recipe] = []
+
+        def encode(original: Callable[[Recipe], bytes], recipe: Recipe) -> bytes:
+            if not swapped:
+                swapped.append(recipe)
+                at = len(recipe.parts) // 2
+                recipe.parts[at : at + 2] = reversed(recipe.parts[at : at + 2])
+            return original(recipe)
+
+        taps.around(Recipe, "encode", encode)
+        await p.apply()
+        assert swapped
+
+    play(tmp_path, 3, scenario)
 
 
 def test_wrong_parity_is_not_committed(tmp_path: Path) -> None:

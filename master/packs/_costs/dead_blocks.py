@@ -1,4 +1,4 @@
-"""Finds the replicated chunks that keep blocks on the disks which nothing reads any more (P17).
+"""Finds the replicated chunks that keep blocks on the disks which nothing reads any more.
 
 Such blocks are in a base without extents, or behind a truncation that all extents have. The packer
 frees them by a *rewrite*: it packs the chunk, cuts its tail, and unpacks it again if it should have

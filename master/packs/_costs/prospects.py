@@ -1,4 +1,4 @@
-"""Says which due chunks are better left as they are for now (P16).
+"""Says which due chunks are better left as they are for now.
 
 - A chunk is not packed if all that has it expires within its class's `after_s`.
 - An overlay is not packed while most of its data is in bases that keep their replicas: busy ones,

@@ -5,13 +5,16 @@ Dead blocks leave the disks in every class.
 
 from __future__ import annotations
 
+import random
 from dataclasses import replace
 
 import pytest
 
+from chunkserver.packs.reader import PackReader
 from dfs.client import classes, snapshots
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.classes import NEVER
+from dfs.messages.packs import OLDER_PACKS_MAX
 from master.packs._costs import dead_blocks
 from master.state import queries
 from master.state.commands import KeepLost
@@ -150,6 +153,78 @@ def test_a_class_that_stops_packing_makes_no_whole_copies_for_snapshots(tmp_path
         assert p.on_disks(of_packs=False) == 3 * len(DATA)
 
     simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+@pytest.mark.parametrize("change", ["write", "append", "truncate"])
+def test_a_change_of_a_packed_chunk_is_packed_without_reading_the_rest(
+    tmp_path, monkeypatch, change: str
+) -> None:
+    data, read_bytes, read = content(1, 64 * BLOCK_BYTES + 100), [], PackReader.read
+
+    async def counted(*arguments, **options) -> memoryview:
+        found = await read(*arguments, **options)
+        read_bytes.append(len(found))
+        return found
+
+    async def scenario(p: Packs) -> None:
+        p.put_key("vault")
+        await p.set_class((await p.create("secret", key="vault")).number)
+        await p.write(b"f", data)
+        await p.apply()
+        if change == "truncate":
+            await p.truncate(b"f", len(data) - 300_000)
+        else:
+            await p.overwrite(b"f", len(data) if change == "append" else 2_000_000, b"new")
+        with monkeypatch.context() as patch:
+            patch.setattr(PackReader, "read", counted)
+            await p.apply()
+        chunk = await chunk_of(p, b"f")
+        assert chunk.packing.plain_bytes == pytest.approx(len(p.files[b"f"]), abs=BLOCK_BYTES)
+        assert 0 < sum(read_bytes) < len(data) / 4
+        assert 0 < packed_bytes(p) - len(data) < len(data) / 8
+
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+def test_versions_that_are_due_together_are_packed_after_their_base(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await p.write(b"f", content(1, 48 * BLOCK_BYTES))
+        for version in range(4):
+            await take(p.client, b"version %d" % version)
+            await p.overwrite(b"f", 0, content(version + 2, 4096))
+        await p.apply()
+        assert packed_bytes(p) < 1.5 * len(p.files[b"f"])
+
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+@pytest.mark.long
+@pytest.mark.seeds(0)
+def test_a_chunk_stays_right_and_in_few_packs_through_many_changes(tmp_path, seed: int) -> None:
+    chance = random.Random(seed)
+
+    async def scenario(p: Packs) -> None:
+        await p.write(b"f", content(1, 80 * BLOCK_BYTES))
+        for step in range(40):
+            for _ in range(chance.randint(1, 2)):
+                size_bytes = len(p.files[b"f"])
+                offset = chance.randrange(size_bytes // BLOCK_BYTES + 3) * BLOCK_BYTES
+                offset += chance.choice((0, 0, 1, 30_000))
+                match chance.randrange(8):
+                    case 0:
+                        await p.truncate(b"f", size_bytes + chance.randint(-200_000, 150_000))
+                        await p.world.clock.sleep(3)  # the client shortens the replicas afterwards
+                    case 1:
+                        await p.punch(b"f", offset, chance.choice((100, 2 * BLOCK_BYTES)))
+                    case _:
+                        await p.overwrite(b"f", offset, content(step, chance.choice((9, 70_000))))
+            await p.apply()
+            await p.check()
+            assert len((await chunk_of(p, b"f")).packing.packs) <= OLDER_PACKS_MAX + 2
+        await p.compact()
+        assert not (await p.cluster.fsck(p.client, deep=True)).findings
+
+    simulate(tmp_path, 3, scenario, seed=seed, knobs=AGEING)
 
 
 async def lose_most_of_three_files(p: Packs) -> list[Chunk]:

@@ -154,6 +154,23 @@ def test_chunks_that_were_packed_since_are_found_each_time_a_dump_is_loaded(tmp_
     simulate(tmp_path, 4, scenario)
 
 
+@pytest.mark.long
+def test_hot_chunks_are_found_after_their_dead_blocks_were_freed(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await p.change(after_s=NEVER)
+        await p.write(b"cut", content(4, 3 * BLOCK_BYTES), sync=True)
+        await overlay(p)
+        await p.truncate(b"cut", 70_000)
+        await p.world.clock.sleep(3)
+        dump, before = await dumped(p), p.on_disks(of_packs=False)
+        await p.compact()
+        assert not p.packs()
+        assert p.on_disks(of_packs=False) < before - 3 * 2 * BLOCK_BYTES
+        await recover(p, dump)
+
+    simulate(tmp_path, 3, scenario)
+
+
 def test_a_pack_is_found_after_it_was_compacted_and_its_pieces_were_rebuilt(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await two_files(p)

@@ -7,7 +7,7 @@ from typing import Any
 
 from chunkserver.disk.datadir import DataDir
 from chunkserver.disk.store import Store
-from chunkserver.packs import reader, rewriting, sources, verifying
+from chunkserver.packs import _reuse, reader, rewriting, sources, verifying
 from chunkserver.packs.access import BodyAccess
 from chunkserver.packs.packing import PackJob
 from chunkserver.packs.reader import PackReader
@@ -128,6 +128,12 @@ def hold_nothing_outside(taps: Taps) -> None:
 def read_no_chunk_back(taps: Taps) -> None:
     """P4: a recipe replaces the replicas although nobody has read through it."""
     taps.replace(verifying, "_check_chunk", _nothing)
+
+
+@directed("segments_that_are_taken_over_in_a_wrong_order_replace_nothing")
+def take_over_segments_anywhere(taps: Taps) -> None:
+    """P16: the read-back passes over every segment of a base, wherever the recipe has it."""
+    taps.edit(_reuse.taken_by, "offers.get(at) == part", "part in offers.values()")
 
 
 @directed("a_rewrite_with_bad_memory_replaces_nothing")
