@@ -73,6 +73,7 @@ def test_a_log_that_grows_every_hour_is_packed_once(tmp_path) -> None:
     simulate(tmp_path, 3, scenario, knobs=AGEING)
 
 
+@pytest.mark.long_except("2-False-False-False", "2-True-False-True")
 @pytest.mark.parametrize(
     ("days_in_trash", "has_snapshot", "has_key", "is_packed"),
     [
@@ -155,6 +156,7 @@ def test_a_class_that_stops_packing_makes_no_whole_copies_for_snapshots(tmp_path
     simulate(tmp_path, 3, scenario, knobs=AGEING)
 
 
+@pytest.mark.long_except("write", "truncate")
 @pytest.mark.parametrize("change", ["write", "append", "truncate"])
 def test_a_change_of_a_packed_chunk_is_packed_without_reading_the_rest(
     tmp_path, monkeypatch, change: str
@@ -198,7 +200,7 @@ def test_versions_that_are_due_together_are_packed_after_their_base(tmp_path) ->
     simulate(tmp_path, 3, scenario, knobs=AGEING)
 
 
-@pytest.mark.long
+@pytest.mark.long(covered_by="test_a_change_of_a_packed_chunk_is_packed_without_reading_the_rest")
 @pytest.mark.seeds(0)
 def test_a_chunk_stays_right_and_in_few_packs_through_many_changes(tmp_path, seed: int) -> None:
     chance = random.Random(seed)
@@ -248,6 +250,7 @@ async def stored_bytes(p: Packs) -> int:
     return sum(one.bit_count() for one in blocks) * BLOCK_BYTES
 
 
+@pytest.mark.long_except("hot", "compact")
 @pytest.mark.parametrize("how", ["hot", "busy", "compact"])
 def test_dead_blocks_leave_chunks_that_keep_their_replicas(tmp_path, monkeypatch, how: str) -> None:
     monkeypatch.setattr(dead_blocks, "CANDIDATES_MAX", 2)

@@ -154,7 +154,6 @@ def test_chunks_that_were_packed_since_are_found_each_time_a_dump_is_loaded(tmp_
     simulate(tmp_path, 4, scenario)
 
 
-@pytest.mark.long
 def test_hot_chunks_are_found_after_their_dead_blocks_were_freed(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await p.change(after_s=NEVER)
