@@ -28,6 +28,7 @@ import logging
 
 from dfs.errors import Code, Failure
 from dfs.runtime import Env
+from dfs.runtime._disk_errors import is_shortage
 
 log = logging.getLogger(__name__)
 
@@ -58,7 +59,7 @@ class RememberedMasters:
     def _stored_addresses(self, directory: str) -> tuple[str, ...]:
         try:
             return tuple(self._read(directory, _ADDRESSES, _ADDRESSES_MAGIC).decode().splitlines())
-        except UnicodeDecodeError as error:
+        except (UnicodeDecodeError, Failure) as error:
             log.warning("%s: %s/masters cannot be read: %s", self._env.name, directory, error)
             return ()
 
@@ -147,11 +148,16 @@ class RememberedMasters:
             return 0
 
     def _read(self, directory: str, name: str, magic: bytes) -> bytes:
-        """The content of a file after its magic; b"" if there is no such file."""
+        """The content of a file after its magic; b"" if there is no such file, or the disk fails.
+
+        Raises Failure DISK after a shortage: the server must not take itself for a new one then.
+        """
         path = f"{directory}/{name}"
         try:
             content = self._env.disk.read_file(path) if self._env.disk.exists(path) else b""
         except OSError as error:
+            if is_shortage(error):
+                raise Failure(Code.DISK, f"{path} cannot be read now: {error.strerror}") from None
             log.warning("%s: %s cannot be read: %s", self._env.name, path, error)
             return b""
         return content.removeprefix(magic) if content.startswith(magic) else b""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
 
 import pytest
@@ -110,3 +111,20 @@ def test_a_file_that_cannot_be_read_is_reported_and_as_none(expected_logs: Expec
     env.disk.make_directory("/a")
     env.disk.write_file("/a/masters", b"\xff\xff")
     assert RememberedMasters(env, ("/a",)).addresses() == ()
+
+
+def test_a_lack_of_descriptors_does_not_make_a_server_forget_its_masters(
+    opened: Callable[[], RememberedMasters], expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("founded anew has taken over|Too many open files")
+    opened().follow(17)
+    opened().belong(7)
+    masters = opened()
+    media = opened.world.disk("node")  # type: ignore[attr-defined]
+    media.fail("/", errno.EMFILE, "read")
+    assert masters.addresses() == ()  # those of the configuration remain
+    for ask in (masters.lineage, masters.born_ns):
+        with pytest.raises(Failure, match="Too many open files"):
+            ask()
+    media.repair()
+    assert masters.lineage() == 17

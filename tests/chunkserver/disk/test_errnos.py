@@ -9,6 +9,7 @@ from contextlib import suppress
 
 import pytest
 
+from chunkserver.disk._indexing import update_index
 from chunkserver.disk.format import DATA_OFFSET
 from chunkserver.disk.store import Store
 from chunkserver.resync.member import ResyncMember
@@ -187,5 +188,17 @@ def test_a_quarantined_block_stays_listed_until_it_is_deleted() -> None:
         assert quarantine.handles() == [1]
         quarantine.remove_chunks({1})
         assert node.media.files("/a/quarantine/") == []
+
+    simulated(scenario)
+
+
+def test_headers_are_not_indexed_after_a_failed_sync_of_the_file_system() -> None:
+    async def scenario(node: Node) -> None:
+        store, directory = node.store, node.store.directories[0]
+        assert 1 in directory.index.pending
+        node.media.fail_once(1, errno.ENODATA)
+        for _ in range(2):
+            await update_index(store.env, directory, store.turns, at_least=1)
+        assert 1 not in directory.index
 
     simulated(scenario)
