@@ -31,6 +31,7 @@ log = logging.getLogger(__name__)
 REMEMBERED_MAX = 50_000  # packs; with more, one may be measured again for each of its pieces
 PARTLY_USED_MAX = 1024  # chunks of one claimant in one pack, whose recipes are read
 ORDER_TIMEOUT_S = 20.0
+FAILED_MAX_S = 60.0  # spent on packs that could not be measured; then no further one is tried
 
 
 @dataclass(slots=True)
@@ -52,6 +53,7 @@ class PackWeights:
         self._claims = claims
         self._placing = Placing(shared, chunkservers)
         self._known = LruCache[int, dict[Kind, int]](most_entries=REMEMBERED_MAX)
+        self._failed_s = 0.0
         self.estimated = 0
 
     async def of(self, number: int) -> dict[Kind, int]:
@@ -75,10 +77,12 @@ class PackWeights:
                 return {kind: 1}
             counts[kind] = (left & (need.items | need.further_items)).bit_count()
             left &= ~(need.items | need.further_items)
+        began = self._shared.env.clock.monotonic()
         try:
             *weights, unclaimed_weight = await self._measure(pack, needs)
         except Failure as failure:
             log.info("the items of pack %x cannot be measured: %s", pack.number, failure.message)
+            self._failed_s += self._shared.env.clock.monotonic() - began
             self.estimated += 1
             weights, unclaimed_weight = list(counts.values()), left.bit_count()
         found = dict(zip(needs, weights, strict=True))
@@ -112,6 +116,8 @@ class PackWeights:
             need.further_items |= items
 
     async def _measure(self, pack: packs.Pack, needs: dict[Kind, _Need]) -> tuple[int, ...]:
+        if self._failed_s > FAILED_MAX_S:
+            raise Failure(Code.TIMEOUT, "too many others have failed")
         readers = map(self._chunkservers.connected, chunkmap.readers_of(self._tables, pack))
         able = [live for live in readers if live and any(disk.is_listable for disk in live.disks)]
         if not able:

@@ -26,6 +26,7 @@ from master.state.commands import KeepLost
 from master.state.snapshots import deleting
 from master.usage import service as usage_service
 from master.usage._disks import claims, service
+from master.usage._disks import packs as pack_weights
 from master.usage._disks.counting import Count
 from tests.master.usage.disks import checked, counted, kinds_of, parts_of
 from tests.simulation.cluster import CHUNKS
@@ -169,20 +170,42 @@ def test_packs_in_a_bucket_are_divided_apart_from_the_disks(tmp_path) -> None:
             objects = (data for name, data in outside.objects.items() if name != marker)
             assert sum(found["parts_in_buckets"].values()) == sum(map(len, objects))
             assert found["parts"]["live"] == 0
-            return found["parts_in_buckets"] | {"estimated": found["estimated"]}
+            return found["parts_in_buckets"]
 
         await discard(p, b"trash")
         parts = await in_bucket()
         assert [parts["live"], parts["trash"]] == pytest.approx([2 * BLOCK] * 2, rel=0.01)
-        outside.fault = sim_bucket.answering(sim_bucket.error(403, "AccessDenied"))
-        assert (await in_bucket())["estimated"] == 1
-        outside.fault = None
         await p.remove(b"live")
         await p.client.cluster_call(EmptyTrash(0, ROOT), may_last=True)
         await p.until(lambda: not p.packs())
         assert (await in_bucket())["waiting"] > 4 * BLOCK
 
     simulate(tmp_path, 3, scenario)
+
+
+def test_a_count_gives_up_measuring_packs_that_cannot_be_read(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(pack_weights, "FAILED_MAX_S", 0.0)
+
+    async def scenario(p: Packs) -> None:
+        outside = await p.put_bucket("far")
+        p.put_key("far")
+        await p.set_class((await p.create("far", key="far", bucket="far")).number)
+        for number in range(2):
+            await p.write(b"live %d" % number, content(number, BLOCK))
+            await p.write(b"trash %d" % number, content(2 + number, BLOCK))
+            await p.apply()
+            await discard(p, b"trash %d" % number)
+        asked = set()
+
+        async def refuse(request, serve):
+            asked.update(re.findall("[0-9a-f]{16}$", request.path))
+            return sim_bucket.error(403, "AccessDenied")
+
+        outside.fault = refuse
+        assert ((await counted(p.client)).estimated, len(asked)) == (2, 1)
+        outside.fault = None
+
+    simulate(tmp_path, 3, scenario, knobs=SOON_DELETED)
 
 
 def test_quarantine_and_other_files_and_the_whole_disk_add_up(
