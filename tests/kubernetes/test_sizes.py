@@ -7,6 +7,7 @@ import re
 import yaml
 
 from dfs.config import ChunkserverLimits, MasterLimits, Raft
+from master.backup._retention import count_kept
 from master.history import trash_limits
 from tests.kubernetes.images import ROOT
 
@@ -32,7 +33,12 @@ def needs_of_a_master(files: int) -> dict[str, float]:
     rows_bytes = names * stated(r"state, at (\d+) bytes for a file")
     state_bytes = rows_bytes + Raft().compact_bytes + PAGE_ROUNDING * limits.contents_bytes
     dump_bytes = names * stated(r"about (\d+) bytes for a file, and the") + limits.contents_bytes
-    dumps = int(stated(r"at least (\d+) dumps"))
+    rarest_ns = [n * int(limits.dump_delay_max_s * 1e9) for n in range(limits.snapshots_kept)]
+    dumps = count_kept(limits, rarest_ns)
+    assert (dumps, limits.snapshots_kept) == (
+        stated(r"least (\d+) dumps"),
+        stated(r"at most (\d+)\."),
+    )
     return {
         "state": state_bytes,
         "free for the next dump": 2 * state_bytes,
