@@ -43,7 +43,7 @@ async def pass_hours(p: Packs, hours: int) -> None:
             return
 
 
-@pytest.mark.long(covered_by="test_the_parts_are_right_throughout_a_random_history")
+@pytest.mark.long(covered_by="test_disks.py")
 def test_history_takes_what_the_manual_says(tmp_path) -> None:
     async def scenario(p: Packs) -> None:
         await p.cluster.leading().raft.propose(KeepLost(p.client.root_inode, 30))
