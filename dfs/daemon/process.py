@@ -24,7 +24,7 @@ import trio
 
 from dfs.config import Chunkserver, Client, Log, Master, load
 from dfs.config.key_file import warn_if_public
-from dfs.daemon import _cycles, hangups, logs
+from dfs.daemon import _allocator, _cycles, hangups, logs
 from dfs.daemon.logs import LogHandler
 from dfs.daemon.reloading import Reloading
 from dfs.errors import Code, Failure, first_failure
@@ -141,6 +141,8 @@ def run_server(
     env = RealEnv(f"{role}-{config.id}", sync_delay_s=config.debug_sync_delay_ms / 1000)
     log_as(env.name, config)
     serve = partial(run, env, config, task_status=sd_notify.Ready())
+    if kind is Chunkserver:
+        serve = partial(_allocator.returning_memory, env, _allocator.CHUNKSERVER_BYTES, serve)
     return run_process(serve, reload=partial(reloading.again, env))
 
 

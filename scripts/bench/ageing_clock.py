@@ -32,6 +32,7 @@ LOOK_S = 0.1
 # The pauses of these modules end early. Shorter ones than a second are part of a job's work.
 JOBS = (
     "dfs.periodic",
+    "dfs.daemon._allocator",
     "dfs.daemon._cycles",
     "master.history.snapshots.service",
     "master.backup.dumps",

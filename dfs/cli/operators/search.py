@@ -232,9 +232,10 @@ def run_command(
 
     By default only gateways on this machine reach it. Each shard needs its own.
     """
+    from dfs.daemon import _allocator
     from dfs.daemon.process import log_as, run_process
     from dfs.daemon.reloading import Reloading
-    from dfs.gateway.search import _allocator, process
+    from dfs.gateway.search import process
     from dfs.runtime.real import RealEnv
     from dfs.runtime.real.sd_notify import Ready
 
@@ -246,9 +247,9 @@ def run_command(
     env = RealEnv("search")
     log_as("search", reloading.config)
     os.nice(NICENESS)
-    _allocator.map_large_buffers()
     serve = partial(process.run, env, reloading.config, wanted, task_status=Ready())
-    sys.exit(run_process(serve, reload=partial(reloading.again, env)))
+    main = partial(_allocator.returning_memory, env, _allocator.SEARCH_BYTES, serve)
+    sys.exit(run_process(main, reload=partial(reloading.again, env)))
 
 
 async def _ask(session: CommandSession, message: GetSearch | ExpectSearch) -> Any:

@@ -8,14 +8,14 @@ from pathlib import Path
 
 PROGRAM = """
 import re, sys
-from dfs.gateway.search import _allocator
+from dfs.daemon import _allocator
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Document
 
 def heap_mib():
     return int(re.search(r"RssAnon:\\s*(\\d+)", open("/proc/self/status").read())[1]) >> 10
 
-_allocator.map_large_buffers()
+_allocator.map_from(_allocator.SEARCH_BYTES)
 engine = Embedded(sys.argv[1])
 engine.open()
 before = heap_mib()
