@@ -12,10 +12,11 @@ SERIES gets a line of JSON for each day, with all quantities.
 
 The exit status is 1 if a file is wrong, if a quantity's mean over four weeks grows by more than a
 tenth in the second half of the work, or if disks and rows do not return to near their start.
+A run of under 180 days is not judged for growth.
 
 Time passes in steps of the wall clock (`ageing_clock.py`), and that distorts:
 
-- What is made every hour and kept by number, like dumps, is made once a shift and lasts longer.
+- What is made every hour, like dumps and samples of the used space, is made once a shift.
 - Waits in real time take a larger part of a day, so dead data leaves the disks later.
 - Caches are smaller than their defaults (`ageing_cluster.SETTINGS`), and the trail is kept for 30
   days. So these reach their limits within the first half of the run.
@@ -43,7 +44,9 @@ from table import markdown
 AUDIT_DAYS = 30
 HIDDEN = "/.dfs-s3"  # the gateways' records and unfinished uploads
 TWO_SHIFTS_EVERY, CHECK_EVERY = 7, 30  # days of work
-EXPIRY_DAYS, EXPIRY_STRIDE = 90, 5
+# The steps after the removal, in days. First the trash and the trail expire. Then a week of daily
+# snapshots has their files, and another one the records that go after those.
+EXPIRY_STEPS = (5,) * 7 + (1,) * 18
 
 
 class Life:
@@ -77,9 +80,9 @@ class Life:
         cluster.dfs("fsck", "--deep")
         for work in works:
             work.remove_all()
-        for _ in range(EXPIRY_DAYS // EXPIRY_STRIDE):
-            self._step(EXPIRY_STRIDE * DAY_S)
-            yield self._end_day(EXPIRY_STRIDE, is_working=False)
+        for step_days in EXPIRY_STEPS:
+            self._step(step_days * DAY_S)
+            yield self._end_day(step_days, is_working=False)
         self._check()
         cluster.dfs("fsck")
 

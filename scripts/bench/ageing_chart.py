@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from ageing_quantities import DAY, NOISE, Sample, last_working_day
+from ageing_quantities import DAY, GROUPS, Sample, last_working_day
 from chart import GRID, INK, PAPER, STRIPE, group, tag, text
 
 COLUMNS, PANEL_WIDTH, PANEL_HEIGHT, TOP = 3, 310, 240, 60  # pixels
@@ -19,7 +19,7 @@ COLOURS = "#0072b2", "#e69f00", "#009e73", "#cc79a7", "#d55e00", "#56b4e9"
 
 def chart(series: list[Sample]) -> str:
     width = COLUMNS * PANEL_WIDTH
-    height = TOP + math.ceil(len(NOISE) / COLUMNS) * PANEL_HEIGHT
+    height = TOP + math.ceil(len(GROUPS) / COLUMNS) * PANEL_HEIGHT
     title = f"dfs through {last_working_day(series):g} days of steady work"
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" '
@@ -28,7 +28,7 @@ def chart(series: list[Sample]) -> str:
         tag("rect", width=width, height=height, rx=6, fill=PAPER),
         tag("text", title, x=16, y=26, font_size=16, fill=INK),
         text(16, 42, "By day. In the shaded time all files have been removed, and expire."),
-        *(group(panel(series, name, place)) for place, name in enumerate(NOISE)),
+        *(group(panel(series, name, place)) for place, name in enumerate(GROUPS)),
         "</svg>",
     ]
     return "\n".join(parts)

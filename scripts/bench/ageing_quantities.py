@@ -6,6 +6,7 @@ gateways' records have a quantity for each kind, so that a slow leak is not lost
 
 from __future__ import annotations
 
+import math
 import os
 import re
 import statistics
@@ -29,11 +30,15 @@ DAY, IS_WORKING = "day", "is_working"
 DISKS, FILES, ROWS, RECORDS = "disks, MiB", "files", "rows", "gateways' records"
 HEAPS, DESCRIPTORS, THREADS = "heaps, MiB", "descriptors", "threads"
 LOGS, RAFT = "logs, KiB a day", "Raft log"
+GROUPS = DISKS, FILES, ROWS, RECORDS, HEAPS, DESCRIPTORS, THREADS, LOGS, RAFT
 # A change below this is noise, however small the quantity is.
-NOISE = {DISKS: 0.1, FILES: 4, ROWS: 8, RECORDS: 2, HEAPS: 0, DESCRIPTORS: 2, THREADS: 2}
-NOISE |= {LOGS: 1, RAFT: 0}
+NOISE = {DISKS: 0.1, DESCRIPTORS: 2, THREADS: 2, LOGS: 1}
+# These count things that come by chance, like the index's segments. Such a count varies by its
+# square root. Twice that is noise, which exceeds a tenth for counts below 400.
+COUNTS = FILES, ROWS, RECORDS
 GROWTH_MAX = 0.1
 MEAN_DAYS = 28  # covers what happens weekly, and the scrub
+SETTLED_DAYS = 90
 ROLES = "master", "chunkserver", "mount", "s3", "web", "search"
 
 # These are kept by number, for longer than four weeks of this work. They must only stay within
@@ -43,7 +48,14 @@ BOUNDS: dict[str, float] = {
     f"{RECORDS}: jobs": jobs.KEPT + 2,  # with a new one, and their folder
 }
 # After all has expired, these may be so far above their start.
-LEFT_MAX: dict[str, float] = {f"{DISKS}: chunkservers": 1, f"{ROWS}: all": 100}
+LEFT_MAX: dict[str, float] = {
+    f"{DISKS}: chunkservers": 0.5,
+    f"{DISKS}: masters' state": 3 * 5,  # each keeps up to 4 MiB of free pages
+    f"{DISKS}: search index": 0.5,
+    f"{FILES}: chunkservers": 10,
+    f"{FILES}: chunkservers' directories": 3,
+    f"{ROWS}: all": 1500,  # the last jobs, a week of samples, and the snapshots of these records
+}
 
 _KIND_OF_SETTING = re.compile(rb"space sample|reserved|evicted|epoch|[a-z]+( [a-z])?|")
 
@@ -147,15 +159,17 @@ class Verdict:
     """`level` is the mean up to the half of the run, and `highest` the highest mean after it."""
 
     name: str
+    is_settled: bool  # whether the first half was long enough for all to reach its level
     start: float
     level: float
     highest: float
     end: float
 
     def problems(self) -> Iterator[str]:
-        noise = NOISE[self.name.partition(":")[0]]
+        group = self.name.partition(":")[0]
+        noise = 2 * math.sqrt(max(1, self.level)) if group in COUNTS else NOISE.get(group, 0)
         allowed = BOUNDS.get(self.name, self.level + max(GROWTH_MAX * self.level, noise))
-        if self.highest > allowed:
+        if self.is_settled and self.highest > allowed:
             yield f"{self.name} grows from {self.level:.1f} to {self.highest:.1f}"
         if self.name in LEFT_MAX and self.end > self.start + LEFT_MAX[self.name]:
             yield f"{self.name} began at {self.start:.1f}, and ends at {self.end:.1f}"
@@ -176,6 +190,13 @@ def verdicts(series: list[Sample]) -> list[Verdict]:
 
     def verdict(name: str) -> Verdict:
         means = [mean(name, day) for day in days]
-        return Verdict(name, series[0].get(name, 0), means[0], max(means), series[-1].get(name, 0))
+        return Verdict(
+            name,
+            is_settled=half >= SETTLED_DAYS,
+            start=series[0].get(name, 0),
+            level=means[0],
+            highest=max(means),
+            end=series[-1].get(name, 0),
+        )
 
     return list(map(verdict, sorted({name for one in series for name in one} - {DAY, IS_WORKING})))
