@@ -48,6 +48,7 @@ nav:
       - operate/install.md
       - operate/kubernetes.md
       - operate/sizing.md
+      - operate/growth.md
       - operate/large-machines.md
       - operate/durability.md
       - operate/configuration.md
