@@ -140,6 +140,7 @@ def run_server(
             return EXIT_CONFIG
     env = RealEnv(f"{role}-{config.id}", sync_delay_s=config.debug_sync_delay_ms / 1000)
     log_as(env.name, config)
+    serve: Callable[[trio.Event], Awaitable[None]]
     serve = partial(run, env, config, task_status=sd_notify.Ready())
     if kind is Chunkserver:
         serve = partial(_allocator.returning_memory, env, _allocator.CHUNKSERVER_BYTES, serve)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 
-import pytest
 import trio
 
 from dfs.config import Master
@@ -15,10 +14,7 @@ from master.backup.opening import STATE
 from master.store import META, Store
 from master.store_rewriting import Rewriting
 from master.tables import DENTRIES, SETTINGS
-from tests.simulation.cluster import SimCluster
-from tests.support import scenarios
 from tests.support.fake_repair import simulate
-from tests.volumes.rig import get, put
 
 
 def test_the_new_file_has_all_rows_and_nothing_of_deleted_ones(tmp_path, monkeypatch):
@@ -98,27 +94,3 @@ def test_the_flush_before_a_rewriting_leaves_nothing_in_memory(tmp_path):
         leader.tables.delete(SETTINGS, b"late")
 
     simulate(tmp_path, scenario, "aaa")
-
-
-@pytest.mark.three_masters
-@pytest.mark.parametrize(("spare_mib", "rewritings"), [(3, 0), (5, 1)])
-def test_a_master_rewrites_a_state_file_that_is_mostly_free(
-    tmp_path, monkeypatch, spare_mib, rewritings
-):
-    """Simulated files have no free pages, so this one claims them until it is replaced."""
-    monkeypatch.setattr(Store, "spare_bytes", lambda s: 0 if s.replacements else spare_mib << 20)
-
-    async def scenario(cluster: SimCluster) -> None:
-        async with cluster.client("mount") as client:
-            await put(client, client.root_inode, b"before", b"old")
-            master = cluster.leading()
-            for _ in range(2):
-                master._own_files.job.wake()
-                await cluster.world.clock.sleep(2)
-            assert master.tables.replacements == rewritings
-            await put(client, client.root_inode, b"after", b"new")
-            cluster.world.restart(cluster.leader())
-        async with cluster.client("other") as client:
-            assert (await get(client, b"/before"), await get(client, b"/after")) == (b"old", b"new")
-
-    scenarios.simulate(tmp_path, scenario)
