@@ -1,13 +1,15 @@
 """Servers of the wrong shard (S2), and each shard restored alone from a dump."""
 
 from dataclasses import replace
+from functools import partial
 
 import pytest
 import trio
 
 from chunkserver.server import ChunkServer
 from dfs.admin import shards, volumes
-from dfs.cli.operators import fsck_shards
+from dfs.cli.exits import Exit
+from dfs.cli.operators import fsck, fsck_shards
 from dfs.client import open_client
 from dfs.client.shards.places import Places
 from dfs.errors import Failure
@@ -19,7 +21,7 @@ from dfs.rpc import auth
 from master.server import MasterServer
 from master.shards.service import ShardService
 from master.state import recovery
-from tests.shards.rig import AWAY, Rig, case, names, refusal
+from tests.shards.rig import AWAY, Rig, case, names, refusal, session_of
 from tests.simulation.cluster import KEY, SimCluster
 from tests.support import sim_recovery, sim_shards
 from tests.support.scenarios import content
@@ -129,6 +131,8 @@ def restoring(number: int):
         command = await rig.command()
         if number:
             assert await junction_findings(rig) == [fsck_shards.DANGLING]
+            checking = partial(fsck.check, repair=False, yes=False, deep=False, json=True)
+            assert await checking(await session_of(rig), "/v") == Exit.UNREADABLE
             assert "lacks volume" in await refusal(names(mount, b"/v/later"))
             await volumes.remove(command, b"/v/later")
         else:

@@ -77,10 +77,10 @@ async def _parts(session: CommandSession, top: Found, outcome: Outcome) -> dict[
 
 
 async def _old_versions(
-    session: CommandSession, path: bytes, outcome: Outcome
+    session: CommandSession, directories: list[Found], shard: int, outcome: Outcome
 ) -> AsyncIterator[Found]:
-    """Yield the old S3 versions of what is at and below the path."""
-    for directory in await class_versions.directories(session, path):
+    """Yield the old S3 versions in those of the directories that lie in the shard."""
+    for directory in (one for one in directories if shard_of(one[1].inode) == shard):
         async for found in _walk(Tree(session.client, ROOT), directory, outcome):
             if stat.S_ISREG(found[1].mode) and found[1].size_bytes:
                 yield found
@@ -114,9 +114,11 @@ async def set_class(
         set_some = _set_trees if recursive else _set_all
         encrypted += await set_some(session, tops, numbers[shard], outcome, homes.get(shard))
     if recursive or stat.S_ISREG(top.mode):
-        async for found in _old_versions(session, path, outcome):
-            if key_of(found[1].storage_class) != key_of(number):  # else S3's own choice stays
-                encrypted += await _set_all(session, [found], number, outcome)
+        directories = await class_versions.directories(session, path)
+        for shard, own in numbers.items():
+            async for found in _old_versions(session, directories, shard, outcome):
+                if key_of(found[1].storage_class) != key_of(own):  # else S3's own choice stays
+                    encrypted += await _set_all(session, [found], own, outcome)
     if encrypted and not key_of(number):
         text = f"the class of {output.counted(encrypted, 'path')} had a key, and this one has none"
         output.remark(f"warning: {text}: that data will be stored unencrypted")
@@ -183,6 +185,7 @@ async def apply(session: CommandSession, path: bytes, outcome: Outcome) -> set[i
     top, names = await session.tree.find(path), set[str]()
     is_root = top.inode == session.client.root_inode
     parts = await _parts(session, (path, top), outcome)
+    versions = [] if is_root else await class_versions.directories(session, path)
     for shard in session.client.shards if is_root else parts:
         client = await session.client.client_in(shard)
         # These signals take effect afterwards, when the snapshot is removed again.
@@ -195,8 +198,7 @@ async def apply(session: CommandSession, path: bytes, outcome: Outcome) -> set[i
         else:
             for one in parts[shard]:
                 await applying.to_files(_walk(session.tree, one, outcome))
-            if not shard:
-                await applying.to_files(_old_versions(session, path, outcome))
+            await applying.to_files(_old_versions(session, versions, shard, outcome))
         await applying.warn_of_other_keys()
         names.update(name_of(known.classes, number).lower() for number in sorted(applying.numbers))
     everywhere = await classes.names(session.client)

@@ -106,7 +106,23 @@ async def check(
         output.emit_json(as_dict(session.settings.cluster, checked, done))
     elif not repair or done.repaired or not checked.repairable:  # otherwise the plan has shown it
         output.lines([*done.lines(), *report(checked)])
+    if inode and session.client.rights is None:
+        await _name_buckets_left_out(session, path)
     return int(exit_code(checked))
+
+
+async def _name_buckets_left_out(session: CommandSession, path: str) -> None:
+    """Old versions lie outside of their bucket's directory, and each further top costs a check."""
+    from dfs.gateway.s3.store._below import version_folders
+
+    try:
+        folders = await version_folders(session.client, await in_cluster(session, path))
+    except Failure as failure:  # the check's own result must stand
+        output.remark(f"note: could not look for old S3 versions: {failure.message}")
+        return
+    if buckets := ", ".join(dict.fromkeys(folder.bucket for folder in folders)):
+        text = f"the old S3 versions in {buckets} were not checked"
+        output.remark(f"note: {text}; `dfs fsck` without a path checks them")
 
 
 async def _in_shards(
@@ -115,8 +131,9 @@ async def _in_shards(
     known, silent, each, more = await Places.of(client), list[Failure](), [], []
     for shard, top in await fsck_shards.parts(client, inode, silent):
         each.append(await run(fsck_shards.ShardChecks(shard, known), top))
-        if shard.shard and not top and client.rights is None:
-            more += await fsck_shards.of_junctions(client, shard, known)
+        is_behind_junction = not top or top != inode
+        if shard.shard and is_behind_junction and client.rights is None:
+            more += await fsck_shards.of_junctions(client, shard, known, only=top)
     return fsck_shards.together(each, more, silent)
 
 

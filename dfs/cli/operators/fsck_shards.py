@@ -61,16 +61,24 @@ def together(each: Sequence[Checked], more: Sequence[Finding], silent: list[Fail
     return Checked(0, CheckProgress("", 0, 0, (), True, problem, **counts), findings)
 
 
-async def of_junctions(client: Client, shard: Client, known: places.Places) -> list[Finding]:
-    """Return the shard's volumes without a junction, and the junctions without their volume."""
+async def of_junctions(
+    client: Client, shard: Client, known: places.Places, only: int = 0
+) -> list[Finding]:
+    """Return the shard's volumes without a junction, and the junctions without their volume.
+
+    `only` limits this to the junction of one root. A leader finds no fault below a root it lacks.
+    """
     found = []
-    for root, name in (await junctions.detached(client, shard)).items():
+    detached = {} if only else await junctions.detached(client, shard)
+    for root, name in detached.items():
         text = (
             f"no junction leads to volume {root} ({quoted(name)}): `dfs volume attach {root} PATH`"
         )
         found.append(Finding(0, DETACHED, Severity.REDUNDANCY, text, inode=root))
     roots = set((await places.volume_roots(shard)).values())
     for root, path in known.paths.items():
+        if only not in (0, root):
+            continue
         if shard_of(root) == shard.shard and root not in roots:
             text = f"its volume {root} is gone: `dfs volume remove` removes the junction"
             found.append(Finding(0, DANGLING, Severity.DATA, text, path=path, inode=root))

@@ -19,7 +19,8 @@ from typing import NamedTuple
 from dfs.client.shards.isolation import unless_away
 from dfs.client.tree import Tree
 from dfs.errors import ignoring, quoted
-from dfs.files.user_files import listed
+from dfs.files._walk import Walk
+from dfs.files.user_files import Files, listed
 from dfs.gateway.accounts._team_trees import TeamGrant
 from dfs.gateway.accounts._trashed_files import change_trash
 from dfs.gateway.accounts.accounts import Account
@@ -27,6 +28,9 @@ from dfs.gateway.accounts.registry import Registry, refusal
 from dfs.gateway.accounts.team_folders import open_to_group
 from dfs.gateway.common.ancestors import AncestryFinder
 from dfs.gateway.people.management import People
+from dfs.gateway.s3.store._below import buckets_in, version_folders
+from dfs.gateway.s3.store.buckets import Bucket, Buckets
+from dfs.gateway.s3.store.record import Grant
 from dfs.messages.common import ROOT, Attributes
 
 _GROUP_PREFIX = "handover-"
@@ -204,6 +208,29 @@ async def _give_contents(
     async for item in TeamGrant(files, teams, gid, give=give, spare=change_owner).each_below(home):
         if item.is_folder:
             await change_trash(files.client, item.attributes.inode, give_lost, recursive=True)
+    await _give_buckets(files, home, old_uid, new_uid)
+
+
+async def _give_buckets(files: Files, home: Attributes, old_uid: int, new_uid: int) -> None:
+    """Only its owner manages a bucket. Old versions lie elsewhere, and keep their permissions."""
+    client = files.client
+    path = await AncestryFinder(client).path_of(home.inode)
+    for folder in await version_folders(client, path) if path else ():
+        walk = Walk(files, folder.attributes, hidden="include", vanished="skip", junctions="skip")
+        async for _, _, version in walk:
+            if version.uid == old_uid and stat.S_ISREG(version.mode) and version.nlink == 1:
+                with ignoring(errno.EPERM, errno.ENOENT):  # it is locked, or has just expired
+                    await files.give(version.inode, new_uid, version.gid)
+
+    def change_owner(bucket: Bucket) -> None:
+        bucket.owner = new_uid
+        if bucket.acl is not None:
+            heirs = {f"uid:{old_uid}": f"uid:{new_uid}"}
+            bucket.acl = tuple(Grant(heirs.get(g.who, g.who), g.permission) for g in bucket.acl)
+
+    for bucket in await buckets_in(client, home):
+        if bucket.owner == old_uid:
+            await Buckets(client.env, client).change(bucket.name, change_owner)
 
 
 async def _rename(registry: Registry, leaver: Leaver) -> str:
