@@ -50,7 +50,7 @@ NAMES_MAX_BYTES = 32 << 20  # of all paths together
 ENTRY_BYTES = 500  # of memory, besides its path
 NOTE = "left out.txt"
 _NOTE_HEAD = (
-    "These were left out. They are links or special files, or encrypted by S3, "
+    "These were left out. They are links or special files, or encrypted, "
     "or their paths are too long, or you may not read them:\n"
 )
 _NOT_ON_WINDOWS = re.compile(r'[\\*?:"<>|]|[. ]+$')

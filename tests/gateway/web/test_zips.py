@@ -42,8 +42,8 @@ def test_a_zip_has_harmless_names_and_only_what_the_visitor_may_read(tmp_path: P
             "top/a (2).txt": b"a.txt",
             "top/C_x": b"C:x",
             "top/line_ü": "line\nü".encode(),
-            "left out.txt": b"These were left out. They are links or special files, or encrypted "
-            b"by S3, or their paths are too long, or you may not read them:\n"
+            "left out.txt": b"These were left out. They are links or special files, or encrypted, "
+            b"or their paths are too long, or you may not read them:\n"
             b"top/closed\ntop/link\ntop/private\n",
         }
         begun = await bob.gateway.answer(request)

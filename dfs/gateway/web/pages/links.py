@@ -156,8 +156,7 @@ async def _page(call: Call, share: Share, ancestry: list[Node], *, has_previews:
     found, ends = await folders.page(call, node, after, ROWS) if node.is_folder else ([], True)
     shown = [one for one in found if _is_shown(one) and not _CLUTTER.fullmatch(one.name)]
     encrypted = EncryptedFolders(call.parts.client)
-    shown = [one for one in shown if not await encrypted.cover(one)]
-    rows = [_row_in(call, steps[-1], one) for one in shown]
+    rows = [_row_in(call, steps[-1], one) for one in shown if not await encrypted.cover(one)]
     if not has_previews:
         rows = [row._replace(thumbnail="") for row in rows]
         steps[-1] = steps[-1]._replace(thumbnail="")
@@ -170,6 +169,7 @@ async def _page(call: Call, share: Share, ancestry: list[Node], *, has_previews:
         here=steps[-1],
         rows=[row for row in rows if not row.thumbnail],
         pictures=[row for row in rows if row.thumbnail],
+        has_encrypted=len(rows) < len(shown),
         neighbours=[one and _row_in(call, steps[-2], one) for one in neighbours],
         after="" if ends else quote(found[-1].name, safe=""),
         maker=await call.parts.accounts.display_name(share.maker),
