@@ -86,6 +86,7 @@ nav:
       - reference/rest.md
       - reference/s3-compatibility.md
       - reference/posix.md
+      - reference/boundaries.md
       - reference/metrics.md
       - reference/checks.md
       - reference/performance.md
