@@ -25,10 +25,13 @@ def size_of(disk: Disk, path: str) -> int:
 def lacking_bytes(disk: Disk, data_dir: str, *, state_bytes: int, reserve_bytes: int) -> int:
     """Return how much space a new dump would lack even without all old ones.
 
-    It needs a copy of the state, and is at most as large as that.
+    It needs a copy of the state, and is at most as large as that. One old dump stays until the copy
+    is made, so its space serves only for the new dump. That matters after the state has shrunk.
     """
     directory = f"{data_dir}/{DIRECTORY}"
     lacking = 2 * state_bytes + reserve_bytes - disk.space(data_dir).free_bytes
     if lacking > 0:
-        lacking -= sum(size_of(disk, f"{directory}/{name}") for name in names_in(disk, directory))
+        sizes = [size_of(disk, f"{directory}/{name}") for name in names_in(disk, directory)]
+        largest = max(sizes, default=0)
+        lacking -= sum(sizes) - largest + min(largest, state_bytes)
     return max(0, lacking)

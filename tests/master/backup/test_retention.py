@@ -146,6 +146,20 @@ def test_a_new_dump_never_fails_because_of_old_ones(tmp_path, expected_logs):
     simulate_small(tmp_path, scenario, knobs=SLOW)
 
 
+def test_the_copy_of_a_shrunken_state_never_takes_the_reserve(tmp_path, expected_logs):
+    expected_logs("no asked-", required=True)
+
+    async def scenario(cluster: SimCluster) -> None:
+        [old], dumps = await make_dumps(cluster, 1), cluster.leading()._dumps
+        larger = bytes(4 * dumps._store.used_bytes())
+        cluster.world.env(cluster.leader()).disk.write_file(f"{DIRECTORY}/{old}", larger)
+        leave_free(cluster, dumps._limits.snapshot_reserve_bytes + KIB)
+        assert not await dumps._make_one(ASKED)
+        assert finished(cluster) == [old]
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
 @pytest.mark.parametrize("is_readable", [True, False])
 def test_the_newest_dump_goes_only_for_the_dump_of_a_readable_state(
     tmp_path, expected_logs, monkeypatch, is_readable
