@@ -290,14 +290,16 @@ class _Planning:
             found += await self._losses_at(spot)
         for inode in dict.fromkeys((node.known.inode, *(one.attributes.inode for one in found))):
             found += await self._losses(inode, b"")
+        latest_ns = changed_ns + CLOCKS_DIFFER_NS
+        if story.rewound_ns > changed_ns:  # what the rewind has replaced is the suspect's
+            latest_ns = min(latest_ns, (changed_ns + story.rewound_ns) // 2)
         fitting = [
-            one
-            for one in found
-            if one.attributes.btime_ns <= settled_ns < one.lost_ns <= changed_ns + CLOCKS_DIFFER_NS
+            one for one in found if one.attributes.btime_ns <= settled_ns < one.lost_ns <= latest_ns
         ]
-        if story.is_rewound and not fitting:  # it may have that version, or have lost it again
+        if story.is_rewound and not fitting:  # it may have that version
             if self._first_ns < node.known.mtime_ns <= settled_ns:
                 return True
+        if story.has_left_trash and not fitting:  # it may have lost that version again
             fitting = [
                 one
                 for one in found

@@ -55,12 +55,17 @@ class Story:
     chmod_by_save_ns: int = 0  # when the suspect first saved a file with set permissions over it
     maker: int | None = None  # the uid that has made it, while nobody else has changed it
     left_version: bool = False  # the suspect's first change has replaced or emptied the file
-    is_rewound: bool = False  # a rewind has brought it back, or given it other contents
+    rewound_ns: int = 0  # when a rewind first brought it back, or gave it other contents
+    has_left_trash: bool = False  # a rewind has taken it, or a version of it, from there
     has_crossed: bool = False  # the suspect has moved it into the folder, or out of it
 
     @property
     def spot(self) -> Spot | None:
         return self.spots[-1][1]
+
+    @property
+    def is_rewound(self) -> bool:
+        return self.rewound_ns > 0
 
     @property
     def target(self) -> Spot | None:
@@ -124,6 +129,7 @@ class Stories:
             self._move(record, self._story_at(spot), None)
         elif record.action in _CREATING:
             self._arrive(record, spot)
+            self._story_at(spot).has_left_trash |= record.is_rewind and record.action == "restore"
         elif record.action in _ASPECTS:
             self._change(record, self._story_at(spot), _ASPECTS[record.action])
 
@@ -150,19 +156,19 @@ class Stories:
         may_replace = record.action == "restore" and self._at.get(spot) is not None
         if may_replace or (record.action == "save" and record.detail):
             self._change(record, self._story_at(spot), Aspect.CONTENTS)
-        elif record.is_rewind and (story := self._take_removed(spot)) is not None:
+        elif record.is_rewind and (story := self._take_removed(record, spot)) is not None:
             self._move(record, story, spot)
         else:
             self._create(record, spot)
 
-    def _take_removed(self, spot: Spot) -> Story | None:
+    def _take_removed(self, record: Record, spot: Spot) -> Story | None:
         """The trail does not tell which of several it is, so its whole state is compared then."""
         waiting = [story for story in self._removed.pop(spot, ()) if story.spot is None]
         if not waiting:
             return None
         story, *others = waiting
         self._removed[spot] = dict.fromkeys(others)
-        story.is_rewound = True
+        story.rewound_ns = story.rewound_ns or record.time_ns
         if others and story.suspect_since and not story.colleague_ns:
             since_ns = min(story.suspect_since.values())
             for aspect in (Aspect.CONTENTS, Aspect.PERMISSIONS):
@@ -217,7 +223,8 @@ class Stories:
 
     def _change(self, record: Record, story: Story, aspect: Aspect) -> None:
         if record.is_rewind:
-            story.is_rewound |= aspect is Aspect.CONTENTS
+            if aspect is Aspect.CONTENTS:
+                story.rewound_ns = story.rewound_ns or record.time_ns
             return
         if self._is_suspect(record):
             if aspect is Aspect.CONTENTS and aspect not in story.suspect_since:

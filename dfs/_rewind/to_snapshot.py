@@ -92,6 +92,7 @@ class _Pairing:
             there = self._at_place_of(entry)
             if entry.is_folder or (there is not None and there.inode == entry.inode):
                 self._pair_with_inode(entry, entry.inode)
+        await self._pair_by_name(self._separated(), only_copies=True)
         for entry in self._unpaired():
             self._pair_with_inode(entry, entry.inode)
         await self._trace(snapshot)
@@ -104,6 +105,12 @@ class _Pairing:
 
     def _unpaired(self) -> list[Entry]:
         return [entry for entry in self._old if entry not in self._partners]
+
+    def _separated(self) -> list[Entry]:
+        """Return the names whose file had hard links out of sight. A rewind makes them copies."""
+        seen = Counter(entry.inode for entry in self._old)
+        files = (entry for entry in self._unpaired() if not entry.is_folder)
+        return [entry for entry in files if entry.attributes.nlink > seen[entry.inode]]
 
     def _at_place_of(self, entry: Entry) -> Entry | None:
         parent = entry.parent and self._partners.get(entry.parent)

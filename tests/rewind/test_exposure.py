@@ -297,6 +297,8 @@ async def random_rewind(rig, seed, remove_only=None):
     960190005,
     1052,
     1060,
+    2043,
+    2255,
     weight=3,
 )
 def test_a_random_rewind_shows_an_outsider_nothing_new_and_names_all_that_differs(tmp_path, seed):
