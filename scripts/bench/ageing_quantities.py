@@ -54,7 +54,11 @@ LEFT_MAX: dict[str, float] = {
     f"{DISKS}: search index": 0.5,
     f"{FILES}: chunkservers": 10,
     f"{FILES}: chunkservers' directories": 3,
-    f"{ROWS}: all": 1500,  # the last jobs, a week of samples, and the snapshots of these records
+    f"{ROWS}: chunks": 0,
+    f"{ROWS}: lost n": 0,
+    f"{ROWS}: inodes": jobs.KEPT + 50,  # the last jobs, and the gateways' other records
+    # Idle gateways rewrite their samples and turns. Snapshots and the feed keep a week of that.
+    f"{ROWS}: all": 2500,
 }
 
 _KIND_OF_SETTING = re.compile(rb"space sample|reserved|evicted|epoch|[a-z]+( [a-z])?|")
