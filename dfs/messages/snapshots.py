@@ -75,7 +75,7 @@ class Schedule(Message, tag=284):
     """A snapshot every so many seconds, of which the newest `keep` stay. `due_ns`: the next one.
 
     With `if_changed` (from level 15 on), one is skipped unless people's files have changed. They
-    expire after `keep` intervals, and are the first to go when space runs out.
+    expire after `keep` intervals, and may be evicted at any age when space runs out.
     """
 
     every_s: int

@@ -345,8 +345,13 @@ class SnapshotService:
                 return
             await commit(self._leases, DropSnapshot(record.number))
 
-    async def _change_list(self, command: object, slot: int = 0) -> None:
-        """Commit a command once no client caches the list of snapshots, nor rows of that slot."""
+    async def _change_list(
+        self, command: object, slot: int = 0, only_if: Callable[[], bool] = lambda: True
+    ) -> bool:
+        """Commit a command once no client caches the list of snapshots, nor rows of that slot.
+
+        A silent client makes that take long, so `only_if` is asked afterwards. Returns its answer.
+        """
         leases = self._leases
         leases.occupy((snapshot_inodes.SNAPSHOTS,))
         leases.closed_slots[slot] += 1
@@ -359,15 +364,26 @@ class SnapshotService:
             await leases.until_reported()
             await leases.clear([snapshot_inodes.SNAPSHOTS, *leases.table.in_slot(slot)])
             leases.check_leading()
-            waiter = self._raft.submit(command)
+            waiter = self._raft.submit(command) if only_if() else None
         except BaseException:
             reopen()
             raise
+        if waiter is None:
+            reopen()
+            return False
         waiter.on_done = reopen  # not earlier, even if this task is cancelled
         accepted(await waiter.wait())
+        return True
 
-    async def _drop(self, record: snapshots.Record, reason: Eviction | None = None) -> None:
-        await self._change_list(DropSnapshot(record.number, reason or 0), record.slot)
+    async def _drop(
+        self,
+        record: snapshots.Record,
+        reason: Eviction | None = None,
+        only_if: Callable[[], bool] = lambda: True,
+    ) -> bool:
+        command = DropSnapshot(record.number, reason or 0)
+        if not await self._change_list(command, record.slot, only_if):
+            return False
         about = self._env.name, record.name.decode(errors="replace")
         if reason is None:
             log.info("%s: snapshot %r is removed", *about)
@@ -376,14 +392,14 @@ class SnapshotService:
         self._changed.notify_all()
         if not record.every_s:
             self.on_change()
+        return True
 
     async def _evict(self, record: snapshots.Record, reason: Eviction) -> int:
         """Remove a snapshot for lack of space. Returns the bytes of the chunks that this frees."""
         await self._sweep_all()  # while that fails, a removal frees nothing
         size_bytes = await _holdings.own_bytes(self._tables, record)
-        if not self._retention.may_evict(record):  # an alert may have protected it meanwhile
-            return 0
-        await self._drop(record, reason)
+        if not await self._drop(record, reason, only_if=lambda: self._retention.may_evict(record)):
+            return 0  # an alert or a rewind has protected it meanwhile
         await self._sweep_all()  # only then is it known what the others hold
         self._trash_limits.note_evicted(size_bytes)
         return size_bytes
@@ -499,7 +515,7 @@ class SnapshotService:
             async with self.turn:
                 await self._drop_hidden()
         if (surplus := self._retention.next()) is not None:
-            await self._drop(surplus)
+            await self._drop(surplus, only_if=lambda: self._retention.next() == surplus)
         elif (thinned := self._retention.to_thin()) is not None:
             await self._evict(thinned, Eviction.CHUNKSERVERS_FULL)
         return surplus is not None

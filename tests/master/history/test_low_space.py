@@ -12,9 +12,10 @@ from dfs.client import Client
 from dfs.config import Chunkserver, MasterLimits
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes, Unlink
+from dfs.messages.snapshots import Schedule
 from master.history.trash_limits import FREE_LEAST, LOOK_S, SHORT_S
 from master.state import _occasions, evictions, snapshots, trash
-from master.state.commands import ProtectSnapshot
+from master.state.commands import ProtectSnapshot, SetSchedule
 from tests.master.history.expiring import next_hour
 from tests.simulation.cluster import SimCluster
 from tests.support.scenarios import content, read_file, simulate, write_file
@@ -208,5 +209,36 @@ def test_history_leaves_the_masters_disks_before_names_are_refused(tmp_path, exp
             assert kept(cluster) in ([fallback, newer], [fallback])
             await clock.sleep(3 * LOOK_S)
             assert (kept(cluster), lost(cluster)) == ([fallback], [])
+
+    simulate_small(tmp_path, scenario, knobs=KNOBS)
+
+
+@pytest.mark.parametrize("is_expiring", [False, True])
+def test_a_snapshot_stays_if_it_is_protected_while_its_removal_waits_for_clients(
+    tmp_path, expected_logs, monkeypatch, is_expiring
+):
+    expected_logs(EVICTED)
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            _, target, _ = await fill_with_history(cluster, client, hours=2)
+            leases = cluster.leadership().leases
+            clear, waits = leases.clear, []
+            victim = snapshots.by_number(cluster.leading().tables, target)
+
+            async def protect_meanwhile(*arguments, **options) -> None:
+                if leases.closed_slots[victim.slot]:
+                    waits.append(await leases.propose(ProtectSnapshot(target, 0)))
+                await clear(*arguments, **options)
+
+            monkeypatch.setattr(leases, "clear", protect_meanwhile)
+            if is_expiring:
+                await leases.propose(SetSchedule(Schedule(victim.every_s, keep=1)))
+                await cluster.world.clock.sleep(SHORT_S)
+            else:
+                await lack(cluster, 4 * FILE_BYTES)
+            await cluster.world.clock.sleep(2 * LOOK_S)
+            assert len(waits) == 1
+            assert target in kept(cluster)
 
     simulate_small(tmp_path, scenario, knobs=KNOBS)
