@@ -28,13 +28,13 @@ def is_earned(limits: MasterLimits, *, size_bytes: int, age_s: float, written_by
 
 
 def count_kept(limits: MasterLimits, times_ns: Sequence[int]) -> int:
-    """Return how many of the dumps with these rising times stay. The newest ones do.
+    """Return how many of the dumps with these times stay. The last ones in the list do.
 
     An outage or a jump of the clock counts only as the longest delay.
     """
     gap_max_s = max(limits.snapshot_interval_s, limits.dump_delay_max_s)
     left_s, count = limits.snapshots_kept * limits.snapshot_interval_s, 1
     for later_ns, earlier_ns in pairwise(reversed(times_ns)):
-        left_s -= min((later_ns - earlier_ns) / 1e9, gap_max_s)
+        left_s -= min(abs(later_ns - earlier_ns) / 1e9, gap_max_s)
         count += left_s >= 0
     return min(max(count, KEPT_LEAST), limits.snapshots_kept)

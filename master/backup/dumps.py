@@ -21,7 +21,7 @@ Space: a dump is about a quarter as large as its keys and values. While it is ma
 copy of the state file. No dump leaves less than `snapshot_reserve_bytes` free, which the log needs.
 Old dumps are deleted for that space, the oldest first, also when the state itself grows into it.
 The newest is the last good one if the state turns out to be damaged. So it goes only if its
-successor does not fit beside it, and only after the whole copy has been read.
+successor fits in its place but not beside it, and only after the whole copy has been read.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from __future__ import annotations
 import datetime
 import logging
 import math
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 
@@ -287,7 +287,7 @@ class Dumps:
             if kind == BY_CLOCK:
                 self._written_bytes = written_bytes
             try:
-                await self._env.run_blocking(partial(self._prune, kind), "dump")
+                await self._env.run_blocking(partial(self._prune, kind, _time_of(name)), "dump")
             except OSError as error:  # they go after the next one
                 log.error("%s: old dumps cannot be deleted: %s", self._env.name, error)
             return True
@@ -321,9 +321,12 @@ class Dumps:
         reserve_bytes = self._limits.snapshot_reserve_bytes
         sizes = {"state_bytes": state_bytes, "reserve_bytes": reserve_bytes}
         if lacking := _space.lacking_bytes(self._env.disk, self._config.data_dir, **sizes):
-            text = f"{self._directory} has {self._free_bytes()} bytes free, a dump needs {lacking}"
-            raise Failure(Code.DISK, f"{text} more with its reserve: free some space there")
+            raise self._no_space(lacking)
         self._free_space(2 * state_bytes + reserve_bytes)
+
+    def _no_space(self, lacking: int) -> Failure:
+        text = f"{self._directory} has {self._free_bytes()} bytes free, a dump needs {lacking}"
+        return Failure(Code.DISK, f"{text} more with its reserve: free some space there")
 
     async def _free_space_for_dump(self, header: Header, copy: Store) -> None:
         """If the dump may not fit, measure it. That also shows that the copy is readable."""
@@ -337,13 +340,18 @@ class Dumps:
         await self._env.run_blocking(partial(self._free_space, needed, keep_newest=False), "dump")
 
     def _free_space(self, needed: int, *, keep_newest: bool = True) -> None:
-        """Delete the oldest dumps until that much is free, as far as there are any."""
-        by_age = sorted(filter(_time_of, self._names()), key=_time_of)
+        """Delete the oldest dumps until that much is free, as far as there are any.
+
+        If the newest may go, too, and all together are too small, this only raises Failure.
+        """
+        by_age = _oldest_first(filter(_time_of, self._names()), self._env.clock.wall_ns())
         leaving, free = list[str](), self._free_bytes()
         for name in by_age[:-1] if keep_newest else by_age:
             if free < needed:
                 leaving.append(name)
                 free += self._size_of(name)
+        if free < needed and not keep_newest:
+            raise self._no_space(needed - free)
         if leaving:
             text = "%s: the oldest %d dumps are deleted, since the disk is nearly full"
             log.warning(text, self._env.name, len(leaving))
@@ -385,13 +393,13 @@ class Dumps:
         except OSError as error:  # it is deleted at the next start
             log.error("%s: %s cannot be removed: %s", self._env.name, path, error)
 
-    def _prune(self, kind: str) -> None:
-        mine = self._names_of(kind)
+    def _prune(self, kind: str, newest_ns: int) -> None:
+        mine = _oldest_first(self._names_of(kind), newest_ns)
         if kind != BY_CLOCK:
             self._remove(mine[:-_ASKED_KEPT])
             return
         surplus = mine[: -_retention.count_kept(self._limits, [_time_of(one) for one in mine])]
-        expired_ns = max(map(_time_of, surplus), default=0)
+        expired_ns = max((at for at in map(_time_of, surplus) if at <= newest_ns), default=0)
         self._remove(surplus + [one for one in self._names_of(AFTER) if _time_of(one) < expired_ns])
 
 
@@ -436,6 +444,11 @@ def _refused(error: OSError) -> Failure:
 def _stamp(time_ns: int) -> str:
     moment = datetime.datetime.fromtimestamp(time_ns // 1_000_000_000, datetime.UTC)
     return f"{moment:%Y%m%dT%H%M%S}.{time_ns // 1_000_000 % 1000:03d}Z"
+
+
+def _oldest_first(names: Iterable[str], now_ns: int) -> list[str]:
+    """Dumps from the future count as the oldest: the clock was wrong then, or is wrong now."""
+    return sorted(names, key=lambda name: (_time_of(name) <= now_ns, _time_of(name)))
 
 
 def _time_of(name: str) -> int:

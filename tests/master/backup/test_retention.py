@@ -198,3 +198,44 @@ def test_old_dumps_go_before_the_state_lacks_space_but_not_the_newest(tmp_path, 
             assert finished(cluster) == left
 
     simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+def test_the_newest_dump_stays_if_its_space_would_not_be_enough(
+    tmp_path, expected_logs, monkeypatch
+):
+    expected_logs("no asked-.* with its reserve", required=True)
+
+    async def scenario(cluster: SimCluster) -> None:
+        old, dumps = await make_dumps(cluster, 1), cluster.leading()._dumps
+        copy_to = dumps._store.copy_to
+
+        async def copy_and_fill_the_disk(env: Env, path: str) -> None:
+            await copy_to(env, path)
+            leave_free(cluster, 100 * MIB)
+
+        monkeypatch.setattr(dumps._store, "copy_to", copy_and_fill_the_disk)
+        assert not await dumps._make_one(ASKED)
+        assert finished(cluster) == old
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+@pytest.mark.parametrize("kind", [BY_CLOCK, ASKED])
+def test_dumps_of_a_clock_that_was_ahead_never_displace_a_new_one(tmp_path, expected_logs, kind):
+    expected_logs(DELETED, required=True)
+
+    async def scenario(cluster: SimCluster) -> None:
+        [first], dumps = await make_dumps(cluster, 1), cluster.leading()._dumps
+        disk = cluster.world.env(cluster.leader()).disk
+        ahead = [f"{kind}-2200010{day}T000000.000Z.dump" for day in (1, 2, 3)]
+        for name in ahead:
+            disk.write_file(f"{DIRECTORY}/{name}", disk.read_file(f"{DIRECTORY}/{first}"))
+        await cluster.world.clock.sleep(2)
+        assert await dumps._make_one(kind)
+        [new] = set(finished(cluster)) - {first, *ahead}
+        assert ahead[0] not in finished(cluster)
+        leave_free(cluster, dumps._limits.snapshot_reserve_bytes - 10 * MIB)
+        await cluster.world.clock.sleep(11)
+        assert finished(cluster) == [new]
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
