@@ -51,6 +51,17 @@ def test_the_datasets_of_a_zfs_pool_have_one_name(tmp_path, monkeypatch):
     assert found == ["zfs-tank", "zfs-tank", "zfs-other", "35", "36"]
 
 
+def test_the_mount_table_is_read_once_for_a_device_that_it_lacks(tmp_path, monkeypatch):
+    """As in a chroot. A master measures its free space for every new name."""
+    (table := tmp_path / "mountinfo").write_text("")
+    monkeypatch.setattr(mountinfo, "_MOUNTINFO", str(table))
+    names = _devices.StorageNames()
+    assert names.name_of("/proc", device=50, file_system_id=1) == "32"
+    table.write_text("1 1 0:50 / /50 rw - zfs tank rw\n")
+    assert names.name_of("/proc", device=50, file_system_id=1) == "32"
+    assert names.name_of("/proc", device=50, file_system_id=2) == "zfs-tank"
+
+
 def run(*words: object) -> None:
     subprocess.run([str(word) for word in words], check=True, capture_output=True)
 

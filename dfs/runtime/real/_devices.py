@@ -14,6 +14,7 @@ import os
 import uuid
 
 from dfs.daemon.mountinfo import mount_table
+from dfs.runtime._disk_errors import is_shortage
 from dfs.runtime._pools import ZFS_PREFIX
 from dfs.runtime.disk import DeviceActivity
 
@@ -45,8 +46,10 @@ class StorageNames:
         if was_mounted != mounted:
             try:
                 name = _name_without_device(directory, device)
-            except OSError:  # it may be found next time
-                return f"{device:x}"
+            except OSError as error:  # such as ENOTTY of a file system that is no Btrfs
+                name = f"{device:x}"
+                if is_shortage(error):  # it may be found next time
+                    return name
             self._known[directory] = mounted, name
         return name
 
