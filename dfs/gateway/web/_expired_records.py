@@ -4,7 +4,8 @@ Requests only ignore such records, and remove some when their person makes a new
 job the others would stay, and those of files that are gone would fill a person's limit of shares.
 
 Expired tokens and shares stay for `EXPIRED_NS`. So their owner sees why a script has stopped, and a
-clock that is some days ahead ends nothing for good.
+clock that is some days ahead ends nothing for good. A gateway whose own clock is ahead of the
+cluster's time leaves the job to the others.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from dfs.periodic import Periodic
 NAME = "expired-records"
 EVERY_S = 3600.0
 EXPIRED_NS = 30 * 86_400 * 10**9
+AHEAD_MAX_NS = 60 * 10**9
 
 
 class ExpiredRecords:
@@ -37,7 +39,8 @@ class ExpiredRecords:
         self.job = Periodic(env, NAME, self._remove_in_turn, lambda: env.clock.about(EVERY_S))
 
     async def _remove_in_turn(self) -> None:
-        if await self._turn.take():
+        ahead_ns = self._client.env.clock.wall_ns() - self._client.now_ns()
+        if ahead_ns <= AHEAD_MAX_NS and await self._turn.take():
             await self.remove()
 
     async def remove(self) -> None:

@@ -89,3 +89,22 @@ def test_a_share_ends_when_nothing_can_bring_its_file_back(tmp_path: Path) -> No
         assert await stored(site, "share-lists") == await stored(site, "anchor-lists") == []
 
     on_site(tmp_path, work)
+
+
+def test_a_gateway_whose_clock_is_far_ahead_removes_nothing(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        parts, ann = site.gateways[1].parts, await site.user(ANN)
+        file = await site.put(ANN, "/ann/a")
+        await ann.good("POST", f"files/{file}/share", {"users": ["bob"]})
+        (share,) = await parts.shares.all()
+        expires_ns = parts.env.clock.wall_ns() + 90 * DAY_NS
+        await parts.shares.set(share.id, expires_ns=expires_ns)
+        await parts.tokens.create(Token(BOB.uid, expires_ns=expires_ns))
+        await parts.sessions.begin(BOB.uid, "a browser", "127.0.0.1")
+
+        site.scene.cluster.world.jump_wall("web-1", 365 * DAY_S)
+        await sweep(site, after_s=10)
+        kinds = "sessions", "tokens", "shares"
+        assert [len(await stored(site, kind)) for kind in kinds] == [1, 2, 1]
+
+    on_site(tmp_path, work)
