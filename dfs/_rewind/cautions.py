@@ -14,12 +14,13 @@ from itertools import islice
 from dfs._rewind.by_person import audited_since_ns
 from dfs._rewind.folder import Folder, time_text
 from dfs._rewind.gateways import Gateways
+from dfs._rewind.inquiry import open_files
 from dfs._rewind.nodes import Node
 from dfs._rewind.summary import RewindWarning, shown_path, text_of
 from dfs.audit import reading
 from dfs.audit.records import path_text
 from dfs.client._alerts import alerts_about
-from dfs.errors import ignoring
+from dfs.errors import ignoring, printable
 from dfs.namespace.paths import join
 from dfs.namespace.snapshot_inodes import present_of
 
@@ -45,7 +46,7 @@ class Cautions:
             await self._of_access(),
             await self._of_alerts(),
             await self._of_shares(),
-            list(self._of_pid_files()),
+            [*self._of_pid_files(), *await self._of_readers()],
             list(self._of_mixed_writes()) if is_by_person else await self._of_colleagues(),
         ]
         return [warning for found in kinds for warning in _first_of(found)]
@@ -94,6 +95,20 @@ class Cautions:
                     "if its program still runs, stop it first, or it may overwrite restored files"
                 )
                 yield RewindWarning("running", shown_path(node), text)
+
+    async def _of_readers(self) -> list[RewindWarning]:
+        """As after any save, a program keeps the file that it has opened."""
+        replaced = [
+            node
+            for node in self._changing
+            if node.place and node.target and node.loses_contents and not node.in_place
+        ]
+        found = await open_files(self._folder.files.client, replaced, with_readers=True)
+        text = "a program has it open, and may go on reading the present contents: restart it"
+        return [
+            RewindWarning("running", shown_path(node), f"{text} ({printable(client)})")
+            for node, client in found.items()
+        ]
 
     def _of_mixed_writes(self) -> Iterator[RewindWarning]:
         for node in (one for one in self._changing if one.contents and one.loses_since_ns):

@@ -114,22 +114,15 @@ class Inquiry:
 
     async def _must_have_no_writers(self, nodes: Sequence[Node]) -> None:
         """R7."""
-        locked, by_shard = (
-            await self._gateways.locked_names(),
-            defaultdict[int, dict[int, Node]](dict),
-        )
+        locked, files = await self._gateways.locked_names(), list[Node]()
         for node in (one for one in nodes if one.loses_contents or one.moves):
             parent, name = node.place or (None, b"")
             if parent is not None and (parent.known.inode, name) in locked:
                 raise _in_use(node, "locked", "WebDAV")
             if parent is not None and not node.is_folder:
-                by_shard[shard_of(node.known.inode)][node.known.inode] = node
-        for number, files in by_shard.items():
-            shard = await self._client.client_in(number)
-            for some in batches(list(files)):
-                found = await shard.cluster_call(FindWriters(some), Writers)
-                for inode, client in found.files.items():
-                    raise _in_use(files[inode], "open for writing", client)
+                files.append(node)
+        for node, client in (await open_files(self._client, files)).items():
+            raise _in_use(node, "open for writing", client)
 
     async def _must_have_no_server(self, nodes: Sequence[Node]) -> None:
         """R7. An idle PostgreSQL has no file open for writing, but keeps pages in its memory."""
@@ -155,6 +148,21 @@ class Inquiry:
                     raise RefusedError("in_use", errno.ETXTBSY, printable(f"{text}: {remedy}"))
 
         await in_parallel(list(paths), look_in)
+
+
+async def open_files(
+    client: Client, nodes: Sequence[Node], *, with_readers: bool = False
+) -> dict[Node, str]:
+    """Return the files that are open for writing, each with the description of a client."""
+    by_shard, found = defaultdict[int, dict[int, Node]](dict), dict[Node, str]()
+    for node in nodes:
+        by_shard[shard_of(node.known.inode)][node.known.inode] = node
+    for number, files in by_shard.items():
+        shard = await client.client_in(number)
+        for some in batches(list(files)):
+            answer = await shard.cluster_call(FindWriters(some, with_readers), Writers)
+            found |= {files[inode]: user for inode, user in answer.files.items()}
+    return found
 
 
 def _is_in_force(pid_file: Attributes) -> bool:

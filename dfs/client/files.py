@@ -85,6 +85,8 @@ class Files:
 
     def _find_writers(self, request: Request) -> Writers:
         opened = (self._files[inode] for inode in request.message.inodes if inode in self._files)
+        if request.message.with_readers:
+            return Writers({file.inode: "" for file in opened if file.handles})
         return Writers({file.inode: "" for file in opened if file._write_handles})
 
     def _shown(self, row: Attributes) -> Attributes:

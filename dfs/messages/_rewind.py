@@ -146,10 +146,12 @@ class CheckGrowth(Message, tag=1769):
 class FindWriters(Message, tag=1770):
     """Which of these files are open for writing? Answers `Writers`.
 
-    The leader passes it on to the clients that may have them open.
+    The leader passes it on to the clients that may have them open. `with_readers` also asks for
+    those that are open for reading; an older process ignores that.
     """
 
     inodes: tuple[int, ...]
+    with_readers: bool = False
 
 
 class Writers(Message, tag=1771):

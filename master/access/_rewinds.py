@@ -78,6 +78,7 @@ def check_growth(scope: Scope, handler: Handler, request: Request) -> Any:
 
 
 async def find_writers(scope: Scope, handler: Handler, request: Request) -> Writers:
-    request.message = FindWriters(tuple(filter(scope.reaches, request.message.inodes)))
+    asked: FindWriters = request.message
+    request.message = FindWriters(tuple(filter(scope.reaches, asked.inodes)), asked.with_readers)
     found: Writers = await handler(request)
     return Writers(dict.fromkeys(found.files, "a client"))

@@ -325,7 +325,7 @@ _classify(
 _classify(_rewind.TraceFiles, top=INODE, caller=CALLER, snapshot=SEQUENCE, inodes=_REWOUND)
 _classify(_rewind.CompareFiles, pairs=_many(_group(INODE, INODE), _rewind.FILES_MAX))
 _classify(_rewind.CheckGrowth, growth=_many(_group(INODE, SIGNED, SIGNED), 4096))
-_classify(_rewind.FindWriters, inodes=_REWOUND)
+_classify(_rewind.FindWriters, "with_readers", inodes=_REWOUND)
 
 
 def check(message: Message) -> None:

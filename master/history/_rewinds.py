@@ -49,7 +49,7 @@ class RewindService:
             TraceFiles: lambda request: _fates.trace(self._tables, request.message),
             CompareFiles: self._compare,
             CheckGrowth: self._check_growth,
-            FindWriters: lambda request: self.find_writers(request.message.inodes),
+            FindWriters: lambda request: self._find_users(request.message),
         }
 
     def _list(self, request: Request) -> Differences:
@@ -78,23 +78,26 @@ class RewindService:
 
     async def find_writers(self, inodes: tuple[int, ...]) -> Writers:
         """It recalls no lease."""
+        return await self._find_users(FindWriters(inodes))
+
+    async def _find_users(self, wanted: FindWriters) -> Writers:
         await self._leases.until_reported()
         found = Writers({})
         async with trio.open_nursery() as nursery:
             for session in self._leases.holders.sessions():
-                nursery.start_soon(self._ask_client, session, inodes, found)
+                nursery.start_soon(self._ask_client, session, wanted, found)
         return found
 
-    async def _ask_client(self, session: int, inodes: tuple[int, ...], found: Writers) -> None:
+    async def _ask_client(self, session: int, wanted: FindWriters, found: Writers) -> None:
         """If a client is too old to answer, or silent, all files count that it has open."""
         live, known = self._sessions.find(session), queries.session(self._tables, session)
         connection = self._leases.holders.connection(session)
         if live is None or known is None or connection is None:
             return
-        written = [inode for inode in inodes if live.may_be_using(inode)]
+        written = [inode for inode in wanted.inodes if live.may_be_using(inode)]
         # Under a lease, a client opens files without telling the leader.
-        leased = [inode for inode in inodes if session in self._leases.table.holders(inode)]
-        asked = FindWriters((*written, *leased))
+        leased = [inode for inode in wanted.inodes if session in self._leases.table.holders(inode)]
+        asked = FindWriters((*written, *leased), wanted.with_readers)
         if asked.inodes and live.release is not None and live.release.level >= REWIND:
             with suppress(Failure):
                 answer = (await connection.call(asked, timeout_s=ANSWER_S)).message

@@ -24,7 +24,7 @@ from dfs.namespace.tables import DENTRIES
 from master.history import _fates
 from master.history.snapshots import diff
 from master.state import past
-from tests.rewind.desk import ANN, BOB, Desk, changes, skips
+from tests.rewind.desk import ANN, BOB, Desk, changes, skips, warnings
 from tests.shards import rig as of_shards
 from tests.shards.rig import refusal
 from tests.support import sim_shards
@@ -225,7 +225,7 @@ async def test_locked_files_stay_with_their_folders_and_databases(rig: Rig):
 
 
 @case((Inquiry.check, "await self._must_have_no_writers(nodes)", "pass"))
-async def test_a_writer_refuses_the_rewind_and_a_reader_does_not(rig: Rig):
+async def test_a_writer_refuses_the_rewind_and_a_reader_gets_a_warning(rig: Rig):
     root = Desk(rig.client)
     for path in ("db", "idle"):
         await root.write(path, b"1")
@@ -237,7 +237,10 @@ async def test_a_writer_refuses_the_rewind_and_a_reader_does_not(rig: Rig):
         await other.commit()
         assert "db is open for writing (server)" in await refusal(root.rewind("good"))
         await writer.close()
-        assert changes(await root.rewind("good")) == {"db": "contents"}
+        done = await root.rewind("good")
+        assert changes(done) == {"db": "contents"}
+        [(path, text)] = warnings(done, "running")
+        assert (path, text.endswith("restart it (server)")) == ("db", True)
 
 
 @case()
