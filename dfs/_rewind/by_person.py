@@ -296,9 +296,9 @@ class _Planning:
         fitting = [
             one for one in found if one.attributes.btime_ns <= settled_ns < one.lost_ns <= latest_ns
         ]
-        if story.is_rewound and not fitting:  # it may have that version
-            if self._first_ns < node.known.mtime_ns <= settled_ns:
-                return True
+        may_have_it = story.is_rewound and self._first_ns < node.known.mtime_ns <= settled_ns
+        if may_have_it and not fitting:
+            return True
         if story.has_left_trash and not fitting:  # it may have lost that version again
             fitting = [
                 one
