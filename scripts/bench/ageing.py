@@ -44,9 +44,9 @@ from table import markdown
 AUDIT_DAYS = 30
 HIDDEN = "/.dfs-s3"  # the gateways' records and unfinished uploads
 TWO_SHIFTS_EVERY, CHECK_EVERY = 7, 30  # days of work
-# The steps after the removal, in days. First the trash and the trail expire. Then a week of daily
-# snapshots has their files, and another one the records that go after those.
-EXPIRY_STEPS = (5,) * 7 + (1,) * 18
+# The steps after the removal, in days. First the trash and the trail expire. Comments and shares
+# go when no snapshot is older than that. Snapshots and the feed then have those for another week.
+EXPIRY_STEPS = (5,) * 7 + (1,) * 24
 
 
 class Life:

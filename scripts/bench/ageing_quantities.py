@@ -41,11 +41,12 @@ MEAN_DAYS = 28  # covers what happens weekly, and the scrub
 SETTLED_DAYS = 90
 ROLES = "master", "chunkserver", "mount", "s3", "web", "search"
 
-# These are kept by number, for longer than four weeks of this work. They must only stay within
-# their bounds, and are left out of the sums.
+# These must only stay within their bounds, and are left out of the sums. The first two are kept by
+# number, for longer than four weeks of this work.
 BOUNDS: dict[str, float] = {
     f"{ROWS}: space sample": space_samples.SAMPLES_MAX,
     f"{RECORDS}: jobs": jobs.KEPT + 2,  # with a new one, and their folder
+    f"{ROWS}: deletions": 50,  # a queue, which a dump finds empty, or with a day's replicas in it
 }
 # After all has expired, these may be so far above their start.
 LEFT_MAX: dict[str, float] = {
@@ -55,6 +56,7 @@ LEFT_MAX: dict[str, float] = {
     f"{FILES}: chunkservers": 10,
     f"{FILES}: chunkservers' directories": 3,
     f"{ROWS}: chunks": 0,
+    f"{ROWS}: deletions": 0,
     f"{ROWS}: lost n": 0,
     f"{ROWS}: inodes": jobs.KEPT + 50,  # the last jobs, and the gateways' other records
     # Idle gateways rewrite their samples and turns. Snapshots and the feed keep a week of that.
