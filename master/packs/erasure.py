@@ -19,7 +19,7 @@ from dfs.namespace.records import key
 from master.connections import required
 from master.packs._costs.dead_blocks import Rewrite, of_classes
 from master.packs._costs.replica_shapes import ReplicaShapes
-from master.packs.census import Rules, plain_bytes
+from master.packs.census import Goal, Rules, plain_bytes
 from master.packs.following import Followed, follow
 from master.packs.jobs import Jobs
 from master.packs.packer import ASKED_S, DUE_MAX, Packer
@@ -93,7 +93,7 @@ class Erasure:
             await self._freeze(handles + [rewrite.handle for rewrite in rewrites])
         lacking = self._packer.ask_for(self._chunks(handles[:DUE_MAX]))
         left = [chunk.handle for chunk in lacking] + handles[DUE_MAX:]
-        pending = self._packer.ask_to_rewrite(rewrites[:DUE_MAX])
+        pending = list(filter(self._is_awaited, self._packer.ask_to_rewrite(rewrites[:DUE_MAX])))
         lacking += self._chunks(rewrite.handle for rewrite in pending)
         pending += rewrites[DUE_MAX:]
         if left or pending:
@@ -101,6 +101,11 @@ class Erasure:
         size_bytes = sum(plain_bytes(self._tables, chunk) for chunk in lacking)
         problems = (self._jobs.problem(chunk.storage_class) for chunk in lacking)
         return Remaining(len(left) + len(pending), size_bytes, 0, next(filter(None, problems), ""))
+
+    def _is_awaited(self, rewrite: Rewrite) -> bool:
+        """A rewrite only frees space. So one that fails must not keep packs from being cleaned."""
+        numbers = (chunk.storage_class for chunk in self._chunks([rewrite.handle]))
+        return not any(self._jobs.problem(one, goal.name) for one in numbers for goal in Goal)
 
     async def _freeze(self, handles: list[int]) -> None:
         if handles and max(handles) >= snapshots.catalog(self._tables).frontier:

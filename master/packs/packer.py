@@ -73,6 +73,7 @@ COMMITTED_AT_ONCE = 128  # chunks
 ALONE_AFTER, GIVEN_UP_AFTER = 2, 4  # failures of a chunk
 ASKED_S = 10.0  # for so long a request to pack everything holds, unless it is repeated
 WAIT_S = 0.25
+_REWRITE_FREE_SHARE = 0.05  # of the capacity; with less, a chunk might not be unpacked again
 _LARGE_BASE_SHARE = (
     0.25  # of an overlay's data; waiting for smaller ones would make many small packs
 )
@@ -113,6 +114,7 @@ class Packer:
         self._chunkservers, self._resync, self._jobs = chunkservers, resync, jobs
         self._shapes = shapes or ReplicaShapes(shared, chunkservers)
         self._rewrites_from = 0  # the handle at which the next walk looks for dead blocks
+        self._has_space_to_rewrite = False  # when rewrites were last asked for
         self._due: dict[int, dict[int, _Due]] = {}  # by class and handle
         self._given_up: dict[int, int] = {}  # by class: the last chunk left to the next walk
         self._packing = jobs.queue.owner(self._turn_to_pack)  # keys: class, and which of its jobs
@@ -158,7 +160,8 @@ class Packer:
 
     def ask_to_rewrite(self, rewrites: Iterable[Rewrite]) -> list[Rewrite]:
         """Have the dead blocks of these chunks freed. Returns the rewrites that are not over."""
-        rules = Rules(self._shared)
+        rules, (total, free) = Rules(self._shared), self._chunkservers.space()
+        self._has_space_to_rewrite = free >= _REWRITE_FREE_SHARE * total
         pending = [one for one in rewrites if self._consider_rewrite(rules, one)]
         self._queue_jobs()
         return pending
@@ -176,7 +179,7 @@ class Packer:
     def _may_rewrite(self, rules: Rules, chunk: Chunk, rewrite: Rewrite | None) -> bool:
         if rewrite is None or rewrite.version != chunk.version or chunk.handle >= rules.frontier:
             return False
-        return may_pack(self._tables, chunk, chunk.storage_class)
+        return self._has_space_to_rewrite and may_pack(self._tables, chunk, chunk.storage_class)
 
     def recheck_failure(self, number: int) -> None:
         """Walk early if the chunk that could not be packed has left that class, or is deleted."""

@@ -7,10 +7,13 @@ change those, so an answer can be wrong in both directions. In doubt an extent l
 from __future__ import annotations
 
 import math
+import struct
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 
+from dfs.errors import Failure
 from dfs.namespace.records import NUMBER_END, key_number
 from master.history.snapshots.retention import OCCASIONS_NS
 from master.packs.chunk_uses import Use
@@ -22,6 +25,7 @@ from master.state.trash import trees
 
 NS = 10**9
 SNAPSHOTS_MAX = 8  # that are searched for one file
+_UNREADABLE = Failure, struct.error  # from a damaged row, which `dfs fsck` reports
 
 
 class Lifetimes:
@@ -30,16 +34,21 @@ class Lifetimes:
     def __init__(self, shared: Shared) -> None:
         self._tables = shared.tables
         self._now_ns = shared.retention_ns()
-        self._snapshots = sorted(self._times_left())
+        self._snapshots: list[tuple[Record, float]] | None = None  # unless a row is unreadable
+        with suppress(*_UNREADABLE):
+            self._snapshots = sorted(self._times_left())
         self._lasting: dict[int, list[Record]] = {}  # by a time in seconds; the oldest first
 
     def lasts(self, use: Use, for_s: int) -> bool:
         """Whether the extent will probably exist for longer than that."""
         if use.is_current:
             return True
-        if not use.is_past and self._left_in_trash_s(key_number(use.position)) > for_s:
+        try:
+            if not use.is_past and self._left_in_trash_s(key_number(use.position)) > for_s:
+                return True
+            return self._is_in_lasting_snapshot(use, for_s)
+        except _UNREADABLE:
             return True
-        return self._is_in_lasting_snapshot(use, for_s)
 
     def _times_left(self) -> Iterator[tuple[Record, float]]:
         """Yield each snapshot, with the seconds for which it stays at most."""
@@ -71,6 +80,8 @@ class Lifetimes:
         return (max(ends_ns) - self._now_ns) / NS if ends_ns else math.inf
 
     def _is_in_lasting_snapshot(self, use: Use, for_s: int) -> bool:
+        if self._snapshots is None:
+            return True
         if for_s not in self._lasting:
             self._lasting[for_s] = [record for record, left_s in self._snapshots if left_s > for_s]
         lasting = self._lasting[for_s]

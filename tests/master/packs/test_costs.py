@@ -12,14 +12,18 @@ import pytest
 
 from chunkserver.packs.reader import PackReader
 from dfs.client import classes, snapshots
+from dfs.config import ChunkserverLimits
 from dfs.layout import BLOCK_BYTES
 from dfs.messages.classes import NEVER
 from dfs.messages.packs import OLDER_PACKS_MAX
 from master.packs._costs import dead_blocks
+from master.packs._costs.lifetimes import Lifetimes
+from master.packs.chunk_uses import EXTENT_KEY_BYTES, Use
 from master.state import queries
 from master.state.commands import KeepLost
 from master.state.pack_commands import NoteBusy
 from master.state.records import Chunk
+from master.state.snapshots import Record
 from tests.support.scenarios import content
 from tests.support.sim_packs import CHUNKS, Packs, simulate
 from tests.support.sim_snapshots import take
@@ -281,6 +285,43 @@ def test_dead_blocks_leave_chunks_that_keep_their_replicas(tmp_path, monkeypatch
         assert packed_bytes(p) == before
         await p.truncate(b"cut", len(DATA))
         assert not (await p.cluster.fsck(p.client, deep=True)).findings
+
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+@pytest.mark.parametrize("trouble", ["full", "damaged"])
+def test_compact_succeeds_where_no_rewrite_can(tmp_path, expected_logs, trouble: str) -> None:
+    async def scenario(p: Packs) -> None:
+        await p.set_class(HOT)
+        overwritten, *_ = await lose_most_of_three_files(p)
+        await p.cluster.until_clean()
+        for id, server in enumerate(p.cluster.storing, 1):
+            media = p.world.disk(server)
+            if trouble == "full":
+                used = media.capacity_bytes - media.free_bytes()
+                media.capacity_bytes = (used + ChunkserverLimits().reserve_bytes) * 50 // 49
+            else:
+                p.damage(id, overwritten.handle, 15 * BLOCK_BYTES)
+        await p.world.clock.sleep(5)
+        assert not (await classes.compact(p.client, [HOT])).count
+        assert (await chunk_of(p, b"overwritten")).packing is None
+        assert trouble == "damaged" or not packed_bytes(p)
+        del p.files[b"overwritten"]
+
+    expected_logs("")
+    simulate(tmp_path, 3, scenario, knobs=AGEING)
+
+
+def test_an_extent_lasts_if_a_snapshots_record_is_unreadable(tmp_path, monkeypatch) -> None:
+    async def scenario(p: Packs) -> None:
+        await p.write(b"file", DATA)
+        chunk, snapshot = await chunk_of(p, b"file"), await take(p.client, b"one")
+        use = Use(bytes(EXTENT_KEY_BYTES), None, None, chunk, ())
+        decode = Record.decode
+        with monkeypatch.context() as damaged:
+            damaged.setattr(Record, "decode", lambda value: decode(value[:5]))
+            assert Lifetimes(p.cluster.leading()._shared).lasts(use, DAY_S)
+        await snapshots.remove(p.client, snapshot)
 
     simulate(tmp_path, 3, scenario, knobs=AGEING)
 
