@@ -192,7 +192,12 @@ def _mark_guards(lowest: Node | None) -> None:
 
 
 def _was_elsewhere(node: Node) -> bool:
-    """Whether a file of the trash has another name, or was removed from another folder."""
+    """Whether a file of the trash has another name, or it or a folder above it was moved."""
+    return node.known.nlink > 0 or any(map(_changes_folder, node.with_folders(target=True)))
+
+
+def _changes_folder(node: Node) -> bool:
+    if node.trashed is None:
+        return node.crosses
     folder = node.folder(target=True)
-    home = folder.present.inode if folder and folder.present else None
-    return node.known.nlink > 0 or (node.trashed is not None and node.trashed.directory != home)
+    return node.trashed.directory != (folder.present.inode if folder and folder.present else None)

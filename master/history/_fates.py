@@ -47,7 +47,9 @@ def trace(tables: Tables, asked: TraceFiles) -> Traces:
             private.append(number)
         if inode is None or inode.nlink:
             continue
-        for directory, name, (id, lost), _ in _records(tables, number):
+        # The last loss wins. Earlier ones are of hard links, and may be thinned out meanwhile.
+        losses = sorted(_records(tables, number), key=lambda one: one[2][1].lost_ns)
+        for directory, name, (id, lost), _ in losses:
             is_shown = sight(tables, asked.caller, directory).includes(lost)
             if is_shown and any(tree.has(directory) for tree in trees):
                 trashed = TrashedFile(directory, name, id, lost.lost_ns, inode.attributes())

@@ -299,13 +299,14 @@ async def random_rewind(rig, seed, remove_only=None):
     1060,
     2043,
     2255,
+    502534592,
     weight=3,
 )
 def test_a_random_rewind_shows_an_outsider_nothing_new_and_names_all_that_differs(tmp_path, seed):
     play(tmp_path, lambda rig: random_rewind(rig, seed))
 
 
-@pytest.mark.seeds(0, 353708546)
+@pytest.mark.seeds(0, 353708546, 796611334)
 def test_so_does_one_that_spares_the_new_files_of_others(tmp_path, seed):
     play(tmp_path, lambda rig: random_rewind(rig, seed, remove_only=ANN))
 
