@@ -97,9 +97,15 @@ class Life:
         return self._meter.sample(self._day, self._cluster.fresh_dump(), is_working=is_working)
 
     def _check(self) -> None:
-        oldest = next(iter(self._past))
+        """Compare the present and the oldest snapshot. That one may be about to expire."""
         self._compare("/", self._model)
-        self._compare(f"/.snapshots/{oldest}/", self._past[oldest])
+        for name, model in self._past.items():
+            try:
+                return self._compare(f"/.snapshots/{name}/", model)
+            except Failed:
+                if name in self._cluster.snapshots():
+                    raise
+        raise Failed(f"on day {self._day}, no snapshot is left")
 
     def _compare(self, top: str, model: Model) -> None:
         """A new client reads the files, so no cache answers."""
