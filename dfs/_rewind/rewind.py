@@ -9,6 +9,7 @@ import errno
 import stat
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import count
 from typing import NamedTuple
 
@@ -100,7 +101,9 @@ class Rewind:
         await self._gateways.prepare(turnover)
         leftovers = self._gateways.leftovers
         restorer = Restorer(self._folder, leftovers, self._gateways.record)
-        applying = Applying(self._files, restorer, leftovers, progress)
+        trace = partial(to_snapshot.trace_again, self._folder, plan.targets)
+        trace_again = None if plan.snapshot is None else trace
+        applying = Applying(self._files, restorer, leftovers, progress, trace_again)
         with origin.working_for(self._origin()):
             await applying.run(plan.nodes)
         done = [node for node in plan.nodes if node not in applying.failed]

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import stat
 from collections import Counter, defaultdict
+from collections.abc import Mapping
 from itertools import groupby
 
 from dfs._rewind.batches import batches, compare
@@ -18,7 +19,7 @@ from dfs._rewind.nodes import Node, Place, Reason, Remainder, would_expose
 from dfs._rewind.readers import Gates, behind
 from dfs._rewind.sides import Entry, Sides
 from dfs.client import Client
-from dfs.messages._rewind import TraceFiles, Traces
+from dfs.messages._rewind import TraceFiles, Traces, TrashedFile
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
 from dfs.namespace._rewinding import can
@@ -71,6 +72,17 @@ async def plan(
     return list(dict.fromkeys(nodes.values()))
 
 
+async def trace_again(
+    folder: Folder, snapshots: Mapping[Client, int], node: Node
+) -> TrashedFile | None:
+    """Return a record that the trash still has of a node's file. `snapshots` has their numbers."""
+    shard = await folder.files.client.client_of(node.known.inode)
+    folders = list(node.with_folders(target=True))
+    top = next((one for one in folders if one.junction), folders[-1])
+    asked = TraceFiles(top.known.inode, folder.files.caller, snapshots[shard], (node.known.inode,))
+    return (await shard.cluster_call(asked, Traces)).trashed.get(node.known.inode)
+
+
 class _Pairing:
     """The steps are those of `docs/internals/rewind.md`."""
 
@@ -96,8 +108,8 @@ class _Pairing:
         for entry in self._unpaired():
             self._pair_with_inode(entry, entry.inode)
         await self._trace(snapshot)
-        succeeded = [one for one in self._unpaired() if one.inode in self.traces.successors]
-        await self._pair_by_name(list(filter(self._may_be_restored, succeeded)), only_copies=True)
+        restored = list(filter(self._may_be_restored, self._unpaired()))
+        await self._pair_by_name(restored, only_copies=True)
         for entry in self._unpaired():
             self._pair_with_inode(entry, self.traces.successors.get(entry.inode, 0))
         for _, level in groupby(sorted(self._unpaired(), key=_depth), key=_depth):
@@ -118,11 +130,9 @@ class _Pairing:
         return there if there is not None and there in self._free[there.inode] else None
 
     def _may_be_restored(self, entry: Entry) -> bool:
-        """Whether its name has a file with its mtime, although its successor is another one."""
+        """Whether its name has a file with its mtime."""
         there = self._at_place_of(entry)
-        if there is None or there.inode == self.traces.successors[entry.inode]:
-            return False
-        return there.attributes.mtime_ns == entry.attributes.mtime_ns
+        return there is not None and there.attributes.mtime_ns == entry.attributes.mtime_ns
 
     def _pair_with_inode(self, entry: Entry, inode: int) -> None:
         names, there = self._free.get(inode, {}), self._at_place_of(entry)

@@ -31,6 +31,9 @@ from master.tables import Tables
 CHUNKS_MAX = 4096  # that one request compares; a larger file is judged by its version
 XATTRS_MAX = 32  # of one file that only root can set
 
+# A directory, a name, a record of the trash, and the later records of that name.
+_Record = tuple[int, bytes, trash.Found, list[trash.Found]]
+
 
 def trace(tables: Tables, asked: TraceFiles) -> Traces:
     """See `TraceFiles`."""
@@ -48,8 +51,7 @@ def trace(tables: Tables, asked: TraceFiles) -> Traces:
         if inode is None or inode.nlink:
             continue
         # The last loss wins. Earlier ones are of hard links, and may be thinned out meanwhile.
-        losses = sorted(_records(tables, number), key=lambda one: one[2][1].lost_ns)
-        for directory, name, (id, lost), _ in losses:
+        for directory, name, (id, lost), _ in sorted(_records(tables, number), key=_lost_ns):
             is_shown = sight(tables, asked.caller, directory).includes(lost)
             if is_shown and any(tree.has(directory) for tree in trees):
                 trashed = TrashedFile(directory, name, id, lost.lost_ns, inode.attributes())
@@ -57,10 +59,13 @@ def trace(tables: Tables, asked: TraceFiles) -> Traces:
     return Traces(found.successors, found.trashed, tuple(private))
 
 
-def _records(
-    tables: Tables, inode: int
-) -> Iterator[tuple[int, bytes, trash.Found, list[trash.Found]]]:
-    """Yield the inode's records in the trash: directory, name, record, and the later ones there."""
+def _lost_ns(record: _Record) -> int:
+    _, _, (_, lost), _ = record
+    return lost.lost_ns
+
+
+def _records(tables: Tables, inode: int) -> Iterator[_Record]:
+    """Yield the inode's records in the trash."""
     for directory, name in dict.fromkeys(trash.lost_names(tables, inode, trash.LOOKS_AT)):
         versions = trash.of_name(tables, directory, name)
         for index, (_, lost) in enumerate(versions):
@@ -71,7 +76,7 @@ def _records(
 def _successor(tables: Tables, inode: int) -> int:
     if (version := identities.version_of(tables, inode)) is not None:
         return identities.holder_of(tables, version.identity)
-    for directory, name, own, later in _records(tables, inode):
+    for directory, name, own, later in sorted(_records(tables, inode), key=_lost_ns, reverse=True):
         if all(lost.how == How.REPLACED and not lost.is_final for _, lost in (own, *later)):
             return inode_at(tables, directory, name)
     return 0

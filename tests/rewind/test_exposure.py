@@ -299,6 +299,8 @@ async def random_rewind(rig, seed, remove_only=None):
     1060,
     2043,
     2255,
+    3077,
+    3374,
     502534592,
     weight=3,
 )
