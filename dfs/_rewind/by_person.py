@@ -230,6 +230,8 @@ class _Planning:
             node.frozen, node.problem = None, Reason.NOT_KEPT
             return
         await self._compare(node)
+        if node.contents and node.known.mtime_ns > min(since.values()):
+            self._keep_behind_its_gates(story)  # the trail may have that write under a hard link
         node.contents &= Aspect.CONTENTS in since
         node.attributes &= Aspect.CONTENTS in since
         if node.trashed is not None:  # a version returns with its own permissions
@@ -259,12 +261,14 @@ class _Planning:
 
     def _note_colleagues_work(self, story: Story) -> None:
         """A colleague may have relied on permissions or a place that the suspect had chosen."""
-        node = self._nodes[story]
         added_ns = max(story.written_ns, 0 if story.suspect_since else story.moved_ns)
         holders = story.with_folders(lambda one: one.spot_at(added_ns))
         if added_ns and any(one.has_suspect_access_at(added_ns) for one in holders):
-            last = story.with_folders(lambda one: one.last_spot)
-            node.kept_behind = gates_of([self._nodes[one] for one in last])
+            self._keep_behind_its_gates(story)
+
+    def _keep_behind_its_gates(self, story: Story) -> None:
+        last = story.with_folders(lambda one: one.last_spot)
+        self._nodes[story].kept_behind = gates_of([self._nodes[one] for one in last])
 
     async def _undoes_permissions_of_save(self, story: Story) -> bool:
         """An editor sets them too, to those of the old file. So a colleague's change stays."""

@@ -75,6 +75,8 @@ def _obstacle(node: Node, caller: Credentials) -> Reason | None:
         return Reason.LOCKED
     if not all(_may_change_name(place, node, caller) for place in places):
         return Reason.FORBIDDEN
+    if node.is_folder and node.crosses and not can(node.known, caller, WRITE):
+        return Reason.FORBIDDEN  # its `..` changes
     return None if _may_restore(node, caller) else Reason.FORBIDDEN
 
 

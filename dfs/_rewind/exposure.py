@@ -192,8 +192,10 @@ def _mark_guards(lowest: Node | None) -> None:
 
 
 def _was_elsewhere(node: Node) -> bool:
-    """Whether a file of the trash has another name, or it or a folder above it was moved."""
-    return node.known.nlink > 0 or any(map(_changes_folder, node.with_folders(target=True)))
+    """Whether a file of the trash has had another name, or it or a folder above it was moved."""
+    is_written_later = node.trashed is not None and node.known.mtime_ns > node.trashed.lost_ns
+    has_had_link = node.known.nlink > 0 or is_written_later
+    return has_had_link or any(map(_changes_folder, node.with_folders(target=True)))
 
 
 def _changes_folder(node: Node) -> bool:

@@ -8,6 +8,7 @@ from dfs._rewind.by_person import Suspect
 from dfs._rewind.folder import Folder
 from dfs._rewind.rewind import Rewind, Target
 from dfs.client.tree import Tree
+from dfs.errors import Failure
 from dfs.files._walk import Walk
 from dfs.files.trees import Progress
 from dfs.files.user_files import Files
@@ -58,7 +59,11 @@ class Desk:
         """As gateways do."""
         temporary = f"{path.rpartition('/')[0] or '.'}/.dfs-s3-save"
         await self.write(temporary, data)
-        await self.move(temporary, path, keep=ops.Keep.ALONE)
+        try:
+            await self.move(temporary, path, keep=ops.Keep.ALONE)
+        except Failure:
+            await self.remove(temporary, keep=0)
+            raise
 
     async def mkdir(self, *paths, mode=0o775):
         for path in paths:

@@ -301,6 +301,10 @@ async def random_rewind(rig, seed, remove_only=None):
     2255,
     3077,
     3374,
+    4360,
+    4502,
+    4539,
+    4672,
     502534592,
     weight=3,
 )
