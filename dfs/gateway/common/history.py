@@ -228,7 +228,29 @@ class History:
         inode = present_of(frozen.attributes.inode)
         if not await self._was_in_folder(frozen) or await self._has_name(inode):
             return False
-        return not await self._was_lost_elsewhere(inode, frozen.name)
+        if await self._was_lost_elsewhere(inode, frozen.name):
+            return False
+        return not await self._was_renamed(frozen)
+
+    async def _was_renamed(self, frozen: InSnapshot) -> bool:
+        """Whether a later snapshot has the file, but not under that name."""
+        inode, folder = present_of(frozen.inode), present_of(self.folder.inode)
+        for snapshot in reversed(await versions.open_to(self._client, self.caller)):
+            if snapshot.taken_ns <= frozen.snapshot.taken_ns:
+                continue
+            try:
+                later = await self._client.in_snapshot(snapshot.root, inode)
+                is_named = await self._has_name(later)
+            except Failure as failure:
+                if is_errno(failure, errno.ENOENT, errno.ESTALE) or failure.detail == NO_SNAPSHOT:
+                    return False
+                raise
+            if not is_named:
+                return False
+            there = await self._entry(in_slot(slot_of(later), folder), frozen.name)
+            if there is None or there.inode != later:
+                return True
+        return False
 
     async def _was_in_folder(self, frozen: InSnapshot) -> bool:
         """False if the path led to another folder then, as before a volume has moved.

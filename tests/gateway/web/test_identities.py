@@ -401,6 +401,20 @@ def test_nor_is_one_that_was_lost_under_a_backup_name_of_another_document(tmp_pa
     on_site(tmp_path, work, masters=1)
 
 
+def test_nor_is_one_that_only_a_later_snapshot_shows_under_another_name(tmp_path):
+    async def work(site):
+        ann, mount = await site.user(ANN), Mount(site, "/ann")
+        first = await site.put(ANN, "/ann/a", b"old")
+        await snapshots.create(site.mount, b"then")
+        await ann.good("PATCH", f"files/{first}", {"file_name": "b"})
+        await snapshots.create(site.mount, b"later")
+        await mount.run("rm b")  # too young for the trash
+        second = await site.put(ANN, "/ann/a", b"new")
+        assert (await ann.good("GET", f"files/{second}/versions"))["versions"] == []
+
+    on_site(tmp_path, work, masters=1)
+
+
 def test_a_receiver_takes_only_a_copy_out_of_a_share(tmp_path):
     async def work(site):
         ann, bob = await site.user(ANN), await site.user(BOB, 1)
