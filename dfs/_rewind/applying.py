@@ -24,7 +24,6 @@ from dfs.files.identities import IdentityFinder
 from dfs.files.leftovers import PAGE, Leftovers, session_of
 from dfs.files.trees import Progress
 from dfs.files.user_files import HIDDEN, Files, is_errno, stamp_of
-from dfs.messages._rewind import TrashedFile
 from dfs.messages.common import Attributes
 from dfs.messages.operations import Keep, RemoveDirectory, SetAttributes, Unlink
 from dfs.messages.trash import BringBack
@@ -39,17 +38,9 @@ Step = Callable[[Node], Awaitable[None]]
 
 
 class Applying:
-    """`trace_again` finds another record of a file, if the trash has lost the planned one."""
-
     def __init__(
-        self,
-        files: Files,
-        restorer: Restorer,
-        leftovers: Leftovers,
-        progress: Progress,
-        trace_again: Callable[[Node], Awaitable[TrashedFile | None]] | None,
+        self, files: Files, restorer: Restorer, leftovers: Leftovers, progress: Progress
     ) -> None:
-        self._trace_again = trace_again
         self._files, self._client, self._caller = files, files.client, files.caller
         self._restorer, self._leftovers, self._progress = restorer, leftovers, progress
         self._places: dict[Node, Place] = {}  # as they are by now
@@ -315,9 +306,8 @@ class Applying:
             is_withheld = is_errno(failure, errno.ENOENT, errno.EACCES)
             if is_withheld and self._may_copy_instead(node):
                 node.copy_instead()
-            elif is_withheld and self._trace_again and (other := await self._trace_again(node)):
-                node.trashed = other  # that of a hard link
-                await self._bring_back(node, directory, name)
+            elif is_errno(failure, errno.ENOENT):
+                raise DependencyError(Reason.LEFT_TRASH) from failure
             else:
                 raise
         return node.trashed is not None

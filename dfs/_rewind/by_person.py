@@ -28,8 +28,8 @@ from dfs.messages._rewind import TrashedFile
 from dfs.messages.common import ROOT, Attributes
 from dfs.messages.snapshots import Snapshot
 from dfs.messages.trash import ListLost, LostNames
-from dfs.namespace._rewinding import can_list
-from dfs.namespace.permissions import EXECUTE, WRITE, may
+from dfs.namespace._rewinding import can, can_list
+from dfs.namespace.permissions import EXECUTE, READ, WRITE, may
 from dfs.namespace.snapshot_inodes import present_of
 
 CLOCKS_DIFFER_NS = 10**9  # the trash has a client's time, and the trail the leader's
@@ -174,7 +174,8 @@ class _Planning:
         frozen = await self._frozen(story, changed_ns)
         losses = await self._losses_at(story.last_spot)
         found = [one for one in losses if (one.directory, one.id) not in self._claimed]
-        if frozen is not None and self._is_in_snapshot(story, changed_ns):
+        has_same_inode = not (story.saved_ns or story.is_rewound)
+        if frozen is not None and (has_same_inode or self._is_in_snapshot(story, changed_ns)):
             found = [one for one in found if one.attributes.inode == present_of(frozen.inode)]
         elif story.target is not None:
             settled_ns = self._settled_ns(story, removed_ns)
@@ -220,7 +221,7 @@ class _Planning:
         if written_ns and await self._plan_version(story, node, written_ns):
             del since[Aspect.CONTENTS]
         if await self._undoes_permissions_of_save(story):
-            since.setdefault(Aspect.PERMISSIONS, story.chmod_by_save_ns)
+            since.setdefault(Aspect.PERMISSIONS, story.suspect_save_ns)
         if not since and self._was_in_read_only_folder(story):  # it may have to be copied
             since[Aspect.PLACE] = moved_ns
         if not since:
@@ -244,20 +245,30 @@ class _Planning:
             node.loses_since_ns = snapshot.taken_ns * (story.written_ns > snapshot.taken_ns)
 
     def _leave_hard_links(self) -> None:
-        """A copy would give old contents to one name only, unless the others are removed.
+        """No contents are put into a file that keeps other names. A removed name gets a copy.
 
-        The trail does not tell who has written a file through a name that is gone by now.
+        The trail does not tell who has changed a file through a name that is gone by now.
         """
-        nodes = self._nodes.values()
-        surplus = [node.present for node in nodes if node.place and node.target is None]
-        removed = Counter(file.inode for file in surplus if file is not None)
+        gained = Counter[int]()  # names, by inode
+        for node in self._nodes.values():
+            if node.present is not None:
+                gained[node.present.inode] += (node.target is not None) - (node.place is not None)
         for story, node in self._nodes.items():
-            if node.contents and node.frozen is not None:
-                file = node.known
-                has_links = file.nlink - removed[file.inode] > 1
-                had_links = story.is_rewound and node.frozen.nlink > 1
-                if file.inode == present_of(node.frozen.inode) and (has_links or had_links):
+            if node.frozen is None or node.is_folder:
+                continue
+            file = node.known
+            node.has_other_links = node.frozen.nlink > 1
+            if file.inode != present_of(node.frozen.inode):
+                continue
+            has_links = file.nlink + gained[file.inode] > 1
+            is_unclear = story.is_rewound and node.has_other_links
+            if node.contents and (has_links or is_unclear):
+                if node.place is None and can(file, self._caller, READ):
+                    node.copy_instead()
+                else:
                     node.leave(Reason.HARD_LINKS)
+            elif node.permissions and is_unclear:
+                node.leave(Reason.HARD_LINKS)
 
     def _note_colleagues_work(self, story: Story) -> None:
         """A colleague may have relied on permissions or a place that the suspect had chosen."""
@@ -271,11 +282,11 @@ class _Planning:
         self._nodes[story].kept_behind = gates_of([self._nodes[one] for one in last])
 
     async def _undoes_permissions_of_save(self, story: Story) -> bool:
-        """An editor sets them too, to those of the old file. So a colleague's change stays."""
-        snapshot = self._before(story.chmod_by_save_ns)
+        """A saved file has new ones, or those of the old file. So a colleague's change stays."""
+        snapshot = self._before(story.suspect_save_ns)
         if snapshot is None or story.colleague_ns > snapshot.taken_ns:
             return False
-        return await self._frozen(story, story.chmod_by_save_ns) is not None
+        return await self._frozen(story, story.suspect_save_ns) is not None
 
     def _was_in_read_only_folder(self, story: Story) -> bool:
         """Whether it was removed from such a one. Only the folder that it returns to is opened."""

@@ -60,6 +60,17 @@ def spare_new_files(nodes: Sequence[Node], is_suspect: Callable[[int, int], bool
             node.kept_behind = gates_of(list(node.with_folders(target=False)))
 
 
+def keep_to(nodes: Sequence[Node], targets: Container[bytes]) -> None:
+    """Take all changes out of a plan, but those that lead to these paths."""
+    others = [one for one in nodes if one.changes and not _leads_to(one, targets)]
+    for node in others:
+        node.leave()
+
+
+def _leads_to(node: Node, targets: Container[bytes]) -> bool:
+    return node.target is not None and node.path(target=True) in targets
+
+
 def _is_only_closed(node: Node) -> bool:
     """Snapshots show a bucket's directory as closed to others, whatever its permissions were."""
     frozen, present = node.frozen, node.present

@@ -122,7 +122,8 @@ class Exposure:
         )
 
     def _has_exposed_work(self, node: Node) -> bool:
-        if not node.kept_behind or node.target is None or node.contents:
+        is_copied = node.contents or (node.place is None and node.trashed is None)
+        if not node.kept_behind or node.target is None or is_copied:
             return False
         after = self._above(node, target=True)
         if node.present is not None or node.frozen is not None:

@@ -31,7 +31,7 @@ class Reason(enum.StrEnum):
     NOT_KEPT = "its earlier state is not kept"
     MOVED_OUT = "it was moved across the folder's border; rewind a folder above"
     FROM_CLOSED = "it may have come from a folder that is closed to you"
-    HARD_LINKS = "others may have written it through a hard link; rewind all changes instead"
+    HARD_LINKS = "others may have changed it through a hard link; rewind all changes instead"
     NAME_TAKEN = "a file that stays has its earlier name"
     NO_FOLDER = "its earlier folder does not come back"
     DATABASE = "another file of this database stays"
@@ -46,6 +46,7 @@ class Reason(enum.StrEnum):
     NOT_EMPTY = "something in it stays"
     UNGUARDED = "a folder above it could not be restored"
     STUCK_LINK = "one of its hard links could not be removed or moved"
+    LEFT_TRASH = "the trash has lost it during the rewind; repeat the rewind"
     MEANWHILE = "it or its folder was changed during the rewind; repeat the rewind to undo that"
 
 
@@ -60,7 +61,7 @@ class Remainder(enum.StrEnum):
     FLAGS = "its flags differ; `chattr` changes them"
     SET_ID = "it lacks its set-id bit, since an old program may be unsafe; if it is safe, run"
     CAPABILITY = "it lacks its capabilities, since an old program may be unsafe; see `setcap`"
-    SEPARATED = "it becomes a copy: its hard links outside of the folder stay as they are"
+    SEPARATED = "it becomes a copy: its other hard links stay as they are"
 
 
 # These usually hold for a whole tree, so only its top is named.
@@ -89,6 +90,7 @@ class Node:
     attributes: bool = False  # its mtime, extended attributes and identity
     has_identity: bool = False
     link_of: Node | None = None  # it shall be a hard link of that one
+    has_other_links: bool = False  # in the snapshot; the plan does not link these to it
     in_place: bool = False  # its inode has to stay
     system_xattrs: tuple[bytes, ...] = ()  # part of `attributes`: those that only root can set
     problem: str = ""
@@ -138,6 +140,12 @@ class Node:
     def loses_contents(self) -> bool:
         """Whether the file at its place is removed, or gets other contents."""
         return self.contents or self.trashed is not None or (self.moves and self.target is None)
+
+    @property
+    def is_separated(self) -> bool:
+        """Whether it becomes a copy of a file whose other hard links stay."""
+        is_copied = self.present is None or (self.contents and not self.in_place)
+        return self.has_other_links and self.target is not None and is_copied
 
     def leave(self, problem: str = "") -> None:
         """Take it out of the plan. Without a `problem` nobody is told."""

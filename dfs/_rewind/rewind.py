@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import errno
 import stat
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from itertools import count
 from typing import NamedTuple
 
@@ -32,7 +31,7 @@ from dfs._rewind.summary import (
     text_of,
 )
 from dfs.client import Client, origin, snapshots
-from dfs.errors import Code, Failure, os_failure, quoted
+from dfs.errors import Code, Failure, ignoring, os_failure, quoted
 from dfs.files.trees import Progress
 from dfs.messages._rewind import TOO_EARLY
 from dfs.messages.audit import _DEVICE_MARK, _REWIND_MARK
@@ -97,21 +96,42 @@ class Rewind:
         on_snapshot(text_of(undo))
         plan = await self._checked_plan()
         warnings = await self._warnings(plan)
-        turnover = await self._folder.compute(turnover_of, plan.nodes, self._folder.path)
-        await self._gateways.prepare(turnover)
-        leftovers = self._gateways.leftovers
-        restorer = Restorer(self._folder, leftovers, self._gateways.record)
-        trace = partial(to_snapshot.trace_again, self._folder, plan.targets)
-        trace_again = None if plan.snapshot is None else trace
-        applying = Applying(self._files, restorer, leftovers, progress, trace_again)
-        with origin.working_for(self._origin()):
-            await applying.run(plan.nodes)
-        done = [node for node in plan.nodes if node not in applying.failed]
-        summary = await self._summary(plan, done, await self._remaining(plan), warnings)
+        failed = await self._apply(plan.nodes, progress)
+        done, tried = [node for node in plan.nodes if node not in failed], plan.nodes
+        if again := await self._planned_again(failed):
+            failed = await self._apply(again, progress)
+            done += [node for node in again if node.changes and node not in failed]
+            tried = [*tried, *(node for node in again if node.changes)]
+        summary = await self._summary(plan, done, await self._remaining(tried), warnings)
         summary.undo_snapshot = text_of(undo)
         return summary
 
-    async def _remaining(self, applied: _Plan) -> list[RewindSkip]:
+    async def _apply(self, nodes: list[Node], progress: Progress) -> Collection[Node]:
+        """Return the nodes that have failed."""
+        turnover = await self._folder.compute(turnover_of, nodes, self._folder.path)
+        await self._gateways.prepare(turnover)
+        leftovers = self._gateways.leftovers
+        restorer = Restorer(self._folder, leftovers, self._gateways.record)
+        applying = Applying(self._files, restorer, leftovers, progress)
+        with origin.working_for(self._origin()):
+            await applying.run(nodes)
+        return applying.failed
+
+    async def _planned_again(self, failed: Collection[Node]) -> list[Node]:
+        """Return a plan for only those names that the trash has lost, or else nothing.
+
+        The rewind's own removals thin out the versions of a name. A new plan finds another source.
+        """
+        lost = {node.path(target=True) for node in failed if _has_left_trash(node)}
+        if lost:
+            with ignoring(Code.ERRNO):
+                nodes = (await self._plan()).nodes
+                await self._folder.compute(checks.keep_to, nodes, lost)
+                await Inquiry(self._folder, self._gateways).restrict(nodes)
+                return nodes
+        return []
+
+    async def _remaining(self, applied: list[Node]) -> list[RewindSkip]:
         """R10."""
         try:
             left = await self._plan()
@@ -120,8 +140,8 @@ class Rewind:
             if failure.code is not Code.ERRNO:
                 raise
             unchecked = RewindSkip(".", f"the result could not be checked: {failure.message}")
-            return [unchecked, *await self._folder.compute(foreseen, applied.nodes)]
-        return await self._folder.compute(remaining, applied.nodes, left.nodes)
+            return [unchecked, *await self._folder.compute(foreseen, applied)]
+        return await self._folder.compute(remaining, applied, left.nodes)
 
     async def _warnings(self, plan: _Plan) -> list[RewindWarning]:
         cautions = Cautions(self._folder, self._gateways, plan.nodes, plan.time_ns)
@@ -252,6 +272,11 @@ async def must_be_possible(folder: Folder) -> None:
         raise os_failure(errno.EACCES, quoted(folder.path))
     if not await snapshots.has_level(await folder.shard(), REWIND):
         raise RefusedError("too_early", errno.EBUSY, TOO_EARLY)
+
+
+def _has_left_trash(node: Node) -> bool:
+    """Whether it, or a folder into which it was to come, has failed for that reason."""
+    return any(one.problem == Reason.LEFT_TRASH for one in node.with_folders(target=True))
 
 
 async def _take_snapshot(

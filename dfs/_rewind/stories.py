@@ -51,8 +51,10 @@ class Story:
     moved_ns: int = 0  # when it last got its place, other than by a rewind
     last_move: int = 0  # orders the moves of all stories, since those of one commit have one time
     written_ns: int = 0  # by others, last
+    saved_ns: int = 0  # when a save last gave it another inode
+    link_of: Story | None = None  # it was made as a hard link of that one
     colleague_ns: int = 0  # when somebody else last changed its contents or permissions
-    chmod_by_save_ns: int = 0  # when the suspect first saved a file with set permissions over it
+    suspect_save_ns: int = 0  # when the suspect first saved a file over it, with its permissions
     maker: int | None = None  # the uid that has made it, while nobody else has changed it
     left_version: bool = False  # the suspect's first change has replaced or emptied the file
     rewound_ns: int = 0  # when a rewind first brought it back, or gave it other contents
@@ -74,6 +76,15 @@ class Story:
     @property
     def last_spot(self) -> Spot | None:
         return next((spot for _, spot in reversed(self.spots) if spot is not None), None)
+
+    @property
+    def original(self) -> Story:
+        """The story that has the file's state. For a new hard link it is an older name's."""
+        older = self.link_of
+        if older is None or older.target is None:
+            return self
+        linked_ns = self.spots[1][0]
+        return self if max(older.saved_ns, self.saved_ns) > linked_ns else older
 
     def spot_at(self, time_ns: int) -> Spot | None:
         return next(spot for since_ns, spot in reversed(self.spots) if since_ns <= time_ns)
@@ -123,6 +134,8 @@ class Stories:
             self._move(record, other, spot)
         elif record.action == "link" and to is not None:
             self._arrive(record, to)
+            if spot is not None and not record.is_rewind:
+                self._story_at(to).link_of = self._story_at(spot).original
         elif spot is None or (record.action == "hide" and record.detail):  # the name stays
             return
         elif record.action in _REMOVING:
@@ -131,7 +144,7 @@ class Stories:
             self._arrive(record, spot)
             self._story_at(spot).has_left_trash |= record.is_rewind and record.action == "restore"
         elif record.action in _ASPECTS:
-            self._change(record, self._story_at(spot), _ASPECTS[record.action])
+            self._change_in_place(record, self._story_at(spot))
 
     def _spot_of(self, text: str) -> Spot | None:
         path = path_bytes(text)
@@ -155,7 +168,7 @@ class Stories:
     def _arrive(self, record: Record, spot: Spot) -> None:
         may_replace = record.action == "restore" and self._at.get(spot) is not None
         if may_replace or (record.action == "save" and record.detail):
-            self._change(record, self._story_at(spot), Aspect.CONTENTS)
+            self._replace(record, self._story_at(spot))
         elif record.is_rewind and (story := self._take_removed(record, spot)) is not None:
             self._move(record, story, spot)
         else:
@@ -188,7 +201,8 @@ class Stories:
             is_fresh = story.maker == record.uid and story.spots[1][0] > record.time_ns - NEW_NS
             is_own = bool(story.suspect_since) == self._is_suspect(record)
             if is_fresh and is_own:  # a save by way of a temporary file
-                self._save(record, story, over=self._story_at(to))
+                self._move(record, story, None)
+                self._replace(record, self._story_at(to))
                 return
             self._move(record, self._story_at(to), None)
         self._move(record, story, to)
@@ -197,11 +211,18 @@ class Stories:
         has_crossed = story.has_crossed or None in (spot, to)
         story.has_crossed = has_crossed and Aspect.PLACE in story.suspect_since
 
-    def _save(self, record: Record, temporary: Story, *, over: Story) -> None:
-        if Aspect.PERMISSIONS in temporary.suspect_since or temporary.chmod_by_save_ns:
-            over.chmod_by_save_ns = over.chmod_by_save_ns or record.time_ns
-        self._move(record, temporary, None)
-        self._change(record, over, Aspect.CONTENTS)
+    def _replace(self, record: Record, story: Story) -> None:
+        self._change(record, story, Aspect.CONTENTS)
+        if not record.is_rewind:
+            story.saved_ns = record.time_ns
+            if self._is_suspect(record):
+                story.suspect_save_ns = story.suspect_save_ns or record.time_ns
+
+    def _change_in_place(self, record: Record, story: Story) -> None:
+        aspect, original = _ASPECTS[record.action], story.original
+        self._change(record, original, aspect)
+        if original is not story and not self._is_suspect(record):
+            self._change(record, story, aspect)  # a link that a colleague uses stays
 
     def _move(self, record: Record, story: Story, to: Spot | None) -> None:
         if not record.is_rewind:

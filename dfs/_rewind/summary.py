@@ -65,7 +65,8 @@ class RewindSummary(Struct):
 
 
 def text_of(name: bytes) -> str:
-    return name.decode(errors="replace")
+    r"""A byte that is not UTF-8 is shown as `\xNN`, so that such names stay distinct."""
+    return name.decode(errors="backslashreplace")
 
 
 def time_of(time_ns: int) -> datetime:
@@ -100,7 +101,7 @@ def summarize(
 
 def foreseen(nodes: Sequence[Node]) -> list[RewindSkip]:
     """Return the differences that a plan leaves."""
-    reasons = ((node, _reason(node)) for node in nodes if node.problem or node.remains)
+    reasons = ((node, _reason(node)) for node in nodes if _is_inexact(node))
     return [RewindSkip(shown_path(node), reason) for node, reason in reasons if reason]
 
 
@@ -117,7 +118,7 @@ def remaining(applied: Sequence[Node], left: Sequence[Node]) -> list[RewindSkip]
         cause = causes.get(node.path(target=True)) or causes.get(node.path(target=False))
         found[shown_path(node)] = str(cause or Reason.MEANWHILE)
     for node in applied:  # a later plan cannot tell this from a link that was removed outside
-        if node.changes and not node.problem and Remainder.SEPARATED in node.remains:
+        if node.changes and not node.problem and node.is_separated:
             found.setdefault(text_of(node.path(target=True)), str(Remainder.SEPARATED))
     return [RewindSkip(path, reason) for path, reason in found.items()]
 
@@ -133,13 +134,18 @@ def _is_unshared_copy(node: Node) -> bool:
     return (frozen.size_bytes, frozen.mtime_ns) == (present.size_bytes, present.mtime_ns)
 
 
+def _is_inexact(node: Node) -> bool:
+    return bool(node.problem or node.remains or node.is_separated)
+
+
 def _reason(node: Node) -> str:
     if node.problem:
         return str(node.problem)
     above = node.folder(target=True)
     told = [one for one in above.remains if one in INHERITED] if above else []
     is_there = node.target is not None
-    return "; ".join(one for one in node.remains if one not in told and is_there)
+    remains = (*node.remains, Remainder.SEPARATED) if node.is_separated else node.remains
+    return "; ".join(one for one in remains if one not in told and is_there)
 
 
 def _change(node: Node) -> RewindChange:

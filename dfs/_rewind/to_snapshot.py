@@ -9,17 +9,16 @@ from __future__ import annotations
 
 import stat
 from collections import Counter, defaultdict
-from collections.abc import Mapping
 from itertools import groupby
 
 from dfs._rewind.batches import batches, compare
 from dfs._rewind.differences import note_differences
 from dfs._rewind.folder import Folder
-from dfs._rewind.nodes import Node, Place, Reason, Remainder, would_expose
+from dfs._rewind.nodes import Node, Place, Reason, would_expose
 from dfs._rewind.readers import Gates, behind
 from dfs._rewind.sides import Entry, Sides
 from dfs.client import Client
-from dfs.messages._rewind import TraceFiles, Traces, TrashedFile
+from dfs.messages._rewind import TraceFiles, Traces
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.snapshots import Snapshot
 from dfs.namespace._rewinding import can
@@ -70,17 +69,6 @@ async def plan(
             if node.known.btime_ns <= snapshot.taken_ns and node.known.inode not in all_seen:
                 node.leave(Reason.FROM_CLOSED)
     return list(dict.fromkeys(nodes.values()))
-
-
-async def trace_again(
-    folder: Folder, snapshots: Mapping[Client, int], node: Node
-) -> TrashedFile | None:
-    """Return a record that the trash still has of a node's file. `snapshots` has their numbers."""
-    shard = await folder.files.client.client_of(node.known.inode)
-    folders = list(node.with_folders(target=True))
-    top = next((one for one in folders if one.junction), folders[-1])
-    asked = TraceFiles(top.known.inode, folder.files.caller, snapshots[shard], (node.known.inode,))
-    return (await shard.cluster_call(asked, Traces)).trashed.get(node.known.inode)
 
 
 class _Pairing:
@@ -243,9 +231,7 @@ def _note_hard_links(nodes: list[Node], links_inside: Counter[int]) -> None:
         elif inode and links > len(names):
             first.contents = True  # it has become a link of another file
         keeps_inode = first.in_place or not first.contents
-        is_copied = not keeps_inode or not inode
-        if is_copied and first.frozen is not None and first.frozen.nlink > len(names):
-            first.remains += (Remainder.SEPARATED,)
+        first.has_other_links = first.frozen is not None and first.frozen.nlink > len(names)
         for node in names:
             if node is not first:
                 node.link_of, node.trashed = first, None

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from dfs._rewind.nodes import Reason
+from dfs._rewind.nodes import Reason, Remainder
 from dfs._rewind.stories import path_bytes
+from dfs._rewind.summary import text_of
 from dfs.admin import audit_settings
 from dfs.audit.records import path_text
 from dfs.files.identities import IdentityFinder
@@ -117,6 +118,52 @@ async def test_closed_folders_hard_links_and_what_came_from_outside_are_left(rig
         {},
         {"linked": Reason.HARD_LINKS, "y": Reason.MOVED_OUT},
     )
+
+
+@case()
+async def test_the_mode_and_owner_that_a_save_has_brought_are_undone(rig: Rig):
+    root, ann, bob = Desk(rig.client), Desk(rig.client, ANN), Desk(rig.client, BOB)
+    await turn_on(rig.client)
+    await bob.write("script", b"old", 0o775)
+    await take(rig.client, b"good")
+    good = await root.state()
+    await ann.save("script", b"bad")
+    assert skips(await root.rewind("good", by=ANN)) == {}
+    assert await root.state() == good
+
+
+@case()
+async def test_changes_through_a_new_hard_link_are_undone_with_it(rig: Rig):
+    ann = Desk(rig.client, ANN)
+    await turn_on(rig.client)
+    await ann.write("file", b"old")
+    await take(rig.client, b"good")
+    good = await ann.state()
+    await ann.link("file", "link")
+    await ann.write("link", b"bad")
+    await ann.change("link", mode=0o600)
+    assert skips(await ann.rewind("good", by=ANN)) == {}
+    assert await ann.state() == good
+
+
+@case()
+async def test_a_written_hard_link_and_one_that_returns_as_a_copy_are_named(rig: Rig):
+    ann = Desk(rig.client, ANN)
+    await turn_on(rig.client)
+    await ann.write("file", b"old")
+    for name in ("saved", "removed"):
+        await ann.link("file", name)
+    await take(rig.client, b"good")
+    await ann.save("saved", b"bad")
+    await ann.write("removed", b"bad")
+    await ann.remove("removed")
+    done = await ann.rewind("good", by=ANN)
+    assert skips(done) == {"file": Reason.HARD_LINKS, "saved": Remainder.SEPARATED}
+    assert await ann.contents() == {"file": b"bad", "removed": b"bad", "saved": b"old"}
+
+
+def test_names_that_are_not_utf_8_stay_distinct():
+    assert [text_of(name) for name in (b"M\xe4rz", b"M\xf6rz")] == [r"M\xe4rz", r"M\xf6rz"]
 
 
 def test_paths_of_the_trail_are_decoded_exactly():

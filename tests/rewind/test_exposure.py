@@ -226,14 +226,14 @@ async def test_remove_only_shows_no_new_file_of_a_colleague_to_more_people(rig: 
     assert skips(done) == {"closed": Reason.STAYS_CLOSED, "safe/moved": Reason.STAYS_HERE}
 
 
-async def stir(root, random, count):
+async def stir(root, random, count, users=(ANN, ANN, BOB)):
     """Change contents, names and permissions. All contents differ."""
     for _ in range(count):
         found, choice = await root.walk(), random.choice
         folders = [f"{path}/" for path, one in found.items() if stat.S_ISDIR(one.mode)]
         files = [path for path, one in found.items() if stat.S_ISREG(one.mode)]
         place, path = choice(["", *folders]) + choice("abcd"), choice([*found, "a"])
-        desk = root.of(choice((ANN, ANN, BOB)))
+        desk = root.of(choice(users))
         with ignoring(Code.ERRNO):
             match choice(
                 ("write", "write", "save", "mkdir", "chmod", "chmod", "move", "remove", "link")
@@ -295,16 +295,21 @@ async def random_rewind(rig, seed, remove_only=None):
     754644328,
     215129934,
     960190005,
+    300,
     1052,
     1060,
     2043,
     2255,
     3077,
     3374,
+    4046,
+    4270,
     4360,
     4502,
     4539,
     4672,
+    4788,
+    4804,
     502534592,
     weight=3,
 )
@@ -315,6 +320,28 @@ def test_a_random_rewind_shows_an_outsider_nothing_new_and_names_all_that_differ
 @pytest.mark.seeds(0, 353708546, 796611334)
 def test_so_does_one_that_spares_the_new_files_of_others(tmp_path, seed):
     play(tmp_path, lambda rig: random_rewind(rig, seed, remove_only=ANN))
+
+
+async def random_work_of_one(rig, seed):
+    random, root = Random(seed), Desk(rig.client, top="/ours/top")
+    await Desk(rig.client, ANN).mkdir("top")
+    await turn_on(rig.client)
+    await stir(root, random, 25)
+    await take(rig.client, b"good")
+    good = await root.state()
+    await root.of(ANN).mkdir("new")
+    for _ in range(15):
+        await stir(root, random, 1, users=[ANN])
+    done = await root.rewind("good", by=ANN)
+    assert Reason.MEANWHILE not in skips(done).values()
+    if not done.skipped:
+        assert await root.state() == good
+    assert changes(await root.preview("good", by=ANN)) == {}
+
+
+@pytest.mark.seeds(0, 27, 163, 247, weight=2)
+def test_by_the_only_person_at_work_is_exact_or_names_a_difference(tmp_path, seed):
+    play(tmp_path, lambda rig: random_work_of_one(rig, seed))
 
 
 def random_gate(random, kind):

@@ -27,7 +27,7 @@ def desks(rig):
     return [Desk(rig.client, caller) for caller in (ANN, BOB, ROOT)]
 
 
-@case((Rewind._remaining, "applied.nodes, left.nodes", "applied.nodes, []"))
+@case((Rewind._remaining, "applied, left.nodes", "applied, []"))
 async def test_what_appears_during_a_rewind_is_named(rig: Rig):
     ann, bob, _ = desks(rig)
     await take(rig.client, b"good")

@@ -8,6 +8,7 @@ from dfs._rewind import checks, folder, rewind, sides, to_snapshot
 from dfs._rewind.applying import Applying
 from dfs._rewind.inquiry import Inquiry
 from dfs._rewind.nodes import Reason, Remainder
+from dfs._rewind.rewind import Rewind
 from dfs.client import classes, snapshots
 from dfs.client.trash import TrashCan
 from dfs.crypt import marks
@@ -101,8 +102,8 @@ async def test_what_is_written_during_a_rewind_stays(rig: Rig):
     assert (done.changed, done.skipped) == (0, 2)
 
 
-@case((Applying._may_copy_instead, "and not node.permissions", "and False"))
-async def test_what_the_trash_loses_during_a_rewind_is_copied_if_that_gives_the_same(rig: Rig):
+@case((Rewind._planned_again, "if lost:", "if False:"))
+async def test_what_the_trash_loses_during_a_rewind_is_copied(rig: Rig):
     ann, _, root = desks(rig)
     await ann.mkdir("d")
     for path in ("d/plain", "handed over"):
@@ -117,8 +118,8 @@ async def test_what_the_trash_loses_during_a_rewind_is_copied_if_that_gives_the_
             await rig.client.cluster_call(EmptyTrash(0, ROOT), may_last=True)
 
     done = await ann.rewind("good", progress=Meanwhile())
-    assert list(skips(done)) == ["handed over"]
-    assert (await root.contents())["d/plain"] == LARGE
+    assert (skips(done), len(changes(done))) == ({}, 3)
+    assert await root.contents() == {"d": None, "d/plain": LARGE, "handed over": LARGE}
 
 
 @case(
