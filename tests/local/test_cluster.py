@@ -141,7 +141,8 @@ def test_a_mount_in_use_stays_unless_forced(local: Local) -> None:
 def test_down_tells_when_something_written_is_lost(local: Local) -> None:
     local.ok("up", "--masters", 1, "--chunkservers", 1)
     with (local.root / "client.toml").open("a") as config:
-        config.write("[limits]\nclose_timeout_s = 1.0\n[mount]\nsync_timeout_s = 1.0\n")
+        config.write("[limits]\nclose_timeout_s = 1.0\n")
+        config.write("[mount]\nsync_timeout_s = 1.0\nstop_timeout_s = 1.0\n")
     local.ok("up", "--mount", local.mount)
     (local.mount / "file").write_bytes(bytes(1 << 20))
     os.kill(local.pids()["chunkserver", 1], signal.SIGKILL)
