@@ -81,6 +81,7 @@ def find(module, dotted):
     return found
 
 
+@pytest.mark.long_except(RELEASE, *RELEASES[:3])  # the other tests parse these anyway
 @pytest.mark.parametrize("release", RELEASES)
 def test_public_names_are_found_by_their_old_paths(release):
     missing = []

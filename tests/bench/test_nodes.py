@@ -70,6 +70,16 @@ def refused(*words: str, **options) -> str:
     return line
 
 
+@pytest.mark.long_except(
+    "own_files",
+    "records_in_step",
+    "appends",
+    "one_directory",
+    "queue",
+    "counter",
+    "followed_writer",
+    "tree_changed",
+)
 @pytest.mark.parametrize(
     "name", [name for name, one in WORKLOADS.items() if isinstance(one, node.Forked)]
 )

@@ -15,6 +15,7 @@ from tests.coherence.scenes import records
 pytestmark = pytest.mark.mount
 
 
+@pytest.mark.long(covered_by="local/test_cluster.py::test_a_user_gets_the_root_directory_once")
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
 def test_the_checker_finds_the_mutant_which_leaves_the_cluster_to_root(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

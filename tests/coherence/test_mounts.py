@@ -57,6 +57,18 @@ def check(cluster: Cluster, scene: Callable[[Places], Scene], limits: Limits = B
     return sum(call.act in CHANGES for call in outcome.history.calls)
 
 
+@pytest.mark.long_except(
+    "records",
+    "watchers",
+    "unlinked",
+    "stores",
+    "direct",
+    "locks",
+    "shrinks",
+    "races",
+    "creates",
+    "renames",
+)
 @pytest.mark.parametrize("name", [name for name in SCENES if name != "crowd"])  # slow to lay out
 def test_a_scene_has_no_violation(cluster: Cluster, name: str) -> None:
     assert check(cluster, SCENES[name]) >= BRIEFLY.turns / 2
@@ -68,6 +80,7 @@ def test_a_scene_has_no_violation_in_many_turns(cluster: Cluster, name: str) -> 
     assert check(cluster, SCENES[name], Limits(turns=500, seconds=30))
 
 
+@pytest.mark.long(covered_by="test_a_scene_has_no_violation")
 def test_no_update_under_a_lock_is_lost_while_others_write_and_read(cluster: Cluster) -> None:
     def scene(places: Places) -> Scene:
         table = Table([PAGE] * 64, counters=3)
@@ -104,6 +117,7 @@ def test_each_append_arrives_in_one_piece(
     assert changes == turns * len(cluster.mounts)
 
 
+@pytest.mark.long(covered_by="test_a_scene_has_no_violation")
 def test_a_pread_has_every_write_that_returned_before_it(cluster: Cluster) -> None:
     def scene(places: Places) -> Scene:
         return on_table(places[-2:], Table([1000] * 256), ["pwrite-rw"], ["pread"] * 3)

@@ -232,6 +232,7 @@ def test_what_others_have_changed_meanwhile_stays_and_is_reported(driver: Driver
     driver.unpublish(id)
 
 
+@pytest.mark.long(covered_by="test_a_killed_process_leaves_files_locks_and_unwritten_data")
 def test_a_shutdown_without_the_cluster_loses_nothing(driver: Driver) -> None:
     volume, data = driver.publish(id := driver.create("shutdown")), os.urandom(MIB)
     file = (volume / "last").open("wb", 0)

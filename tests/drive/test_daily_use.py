@@ -194,6 +194,7 @@ def test_a_running_client_follows_what_happens_to_a_shares_folder(office, laptop
     assert (plans.names(), other.names()) == (["a", "b"], ["o", "p"])
 
 
+@pytest.mark.long(covered_by="test_a_running_client_follows_what_happens_to_a_shares_folder")
 def test_more_shares_than_the_usual_threads_stay_synced(office, laptop, plans):
     folders = [Folder(office.ann, within=plans) for _ in range(22)]
     for folder in folders:

@@ -211,6 +211,7 @@ def test_finished_files_go_back_when_another_client_walks_through_them(tmp_path)
         play(tmp_path, story, nodes=2)
 
 
+@pytest.mark.long_except("stat", "append")
 @pytest.mark.parametrize("use", ["stat", "chmod", "append"])
 def test_programs_that_work_side_by_side_do_not_each_fetch_the_same_batch(tmp_path, use):
     """Without any batches, a file takes three or four rows."""
@@ -240,4 +241,4 @@ def test_programs_that_work_side_by_side_do_not_each_fetch_the_same_batch(tmp_pa
 
     with Taps() as taps:
         taps.around(Leader, "ask", count_rows)
-        play(tmp_path, story, nodes=2)
+        play(tmp_path, story, nodes=2, masters=1)

@@ -200,6 +200,7 @@ def test_a_program_that_returns_to_many_files_needs_few_requests(tmp_path, chang
         play(tmp_path, story, nodes=1)
 
 
+@pytest.mark.long_except("keep_idle_ownership")
 @pytest.mark.three_masters
 @pytest.mark.parametrize("name", names_in("idle_ownership"))
 def test_a_mutant_is_found(tmp_path, expected_logs, name):

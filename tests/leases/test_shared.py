@@ -259,6 +259,9 @@ def test_the_next_page_of_a_directory_is_fetched_while_the_last_one_is_looked_at
     simulate(tmp_path, scenario)
 
 
+@pytest.mark.long(
+    covered_by="test_the_next_page_of_a_directory_is_fetched_while_the_last_one_is_looked_at"
+)
 @pytest.mark.three_masters
 def test_a_long_directory_that_others_change_is_listed_in_pages_of_any_size(tmp_path: Path) -> None:
     """A program with a large buffer has the kernel ask for more than a leader tells at a time."""

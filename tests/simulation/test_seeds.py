@@ -29,7 +29,7 @@ def _hold(job: Job) -> None:
 
 
 @pytest.mark.seeds(0, weight=30)
-@pytest.mark.long_except("double-losses-0", "lanes-0", "namespace-0", "streams-0")
+@pytest.mark.long_except("lanes-0", "namespace-0")
 @pytest.mark.parametrize("profile", sorted(PROFILES))
 def test_a_seed_holds(profile: str, seed: int, expected_logs: ExpectedLogs) -> None:
     """Seed 0 packs only in the profile `packs`, since that takes half as long again."""
@@ -46,6 +46,7 @@ def test_the_monitors_accept_a_run_without_strikes(
     _hold(Job("shards", number, seconds=6.0))
 
 
+@pytest.mark.long_except("1")
 @pytest.mark.seeds(1, 1021411263, weight=10)
 def test_a_seed_holds_with_a_second_site(seed: int, expected_logs: ExpectedLogs) -> None:
     """Seed 1 is a short run of `packs`; other seeds take the profiles in turn."""

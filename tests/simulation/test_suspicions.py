@@ -134,6 +134,7 @@ def test_a_partition_of_one_server_from_the_master_does_not_delay_another_ones_l
     simulate(tmp_path, scenario, knobs=SYNC_CHUNKS)
 
 
+@pytest.mark.long_except("0")
 @pytest.mark.seeds(0, 66430489)
 def test_an_open_file_unlinked_by_another_survives_failovers(
     tmp_path: Path, seed: int, expected_logs: ExpectedLogs

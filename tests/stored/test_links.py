@@ -12,6 +12,7 @@ pytestmark = [pytest.mark.mount, pytest.mark.timeout(600)]
 RELEASE = "d2be394d"
 
 
+@pytest.mark.long(covered_by=("whole/test_web_upgrade.py", "gateway/web/test_link_terms.py"))
 def test_an_older_gateway_neither_evades_nor_drops_a_limit(tmp_path, request):
     cluster = Sharded(tmp_path)
     request.addfinalizer(lambda: cluster("down", "--force", "--purge", "--yes"))

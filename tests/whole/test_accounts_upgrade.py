@@ -51,7 +51,7 @@ def status_of(url: str) -> int:
             return error.code
 
 
-@pytest.mark.long_except(LATER)
+@pytest.mark.long(covered_by=("test_web_upgrade.py", "gateway/s3/test_repeated_reads.py"))
 def test_old_and_new_gateways_follow_an_account(site: Site) -> None:
     place = {"Bucket": "old", "Key": "k"}
     anns = [site.client("Ann A", at, signature_version=v) for at in (0, 1) for v in ("s3", "s3v4")]

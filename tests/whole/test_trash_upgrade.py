@@ -32,6 +32,12 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     made("down", "--force", "--purge", "--yes")
 
 
+@pytest.mark.long(
+    covered_by=(
+        "test_upgrade.py::test_one_master_and_one_chunkserver",
+        "master/state/test_trash_trees.py",
+    )
+)
 def test_trees_come_back_whichever_release_has_removed_them(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -134,6 +134,7 @@ async def live_with_one_error(node: Node, nth: int, code: int) -> bool:
     return has_failed
 
 
+@pytest.mark.long_except(str(errno.EMFILE), str(errno.EDQUOT))
 @pytest.mark.parametrize("code", OF_EACH_KIND)
 def test_an_error_at_any_one_call_loses_nothing_that_was_synced(code: int) -> None:
     calls = next(nth for nth in itertools.count(1) if not simulated(live_with_one_error, nth, code))

@@ -104,6 +104,7 @@ def slips(value):
             yield from ((rest | {name: wrong}, is_free) for wrong, is_free in slips(item))
 
 
+@pytest.mark.long_except("denials", "negations")
 @pytest.mark.parametrize("name", VALID)
 def test_no_single_slip_gives_more_access(name):
     original = parse(VALID[name], "bucket")

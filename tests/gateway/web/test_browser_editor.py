@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import pytest
 from playwright.sync_api import expect
 
 from tests.gateway.web.browser import NEEDS, WITH_AXE, WITH_CODEMIRROR, Office, give
@@ -75,6 +76,12 @@ def test_markdown_is_formatted_searched_and_previewed(office: Office) -> None:
     assert tab.errors + other.errors == []
 
 
+@pytest.mark.long(
+    covered_by=(
+        "test_markdown_is_formatted_searched_and_previewed",
+        "test_editing.py::test_typing_for_a_deleted_file_becomes_a_conflict_copy",
+    )
+)
 def test_thousands_of_replacements_arrive_and_are_undone(office: Office) -> None:
     file = text_of(office, "bob", "list.txt", text := "😀 old\n" * 2000)
     tab = office.tab("bob")

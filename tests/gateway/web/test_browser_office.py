@@ -405,6 +405,12 @@ def writing(config: Path) -> Iterator[None]:
         writer.result()
 
 
+@long(
+    covered_by=(
+        "test_administrators_pages_suit_phones_and_screen_readers",
+        "test_admin.py::test_a_credential_is_listed_and_revoked",
+    )
+)
 @WITH_AXE
 def test_a_busy_tenant_is_found_and_revoked(
     office: Office, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -176,6 +176,7 @@ class Breaker:
         return len(read) == len(self.contents)
 
 
+@pytest.mark.long_except("0")
 @pytest.mark.seeds(0, 1, 822097832)
 def test_status_says_unreadable_exactly_when_a_file_is(tmp_path, seed: int) -> None:
     async def scenario(p: Packs) -> None:

@@ -313,6 +313,7 @@ async def test_only_root_gives_a_home_and_a_tenant_returns_its_files_by_use(rig:
     assert (await tenant.attributes(file)).storage_class == 0
 
 
+@pytest.mark.long_except("1")
 @pytest.mark.seeds(1, 582908668)
 def test_kills_neither_exceed_the_budget_nor_lose_a_return(run, seed, expected_logs) -> None:
     expected_logs(".")

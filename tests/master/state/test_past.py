@@ -60,6 +60,7 @@ def play(seed: int, steps: int) -> None:
     assert snapshots.catalog(history.tables).contents_bytes == 0
 
 
+@pytest.mark.long_except("0", "1", "1027414017")
 @pytest.mark.seeds(*range(10), 1027414017)
 def test_snapshots_equal_their_copies_in_random_histories(seed: int) -> None:
     play(seed, 250)

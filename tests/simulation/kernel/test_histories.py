@@ -17,6 +17,7 @@ MUTANT_SEEDS = range(60)
 OF_KILLED_MOUNTS = "session not closed|flushed in time; lost: nothing"
 
 
+@pytest.mark.long_except("0", "2", "3", "13")
 @pytest.mark.seeds(0, 2, 3, 4, 7, 8, 9, 13, 157, 166, 238, 403, weight=3)
 def test_many_mounts_are_one_file_system(seed, tmp_path, expected_logs):
     plan = Plan.of(seed)
