@@ -105,6 +105,11 @@ async def _last_volume_move_ns(folder: Folder, since_ns: int) -> int:
     return last_ns
 
 
+def _is_written_in_trash(file: TrashedFile) -> bool:
+    """An mtime in the future was set, not written."""
+    return file.lost_ns < file.attributes.mtime_ns <= file.attributes.ctime_ns
+
+
 class _Planning:
     def __init__(
         self, folder: Folder, stories: Stories, snapshots: list[Snapshot], first_ns: int
@@ -136,6 +141,8 @@ class _Planning:
             if story.target is not None:
                 await self._find(story.target.parent)
         await in_parallel(suspected, self._plan)
+        if self._stories.top.suspect_since:
+            await self._plan_state(self._stories.top, top)
         self._leave_hard_links()
         for story in self._stories.all:
             self._note_colleagues_work(story)
@@ -180,6 +187,8 @@ class _Planning:
         elif story.target is not None:
             settled_ns = self._settled_ns(story, removed_ns)
             found = [one for one in found if one.attributes.btime_ns <= settled_ns < one.lost_ns]
+        if story.target is not None:  # others may have written through a link in a closed folder
+            found = [one for one in found if not _is_written_in_trash(one)]
         if trashed := min(found, key=lambda one: abs(one.lost_ns - removed_ns), default=None):
             self._claimed.add((trashed.directory, trashed.id))
             node.present = trashed.attributes
@@ -209,6 +218,8 @@ class _Planning:
             node.leave("" if node.place else Reason.NOT_KEPT)
         elif node.target is not None and node.present is None:
             await self._compare(node)
+            if not self._is_in_snapshot(story, min(story.suspect_since.values())):
+                node.remains += (Remainder.OUTDATED,)
         elif node.target is not None:
             await self._plan_state(story, node)
         if node.trashed is not None and node.folders_then is None:
@@ -263,7 +274,7 @@ class _Planning:
             has_links = file.nlink + gained[file.inode] > 1
             is_unclear = story.is_rewound and node.has_other_links
             if node.contents and (has_links or is_unclear):
-                if node.place is None and can(file, self._caller, READ):
+                if node.place is None and not story.colleague_ns and can(file, self._caller, READ):
                     node.copy_instead()
                 else:
                     node.leave(Reason.HARD_LINKS)

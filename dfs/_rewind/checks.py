@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import stat
 from collections import defaultdict
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 
 from dfs._rewind.exposure import Exposure
 from dfs._rewind.nodes import Node, Place, Reason, gates_of, would_expose
@@ -18,6 +18,7 @@ from dfs.namespace._rewinding import can, may_chmod
 from dfs.namespace.flags import FIXED, JUNCTION
 from dfs.namespace.permissions import EXECUTE, READ, WRITE, in_group, sticky_forbids
 from dfs.namespace.snapshot_inodes import present_of
+from dfs.namespace.storage_classes import key_of
 
 
 def restrict(
@@ -60,15 +61,36 @@ def spare_new_files(nodes: Sequence[Node], is_suspect: Callable[[int, int], bool
             node.kept_behind = gates_of(list(node.with_folders(target=False)))
 
 
-def keep_to(nodes: Sequence[Node], targets: Container[bytes]) -> None:
-    """Take all changes out of a plan, but those that lead to these paths."""
-    others = [one for one in nodes if one.changes and not _leads_to(one, targets)]
-    for node in others:
+def keep_to_steps_of(earlier: Iterable[Node], nodes: Sequence[Node]) -> None:
+    """Take out of a plan what an earlier one did not have. So others' new work stays (R2)."""
+    steps = set(map(_step_of, earlier))
+    for node in [one for one in nodes if one.changes and _step_of(one) not in steps]:
         node.leave()
 
 
-def _leads_to(node: Node, targets: Container[bytes]) -> bool:
-    return node.target is not None and node.path(target=True) in targets
+def _step_of(node: Node) -> tuple[tuple[int, int] | None, bytes | None]:
+    """Return the file that it changes, and the path that it leads to."""
+    file = node.place and node.present
+    version = None if file is None else (file.inode, 0 if node.is_folder else file.data_version)
+    return version, node.target and node.path(target=True)
+
+
+def keep_encrypted_classes(nodes: Sequence[Node]) -> None:
+    """A credential sets no storage class, so its copies are encrypted only as their folder is."""
+    for node in (one for one in nodes if one.frozen and one.target and one.returns):
+        assert node.frozen is not None
+        folder = node.folder(target=True)
+        is_copied = node.contents or node.present is None
+        needs_key = key_of(node.frozen.storage_class) and not (folder and _has_key(folder))
+        if is_copied and needs_key and node.link_of is None:
+            if node.present is not None and _has_key(node) and node.present.nlink <= 1:
+                node.in_place = True
+            elif not (node.in_place and _has_key(node)):
+                node.leave(Reason.ENCRYPTED)
+
+
+def _has_key(node: Node) -> bool:
+    return key_of(node.known.storage_class) > 0
 
 
 def _is_only_closed(node: Node) -> bool:

@@ -52,6 +52,8 @@ class Inquiry:
         """Take out of the plan what has to stay."""
         await self._leave_key_files(nodes)
         _copy_pid_files(nodes)
+        if self._client.rights is not None:
+            checks.keep_encrypted_classes(nodes)
         await in_parallel([node for node in nodes if _is_surplus_folder(node)], self._leave_uploads)
         exposure = Exposure(self._files.caller, await self._keep_hand_overs(nodes))
         managed = await self._gateways.managed_folders()

@@ -36,6 +36,7 @@ class Reason(enum.StrEnum):
     NO_FOLDER = "its earlier folder does not come back"
     DATABASE = "another file of this database stays"
     KEY_FILE = "it has the present passphrase of an encrypted folder"
+    ENCRYPTED = "a credential cannot give it its encrypted storage class; ask an operator"
     WOULD_OPEN = (
         "more people could read it than back then; narrow the permissions of it and of the folders "
         "above, or have their owner rewind these"
@@ -61,6 +62,7 @@ class Remainder(enum.StrEnum):
     FLAGS = "its flags differ; `chattr` changes them"
     SET_ID = "it lacks its set-id bit, since an old program may be unsafe; if it is safe, run"
     CAPABILITY = "it lacks its capabilities, since an old program may be unsafe; see `setcap`"
+    OUTDATED = "a colleague's later contents are not kept, so it gets those of a snapshot"
     SEPARATED = "it becomes a copy: its other hard links stay as they are"
 
 

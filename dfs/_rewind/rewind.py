@@ -118,15 +118,14 @@ class Rewind:
         return applying.failed
 
     async def _planned_again(self, failed: Collection[Node]) -> list[Node]:
-        """Return a plan for only those names that the trash has lost, or else nothing.
+        """Return a new plan for the steps that have failed because the trash has lost a file.
 
-        The rewind's own removals thin out the versions of a name. A new plan finds another source.
+        The rewind's own removals thin out the versions of a name. The plan finds another source.
         """
-        lost = {node.path(target=True) for node in failed if _has_left_trash(node)}
-        if lost:
+        if any(node.problem == Reason.LEFT_TRASH for node in failed):
             with ignoring(Code.ERRNO):
                 nodes = (await self._plan()).nodes
-                await self._folder.compute(checks.keep_to, nodes, lost)
+                await self._folder.compute(checks.keep_to_steps_of, failed, nodes)
                 await Inquiry(self._folder, self._gateways).restrict(nodes)
                 return nodes
         return []
@@ -272,11 +271,6 @@ async def must_be_possible(folder: Folder) -> None:
         raise os_failure(errno.EACCES, quoted(folder.path))
     if not await snapshots.has_level(await folder.shard(), REWIND):
         raise RefusedError("too_early", errno.EBUSY, TOO_EARLY)
-
-
-def _has_left_trash(node: Node) -> bool:
-    """Whether it, or a folder into which it was to come, has failed for that reason."""
-    return any(one.problem == Reason.LEFT_TRASH for one in node.with_folders(target=True))
 
 
 async def _take_snapshot(

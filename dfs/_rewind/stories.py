@@ -52,7 +52,7 @@ class Story:
     last_move: int = 0  # orders the moves of all stories, since those of one commit have one time
     written_ns: int = 0  # by others, last
     saved_ns: int = 0  # when a save last gave it another inode
-    link_of: Story | None = None  # it was made as a hard link of that one
+    links: list[Story] = field(default_factory=list)  # one list for all that `link` has joined
     colleague_ns: int = 0  # when somebody else last changed its contents or permissions
     suspect_save_ns: int = 0  # when the suspect first saved a file over it, with its permissions
     maker: int | None = None  # the uid that has made it, while nobody else has changed it
@@ -77,15 +77,6 @@ class Story:
     def last_spot(self) -> Spot | None:
         return next((spot for _, spot in reversed(self.spots) if spot is not None), None)
 
-    @property
-    def original(self) -> Story:
-        """The story that has the file's state. For a new hard link it is an older name's."""
-        older = self.link_of
-        if older is None or older.target is None:
-            return self
-        linked_ns = self.spots[1][0]
-        return self if max(older.saved_ns, self.saved_ns) > linked_ns else older
-
     def spot_at(self, time_ns: int) -> Spot | None:
         return next(spot for since_ns, spot in reversed(self.spots) if since_ns <= time_ns)
 
@@ -106,6 +97,12 @@ class Story:
 def path_bytes(text: str) -> bytes:
     """The reverse of `dfs.audit.records.path_text`."""
     return codecs.decode(text.encode(), "unicode_escape").encode("latin-1")
+
+
+def _join(older: Story, link: Story) -> None:
+    link.maker = None  # renaming it over a file is no save
+    older.links = link.links = older.links or [older]
+    older.links.append(link)
 
 
 class Stories:
@@ -135,7 +132,9 @@ class Stories:
         elif record.action == "link" and to is not None:
             self._arrive(record, to)
             if spot is not None and not record.is_rewind:
-                self._story_at(to).link_of = self._story_at(spot).original
+                _join(self._story_at(spot), self._story_at(to))
+        elif record.action in _ASPECTS and path_bytes(record.path) + b"/" == self._prefix:
+            self._change(record, self.top, _ASPECTS[record.action])
         elif spot is None or (record.action == "hide" and record.detail):  # the name stays
             return
         elif record.action in _REMOVING:
@@ -215,14 +214,16 @@ class Stories:
         self._change(record, story, Aspect.CONTENTS)
         if not record.is_rewind:
             story.saved_ns = record.time_ns
+            if story.links:
+                story.links.remove(story)
+                story.links = []
             if self._is_suspect(record):
                 story.suspect_save_ns = story.suspect_save_ns or record.time_ns
 
     def _change_in_place(self, record: Record, story: Story) -> None:
-        aspect, original = _ASPECTS[record.action], story.original
-        self._change(record, original, aspect)
-        if original is not story and not self._is_suspect(record):
-            self._change(record, story, aspect)  # a link that a colleague uses stays
+        for one in story.links or [story]:
+            if one is story or one.target is not None:
+                self._change(record, one, _ASPECTS[record.action])
 
     def _move(self, record: Record, story: Story, to: Spot | None) -> None:
         if not record.is_rewind:

@@ -17,6 +17,9 @@ from dfs.messages.common import Attributes
 
 Action = Literal["restore", "remove", "rename", "contents", "permissions", "attributes"]
 
+# A plan after the rewind finds only a copy that equals its snapshot.
+_SEEN_ONLY_BEFORE = Remainder.SEPARATED, Remainder.OUTDATED
+
 
 class RewindChange(Struct):
     """Paths begin at the rewound folder. `to` is the earlier path of what is renamed.
@@ -101,7 +104,7 @@ def summarize(
 
 def foreseen(nodes: Sequence[Node]) -> list[RewindSkip]:
     """Return the differences that a plan leaves."""
-    reasons = ((node, _reason(node)) for node in nodes if _is_inexact(node))
+    reasons = ((node, _reason(node)) for node in nodes if node.problem or _remains(node))
     return [RewindSkip(shown_path(node), reason) for node, reason in reasons if reason]
 
 
@@ -117,9 +120,9 @@ def remaining(applied: Sequence[Node], left: Sequence[Node]) -> list[RewindSkip]
             continue
         cause = causes.get(node.path(target=True)) or causes.get(node.path(target=False))
         found[shown_path(node)] = str(cause or Reason.MEANWHILE)
-    for node in applied:  # a later plan cannot tell this from a link that was removed outside
-        if node.changes and not node.problem and node.is_separated:
-            found.setdefault(text_of(node.path(target=True)), str(Remainder.SEPARATED))
+    for node in (one for one in applied if one.changes and not one.problem):
+        if lasting := [one for one in _remains(node) if one in _SEEN_ONLY_BEFORE]:
+            found.setdefault(text_of(node.path(target=True)), "; ".join(lasting))
     return [RewindSkip(path, reason) for path, reason in found.items()]
 
 
@@ -134,8 +137,8 @@ def _is_unshared_copy(node: Node) -> bool:
     return (frozen.size_bytes, frozen.mtime_ns) == (present.size_bytes, present.mtime_ns)
 
 
-def _is_inexact(node: Node) -> bool:
-    return bool(node.problem or node.remains or node.is_separated)
+def _remains(node: Node) -> tuple[str, ...]:
+    return (*node.remains, Remainder.SEPARATED) if node.is_separated else node.remains
 
 
 def _reason(node: Node) -> str:
@@ -144,8 +147,7 @@ def _reason(node: Node) -> str:
     above = node.folder(target=True)
     told = [one for one in above.remains if one in INHERITED] if above else []
     is_there = node.target is not None
-    remains = (*node.remains, Remainder.SEPARATED) if node.is_separated else node.remains
-    return "; ".join(one for one in remains if one not in told and is_there)
+    return "; ".join(one for one in _remains(node) if one not in told and is_there)
 
 
 def _change(node: Node) -> RewindChange:

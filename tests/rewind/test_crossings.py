@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dfs._rewind.nodes import Reason
 from dfs.client import classes
 from dfs.files import from_snapshot
 from dfs.files.trees import Progress
@@ -186,3 +187,53 @@ async def test_a_credential_restores_encrypted_contents_only_under_their_key(rig
     assert list(skips(await desk.rewind("good"))) == ["single"]
     assert await ann.contents() == {"safe": None, "safe/file": LARGE, "single": b"bad"}
     assert (await ann.find("safe/file")).storage_class == secret
+
+
+async def undo_exactly(rig, work):
+    ann = Desk(rig.client, ANN, "/ours/top")
+    await turn_on(rig.client)
+    await ann.mkdir("/ours/top", mode=0o770)
+    for path in "fg":
+        await ann.write(path, path.encode())
+    await take(rig.client, b"good")
+    good = await ann.state()
+    await work(ann)
+    done = await ann.rewind("good", by=ANN)
+    assert (skips(done), await ann.state()) == ({}, good)
+
+
+@case()
+async def test_by_undoes_chmod_r_of_the_rewound_folder_itself(rig):
+    async def work(ann):
+        for path in ("", "f", "g"):
+            await ann.change(path, mode=0o777)
+
+    await undo_exactly(rig, work)
+
+
+@case()
+async def test_by_undoes_ln_f_and_a_write(rig):
+    async def work(ann):
+        await ann.link("g", "CuAb12Cd")
+        await ann.move("CuAb12Cd", "f")
+        await ann.write("f", b"bad")
+
+    await undo_exactly(rig, work)
+
+
+@case()
+async def test_a_credential_makes_no_plain_copy_of_an_encrypted_file(rig):
+    packs, ann = Packs(rig.cluster, rig.client, {}), Desk(rig.client, ANN)
+    packs.put_key("archive")
+    secret = (await packs.create("secret", key="archive")).number
+    for name in ("written", "saved"):
+        await ann.write(name, LARGE)
+        await classes.set_class(rig.client, await ann.inode(name), secret, ROOT)
+    await take(rig.client, b"good")
+    await ann.write("written", b"bad")
+    await ann.save("saved", b"bad")
+    await rig.client.commit()
+    desk = Desk(await rig.honest(), ANN, top="")
+    assert skips(await desk.preview("good")) == {"saved": Reason.ENCRYPTED}
+    assert skips(await desk.rewind("good")) == {"saved": Reason.ENCRYPTED}
+    assert await ann.contents() == {"written": LARGE, "saved": b"bad"}

@@ -102,7 +102,7 @@ async def test_what_is_written_during_a_rewind_stays(rig: Rig):
     assert (done.changed, done.skipped) == (0, 2)
 
 
-@case((Rewind._planned_again, "if lost:", "if False:"))
+@case((Rewind._planned_again, "if any(", "if False and any("))
 async def test_what_the_trash_loses_during_a_rewind_is_copied(rig: Rig):
     ann, _, root = desks(rig)
     await ann.mkdir("d")
