@@ -251,9 +251,8 @@ class Applying:
         """A file that cannot be renamed back is removed, and later copied from the snapshot."""
         if node.link_of is not None and node.link_of in self.failed:
             raise DependencyError(node.link_of.problem)
-        if node.link_of is not None and node.contents and node.crosses:
-            await self._remove(node)  # until a link replaces it, it could be read at its target
-            del self._inodes[node]
+        if node.is_copied_back or (node.link_of is not None and node.contents and node.crosses):
+            await self._remove_for_copy(node)  # its present contents could be read at its target
             return
         try:
             await self._arrive(node)
@@ -263,9 +262,12 @@ class Applying:
             is_barred &= node.known.nlink == 1  # a copy would leave its hard links behind
             if not (is_barred and is_untouched and self._may_copy_instead(node)):
                 raise
-            await self._remove(node)
-            self._copied[node] = None
-            del self._inodes[node]
+            await self._remove_for_copy(node)
+
+    async def _remove_for_copy(self, node: Node) -> None:
+        await self._remove(node)
+        self._copied[node] = None
+        del self._inodes[node]
 
     async def _put_back(self, node: Node) -> None:
         """Give a file its name again that has made way in vain."""
@@ -377,6 +379,8 @@ class Applying:
 
     async def _restore_early(self, node: Node) -> None:
         """Without space for a second file it moves first, like the others."""
+        if self._unguarded:  # one of its present folders may be among them
+            raise DependencyError(Reason.UNGUARDED)
         with ignoring(errno.EDQUOT):
             await self._restore_contents(node, in_place=node.in_place)
             self._copied_early = True

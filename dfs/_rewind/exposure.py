@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
 
-from dfs._rewind.nodes import Node, Reason
+from dfs._rewind.nodes import Node, Reason, permissions_differ
 from dfs._rewind.readers import Gate, Gates, Readers, behind
 from dfs.messages.common import Attributes, Credentials
 from dfs.namespace._rewinding import can
@@ -33,6 +34,7 @@ class Exposure:
             node.copy_instead()
         exposed = dict.fromkeys(filter(self._is_exposed, changing))
         exposed |= dict.fromkeys(self._exposed_by_links(nodes, changing))
+        exposed |= dict.fromkeys(self._without_safe_order(nodes))
         for node in exposed:
             node.leave(Reason.WOULD_OPEN)
         return bool(exposed) or self._leave_openers(nodes)
@@ -56,7 +58,6 @@ class Exposure:
         """Mark the folders that guard old contents, and the files that must not move first."""
         for node in (one for one in nodes if one.kept_behind and one.target is not None):
             _mark_guards(node)
-        names = _staying_names(nodes)
         for node in (one for one in nodes if one.changes and one.target is not None):
             if node.crosses:
                 above, target = self._above(node, target=False), self._above(node, target=True)
@@ -64,9 +65,10 @@ class Exposure:
             if node.returns or node.crosses or node.permissions:
                 folder = node if node.crosses else node.folder(target=True)
                 _mark_guards(folder)
-            if node.contents and node.place is not None and not node.link_of:
-                sharing = names[node.known.inode] if node.in_place else [node]
-                node.is_restored_first = self._must_be_restored_first(node, sharing)
+        for file, names, is_safe_first in self._unsafe_to_move(nodes):
+            file.is_restored_first, file.is_copied_back = is_safe_first, not is_safe_first
+            for folder in chain.from_iterable(map(_folders_to_restore, names)):
+                _mark_guards(folder)
 
     # -- gates
 
@@ -161,21 +163,39 @@ class Exposure:
                 if self._readers.are_more(after, than=then):
                     yield file
 
-    def _must_be_restored_first(self, file: Node, names: Sequence[Node]) -> bool:
-        """Whether a target is too open for its present contents, and all its places are safe."""
-        are_more = self._readers.are_more
+    def _unsafe_to_move(self, nodes: Sequence[Node]) -> Iterator[tuple[Node, list[Node], bool]]:
+        """Yield the files that get other contents, and have a target too open for the present ones.
 
-        def exposes_present_contents(name: Node) -> bool:
-            moved = behind(self._above(name, target=True), file.known)
-            return are_more(moved, than=self._now(name))
+        Each comes with its names, and whether their present places are safe for the old contents.
+        """
+        staying = _staying_names(nodes)
+        for file in nodes:
+            if file.contents and file.place and file.target and not file.link_of:
+                names = staying[file.known.inode] if file.in_place else [file]
+                if any(self._shows_present_contents(file, name) for name in names):
+                    yield (
+                        file,
+                        names,
+                        not any(self._shows_old_contents(file, name) for name in names),
+                    )
 
-        def exposes_old_contents(name: Node) -> bool:
-            restored = behind(self._above(name, target=False), self._final(file))
-            return are_more(restored, than=self._then(name if name.frozen else file))
+    def _shows_present_contents(self, file: Node, name: Node) -> bool:
+        moved = behind(self._above(name, target=True), file.known)
+        return self._readers.are_more(moved, than=self._now(name))
 
-        return any(map(exposes_present_contents, names)) and not any(
-            map(exposes_old_contents, names)
-        )
+    def _shows_old_contents(self, file: Node, name: Node) -> bool:
+        narrowed = map(self._final, _folders_to_restore(name))  # that is a rewind's first step
+        restored = behind(self._above(name, target=False), *narrowed, self._final(file))
+        return self._readers.are_more(restored, than=self._then(name if name.frozen else file))
+
+    def _without_safe_order(self, nodes: Sequence[Node]) -> Iterator[Node]:
+        """Yield the files that are safe neither moved nor restored first, and cannot be copied."""
+        for file, _, is_safe_first in self._unsafe_to_move(nodes):
+            assert file.frozen is not None
+            differ = permissions_differ(file.frozen, file.known, with_owner=True)
+            is_copy_the_same = file.moves and not file.in_place and (file.permissions or not differ)
+            if not (is_safe_first or is_copy_the_same):
+                yield file
 
 
 def _staying_names(nodes: Sequence[Node]) -> dict[int, list[Node]]:
@@ -185,6 +205,11 @@ def _staying_names(nodes: Sequence[Node]) -> dict[int, list[Node]]:
         if node.present is not None and node.place is not None and node.target is not None:
             found[node.present.inode].append(node)
     return found
+
+
+def _folders_to_restore(node: Node) -> Iterator[Node]:
+    """Yield the present folders above a node that get other permissions."""
+    return (one for one in node.with_folders(target=False) if one.permissions and one is not node)
 
 
 def _mark_guards(lowest: Node | None) -> None:

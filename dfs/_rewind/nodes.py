@@ -107,6 +107,7 @@ class Node:
     guards: bool = False  # its permissions may be all that keeps others from old contents
     must_move: bool = False  # its place is open to people whom its target keeps out
     is_restored_first: bool = False  # it gets its contents before any name is moved
+    is_copied_back: bool = False  # it is not renamed, but removed and then copied
 
     @property
     def known(self) -> Attributes:

@@ -56,10 +56,7 @@ async def plan(
     for node, comparison in zip(paired, await compare(shard, inodes), strict=True):
         note_differences(node, comparison, folder)
     await folder.compute(_note_hard_links, paired, Counter(entry.inode for entry in new))
-    for entry in old:
-        node = nodes[entry]
-        if entry.inode in pairing.private and (node.contents or node.present is None):
-            node.leave(Reason.FORBIDDEN)
+    _leave_private([nodes[entry] for entry in old if entry.inode in pairing.private], nodes)
     _leave_unread(sides, old, new, nodes)
     folders = (one.attributes for one in old if one.is_folder)
     if not all(sides.can_list(one) or one.flags & JUNCTION for one in folders):
@@ -238,6 +235,15 @@ def _note_hard_links(nodes: list[Node], links_inside: Counter[int]) -> None:
                 node.contents = not (keeps_inode and _inode_of(node) == inode)
                 node.permissions = node.attributes = False
                 node.remains = ()
+
+
+def _leave_private(private: list[Node], nodes: dict[Entry, Node]) -> None:
+    """No copy is made of what has become private (R3). Its new hard links stay with it."""
+    copied = [node for node in private if node.contents or node.present is None]
+    inodes = set(map(_inode_of, copied))
+    links = [one for one in nodes.values() if one.target is None and _inode_of(one) in inodes]
+    for node in (*copied, *links):
+        node.leave(Reason.FORBIDDEN)
 
 
 def _leave_unread(

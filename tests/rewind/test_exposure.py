@@ -99,7 +99,7 @@ async def test_a_folder_above_that_was_opened_counts_too(rig: Rig):
     (Applying._narrow, "if node.frozen is None or", "if True or"),
     (Applying._restore_contents, "if node.permissions:", "if False:"),
     (Exposure.leave_exposed, "node.copy_instead()", "pass"),
-    (Exposure.order, "self._must_be_restored_first(node, sharing)", "False"),
+    (Exposure.order, "self._unsafe_to_move(nodes)", "()"),
 )
 async def test_no_step_of_a_rewind_shows_private_contents(rig: Rig):
     root = Desk(rig.client)
@@ -226,6 +226,21 @@ async def test_remove_only_shows_no_new_file_of_a_colleague_to_more_people(rig: 
     assert skips(done) == {"closed": Reason.STAYS_CLOSED, "safe/moved": Reason.STAYS_HERE}
 
 
+@case((Exposure.order, "is_safe_first, not is_safe_first", "is_safe_first, False"))
+async def test_a_file_goes_back_to_another_team_without_its_later_contents(rig: Rig):
+    root = Desk(rig.client)
+    await root.mkdir("theirs", "ours", mode=0o770)
+    await root.change("theirs", gid=OUTSIDER.gid)
+    await root.change("ours", gid=TEAM)
+    await root.write("theirs/file", b"theirs")
+    await take(rig.client, b"good")
+    good = await root.state()
+    await root.move("theirs/file", "ours/file")
+    await root.write("ours/file", b"private")
+    done, seen = await watched_rewind(rig, root, "good")
+    assert (skips(done), seen, await root.state()) == ({}, {b"theirs"}, good)
+
+
 async def stir(root, random, count, users=(ANN, ANN, BOB)):
     """Change contents, names and permissions. All contents differ."""
     for _ in range(count):
@@ -298,6 +313,9 @@ async def random_rewind(rig, seed, remove_only=None):
     300,
     1052,
     1060,
+    1211,
+    1262,
+    1386,
     2043,
     2255,
     3077,

@@ -123,7 +123,7 @@ async def test_what_the_trash_loses_during_a_rewind_is_copied(rig: Rig):
 
 
 @case(
-    (to_snapshot.plan, "entry.inode in pairing.private and", "False and"),
+    (to_snapshot.plan, "entry.inode in pairing.private", "False"),
     (to_snapshot.plan, "_leave_unread(sides, old, new, nodes)", "pass"),
     (checks._may_restore, "can(node.frozen, caller, READ)", "True"),
 )
