@@ -10,7 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dfs.chunk.redundancy import Redundancy
+from dfs.layout import CHUNK_BYTES
 from master.chunks.fleet import ServerView
+from master.chunks.missing_replicas import Holders
 from master.chunks.repair_plan import (
     Copy,
     Needs,
@@ -24,6 +26,8 @@ from master.chunks.repair_plan import (
     may_shift,
     plan,
 )
+from master.chunks.repair_queue import Assessment, judge
+from master.operators import why_stuck
 
 GIB = 1 << 30
 SIZE = 1 << 26
@@ -53,6 +57,15 @@ def needs(*servers: int, wanted: int = 3, **more: object) -> Needs:
 
 def step(chunk: Needs, *views: ServerView) -> Copy | Remove | None:
     return plan(chunk, fleet_of(*views), copies_per_server=2)
+
+
+def test_status_says_that_repair_lacks_space_on_a_server_that_still_takes_writes() -> None:
+    nearly_full = replace(server(3), free_bytes=CHUNK_BYTES // 2)
+    fleet, assessment = fleet_of(server(1), server(2), nearly_full), Assessment()
+    judge(assessment, Holders(needs(1, 2).redundancy, (1, 2)), 4, fleet)
+    assert why_stuck(assessment, fleet).endswith(
+        "2 of 3 take new replicas; repair needs 64 MiB free, and that is missing on 1"
+    )
 
 
 def test_a_whole_set_needs_nothing() -> None:
