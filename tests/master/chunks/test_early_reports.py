@@ -70,9 +70,9 @@ async def test_no_replica_is_removed_in_favour_of_a_missing_one(cluster, writer)
     handle = await fail_over(writer, {1: good(), 2: good(), 3: good(), 4: good()})
     await cluster.until(lambda: orders(cluster, SettleChunk))
     first_victim = set(cluster.servers) - set(await members_later(cluster, handle))
-    lacking = min(set(cluster.servers) - first_victim)
-    handle = await fail_over(writer, {**{id: good() for id in cluster.servers}, lacking: None})
-    assert set(await members_later(cluster, handle, 3.0)) == set(cluster.servers) - {lacking}
+    for lacking in sorted(set(cluster.servers) - first_victim):  # the order of their return varies
+        handle = await fail_over(writer, {**{id: good() for id in cluster.servers}, lacking: None})
+        assert set(await members_later(cluster, handle, 3.0)) == set(cluster.servers) - {lacking}
     assert not orders(cluster, FetchReplica)
 
 
