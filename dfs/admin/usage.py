@@ -30,7 +30,7 @@ DAY_NS = 86_400 * 10**9
 TREND_DAYS = 14  # whole weeks, so that weekends do not tilt the line
 TREND_DAYS_MIN = 0.25
 HORIZON_DAYS = 3650
-_AMOUNTS = ("files", "size_bytes", "trash_bytes", "snapshot_bytes")
+_AMOUNTS = ("files", "size_bytes", "trash_bytes", "snapshot_bytes", "waiting_bytes")
 
 
 class Forecast(NamedTuple):

@@ -26,7 +26,7 @@ class UsageGroup(Message, tag=1271):
     """The inodes of one volume, owner, storage class or age group.
 
     `key` is the volume's inode (0: outside of all), the uid (-1: all further owners), the class's
-    number, or the place in `AGES_DAYS`. Only volumes have the last two fields.
+    number, or the place in `AGES_DAYS`. Only volumes have the last three fields.
     """
 
     key: int
@@ -35,6 +35,7 @@ class UsageGroup(Message, tag=1271):
     size_bytes: int
     trash_bytes: int = 0
     snapshot_bytes: int = 0
+    waiting_bytes: int = 0  # removed, and still open or being freed; from 0.20.0 on
 
 
 class TierUse(Message, tag=1275):

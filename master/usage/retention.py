@@ -1,9 +1,10 @@
 """Counts the bytes that only the trash and snapshots hold, by volume.
 
-A chunk counts once, and only if no file with a name refers to it. A removed file counts for the
-trash while it is there, and then for the snapshots that have it. Blocks that an overlay borrows
-count for their base, unless the present file still uses them. Unlinked files that are open count as
-trash: no quota covers them either.
+A chunk counts once, and only if no file with a name refers to it. It counts for the same claimant
+as in the division of the disks (`_disks.claims`). Blocks that an overlay borrows count for their
+base, unless the present file still uses them. Removed files that are in no trash, and removed
+snapshots, count as waiting until they are freed. A volume's limit includes that, since no quota
+covers it either.
 
 Counters in the state would cost every write. So the leader walks through the history again and
 again while volumes have credentials, and a limit takes effect after the next walk.
@@ -13,9 +14,10 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_right
-from collections import Counter, defaultdict
+from collections import defaultdict
 from dataclasses import dataclass
 from functools import cache, partial
+from typing import NamedTuple
 
 from dfs.errors import Failure
 from dfs.layout import BLOCK_BYTES
@@ -27,6 +29,8 @@ from master.shared import Shared
 from master.state import _occasions, credentials, past, snapshots, volumes
 from master.state.chunkmap import find_chunk
 from master.tables import ORPHANS, SETTINGS
+from master.usage._disks.claims import claimant_of, claimant_of_past
+from master.usage._disks.kinds import CLAIMANTS, Kind
 from master.usage.walking import walk
 
 FEW_EXTENTS = 8
@@ -40,16 +44,29 @@ class Retained:
     trash_bytes: int = 0
     snapshot_bytes: int = 0
     thinnable_bytes: int = 0  # the part of those that only schedules with `if_changed` hold
+    waiting_bytes: int = 0
 
     @property
     def total_bytes(self) -> int:
-        return self.trash_bytes + self.snapshot_bytes
+        return self.trash_bytes + self.snapshot_bytes + self.waiting_bytes
 
     def add(self, other: Retained) -> None:
         self.trash_files += other.trash_files
         self.trash_bytes += other.trash_bytes
         self.snapshot_bytes += other.snapshot_bytes
         self.thinnable_bytes += other.thinnable_bytes
+        self.waiting_bytes += other.waiting_bytes
+
+
+class _Claimant(NamedTuple):
+    """Who refers to some bytes. The lesser one gets those that both refer to."""
+
+    rank: int  # the place of its kind in `CLAIMANTS`
+    volume: int
+
+    @property
+    def kind(self) -> Kind:
+        return CLAIMANTS[self.rank]
 
 
 class Retention:
@@ -101,8 +118,9 @@ class _Count:
         self._shared = shared
         self._tables = shared.tables
         self._found = defaultdict[int, Retained](Retained)
-        self._references = Counter[int]()  # seen so far, of chunks that have more
-        self._large: list[tuple[int, Retained]] = []  # files that need a walk of their own
+        # Of chunks with further references: how many were seen, and the first claimant of those.
+        self._references: dict[int, tuple[int, _Claimant]] = {}
+        self._large: list[tuple[int, _Claimant]] = []  # files that need a walk of their own
         self._nearest = cache(partial(volumes.nearest, shared.tables))
         thinned = [one.every_s for one in snapshots.schedules(self._tables) if one.if_changed]
         protected = _occasions.protected(self._tables, shared.retention_ns())
@@ -112,8 +130,8 @@ class _Count:
 
     async def run(self) -> dict[int, Retained]:
         await walk(self._shared, ORPHANS, self._visit_orphan)
-        for inode, retained in self._large:
-            await walk(self._shared, EXTENTS, partial(self._visit_kept, retained), *range_of(inode))
+        for inode, claimant in self._large:
+            await walk(self._shared, EXTENTS, partial(self._visit_kept, claimant), *range_of(inode))
         for table in (EXTENTS, CONTENTS):
             await walk(self._shared, SETTINGS, self._visit_past, *past.range_of_table(table))
         return dict(self._found)
@@ -122,36 +140,52 @@ class _Count:
         inode = find_inode(self._tables, key_number(at) % NUMBER_END)
         if inode is None:
             return
-        retained = self._found[self._nearest(volumes.tag_of(self._tables, inode.number))]
-        retained.trash_files += 1
+        volume = self._nearest(volumes.tag_of(self._tables, inode.number))
+        kind = claimant_of(self._tables, inode.number)
+        claimant = _Claimant(CLAIMANTS.index(kind), volume)
+        self._found[volume].trash_files += kind is Kind.TRASH
         if inode.contents:
-            retained.trash_bytes += inode.allocated_bytes
+            self._add(claimant, inode.allocated_bytes)
         if inode.extents > FEW_EXTENTS:
-            self._large.append((inode.number, retained))
+            self._large.append((inode.number, claimant))
         elif inode.extents:
             for pair in self._tables.scan(EXTENTS, *range_of(inode.number)):
-                self._visit_kept(retained, *pair)
+                self._visit_kept(claimant, *pair)
 
-    def _visit_kept(self, retained: Retained, _: bytes, value: bytes) -> None:
-        retained.trash_bytes += self._own_blocks(Extent.decode(value)) * BLOCK_BYTES
+    def _visit_kept(self, claimant: _Claimant, _: bytes, value: bytes) -> None:
+        first, blocks = self._refer(claimant, Extent.decode(value))
+        self._add(first, blocks * BLOCK_BYTES)
 
     def _visit_past(self, at: bytes, stored: bytes) -> None:
         value = past.value_of(stored)
         if value is None:
             return
         old = past.Old.decode(at[len(past.PAST) :])
-        size_bytes = len(value)
+        claimant, size_bytes = self._claimant_of_past(old), len(value)
         if old.table == EXTENTS:
             extent = Extent.decode(value)
-            blocks = self._own_blocks(extent) - self._still_borrowed(old.row_key, extent.handle)
-            size_bytes = blocks * BLOCK_BYTES
+            claimant, blocks = self._refer(claimant, extent)
+            size_bytes = (blocks - self._still_borrowed(old.row_key, extent.handle)) * BLOCK_BYTES
         if size_bytes > 0:
-            then = past.AsOf(self._tables, old.number)
-            tags = volumes.tags_from(then, volumes.tag_of(then, key_number(old.row_key)))
-            volume = next((tag for tag in tags if self._nearest(tag) == tag), 0)
-            self._found[volume].snapshot_bytes += size_bytes
-            if self._has_thinnable and not self._lasts(old):
-                self._found[volume].thinnable_bytes += size_bytes
+            self._add(claimant, size_bytes)
+            is_of_snapshots = claimant.kind in (Kind.SNAPSHOTS, Kind.DELETIONS)
+            if is_of_snapshots and self._has_thinnable and not self._lasts(old):
+                self._found[claimant.volume].thinnable_bytes += size_bytes
+
+    def _claimant_of_past(self, old: past.Old) -> _Claimant:
+        then = past.AsOf(self._tables, old.number)
+        tags = volumes.tags_from(then, volumes.tag_of(then, key_number(old.row_key)))
+        volume = next((tag for tag in tags if self._nearest(tag) == tag), 0)
+        return _Claimant(CLAIMANTS.index(claimant_of_past(self._tables, old)), volume)
+
+    def _add(self, claimant: _Claimant, size_bytes: int) -> None:
+        retained = self._found[claimant.volume]
+        if claimant.kind is Kind.TRASH:
+            retained.trash_bytes += size_bytes
+        elif claimant.kind is Kind.SNAPSHOTS:
+            retained.snapshot_bytes += size_bytes
+        else:
+            retained.waiting_bytes += size_bytes
 
     def _lasts(self, old: past.Old) -> bool:
         """Whether a snapshot that is not thinned has this record."""
@@ -162,16 +196,20 @@ class _Count:
         is_read = inode < record.next_inode and past.serves(self._tables, old, record.number)
         return is_read and past.is_named(past.AsOf(self._tables, record.number), inode)
 
-    def _own_blocks(self, extent: Extent) -> int:
-        """Return the blocks that the chunk stores, if this is the last reference to it; else 0."""
+    def _refer(self, claimant: _Claimant, extent: Extent) -> tuple[_Claimant, int]:
+        """Note a reference to a chunk. Returns its first claimant so far, and the blocks to count.
+
+        Those are the blocks that the chunk stores if this is the last reference, and else none.
+        """
         chunk = find_chunk(self._tables, extent.handle)
-        seen = self._references.pop(extent.handle, 0) + 1
+        seen, first = self._references.pop(extent.handle, (0, claimant))
+        seen, first = seen + 1, min(first, claimant)
         if chunk is None:
-            return 0
+            return first, 0
         if seen < chunk.references:
-            self._references[extent.handle] = seen
-            return 0
-        return max(0, extent.blocks - chunk.borrowed.bit_count())
+            self._references[extent.handle] = seen, first
+            return first, 0
+        return first, max(0, extent.blocks - chunk.borrowed.bit_count())
 
     def _still_borrowed(self, extent_key: bytes, handle: int) -> int:
         """Return how many of a chunk's blocks the present file borrows in its place."""

@@ -158,7 +158,12 @@ class UsageService:
         for group in tally.groups({volume: paths.of_inode(volume) for volume in inodes}):
             held = retained.get(group.key, Retained())
             groups.append(
-                replace(group, trash_bytes=held.trash_bytes, snapshot_bytes=held.snapshot_bytes)
+                replace(
+                    group,
+                    trash_bytes=held.trash_bytes,
+                    snapshot_bytes=held.snapshot_bytes,
+                    waiting_bytes=held.waiting_bytes,
+                )
             )
         return tuple(groups)
 

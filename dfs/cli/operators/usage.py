@@ -43,8 +43,8 @@ async def command(session: CommandSession, as_json: bool) -> int:
     than 30 s, the last one is shown with its age.
 
     The other sizes are those that `du` shows, before replication and compression. The columns for
-    the trash and snapshots leave out what present files share. The leader reads all inodes for
-    this.
+    the trash and snapshots leave out what present files share. "waiting" is what was removed, and
+    is still open or being freed. The leader reads all inodes for this.
 
     A class with --then also shows how many of its reads in the last 30 days were cold: they found a
     file that idleness had moved. A file counts once for each day on which it is used.
@@ -114,11 +114,11 @@ def _disks_dict(disks: DiskUsage | None, now_ns: int) -> dict[str, Any]:
 
 
 def _tables(count: UsageCount, names: dict[int, str]) -> list[str]:
-    rows = [["volume", "files", "size", "trash", "snapshots"]]
+    rows = [["volume", "files", "size", "trash", "snapshots", "waiting"]]
     for one in count.volumes:
-        sizes = one.size_bytes, one.trash_bytes, one.snapshot_bytes
+        sizes = one.size_bytes, one.trash_bytes, one.snapshot_bytes, one.waiting_bytes
         rows.append([usage.volume_label(one), str(one.files), *map(output.human_bytes, sizes)])
-    lines = ["", *output.table(rows, right=frozenset(range(1, 5)))]
+    lines = ["", *output.table(rows, right=frozenset(range(1, 6)))]
     lines += _table("owner", count.owners[:OWNERS_SHOWN], partial(usage.owner_label, names=names))
     if len(count.owners) > OWNERS_SHOWN:
         lines.append("--json has more owners")
@@ -193,6 +193,7 @@ def _as_dict(count: UsageCount) -> dict[str, Any]:
         "volumes": [
             amounts(one, path=os.fsdecode(one.name) or None, inode=one.key or None)
             | {"trash_bytes": one.trash_bytes, "snapshot_bytes": one.snapshot_bytes}
+            | {"waiting_bytes": one.waiting_bytes}
             for one in count.volumes
         ],
         "owners": [amounts(one, uid=one.key if one.key >= 0 else None) for one in count.owners],

@@ -18,7 +18,7 @@ from dfs.namespace.tables import EXTENTS
 from master.shared import Shared
 from master.state import past, queries, snapshots, trash
 from master.state.records import Chunk
-from master.tables import SETTINGS
+from master.tables import SETTINGS, Tables
 from master.usage._disks.kinds import CLAIMANTS, Kind
 from master.usage.walking import walk
 
@@ -60,26 +60,16 @@ class Claims:
         if chunk is not None:
             for _, extent in extents.between(self._tables, chunk.inode, chunk.index, 1):
                 if extent.handle == handle:
-                    return self._claimant(chunk.inode)
+                    return claimant_of(self._tables, chunk.inode)
         return Kind.UNFINISHED
 
-    def _claimant(self, inode: int) -> Kind:
-        if past.is_named(self._tables, inode):
-            return Kind.FILES
-        return Kind.TRASH if trash.records_of(self._tables, inode, 1) else Kind.UNLINKED
-
     def _visit_present(self, at: bytes, value: bytes) -> None:
-        self._claim_extent(self._claimant(key_number(at)), Extent.decode(value))
+        self._claim_extent(claimant_of(self._tables, key_number(at)), Extent.decode(value))
 
     def _visit_past(self, at: bytes, stored: bytes) -> None:
         if value := past.value_of(stored):
-            is_gone = self._awaits_sweep(past.Old.decode(at.removeprefix(past.PAST)))
-            self._claim_extent(Kind.DELETIONS if is_gone else Kind.SNAPSHOTS, Extent.decode(value))
-
-    def _awaits_sweep(self, old: past.Old) -> bool:
-        """Whether only removed snapshots have this record."""
-        is_sweeping = next(snapshots.deleting(self._tables), None) is not None
-        return is_sweeping and past.newest_with(self._tables, old) is None
+            old = past.Old.decode(at.removeprefix(past.PAST))
+            self._claim_extent(claimant_of_past(self._tables, old), Extent.decode(value))
 
     def _claim_extent(self, kind: Kind, extent: Extent) -> None:
         chunk = queries.readable_chunk(self._tables, extent.handle)
@@ -100,6 +90,20 @@ class Claims:
         self.rounded += blocks != ALL_BLOCKS
         self._partial.pop((kind, handle), None)
         self._whole[kind].add(handle)
+
+
+def claimant_of(tables: Tables, inode: int) -> Kind:
+    """Return the kind for which the data of a present inode counts."""
+    if past.is_named(tables, inode):
+        return Kind.FILES
+    return Kind.TRASH if trash.records_of(tables, inode, 1) else Kind.UNLINKED
+
+
+def claimant_of_past(tables: Tables, old: past.Old) -> Kind:
+    """The same for a record of the past. If only removed snapshots have it, it awaits the sweep."""
+    is_sweeping = next(snapshots.deleting(tables), None) is not None
+    is_gone = is_sweeping and past.newest_with(tables, old) is None
+    return Kind.DELETIONS if is_gone else Kind.SNAPSHOTS
 
 
 def _is_longer(chunk: Chunk, extent: Extent) -> bool:

@@ -245,7 +245,9 @@ def test_they_block_no_volume(tmp_path, expected_logs, monkeypatch):
         await take(rig.client, b"lasting")
         await discard(rig.client, rig.theirs, b"secret")
         await hold_in_hourly_ones(rig, len(LARGE), 2)
-        while (found := await leadership.usage.retention.count())[rig.ours].trash_files:
+        while (found := await leadership.usage.retention.count())[rig.ours].trash_files or (
+            found[rig.ours].waiting_bytes
+        ):
             await rig.clock.sleep(1)
         assert found[rig.ours].thinnable_bytes == found[rig.ours].total_bytes > 0
         assert found[rig.theirs].thinnable_bytes == 0 < found[rig.theirs].total_bytes

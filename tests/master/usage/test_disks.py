@@ -12,7 +12,7 @@ import pytest
 
 from chunkserver import _disk_files
 from chunkserver.disk.datadir import DataDir
-from dfs.admin import _disk_usage
+from dfs.admin import _disk_usage, usage
 from dfs.client import snapshots
 from dfs.layout import BLOCK_BYTES
 from dfs.messages._disk_usage import FileSystemUse
@@ -125,6 +125,55 @@ def test_open_removed_files_and_replicas_in_their_grace_are_waiting_work(tmp_pat
         await file.close()
 
     simulate(tmp_path, 3, scenario, knobs=replace(CHUNKS, deletion_grace_s=600))
+
+
+async def held_outside_volumes(p: Packs) -> tuple[float, ...]:
+    """Return the volume table's trash, snapshots and waiting, in blocks."""
+    await p.client.commit()
+    (row,) = (await usage.fresh(p.client, lambda _: None)).count.volumes
+    return tuple(size / BLOCK for size in (row.trash_bytes, row.snapshot_bytes, row.waiting_bytes))
+
+
+def test_the_volume_table_has_no_trash_that_the_disks_lack(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        inode = await p.write(b"open", content(1, 2 * BLOCK), sync=True)
+        file = await p.client.open_file(inode, ROOT, write=False)
+        await p.clone(b"open", b"clone")
+        await p.write(b"trash", content(2, 3 * BLOCK), sync=True)
+        await p.remove(b"open")
+        await discard(p, b"trash")
+        assert await held_outside_volumes(p) == (3, 0, 0)
+        await discard(p, b"clone")
+        assert await held_outside_volumes(p) == (5, 0, 0)
+        assert kinds_of(await counted(p.client))["trash"] == COPIES * 5 * BLOCK
+        await p.client.cluster_call(EmptyTrash(0, ROOT), may_last=True)
+        assert (await held_outside_volumes(p))[0] == 0
+        await p.world.clock.sleep(2)
+        assert await held_outside_volumes(p) == (0, 0, 2)
+        assert kinds_of(await counted(p.client))["unlinked"] == COPIES * 2 * BLOCK
+        retained = await p.cluster.leadership().usage.retention.count()
+        assert retained[0].total_bytes == 2 * BLOCK  # which a volume's limit goes by
+        await file.close()
+
+    simulate(tmp_path, 3, scenario, knobs=SOON_DELETED)
+
+
+def test_the_volume_table_divides_between_trash_and_snapshots_like_the_disks(tmp_path) -> None:
+    async def scenario(p: Packs) -> None:
+        await p.write(b"a", content(1, 4 * BLOCK), sync=True)
+        await p.clone(b"a", b"b")
+        snapshot = await take(p.client, b"old")
+        await p.truncate(b"a", 0)
+        trash = [await discard(p, b"b")]
+        assert data_of(await settled(p, trash=trash)) == (0, 4, 0, 0)
+        assert await held_outside_volumes(p) == (4, 0, 0)
+        await p.client.cluster_call(EmptyTrash(0, ROOT), may_last=True)
+        assert data_of(await settled(p)) == (0, 0, 4, 0)
+        assert await held_outside_volumes(p) == (0, 4, 0)
+        await snapshots.remove(p.client, snapshot)
+        assert (await held_outside_volumes(p))[:2] == (0, 0)
+
+    simulate(tmp_path, 3, scenario, knobs=SOON_DELETED)
 
 
 def test_coded_packs_are_divided_by_the_lengths_of_their_items(tmp_path) -> None:
