@@ -238,7 +238,8 @@ class Operators:
         """The same measures as in `master.clients.disk_space` and `master.backup.dumps`."""
         store, limits = self._store, self._limits
         try:
-            free_bytes = self._env.disk.space(self._data_dir).free_bytes
+            space = self._env.disk.space(self._data_dir)
+            free_bytes, lacks_inodes = space.free_bytes, space.lacks_inodes
             dump_lacks_bytes = lacking_bytes(
                 self._env.disk,
                 self._data_dir,
@@ -247,6 +248,7 @@ class Operators:
             )
         except OSError:  # the directory is gone, or its disk fails
             free_bytes, dump_lacks_bytes = 0, limits.snapshot_reserve_bytes
+            lacks_inodes = False
         return MasterDisk(
             self._data_dir,
             min(free_bytes, store.left_bytes()) + store.spare_bytes(),
@@ -255,6 +257,7 @@ class Operators:
             dump_lacks_bytes=dump_lacks_bytes if limits.snapshot_interval_s else 0,
             stalled_s=store.stalled_s(self._env),
             sync_s=store.recent_flush_s,
+            lacks_inodes=lacks_inodes,
         )
 
     def _masters(self) -> tuple[MasterStatus, ...]:

@@ -67,7 +67,14 @@ from dfs.errors import Code, Failure, unknown_format
 from dfs.messages.chunks import ReplicaState
 from dfs.messages.cluster import DiskReport, DiskState, Emptying
 from dfs.runtime import DiskSpace, Env, File
-from dfs.runtime._disk_errors import Cause, cause_of, is_shortage, is_unreadable
+from dfs.runtime._disk_errors import (
+    INODES_REMEDY,
+    NO_INODES,
+    Cause,
+    cause_of,
+    is_shortage,
+    is_unreadable,
+)
 from dfs.runtime.disk import UNKNOWN, Encryption
 from dfs.upgrade.directories import explained
 
@@ -582,6 +589,10 @@ class DataDir:
         is_full = self._space.lacks_inodes or not self.free_bytes
         return self.state is DiskState.WORKS and not self.is_missing and not is_full
 
+    @property
+    def _lacks_only_inodes(self) -> bool:
+        return self._space.lacks_inodes and self.free_bytes > 0
+
     def worth(self) -> tuple[object, ...]:
         """Higher is better for a new replica. Sound disks with ample space are equal."""
         is_ample = self.free_bytes >= _AMPLE_BYTES
@@ -610,9 +621,13 @@ class DataDir:
             self._condemn(OSError(errno.ENODEV, "it was unmounted, emptied or replaced", self.path))
         if self.problem and not self._is_dead:
             self._is_dead = not self._can_be_read()
-        self._space = self._env.disk.space(self.path)
+        before, self._space = self._space, self._env.disk.space(self.path)
         self._encryption = self._env.disk.encryption(self.path)
         self._written_bytes = 0
+        if self._lacks_only_inodes and not before.lacks_inodes:
+            log.warning(
+                "%s: disk %s has %s: %s", self._env.name, self.path, NO_INODES, INODES_REMEDY
+            )
         if not self.problem:
             self._usage.step(self._space.free_bytes)
 
@@ -725,7 +740,7 @@ class DataDir:
             free,
             max(0, self.replicas - len(self.health.unwanted_in_use)),
             not problem,
-            problem,
+            problem or (NO_INODES if self._lacks_only_inodes else ""),
             quarantined_files=self.quarantine.blocks + self.quarantine.replicas,
             scrubbed_ns=self.scrubbed_ns,
             scrub_fraction=self.scrub_fraction,

@@ -48,6 +48,7 @@ from dfs.admin.master_health import LATE_S as LATE_S
 from dfs.client.masters.direct_queries import Answer, best_view, leader_among
 from dfs.messages.classes import PackStatus
 from dfs.messages.cluster import ClusterStatus, RepairStatus, ServerMode
+from dfs.runtime._disk_errors import INODES_REMEDY, NO_INODES
 
 DISK_FULL_PERCENT = 95
 
@@ -228,7 +229,10 @@ def _disk(server: Chunkserver, disk: Disk) -> Iterator[Finding]:
         text = f"{name}: {counted(report.damaged_blocks, 'damaged block')} to be repaired"
         yield Finding(State.DEGRADED, "DAMAGED_BLOCKS", text)
     used, total = report.total_bytes - report.free_bytes, report.total_bytes
-    if 100 * used > DISK_FULL_PERCENT * total:
+    if report.problem == NO_INODES:
+        text = f"{name}: {NO_INODES}, so it takes no new chunks; {INODES_REMEDY}"
+        yield Finding(State.DEGRADED, "DISK_NEARLY_FULL", text)
+    elif 100 * used > DISK_FULL_PERCENT * total:
         text = f"{name}: {100 * used // total}% full"
         yield Finding(State.DEGRADED, "DISK_NEARLY_FULL", text)
     if why := server.why_slow(disk):

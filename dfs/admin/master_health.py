@@ -13,6 +13,7 @@ from dfs.client.masters.direct_queries import Answer, credential_refusal, is_mem
 from dfs.errors import Code
 from dfs.messages.cluster import ClusterStatus, MasterDisk
 from dfs.messages.trash import Eviction
+from dfs.runtime._disk_errors import INODES_REMEDY, NO_INODES
 
 CLOCK_OFF_S = 10.0
 TIME_AHEAD_S = 60.0
@@ -111,6 +112,9 @@ def _disk(name: str, disk: MasterDisk, *, leads: bool) -> Iterator[Finding]:
         yield Finding(State.DEGRADED, "MASTER_DISK_NEARLY_FULL", text)
     elif disk.dump_lacks_bytes:
         text = f"{left}; its scheduled dumps need {human_bytes(disk.dump_lacks_bytes)} more"
+        yield Finding(State.DEGRADED, "MASTER_DISK_NEARLY_FULL", text)
+    if disk.lacks_inodes and disk.free_bytes > disk.reserve_bytes:
+        text = f"{name}: {NO_INODES}, so dumps and copies of the state fail; {INODES_REMEDY}"
         yield Finding(State.DEGRADED, "MASTER_DISK_NEARLY_FULL", text)
     if disk.stalled_s >= STALLED_S:
         text = f"{name}: a write has not ended for {duration(disk.stalled_s)}"

@@ -42,7 +42,7 @@ class DiskReport(Message, tag=140):
     free_bytes: int
     replicas: int
     healthy: bool
-    problem: str = ""
+    problem: str = ""  # why it has failed; if it is healthy, why it takes no replicas despite space
     damaged_blocks: int = 0  # found by scrub or by readers and not repaired yet
     quarantined_files: int = 0
     scrubbed_ns: int = 0  # when the last complete pass ended, 0 for never
@@ -413,6 +413,7 @@ class MasterDisk(Message, tag=454):
     dump_lacks_bytes: int = 0  # how much more free space the scheduled dumps need
     stalled_s: float = 0.0  # for how long the present write of the log has lasted
     sync_s: float = 0.0  # how long recent ones took
+    lacks_inodes: bool = False  # from release 0.20.0 on
 
 
 class Refusal(Message, tag=455):

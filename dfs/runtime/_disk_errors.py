@@ -16,6 +16,10 @@ from __future__ import annotations
 import errno
 from enum import Enum, auto
 
+# ENOSPC also means that no inode is left. These are the words for that, in logs and in status.
+NO_INODES = "no free inodes"
+INODES_REMEDY = "remove other files from that file system, or give it more inodes (see `df -i`)"
+
 
 class Cause(Enum):
     SHORTAGE = auto()  # the process or the kernel lacks a resource; the same call may work later

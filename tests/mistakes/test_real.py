@@ -164,6 +164,7 @@ def a_disk_has_no_inodes_left(machines: Machines) -> None:
     with pytest.raises(OSError, match="No space"):
         list(map(Path.touch, (disk / f"other-{n}" for n in range(100))))
     machines.until("degraded", "CANNOT_WRITE")
+    machines.until("degraded", "DISK_NEARLY_FULL", "no free inodes")
 
 
 @ROWS.append

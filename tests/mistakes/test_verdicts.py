@@ -194,6 +194,21 @@ async def there_is_no_space_for_dumps(site: Site) -> None:
     site.restart("master-1", limits=MasterLimits(snapshot_reserve_bytes=1 << 30))
 
 
+async def free_inodes(site: Site) -> None:
+    for name in (*site.running, *site.storing):
+        site.world.disk(name).lacks_inodes = False
+
+
+@row(DEGRADED, "MASTER_DISK_NEARLY_FULL", "no free inodes", remedy=free_inodes, masters=1)
+async def a_masters_disk_has_no_inodes(site: Site) -> None:
+    site.world.disk("master-1").lacks_inodes = True
+
+
+@row(DEGRADED, "DISK_NEARLY_FULL", "no free inodes", remedy=free_inodes, masters=1)
+async def a_chunkservers_disk_has_no_inodes(site: Site) -> None:
+    site.world.disk("chunkserver-2").lacks_inodes = True
+
+
 @row(DEGRADED, "MASTER_DISK_FULL", "raft.map_size_bytes", writes=False, masters=1)
 async def the_map_size_is_too_small(site: Site) -> None:
     site.restart("master-1", raft=replace(site.knobs.raft, map_size_bytes=64 * MIB))

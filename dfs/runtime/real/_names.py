@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
-from dfs.runtime._disk_errors import failed_sync
+from dfs.runtime._disk_errors import INODES_REMEDY, NO_INODES, failed_sync
+
+# With less, the disk counts as full. XFS and ZFS then have no inodes either.
+FULL_BELOW_BYTES = 1 << 20
 
 
 def exists(path: str) -> bool:
@@ -16,6 +20,21 @@ def exists(path: str) -> bool:
     except FileNotFoundError, NotADirectoryError:
         return False
     return True
+
+
+def lacks_inodes(status: os.statvfs_result) -> bool:
+    """A file system without a fixed number of them, like Btrfs, reports 0 of 0."""
+    return status.f_files > 0 and status.f_favail == 0
+
+
+def name_lack_of_inodes(error: OSError, path: str) -> None:
+    """Add the cause and remedy to an error in creating that path, if no inode was left."""
+    if error.errno != errno.ENOSPC:
+        return
+    with suppress(OSError):  # then the error stays as it is
+        status = os.statvfs(os.path.dirname(path) or ".")
+        if lacks_inodes(status) and status.f_bavail * status.f_frsize >= FULL_BELOW_BYTES:
+            error.strerror = f"{error.strerror}: {NO_INODES}; {INODES_REMEDY}"
 
 
 @contextmanager

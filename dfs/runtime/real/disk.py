@@ -26,7 +26,7 @@ from dfs.runtime.disk import DeviceActivity, DiskSpace, Encryption
 from dfs.runtime.linux import pread_nowait, sync_file_range, syncfs
 from dfs.runtime.network import Buffer, remaining
 from dfs.runtime.real import _devices
-from dfs.runtime.real._names import changing_directory, exists
+from dfs.runtime.real._names import changing_directory, exists, lacks_inodes, name_lack_of_inodes
 from dfs.runtime.real.encryption import encryption
 from dfs.runtime.real.key_value import RealKeyValue, sync_directory, verify_file
 from dfs.runtime.real.private_files import open_private
@@ -232,6 +232,9 @@ class RealDisk:
             descriptor = os.open(path, flags | os.O_NOATIME, 0o600)
         except PermissionError:  # only the file's owner may use that flag
             descriptor = os.open(path, flags, 0o600)
+        except OSError as error:
+            name_lack_of_inodes(error, path)
+            raise
         return RealFile(path, descriptor, self._slow_sync)
 
     def open_shared(self, directory: str, name: str) -> RealSharedFile:
@@ -280,6 +283,9 @@ class RealDisk:
             except FileExistsError:
                 if not os.path.isdir(path):
                     raise
+            except OSError as error:
+                name_lack_of_inodes(error, path)
+                raise
 
     def remove_directory(self, path: str) -> None:
         os.rmdir(path)
@@ -309,7 +315,7 @@ class RealDisk:
         return DiskSpace(
             total_bytes=status.f_blocks * status.f_frsize,
             free_bytes=status.f_bavail * status.f_frsize,
-            lacks_inodes=status.f_files > 0 and status.f_favail == 0,
+            lacks_inodes=lacks_inodes(status),
             file_system=f"{self._kernel:x}:{storage}",
         )
 

@@ -29,7 +29,12 @@ import lmdb.verify
 
 from dfs.errors import Code, Failure, unknown_format
 from dfs.runtime.disk import WriteBatch
-from dfs.runtime.real._names import changing_directory, exists
+from dfs.runtime.real._names import (
+    FULL_BELOW_BYTES,
+    changing_directory,
+    exists,
+    name_lack_of_inodes,
+)
 from dfs.runtime.write_ahead_log import SUFFIX
 
 LOCK_SUFFIX = "-lock"  # the suffix of LMDB's file with the table of readers
@@ -38,7 +43,6 @@ _PAGE_HEADER_BYTES = 16  # in files of LMDB 0.9; 24 in 1.0
 _META = struct.Struct("=IIQQ48s48sQQ")  # magic, version, address, map size, dbs, last page, txn
 _PAGE_SIZE = struct.Struct("=I")  # md_pad of the free database has the page size
 _FILE_MODE = 0o600
-_FULL_BELOW_BYTES = 1 << 20  # a disk with less free space counts as full
 
 
 class RealKeyValue:
@@ -290,7 +294,7 @@ def _verify(path: str, size_bytes: int) -> None:
 
 def _is_full(path: str) -> bool:
     status = os.statvfs(os.path.dirname(path) or ".")
-    return status.f_bavail * status.f_frsize < _FULL_BELOW_BYTES
+    return status.f_bavail * status.f_frsize < FULL_BELOW_BYTES
 
 
 def _sync_file(path: str) -> None:
@@ -320,5 +324,7 @@ def _raise(error: lmdb.Error, path: str) -> NoReturn:
         # When a disk becomes full, LMDB reports the incomplete write as an I/O error.
         raise OSError(errno.ENOSPC, f"{os.strerror(errno.ENOSPC)} for the store", path) from error
     if error.code > 0:
-        raise OSError(error.code, f"{os.strerror(error.code)} in the store", path) from error
+        converted = OSError(error.code, f"{os.strerror(error.code)} in the store", path)
+        name_lack_of_inodes(converted, path)
+        raise converted from error
     raise Failure(Code.DISK, f"the store {path} is damaged: {error}") from error

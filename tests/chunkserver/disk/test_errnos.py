@@ -203,3 +203,21 @@ def test_headers_are_not_indexed_after_a_failed_sync_of_the_file_system() -> Non
         assert 1 not in directory.index
 
     simulated(scenario)
+
+
+def test_a_lack_of_inodes_is_logged_once_and_reported_by_a_healthy_disk(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async def scenario(node: Node) -> None:
+        (disk,) = node.store.directories
+        node.media.lacks_inodes = True
+        for _ in range(2):
+            disk.measure()
+        report = disk.report()
+        assert (report.healthy, report.free_bytes, report.problem) == (True, 0, "no free inodes")
+        node.media.capacity_bytes = 0  # a full XFS has no inodes either
+        disk.measure()
+        assert disk.report().problem == ""
+
+    simulated(scenario)
+    assert caplog.text.count("disk /a has no free inodes: remove other files") == 1

@@ -47,6 +47,7 @@ class Media:
         self.sync_delay_s = 0.0
         self.is_timed = False  # whether a thread sees that delay on the clock
         self.capacity_bytes = CAPACITY_BYTES
+        self.lacks_inodes = False
         self.chance = chance
         self.trace = trace
         self.locks: dict[str, SimEnv] = {}
@@ -224,6 +225,8 @@ class Media:
         self.check_directory(posixpath.dirname(path))
         if path in self._directories:
             raise OSError(errno.EISDIR, os.strerror(errno.EISDIR), path)
+        if self.lacks_inodes:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), path)
         made = Inode()
         self._change((path, made))
         return made
@@ -515,7 +518,8 @@ class SimDisk:
             self._media.inode(path)
         prefix = self._media.file_system(path)
         name = prefix and f"{self._env.name}:{prefix}"
-        return DiskSpace(self._media.capacity_bytes, self._media.free_bytes(), file_system=name)
+        media = self._media
+        return DiskSpace(media.capacity_bytes, media.free_bytes(), media.lacks_inodes, name)
 
     def activity(self, file_system: str) -> DeviceActivity | None:
         spindle = self._media.spindles.get(file_system.partition(":")[2])
