@@ -423,7 +423,8 @@ class DataDir:
             self.set_aside(handle, "conflicts with a new replica")
             file = self._env.disk.open(path, write=True, create=True)
         about, boot = self._about(path), self._boot
-        return Replica.create(file, handle, version, generation, about, boot=boot, state=state)
+        replica = Replica.create(file, handle, version, generation, about, boot=boot, state=state)
+        return replica.reporting_to(self.failure)
 
     def free_space_for_name(self, handle: int) -> None:
         """Make the directory for the replica's file, if it is missing."""
@@ -454,7 +455,8 @@ class DataDir:
                 disk.unlink(path)
             file = disk.open(path, write=True, create=True)
         about = self._about(self.replica_path(handle))
-        return Replica.create(file, handle, version, 0, about, boot=self._boot)
+        replica = Replica.create(file, handle, version, 0, about, boot=self._boot)
+        return replica.reporting_to(self.failure)
 
     def set_aside_conflict(self, handle: int) -> None:
         """Set aside a file with data that has the name of a new replica."""
@@ -476,7 +478,7 @@ class DataDir:
             about, writable = self._about(path), self.writable
             return Replica.open(
                 file, handle, about, writable=writable, known=known, boot=self._boot
-            )
+            ).reporting_to(self.failure)
         except OSError as error:
             with closing(file):
                 is_bad = is_unreadable(error) and _has_unreadable_header(file)

@@ -63,7 +63,7 @@ class IncomingReplicas:
         except OSError:
             file.close()
             raise
-        return copy
+        return copy.reporting_to(self._directory.failure)
 
     def admit(self, handle: int) -> None:
         """Rename the copy into DIR/replicas. Durable. Raises OSError."""

@@ -43,7 +43,7 @@ which recovers it.
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from msgspec.structs import replace
@@ -72,6 +72,7 @@ class Replica:
         self.blocks = blocks
         self._deferred_size = DeferredSize(file)
         self.broken = False
+        self._on_loss: Callable[[OSError], object] | None = None
         self.pins = 0  # number of other users of the file: syncs and `warm`; see `store`
 
     # -- creating and opening
@@ -446,8 +447,18 @@ class Replica:
             self.datasync()
             self.end_sync(number, clean=clean)
 
+    def reporting_to(self, on_loss: Callable[[OSError], object]) -> Replica:
+        """Let `close` call that instead of raising, if unsynced changes may be lost."""
+        self._on_loss = on_loss
+        return self
+
     def close(self) -> None:
-        self._file.close()
+        try:
+            self._file.close()
+        except OSError as error:
+            if self._on_loss is None:
+                raise
+            self._on_loss(error)
 
 
 class _Breaking:

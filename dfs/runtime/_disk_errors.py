@@ -7,6 +7,7 @@ Invariants:
 - An errno that is not listed counts as `Cause.IO_ERROR`, like EIO.
 - Only ENOENT and ENOTDIR prove that a file is absent.
 - The errno of a failed sync does not matter: the data may be lost (`failed_sync`).
+- Nor does that of a failed close: unsynced changes may be lost (`failed_close`), and nothing else.
 
 What follows from a cause is up to the caller. `docs/operate/hardware.md` has the table.
 """
@@ -72,3 +73,11 @@ def failed_sync(error: OSError) -> OSError:
     2020).
     """
     return OSError(errno.EIO, f"a sync failed: {error.strerror or error}")
+
+
+def failed_close(error: OSError) -> OSError:
+    """The same for closing a file with unsynced changes.
+
+    NFS and FUSE write them out then, and a later sync through a new descriptor would succeed.
+    """
+    return OSError(errno.EIO, f"closing a changed file failed: {error.strerror or error}")

@@ -107,7 +107,12 @@ class File(Protocol):
 
     def size(self) -> int: ...
 
-    def close(self) -> None: ...
+    def close(self) -> None:
+        """Raises OSError EIO only if changes since the last `datasync` may be lost.
+
+        The file is closed in any case, and a further call does nothing.
+        """
+        ...
 
 
 class SharedFile(File, Protocol):

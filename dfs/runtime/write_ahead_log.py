@@ -33,9 +33,11 @@ file has a format that they refuse (`may_log`).
 
 from __future__ import annotations
 
+import logging
 import struct
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from typing import Any
 
 import msgpack
@@ -45,6 +47,8 @@ from sortedcontainers import SortedDict
 
 from dfs.errors import Code, Failure
 from dfs.runtime.disk import Disk, File, KeyValue, WriteBatch
+
+_logger = logging.getLogger(__name__)
 
 SUFFIX = "-ahead"
 LOG_BYTES = 2 << 20
@@ -224,11 +228,19 @@ class LoggedKeyValue:
 
     def close(self) -> None:
         """Close the file, which then has everything: an operator may copy it alone."""
-        with self._writing:
-            self._checkpoint()
+        with self._writing, closing(self._file):
+            try:
+                self._checkpoint()
+            finally:
+                self._close_log()
+
+    def _close_log(self) -> None:
+        """Its records are synced. Only the end mark is not, and a stop may take that anyway."""
+        try:
             if self._log is not None:
                 self._log.close()
-            self._file.close()
+        except OSError as error:
+            _logger.info("%s may lack its end mark, but nothing is lost: %s", self._path, error)
 
 
 def records(

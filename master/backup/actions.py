@@ -83,8 +83,11 @@ class Output:
 
     def close(self) -> None:
         """Close the file, and delete it if it is not finished."""
-        if self._file is not None:
+        if self._file is None:
+            return
+        try:
             self._file.close()
+        finally:
             if self._disk.exists(self.path + PARTIAL):
                 self._disk.unlink(self.path + PARTIAL)
 

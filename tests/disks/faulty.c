@@ -6,6 +6,7 @@
  *
  * CALL is read, write, sync, or receive (a read without an offset). A call of that kind on a file whose
  * path begins with PREFIX fails with that errno; with ENOSPC only one that makes the file longer.
+ * CALL may also be close, which frees the descriptor before it fails, as Linux does.
  * An empty or missing file: no faults. This is how a test gives one server of a
  * running cluster a disk that cannot read, or write, or sync, without a switch in the product.
  */
@@ -59,7 +60,7 @@ static int fault_of(int fd, const char *call, off_t end)
         char kind[16], prefix[PATH_MAX];
         int number;
         if (sscanf(line, "%15s %d %4095s", kind, &number, prefix) == 3 &&
-            strcmp(kind, call) == 0 && (number != ENOSPC || grows(fd, end)) &&
+            strcmp(kind, call) == 0 && (number != ENOSPC || end < 0 || grows(fd, end)) &&
             strncmp(path, prefix, strlen(prefix)) == 0)
             return number;
     }
@@ -141,4 +142,14 @@ ssize_t pwrite(int fd, const void *from, size_t size, off_t at)
 ssize_t pwrite64(int fd, const void *from, size_t size, off_t at)
 {
     FAIL_OR_CALL("write", fd, at + size, "pwrite64", write_at, fd, from, size, at);
+}
+int close(int fd)
+{
+    int saved = errno, fault = fault_of(fd, "close", -1);
+    errno = saved;
+    int result = syscall(SYS_close, fd);
+    if (!fault)
+        return result;
+    errno = fault;
+    return -1;
 }

@@ -9,6 +9,7 @@ the disk. All calls may raise OSError.
 
 from __future__ import annotations
 
+import logging
 import weakref
 
 from xxhash import xxh3_64_digest
@@ -18,13 +19,23 @@ from dfs.client.disk_cache.format import BUCKET_BYTES, SEGMENT_ROW, Entry, Heade
 from dfs.layout import BLOCK_BYTES
 from dfs.runtime.disk import Disk, SharedFile
 
+_log = logging.getLogger(__name__)
+
+
+def _close(file: SharedFile, directory: str) -> None:
+    """Lost writes become misses, as after a power loss."""
+    try:
+        file.close()
+    except OSError as error:
+        _log.info("the disk cache in %s may lack its latest blocks: %s", directory, error)
+
 
 class CacheFile:
     """The open file. It is closed with the last reference, which a stuck thread may hold."""
 
     def __init__(self, disk: Disk, directory: str) -> None:
         self.file: SharedFile = disk.open_shared(directory, formats.FILE_NAME)
-        weakref.finalize(self, self.file.close).atexit = False
+        weakref.finalize(self, _close, self.file, directory).atexit = False
         header = self.header()
         self.layout = Layout(header.limit_bytes if header else 0)
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import errno
+import logging
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
 from dfs.runtime._disk_errors import INODES_REMEDY, NO_INODES, failed_sync
+
+log = logging.getLogger(__name__)
 
 # With less, the disk counts as full. XFS and ZFS then have no inodes either.
 FULL_BELOW_BYTES = 1 << 20
@@ -37,6 +40,17 @@ def name_lack_of_inodes(error: OSError, path: str) -> None:
             error.strerror = f"{error.strerror}: {NO_INODES}; {INODES_REMEDY}"
 
 
+def close_unchanged(descriptor: int, path: str) -> None:
+    """Close a descriptor without unsynced changes, so that an error means no loss.
+
+    Linux frees the descriptor after any error, also EINTR. So a close is never repeated.
+    """
+    try:
+        os.close(descriptor)
+    except OSError as error:
+        log.info("closing %s failed, but nothing is lost: %s", path, error)
+
+
 @contextmanager
 def changing_directory(path: str) -> Iterator[None]:
     """Sync a directory afterwards. It is opened first, so that no shortage can prevent the sync."""
@@ -48,4 +62,4 @@ def changing_directory(path: str) -> Iterator[None]:
         except OSError as error:
             raise failed_sync(error) from error
     finally:
-        os.close(descriptor)
+        close_unchanged(descriptor, path)

@@ -22,11 +22,18 @@ from functools import cached_property
 
 import xxhash
 
+from dfs.runtime._disk_errors import failed_close
 from dfs.runtime.disk import DeviceActivity, DiskSpace, Encryption
 from dfs.runtime.linux import pread_nowait, sync_file_range, syncfs
 from dfs.runtime.network import Buffer, remaining
 from dfs.runtime.real import _devices
-from dfs.runtime.real._names import changing_directory, exists, lacks_inodes, name_lack_of_inodes
+from dfs.runtime.real._names import (
+    changing_directory,
+    close_unchanged,
+    exists,
+    lacks_inodes,
+    name_lack_of_inodes,
+)
 from dfs.runtime.real.encryption import encryption
 from dfs.runtime.real.key_value import RealKeyValue, sync_directory, verify_file
 from dfs.runtime.real.private_files import open_private
@@ -61,6 +68,8 @@ class RealFile:
         self._fd = descriptor
         self._slow_sync = slow_sync
         self._may_read_cached = True
+        # Set after a change and cleared before a sync, since both may run at the same time.
+        self._is_unsynced = False
 
     def fileno(self) -> int:
         return self._fd
@@ -130,6 +139,12 @@ class RealFile:
             os.close(nowhere)
 
     def pwrite(self, buffers: Sequence[Buffer], offset: int) -> None:
+        try:
+            self._pwrite(buffers, offset)
+        finally:
+            self._is_unsynced = True
+
+    def _pwrite(self, buffers: Sequence[Buffer], offset: int) -> None:
         written = os.pwrite(self._fd, buffers[0], offset) if len(buffers) == 1 else 0
         if written and written == len(buffers[0]):
             return
@@ -143,6 +158,7 @@ class RealFile:
         self._slow_sync()
         if self._fd < 0:  # Python would raise ValueError, not an error of the system
             raise OSError(errno.EBADF, os.strerror(errno.EBADF), self._path)
+        self._is_unsynced = False  # if this fails, the caller knows of the loss
         os.fdatasync(self._fd)
 
     def write_out(self, offset: int = 0, *, wait: bool) -> None:
@@ -155,6 +171,7 @@ class RealFile:
 
     def truncate(self, length_bytes: int) -> None:
         os.ftruncate(self._fd, length_bytes)
+        self._is_unsynced = True
 
     def punch(self, offset: int, length_bytes: int) -> None:
         if not self._allocate(_PUNCH_HOLE_KEEP_SIZE, offset, length_bytes):
@@ -167,6 +184,7 @@ class RealFile:
     def _allocate(self, mode: int, offset: int, length_bytes: int) -> bool:
         """Call fallocate(2). Returns False if the file system does not support it."""
         if length_bytes <= 0 or _libc.fallocate(self._fd, mode, offset, length_bytes) == 0:
+            self._is_unsynced = True
             return True
         code = ctypes.get_errno()
         if code != errno.EOPNOTSUPP:
@@ -194,8 +212,15 @@ class RealFile:
 
     def close(self) -> None:
         fd, self._fd = self._fd, -1
-        if fd >= 0:
+        if fd < 0:
+            return
+        if not self._is_unsynced:
+            close_unchanged(fd, self._path)
+            return
+        try:
             os.close(fd)
+        except OSError as error:
+            raise failed_close(error) from error
 
 
 class RealSharedFile(RealFile):
@@ -306,7 +331,7 @@ class RealDisk:
         try:
             syncfs(descriptor)
         finally:
-            os.close(descriptor)
+            close_unchanged(descriptor, path)
 
     def space(self, path: str) -> DiskSpace:
         status = os.statvfs(path)
@@ -346,7 +371,7 @@ class RealDisk:
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
-            os.close(fd)
+            close_unchanged(fd, path)
             is_held = isinstance(error, BlockingIOError)
             why = "another process holds this lock" if is_held else error.strerror
             raise OSError(error.errno, why, path) from None
@@ -355,7 +380,7 @@ class RealDisk:
     def unlock_all(self) -> None:
         """Release all locks, as the end of the process does."""
         while self._locks:
-            os.close(self._locks.pop())
+            close_unchanged(self._locks.pop(), "a lock file")
 
     def open_key_value(self, path: str, tables: Sequence[str], map_size_bytes: int) -> RealKeyValue:
         return RealKeyValue(path, tables, map_size_bytes, self._slow_sync)

@@ -32,6 +32,7 @@ from dfs.runtime.disk import WriteBatch
 from dfs.runtime.real._names import (
     FULL_BELOW_BYTES,
     changing_directory,
+    close_unchanged,
     exists,
     name_lack_of_inodes,
 )
@@ -222,13 +223,17 @@ def check_file(path: str) -> None:
 
     An empty file counts as a new store. Raises Failure(DISK), or OSError when it cannot be read.
     """
-    with open(path, "rb") as file:
-        size_bytes = os.fstat(file.fileno()).st_size
-        if size_bytes == 0:
-            return
-        first = _read_meta(file.read(_PAGE_HEADER_BYTES + _META.size), path)
-        file.seek(first.page_bytes)
-        second = _read_meta(file.read(_PAGE_HEADER_BYTES + _META.size), path)
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        with open(fd, "rb", closefd=False) as file:
+            size_bytes = os.fstat(fd).st_size
+            if size_bytes == 0:
+                return
+            first = _read_meta(file.read(_PAGE_HEADER_BYTES + _META.size), path)
+            file.seek(first.page_bytes)
+            second = _read_meta(file.read(_PAGE_HEADER_BYTES + _META.size), path)
+    finally:
+        close_unchanged(fd, path)
     newest = max(first, second, key=lambda meta: meta.transaction)
     if (newest.last_page + 1) * newest.page_bytes > size_bytes:
         _verify(path, size_bytes)
@@ -303,7 +308,7 @@ def _sync_file(path: str) -> None:
         os.fchmod(fd, _FILE_MODE)
         os.fsync(fd)
     finally:
-        os.close(fd)
+        close_unchanged(fd, path)
 
 
 def sync_directory(path: str) -> None:

@@ -16,6 +16,7 @@ import os
 import stat
 
 from dfs.runtime.real import _own_log
+from dfs.runtime.real._names import close_unchanged
 
 _DESCRIPTORS = "/proc/self/fd"
 
@@ -43,7 +44,7 @@ class LogFile:
         new = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, mode)
         for number in _descriptors_of(old):
             os.dup2(new, number, inheritable=os.get_inheritable(number))
-        os.close(new)
+        close_unchanged(new, self._path)
 
 
 def _is_at(path: str, file: os.stat_result) -> bool:

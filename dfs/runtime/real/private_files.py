@@ -16,6 +16,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from dfs.daemon.mountinfo import mount_table
+from dfs.runtime.real._names import close_unchanged
 
 _PRIVATE = 0o700
 
@@ -37,7 +38,7 @@ def open_private(directory: str, name: str) -> int:
             os.fchmod(folder, _PRIVATE)
         return _open_file(folder, name, status)
     finally:
-        os.close(folder)
+        close_unchanged(folder, directory)
 
 
 def _check_file_system(status: os.stat_result) -> None:
@@ -59,7 +60,7 @@ def _open_file(folder: int, name: str, directory: os.stat_result) -> int:
     flags = os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC
     with ExitStack() as on_error:
         descriptor = os.open(name, flags, 0o600, dir_fd=folder)
-        on_error.callback(os.close, descriptor)
+        on_error.callback(close_unchanged, descriptor, name)
         # A read that updates the access time would wait for the journal, in spite of RWF_NOWAIT.
         with suppress(PermissionError):
             fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_NOATIME)

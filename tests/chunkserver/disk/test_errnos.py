@@ -221,3 +221,23 @@ def test_a_lack_of_inodes_is_logged_once_and_reported_by_a_healthy_disk(
 
     simulated(scenario)
     assert caplog.text.count("disk /a has no free inodes: remove other files") == 1
+
+
+@pytest.mark.parametrize("handle", [1, 2], ids=["reopened", "new"])
+def test_a_replica_that_fails_to_close_with_unsynced_data_is_never_called_synced(
+    handle: int,
+) -> None:
+    async def scenario(node: Node) -> None:
+        node.world.crash("node", power_loss=False)
+        store = node.store = store_on(node.world.env("node"), "/a", max_open_replicas=1)
+        await store.start()
+        await put(store, handle, 0, b"new")
+        node.media.fail("/a/replicas", errno.EDQUOT, "close")
+        with suppress(Failure):
+            await put(store, 3, 0, b"takes the only descriptor")
+        node.media.repair()
+        assert store.find(handle).replica is None
+        assert "closing a changed file failed" in store.directories[0].report().problem
+        assert (await failure_of(store.sync(handle))).errno == errno.EROFS
+
+    simulated(scenario)

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 import trio
 
 from dfs.errors import Code, Failure
+from dfs.runtime._disk_errors import failed_close
 from dfs.runtime.disk import UNKNOWN, DeviceActivity, DiskSpace, Encryption
 from dfs.runtime.network import Buffer
 from tests.simulation.world.env import SimEnv
@@ -85,7 +86,10 @@ class Media:
             await events[0].wait()
 
     def fail(self, prefix: str, code: int, operation: str = "any") -> None:
-        """Refuse `read`, `write`, `sync` or `any` on paths that begin so, with that errno."""
+        """Refuse `read`, `write`, `sync` or `any` on paths that begin so, with that errno.
+
+        `close` is not part of `any`, and strikes only files with unsynced changes.
+        """
         self._errors[prefix, operation] = code
 
     def fail_once(self, nth: int, code: int) -> None:
@@ -194,6 +198,11 @@ class Media:
         for (prefix, refused), code in self._errors.items():
             if path.startswith(prefix) and refused in (operation, "any"):
                 raise OSError(code, os.strerror(code), path)
+
+    def check_close(self, path: str) -> None:
+        for (prefix, refused), code in self._errors.items():
+            if refused == "close" and path.startswith(prefix):
+                raise failed_close(OSError(code, os.strerror(code)))
 
     def sync(self, env: SimEnv, path: str, effect: Callable[[], None]) -> None:
         """The one point where anything becomes durable."""
@@ -317,6 +326,7 @@ class SimFile:
         self._inode = inode
         self._write = write
         self._open = True
+        self._is_unsynced = False
 
     def pread_into(self, buffer: memoryview, offset: int) -> int:
         self._check_read(offset, len(buffer))
@@ -358,6 +368,7 @@ class SimFile:
             self._inode.write(data[: pages * PAGE_BYTES - offset % PAGE_BYTES], offset)
 
     def datasync(self) -> None:
+        self._is_unsynced = False
         try:
             self._check("sync")
         except OSError:
@@ -391,7 +402,9 @@ class SimFile:
         return self._inode.size
 
     def close(self) -> None:
-        self._open = False
+        was_open, self._open = self._open, False
+        if was_open and self._is_unsynced:
+            self._media.check_close(self._path)
 
     def _check_read(self, offset: int, length_bytes: int) -> None:
         self._check("read")
@@ -403,6 +416,7 @@ class SimFile:
         self._env.check_alive()
         if not self._open or (operation == "write" and not self._write):
             raise OSError(errno.EBADF, os.strerror(errno.EBADF), self._path)
+        self._is_unsynced |= operation == "write"
         self._media.count(self._env, f"{operation} of {self._path}", partly)
         self._media.check(self._path, operation)
 
