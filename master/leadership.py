@@ -194,6 +194,7 @@ class Leadership:
             want_names=self._names.want,
         )
         self.access.space.thins_snapshots = self.snapshots.thins
+        self.access.space.frees_space = self.trash.limits.frees_space_for_volumes
         self.locks.limited_locks = self.access.returned_locks
         self.checking = CheckService(shared, self.chunkservers, self.leases, self.answer)
         self.checking.rewrite = self.packs.upkeep.rewrite

@@ -1,4 +1,4 @@
-"""Stops the credentials of a volume from adding data before anybody's history is evicted for them.
+"""Stops the credentials of a volume from adding data where they would take the space of others.
 
 A volume is *blocked* if its history exceeds its limit, if it fills much of a nearly full trash, or
 if it is too large for the space that is left. It then gets no quota reservations and no new names,
@@ -6,10 +6,12 @@ so unmodified clients return EDQUOT before they accept a write. Removals go on.
 
 The *headroom* is the free space above the point at which the trash is evicted. A volume that has
 neighbours may hold `HEADROOM_TIMES` as much. So the largest is blocked first, and leaves space for
-the others. All are blocked only when the headroom is used up and there is history to lose.
+the others. When the headroom is used up, history gives way as for any writer, and its space counts
+as free while it is being deleted. All are blocked once only protected history is left, or if they
+outrun the deletion down to `FREE_FLOOR`.
 
 Snapshots that can be thinned block nobody. They count against no limit of a volume, and go before a
-volume is blocked for the cluster's space, unless the trash is about to be evicted meanwhile.
+volume is blocked for its size, unless the trash is about to be evicted meanwhile.
 
 What clients have accepted before has `GRACE_S` to arrive. After that the volume is *stopped*, and
 gets no chunks. Neither does one that has exceeded its byte quota for so long. Committed writes are
@@ -31,7 +33,7 @@ from master.clients.disk_space import DiskSpace
 from master.connections import required
 from master.history import trash_limits
 from master.shared import Shared
-from master.state import quota_use, snapshots, trash, trash_usage, volumes
+from master.state import credentials, quota_use, snapshots, trash, trash_usage, volumes
 from master.state.trash_usage import Load
 from master.usage.retention import Retention
 
@@ -39,6 +41,7 @@ log = logging.getLogger(__name__)
 
 GRACE_S = 60.0
 MARGIN = 1.1  # volumes are blocked at this factor from the point at which eviction begins
+FREE_FLOOR = 0.05  # of the cluster: with less free, volumes do not count on evicted space
 HEADROOM_TIMES = 10  # a volume that fills the cluster alone is blocked at 81 % of it
 SMALL_SHARE = 0.1  # of the cluster: a smaller volume is never blocked for its size
 TRASH_SHARE = 0.25  # of a limit of the trash: with more, a volume is blocked near that limit
@@ -59,6 +62,8 @@ class SpaceGuard:
         self._retention = retention
         self._blocked: dict[int, tuple[float, str]] = {}  # volume -> since when, and why
         self.thins_snapshots: Callable[[], bool] = required(lambda: False)
+        # See `TrashLimits.frees_space_for_volumes`.
+        self.frees_space: Callable[[bool], bool] = required(lambda _: False)
         self._overdrawn: dict[int, float] = {}  # volume -> since when
 
     def why_blocked(self, volume: int) -> str:
@@ -98,6 +103,8 @@ class SpaceGuard:
         now = self._clock.monotonic()
         every = list(volumes.listed(self._tables))
         is_full = bool(every) and self._is_cluster_full(MARGIN)
+        if self.frees_space(is_full and self._may_want_room()):
+            is_full = False
         size_max = self._size_max() if len(every) > 1 else math.inf
         blocked, overdrawn, awaits_thinning = {}, {}, cache(self._awaits_thinning)
         for volume in every:
@@ -107,12 +114,20 @@ class SpaceGuard:
                 overdrawn[inode] = self._overdrawn.get(inode, now)
             quota = quotas[0] if quotas else quota_use.Quota(inode)
             why = CLUSTER_FULL if is_full else self._excess(volume, quota, size_max)
-            if not why or (why in (CLUSTER_FULL, TOO_LARGE) and awaits_thinning()):
+            if not why or (why == TOO_LARGE and awaits_thinning()):
                 continue
             if inode not in self._blocked:
                 log.warning("credentials cannot add data to the volume at inode %d: %s", inode, why)
             blocked[inode] = (self._blocked.get(inode, (now,))[0], why)
         self._blocked, self._overdrawn = blocked, overdrawn
+
+    def _may_want_room(self) -> bool:
+        """Whether only the chunkservers are low, not very low, and a credential may write."""
+        total, free = self._chunkservers.space()
+        if free < FREE_FLOOR * total or not self._disk_space.has_for_names(MARGIN):
+            return False
+        active = (one.credential for one in credentials.records(self._tables) if one.is_active)
+        return any(one.volume and not one.read_only for one in active)
 
     def _awaits_thinning(self) -> bool:
         is_coming = self._disk_space.has_for_names(MARGIN) and self.thins_snapshots()

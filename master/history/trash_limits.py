@@ -11,6 +11,9 @@ that may be evicted (`master.history.snapshots.retention`), then that snapshot, 
 removed file that snapshots have, too, goes right after the last of them. Space that is on its way
 counts as free: evicted chunks until they are deleted, and dead items of packs.
 
+Volumes are blocked a little above the low watermark (`master.access.space`). So both watermarks
+rise by that much when their guard asks for room, and eviction then begins at once.
+
 Among names, those go first that would have ended next, of the user who has most. The credentials of
 a volume count as one user, whose newest records go first. Every eviction is logged, and recorded
 for `dfs status`. While history can free space, a full cluster is only busy: clients are asked to
@@ -43,6 +46,7 @@ from master.chunks.deletions import grace_s_of
 from master.chunks.servers import Chunkservers
 from master.clients.disk_space import DiskSpace
 from master.connections import required
+from master.history._trash_by_age import TrashByAge
 from master.leases.leases import Leases
 from master.periodic import polling
 from master.shared import Shared
@@ -61,7 +65,8 @@ NAMES_MAX = 1_000_000
 CONTENTS_MOST = 0.25  # share of `contents_bytes` that the trash may have
 FREE_LEAST = 0.1  # the low watermark: this share of the cluster's capacity is free
 FREED_LEAST = 0.01  # the high watermark is so much above it; volumes are blocked up to there
-_MASTERS_MARGIN = 1.05  # the masters' watermark, as a factor of the reserve at which writers wait
+# The masters' watermark, as a factor of the reserve at which writers wait. Volumes stop at 1.1.
+_MASTERS_MARGIN = 1.15
 AT_ONCE = 256  # names that are purged together
 EXTENTS_SEEN = 64  # of a longer file, these stand for all
 LOOK_S = 5.0
@@ -108,6 +113,9 @@ class TrashLimits:
         self._pending: list[_Pending] = []
         self._paused_until = -math.inf  # when an eviction of unknown size shows
         self._names_wanted = 0  # at the last look, to free space on the masters
+        self._names_by_age = TrashByAge(self._tables)  # their shortage lasts for several looks
+        self._is_room_wanted = False  # for volumes
+        self._is_room_promised = False  # so volumes write on, though space is low
         self.spent_at = -math.inf  # when history last could not free enough chunks
         self._is_spent = False  # whether that still holds
         self._are_names_spent = False  # the same for the masters' disks
@@ -131,7 +139,10 @@ class TrashLimits:
     # -- questions
 
     def lacks_space(self) -> bool:
-        """Whether the chunkservers or the masters' disks are nearly full."""
+        """Whether the chunkservers or the masters' disks are nearly full, if only for volumes."""
+        return self._is_room_wanted or self._is_low()
+
+    def _is_low(self) -> bool:
         total, free = self._chunkservers.space()
         return not self._disk_space.has_for_names() or free < FREE_LEAST * total
 
@@ -139,15 +150,27 @@ class TrashLimits:
         """Whether full chunkservers get space soon. It is asked for a writer who has found none.
 
         Nothing goes for a few full disks in a cluster with free space: the trash may be on other
-        disks.
+        disks. While volumes write on, the writer may be a credential, which must not widen the
+        eviction.
         """
-        if not self.lacks_space():
+        if not self._is_low():
             return self._now() < self._space_until
+        if self._is_room_promised:
+            return True
         self._asked_at = self._now()
         if self._awaits_packs() or self.snapshots_can_free_space(Eviction.CHUNKSERVERS_FULL):
             self._space_until = self._shown_at()
         has_chunks = self._amounts(Load.CHUNKS).total() not in (0, self._useless_bytes)
         return has_chunks or self._now() < self._space_until
+
+    def frees_space_for_volumes(self, is_wanted: bool) -> bool:
+        """Note whether volumes need room, until the next call. Returns whether they will get it."""
+        self._is_room_wanted = is_wanted and not self._awaits_servers()
+        is_spent = self._is_spent or self._now() < self.spent_at + SHORT_S
+        # The last eviction may have freed enough. A broken promise is not renewed by an estimate.
+        still_holds = self._is_room_promised and not self._missing_for_volumes()
+        self._is_room_promised = self._is_room_wanted and (still_holds or not is_spent)
+        return self._is_room_promised
 
     def frees_space_for_names(self) -> bool:
         """Whether full masters get space soon."""
@@ -257,11 +280,12 @@ class TrashLimits:
         """Purge more names at each look, since nobody knows how much space a name takes."""
         if self._disk_space.has_for_names(_MASTERS_MARGIN):
             self._names_wanted, self._are_names_spent = 0, False
+            self._names_by_age = TrashByAge(self._tables)
             return
         is_first = not self._names_wanted
         self._names_wanted = min(2 * self._names_wanted or AT_ONCE, NAMES_MAX)
         measure = Measure(None, _as_one, Eviction.MASTERS_FULL)
-        forgotten = await self._evict_oldest(measure, self._names_wanted)
+        forgotten = await self._evict_oldest(measure, self._names_wanted, self._names_by_age)
         if forgotten:
             self._names_until = self._now() + 2 * LOOK_S
         self._are_names_spent = forgotten < self._names_wanted and not is_first
@@ -270,13 +294,14 @@ class TrashLimits:
         await self._note_deleted()
         began, need = self._now(), self._missing_bytes()
         if need <= 0:
-            self._is_spent = False
+            # Volumes stay blocked until the space shows, or an eviction succeeds.
+            self._is_spent &= self._is_room_wanted and not self._is_asked()
             return
         is_resting = began < self.spent_at + SHORT_S and not self._is_asked()
         if is_resting or began < self._paused_until or self.are_packs_uncounted(self._evicted_at):
             return
         measure = Measure(Load.CHUNKS, self._own_bytes, Eviction.CHUNKSERVERS_FULL)
-        freed = await self._evict_oldest(measure, need)
+        freed = await self._evict_oldest(measure, need, TrashByAge(self._tables))
         if not freed and self._is_last_resort():
             held = self._amounts(Load.CHUNKS).total()
             gain = partial(self._unheld_bytes, self.staying_snapshots())
@@ -286,16 +311,17 @@ class TrashLimits:
         if self._is_spent:
             self.spent_at = self._now()
 
-    async def _evict_oldest(self, measure: Measure, need: float) -> float:
+    async def _evict_oldest(self, measure: Measure, need: float, by_age: TrashByAge) -> float:
         """Evict names and snapshots by their age until the need is met. Returns their gain."""
         freed = 0.0
         while freed < need:
             snapshot = self.oldest_snapshot(measure.reason)
             if snapshot is None:
                 return freed + await self._take(measure, need - freed)
-            gain = partial(_if_lost_before, snapshot.taken_ns, measure.gain)
-            freed += await self._take(measure._replace(gain=gain), need - freed)
+            by_age.begin_round(snapshot.taken_ns)
+            freed += await self._take(measure, need - freed, by_age)
             if freed < need:
+                by_age.note_exhausted()
                 size_bytes = await self.evict_snapshot(snapshot, measure.reason)
                 # On the masters' disks, the next look shows what a snapshot has freed.
                 freed += size_bytes if measure.load == Load.CHUNKS else need
@@ -316,11 +342,21 @@ class TrashLimits:
         now_ns, (total, free) = self._retention_ns(), self._chunkservers.space()
         low_bytes, high_bytes = FREE_LEAST * total, (FREE_LEAST + FREED_LEAST) * total
         self._low_since_ns = min(self._low_since_ns, now_ns) if free < low_bytes else math.inf
-        coming = max(self.pending_bytes(), self.freeable_bytes())
+        coming = self._coming_bytes()
         if self._is_asked():  # the writer's disks are full, whatever the others have
             return max(high_bytes - free, FREED_LEAST * total, 1) - coming
+        if self._is_room_wanted:
+            return self._missing_for_volumes()
         is_lasting = now_ns >= self._low_since_ns + SHORT_S * 1e9 and not self._awaits_servers()
         return high_bytes - free - coming if is_lasting and free + coming < low_bytes else 0
+
+    def _missing_for_volumes(self) -> float:
+        total, free = self._chunkservers.space()
+        below_bytes = (FREE_LEAST + FREED_LEAST) * total - free - self._coming_bytes()
+        return below_bytes + FREED_LEAST * total if below_bytes > 0 else 0
+
+    def _coming_bytes(self) -> float:
+        return max(self.pending_bytes(), self.freeable_bytes())
 
     async def _note_deleted(self) -> None:
         """Once all replicas are deleted, their space must not count a second time for long."""
@@ -384,8 +420,11 @@ class TrashLimits:
                 amounts[uid] += share.names if load is None else share.load_bytes
         return amounts
 
-    async def _take(self, measure: Measure, need: float) -> int:
-        """Purge records of whoever has most until the need is met. Returns their gain."""
+    async def _take(self, measure: Measure, need: float, by_age: TrashByAge | None = None) -> int:
+        """Purge records of whoever has most until the need is met. Returns their gain.
+
+        With `by_age` only those of its round go.
+        """
         if need <= 0:
             return 0
         users = sorted((-amount, uid, b"") for uid, amount in self._amounts(measure.load).items())
@@ -394,7 +433,7 @@ class TrashLimits:
             negative, uid, after = heapq.heappop(users)
             # Going a little below the next user keeps the batches large.
             lead = -negative + (users[0][0] if users else 0) - negative // 16
-            batch = self._batch(measure, uid, after, min(need - freed, max(1, lead)))
+            batch = self._batch(measure, uid, after, min(need - freed, max(1, lead)), by_age)
             if batch.last:
                 heapq.heappush(users, (negative + batch.gain, uid, batch.last))
             await self._purge(batch.postponed)
@@ -418,12 +457,20 @@ class TrashLimits:
         else:
             await self._leases.propose(ForgetLost(keys))
 
-    def _batch(self, measure: Measure, uid: int, after: bytes, need: float) -> _Batch:
-        """Choose among a user's next records."""
+    def _batch(
+        self, measure: Measure, uid: int, after: bytes, need: float, by_age: TrashByAge | None
+    ) -> _Batch:
+        """Choose among a user's next records.
+
+        A volume's newest records go whatever their age, so that a flood displaces only itself.
+        """
         tables, loads = self._tables, Load if measure.load is None else (measure.load,)
         victims, postponed, gained, last = dict[bytes, None](), list[bytes](), 0, b""
         has_trees = level_at_least(tables, TREES_LEVEL)
-        for place, at in islice(trash_usage.of_user(tables, loads, uid, after), AT_ONCE):
+        if measure.load is None and uid >= trash_usage.VOLUME_OWNERS:
+            by_age = None  # none of its names waits for a snapshot, and a flood adds more
+        of_user = by_age.of_user if by_age else partial(trash_usage.of_user, tables)
+        for place, at in islice(of_user(loads, uid, after), AT_ONCE):
             if gained >= need or len(victims) >= AT_ONCE:
                 break
             last = place
@@ -432,18 +479,18 @@ class TrashLimits:
                 continue
             if has_trees and not lost.volume and trees.kept_until(tables, at, lost) > lost.ends_ns:
                 postponed.append(at)
-            elif expiry.may_evict(tables, at, lost) and (gain := measure.gain(lost)):
+                continue
+            is_due = by_age is None or by_age.is_due(lost)
+            may_go = (is_due or bool(lost.volume)) and expiry.may_evict(tables, at, lost)
+            if may_go and (gain := measure.gain(lost)):
                 victims[at], gained = None, gained + gain
                 if measure.load == Load.CHUNKS:  # they go only with the file's last name
                     victims |= dict.fromkeys(trash.records_of(tables, lost.inode, AT_ONCE))
+            elif by_age and not (is_due and may_go):
+                by_age.defer(uid, place, lost)
             elif lost.volume and measure.reason is Eviction.TOO_MANY_NAMES:
                 gained += 1  # a directory goes after its names; no older record goes in its place
         return _Batch(victims, postponed, gained, last)
-
-
-def _if_lost_before(time_ns: int, gain: Callable[[Lost], int], lost: Lost) -> int:
-    """A volume's newest records go whatever their age, so that a flood displaces only itself."""
-    return gain(lost) if lost.lost_ns < time_ns or lost.volume else 0
 
 
 async def _evict_nothing(_record: snapshots.Record, _reason: Eviction) -> int:

@@ -105,12 +105,19 @@ def note_deletion(transaction: Transaction, server: int, handle: int) -> None:
 
 
 def freed_blocks(tables: Readable, chunk: Chunk, blocks: int) -> int:
-    """Estimate how many blocks are freed if an extent of the chunk goes, which has `blocks`."""
+    """Estimate how many blocks are freed if an extent of the chunk goes, which has `blocks`.
+
+    No row says how large a base is, so the most that it can hold counts: too high an estimate only
+    delays an eviction, while too low a one destroys history. An overlay begins by borrowing at
+    least half of each base, and what it has overwritten since are its own blocks.
+    """
     if chunk.references != 1:
         return 0
-    freed = 0 if chunk.borrowers else max(1, blocks - chunk.borrowed.bit_count())
+    own = max(1, blocks - chunk.borrowed.bit_count())
+    last_lent = []  # of each base that only this chunk keeps
     for handle, lent in chunk.bases:
         base = find_chunk(tables, handle)
         if base is not None and (base.references, base.borrowers) == (0, 1):
-            freed += lent.bit_count()
-    return freed
+            last_lent.append(lent.bit_count())
+    of_bases = min(2 * (sum(last_lent) + own), len(last_lent) * blocks)
+    return of_bases + (0 if chunk.borrowers else own)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 
@@ -10,18 +11,23 @@ import pytest
 
 from dfs.client import Client
 from dfs.config import Chunkserver, MasterLimits
+from dfs.layout import BLOCK_BYTES
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Rename, SetAttributes, Unlink
 from dfs.messages.snapshots import Schedule
-from master.history.trash_limits import FREE_LEAST, LOOK_S, SHORT_S
+from master.access.space import FREE_FLOOR
+from master.history.trash_limits import FREE_LEAST, FREED_LEAST, LOOK_S, SHORT_S, TrashLimits
 from master.state import _occasions, evictions, snapshots, trash
 from master.state.commands import ProtectSnapshot, SetSchedule
-from tests.master.history.expiring import next_hour
+from tests.master.history.expiring import eventually, next_hour
 from tests.simulation.cluster import SimCluster
+from tests.simulation.taps import Taps
 from tests.support.scenarios import content, read_file, simulate, write_file
 from tests.support.short_waits import advance_wall_time
+from tests.support.sim_credentials import limited_client, make_credential, make_volume
 from tests.support.sim_snapshots import SLOW
 from tests.support.small_clusters import SmallCluster
+from tests.volumes.rig import discard, outcome, put
 
 KIB, DAY_S = 1 << 10, 86_400
 KNOBS = replace(SLOW, clock_doubt_s=0.0)
@@ -148,8 +154,8 @@ async def lack(cluster: SimCluster, size_bytes: float) -> None:
     """Shrink the disks until that much is missing below the low watermark, for a minute."""
     clock = cluster.world.clock
     [disk] = map(cluster.world.disk, cluster.storing)
-    used_bytes = disk.capacity_bytes - disk.free_bytes()
-    disk.capacity_bytes = int((used_bytes - size_bytes) / (1 - FREE_LEAST - 1 / 50))  # for packs
+    fitting_bytes = used_bytes(cluster) - size_bytes
+    disk.capacity_bytes = int(fitting_bytes / (1 - FREE_LEAST - 1 / 50))  # for packs
     await clock.sleep(2 * LOOK_S)
     await advance_wall_time(clock, SHORT_S)
 
@@ -174,6 +180,84 @@ def test_the_oldest_go_at_once_and_what_is_being_deleted_counts_as_free(tmp_path
             assert not cluster.leadership().trash.lacks_space()
 
     simulate_small(tmp_path, scenario, knobs=replace(KNOBS, deletion_grace_s=10.0))
+
+
+def used_bytes(cluster: SimCluster) -> int:
+    [disk] = map(cluster.world.disk, cluster.storing)
+    return disk.capacity_bytes - disk.free_bytes()
+
+
+def leave_share_free(cluster: SimCluster, share: float) -> None:
+    [disk] = map(cluster.world.disk, cluster.storing)
+    disk.capacity_bytes = int(used_bytes(cluster) / (1 - share - 1 / 50))  # for packs
+
+
+def test_a_chain_of_overlays_loses_no_more_than_is_needed(tmp_path, expected_logs):
+    """Each hour rewrites most blocks of a file. So its overlay keeps the whole last one alive."""
+    expected_logs(EVICTED, required=True)
+    blocks, rewritten = 8, 7
+
+    async def scenario(cluster: SimCluster) -> None:
+        clock = cluster.world.clock
+        async with cluster.client() as client:
+            await write_file(client, b"live", content(0, 40 * FILE_BYTES), sync=True)
+            fallback = await next_hour(client)
+            inode = await write_file(client, b"file", content(1, blocks * BLOCK_BYTES), sync=True)
+            hourly = []
+            for hour in range(9):
+                hourly.append((await next_hour(client)).number)
+                file = await client.open_file(inode, ROOT, write=True)
+                first = hour % 2 * (blocks - rewritten)
+                for block in range(first, first + rewritten):
+                    await file.write(block * BLOCK_BYTES, content(hour, BLOCK_BYTES // 2))
+                await file.sync()
+                await file.close()
+            await clock.sleep(2 * cluster.knobs.deletion_grace_s + LOOK_S)
+            before = used_bytes(cluster)
+            leave_share_free(cluster, FREE_LEAST - 0.01)
+            await clock.sleep(2 * LOOK_S)
+            total, free = cluster.leadership().chunkservers.space()
+            needed = ((FREE_LEAST + FREED_LEAST) * total - free) / BLOCK_BYTES
+            await advance_wall_time(clock, SHORT_S)
+            await clock.sleep(2 * cluster.knobs.deletion_grace_s + 4 * LOOK_S)
+            freed = (before - used_bytes(cluster)) / BLOCK_BYTES
+            assert needed <= freed <= needed + blocks
+            assert kept(cluster) == [fallback.number, *hourly[2:]]
+
+    simulate_small(tmp_path, scenario, knobs=KNOBS)
+
+
+@pytest.mark.parametrize("is_on_masters", [False, True])
+def test_the_trash_is_read_once_however_many_snapshots_go(tmp_path, expected_logs, is_on_masters):
+    expected_logs(EVICTED, required=True)
+    hours, young, reads = 6, 30, []
+
+    def count(real, limits: TrashLimits, at: bytes):
+        reads.append(at)
+        return real(limits, at)
+
+    async def scenario(cluster: SimCluster) -> None:
+        async with cluster.client() as client:
+            fallback, *_, newest = await fill_with_history(cluster, client, hours=hours)
+            for number in range(young):
+                await write_file(client, b"young-%d" % number, content(number, 20 * KIB), sync=True)
+                await discard(client, client.root_inode, b"young-%d" % number)
+            if is_on_masters:
+                disk = cluster.world.disk(cluster.leader())
+                disk.capacity_bytes += (
+                    int(1.12 * MasterLimits().names_reserve_bytes) - disk.free_bytes()
+                )
+            else:
+                await lack(cluster, (hours - 2) * FILE_BYTES)
+            await eventually(cluster.world, lambda: len(kept(cluster)) <= 2, within_s=60)
+            assert kept(cluster) == [fallback, newest]
+            assert not {b"0", b"1", b"2", b"3"} & set(lost(cluster))
+            assert sum(name.startswith(b"young") for name in lost(cluster)) == young
+            assert young <= len(reads) <= young + 2 * hours
+
+    with Taps() as taps:
+        taps.around(TrashLimits, "_readable", count)
+        simulate_small(tmp_path, scenario, knobs=KNOBS)
 
 
 def test_a_protected_snapshot_and_its_removed_files_stay(tmp_path, expected_logs):
@@ -242,3 +326,63 @@ def test_a_snapshot_stays_if_it_is_protected_while_its_removal_waits_for_clients
             assert target in kept(cluster)
 
     simulate_small(tmp_path, scenario, knobs=KNOBS)
+
+
+# -- credentials
+
+
+@asynccontextmanager
+async def tenant_of(cluster: SimCluster, client: Client):
+    """Yield a client with the credential of a new volume, and that volume."""
+    volume = await make_volume(client, b"volume")
+    await make_credential(cluster, client, "tenant", volume)
+    async with limited_client(cluster, "tenant") as tenant:
+        yield tenant, volume
+
+
+def test_a_credential_is_refused_only_when_all_other_history_is_protected(tmp_path, expected_logs):
+    expected_logs(f"{EVICTED}|cannot add data", required=True)
+
+    async def scenario(cluster: SimCluster) -> None:
+        clock = cluster.world.clock
+        async with cluster.client() as client, tenant_of(cluster, client) as (tenant, volume):
+            fallback, target, *_ = await fill_with_history(cluster, client, hours=5)
+            await cluster.leadership().leases.propose(ProtectSnapshot(target, 0))
+            leave_share_free(cluster, 0.108)
+            await clock.sleep(3)
+            answers = []
+            while "EDQUOT" not in answers:
+                data = content(len(answers), FILE_BYTES // 2)
+                answers.append(await outcome(put(tenant, volume, b"%d" % len(answers), data)))
+                await clock.sleep(LOOK_S)
+            assert answers.count("ok") >= 7  # nearly the space of four removed files
+            assert (kept(cluster), lost(cluster)) == ([fallback, target], [b"0"])
+            for _ in range(int(SHORT_S / LOOK_S) + 2):  # beyond the next attempt to evict
+                assert await outcome(put(tenant, volume, b"more", data)) == "EDQUOT"
+                await clock.sleep(LOOK_S)
+            total, free = cluster.leadership().chunkservers.space()
+            assert free + 2 * len(data) > FREE_LEAST * total  # the guard lags by two looks at most
+
+    simulate_small(tmp_path, scenario, knobs=KNOBS)
+
+
+def test_a_credential_writes_while_space_is_on_its_way_down_to_a_floor(tmp_path, expected_logs):
+    expected_logs(f"{EVICTED}|cannot add data", required=True)
+
+    async def scenario(cluster: SimCluster) -> None:
+        clock = cluster.world.clock
+        async with cluster.client() as client, tenant_of(cluster, client) as (tenant, volume):
+            await fill_with_history(cluster, client, hours=5)
+            leave_share_free(cluster, 0.08)
+            await clock.sleep(LOOK_S + 3)
+            assert await outcome(put(tenant, volume, b"first")) == "ok"
+            left, limits = kept(cluster), cluster.leadership().trash.limits
+            assert limits.pending_bytes()
+            assert cluster.leadership().chunkservers.frees_space()  # as for a full disk
+            assert not limits._is_asked()
+            leave_share_free(cluster, FREE_FLOOR - 0.01)
+            await clock.sleep(LOOK_S)
+            assert await outcome(put(tenant, volume, b"second")) == "EDQUOT"
+            assert kept(cluster) == left
+
+    simulate_small(tmp_path, scenario, knobs=replace(KNOBS, deletion_grace_s=60.0))
