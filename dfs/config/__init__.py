@@ -225,7 +225,8 @@ class MasterLimits:
     dump_frame_bytes: int = 256 << 10  # uncompressed metadata in a frame of a dump
     # Size of one piece when a dump is fetched, and of one transaction when it is loaded.
     dump_piece_bytes: int = 1 << 20
-    # If the cluster's clock jumps forward, the trash ignores the jump for this long; 0: not at all.
+    # If the cluster's clock jumps forward, the trash and the gateways' cleaning jobs ignore the
+    # jump for this long; 0: not at all.
     clock_doubt_s: float = 86_400.0
     pack_jobs_at_once: int = 4  # jobs that pack, unpack or rewrite at a time in the cluster
     pack_job_timeout_s: float = 1800.0  # time for one job on packs

@@ -27,6 +27,7 @@ from dfs.gateway.accounts.accounts import Account, Accounts
 from dfs.gateway.accounts.invitations import Invitations
 from dfs.gateway.accounts.notices import Notice, Notices
 from dfs.gateway.accounts.outbox import Letter, MailServer
+from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.election import Turn
 from dfs.http import authorities
 from dfs.periodic import Periodic
@@ -97,16 +98,18 @@ class MailSender:
 
     def __init__(self, env: Env, client: Client, accounts: Accounts, notices: Notices) -> None:
         self._env, self._accounts, self._notices = env, accounts, notices
+        self._client = client
         self._letters, self._turn = notices.outbox.letters, Turn.of(env, client, "mail", TERM_S)
         self.job = Periodic(env, "mail", self.send_due, lambda: LOOK_S, starts_at_once=True)
 
     async def send_due(self) -> None:
+        time = SteadyTime(self._client)
         async for name, letter in self._letters.each():
             now_ns = self._env.clock.wall_ns()
             if letter.due_ns > now_ns or not await self._turn.take():
                 continue
             later = await self._attempt(letter, now_ns)
-            if later is not None and now_ns < letter.created_ns + TRIED_FOR_NS:
+            if later is not None and not await time.has_passed(letter.created_ns + TRIED_FOR_NS):
                 await self._letters.change(name, partial(_instead, later))
             else:
                 await self._letters.remove(name)

@@ -32,6 +32,7 @@ from dfs.gateway.accounts._link_terms import LinkTerms, Terms
 from dfs.gateway.accounts.accounts import Account
 from dfs.gateway.accounts.tokens import Tokens, digest_of
 from dfs.gateway.common._cache_limit import CacheLimits
+from dfs.gateway.common._steady_time import SteadyTime
 from dfs.runtime import Env
 from dfs.upgrade import levels
 
@@ -252,11 +253,20 @@ class Shares:
         return [share for share in found if share.maker != account.uid]
 
     async def tidy(self, uid: int) -> None:
-        """Remove those of the person's shares that have ended."""
+        """Remove those of the person's shares that have ended, unless only by a clock jump."""
+        time = SteadyTime(self._client)
         for id in await self._lists.read(f"from-{uid}") or ():
             share = await self._shares.read(id)
-            if share is not None and await self._has_ended(share):
+            if share is not None and await self._has_ended_for_good(share, time):
                 await self.remove(share)
+
+    async def _has_ended_for_good(self, share: Share, time: SteadyTime) -> bool:
+        tokens = await self.tokens.line(share.token)
+        if share.token and not tokens:
+            return True
+        expiries = [share.expires_ns, *(token.expires_ns for token in tokens.values())]
+        first_ns = min((one for one in expiries if one > 0), default=None)
+        return first_ns is not None and await time.has_passed(first_ns)
 
     async def remove_expired(self, before_ns: int) -> None:
         """Remove all shares that expired before that time, or whose token is gone."""

@@ -20,6 +20,7 @@ from dfs.audit.events import EventSender
 from dfs.client import Client, origin
 from dfs.errors import Code, Failure, ignoring
 from dfs.gateway.accounts.accounts import Account
+from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.election import Turn
 from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.people.claims import (
@@ -282,7 +283,7 @@ class Identities:
         if not identity.doubt:
             await self._documents.change(name, partial(replace, doubt=doubt))
         unchecked_ns = self._env.clock.wall_ns() - identity.checked_ns
-        if unchecked_ns > UNCHECKED_NS:
+        if await SteadyTime(self._client).has_passed(identity.checked_ns + UNCHECKED_NS):
             await self._suspend(name, identity)
         elif unchecked_ns > UNCHECKED_NS // 2 and not identity.is_logged_out:
             await self._people.registry.sessions.end_all(identity.uid)

@@ -3,9 +3,9 @@
 Requests only ignore such records, and remove some when their person makes a new one. Without this
 job the others would stay, and those of files that are gone would fill a person's limit of shares.
 
-Expired tokens and shares stay for `EXPIRED_NS`. So their owner sees why a script has stopped, and a
-clock that is some days ahead ends nothing for good. A gateway whose own clock is ahead of the
-cluster's time leaves the job to the others.
+Expired tokens and shares stay for `EXPIRED_NS`. So their owner sees why a script has stopped. Their
+age disregards clock jumps (`SteadyTime`). A gateway whose own clock is ahead of the cluster's time
+leaves the job to the others.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from dfs.client.shards.isolation import unless_away
 from dfs.files.identities import IdentityFinder
 from dfs.gateway.accounts.sessions import Sessions
 from dfs.gateway.accounts.shares import Share, Shares
+from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.election import Turn
 from dfs.namespace.saves import GAP_NS
 from dfs.periodic import Periodic
@@ -44,7 +45,7 @@ class ExpiredRecords:
             await self.remove()
 
     async def remove(self) -> None:
-        before_ns = self._client.env.clock.wall_ns() - EXPIRED_NS
+        before_ns = await SteadyTime(self._client).now_ns() - EXPIRED_NS
         await self._remove_sessions()
         await self._remove_tokens(before_ns)
         await self._shares.remove_expired(before_ns)

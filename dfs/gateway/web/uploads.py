@@ -28,6 +28,7 @@ from dfs.errors import ignoring
 from dfs.files.documents import Documents
 from dfs.files.leftovers import Leftovers
 from dfs.files.user_files import Files
+from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.conditions import SaveOptions
 from dfs.messages.common import ROOT, Credentials
@@ -259,9 +260,13 @@ class Uploads:
             await self.leftovers.remove(note, in_use)
 
     async def _older(self, shard: int, folder: str, age_s: float) -> list[str]:
-        until_ns = self._env.clock.wall_ns() - age_s * 1e9
+        time = SteadyTime(self._client)
         listed = await self._listed(await self._below(shard, folder), b"")
-        return [entry.name.decode() for entry in listed if entry.attributes.mtime_ns < until_ns]
+        return [
+            entry.name.decode()
+            for entry in listed
+            if await time.has_passed(entry.attributes.mtime_ns + age_s * 1e9)
+        ]
 
     async def _state_of(self, upload: Upload) -> int:
         return await self._below(self.of(upload.id).shard, OPEN, upload.id)

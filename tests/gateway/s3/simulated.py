@@ -22,7 +22,7 @@ from dfs.gateway.s3.store.record import Found
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Create, Rename, SetAttributes
 from tests.gateway.s3.requests import signed
-from tests.simulation.cluster import SimCluster
+from tests.simulation.cluster import Knobs, SimCluster
 from tests.support.small_clusters import simulate_small
 
 KEY, SECRET, BUCKET = "SIMULATEDSIMULATED", "secret", "bucket"
@@ -133,6 +133,7 @@ async def _two(cluster: SimCluster) -> AsyncIterator[tuple[Program, Program]]:
 def run(
     directory: Path,
     scenario: Callable[[Program, Program], Awaitable[Any]],
+    knobs: Knobs | None = None,
 ) -> None:
     """Run it with two programs and a new bucket."""
 
@@ -140,4 +141,5 @@ def run(
         async with _two(cluster) as (one, two):
             await scenario(one, two)
 
-    simulate_small(directory, main)  # gateways know of one leader only, and nothing of replicas
+    # Gateways know of one leader only, and nothing of replicas.
+    simulate_small(directory, main, knobs=knobs)

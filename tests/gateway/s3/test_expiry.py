@@ -16,10 +16,12 @@ from dfs.messages.common import ROOT, Credentials
 from dfs.messages.operations import SetAttributes
 from tests.conftest import ExpectedLogs
 from tests.gateway.s3.simulated import BUCKET, KEY, VERSIONED, Program, run
+from tests.simulation.cluster import Knobs
 from tests.support.short_waits import advance_wall_time
 
 LONG_AGO_NS = 10**18
 DAY_S = 2.0  # here
+DOUBT_S = 300.0
 RULES = b"""<LifecycleConfiguration><Rule><Status>Enabled</Status><Prefix></Prefix>
 <Expiration><Days>30</Days></Expiration>
 <NoncurrentVersionExpiration><NoncurrentDays>10</NoncurrentDays></NoncurrentVersionExpiration>
@@ -67,6 +69,28 @@ def test_a_delete_marker_that_hides_nothing_goes_when_an_object_would(tmp_path: 
         assert await left_over_time(one) == [2, 1, 1, 0]
 
     run(tmp_path, scenario)
+
+
+def test_a_jump_of_all_clocks_expires_nothing_while_the_masters_doubt_it(tmp_path: Path) -> None:
+    abort = b"<AbortIncompleteMultipartUpload><DaysAfterInitiation>7</DaysAfterInitiation>"
+    rules = RULES.replace(b"</Rule>", abort + b"</AbortIncompleteMultipartUpload></Rule>")
+    day_s = 86_400
+
+    async def scenario(one: Program, _: Program) -> None:
+        async def left() -> tuple[int, int]:
+            await one.expire(day_s)
+            return len(await one.names()), (await one.good("GET", "?uploads")).count(b"<Upload>")
+
+        await one.good("PUT", "/k", b"data")
+        await one.good("POST", "/large?uploads")
+        await one.good("PUT", "?lifecycle", rules)
+        before = await left()
+        await advance_wall_time(one.env.clock, 365 * day_s)
+        assert await left() == before
+        await advance_wall_time(one.env.clock, DOUBT_S)  # too short for another jump
+        assert await left() == (0, 0)
+
+    run(tmp_path, scenario, knobs=Knobs(clock_doubt_s=DOUBT_S))
 
 
 def test_what_comes_with_an_old_time_is_the_newest_old_version(tmp_path: Path) -> None:

@@ -7,10 +7,13 @@ from pathlib import Path
 from dfs.client import snapshots
 from dfs.files.documents import Documents
 from dfs.gateway.accounts.tokens import Token, digest_of
+from dfs.gateway.web.admin.charts import Samples
 from dfs.gateway.web.process import jobs_of
 from tests.gateway.web.site import ANN, BOB, Site, on_site
+from tests.simulation.cluster import Knobs
 from tests.support.short_waits import advance_wall_time
 from tests.support.sim_snapshots import take
+from tests.support.web_uploads import begin
 
 DAY_S, DAY_NS = 86_400, 86_400 * 10**9
 
@@ -55,6 +58,34 @@ def test_ended_sessions_go_at_once_and_expired_tokens_and_links_a_month_later(
         await sweep(site)  # a token may have been read before the one that made it
         assert await counts() == [0, 1, 1, 1]
         assert await parts.shares.given(ANN.uid) == [lasting]
+
+    on_site(tmp_path, work, knobs=Knobs(clock_doubt_s=0.0))
+
+
+def test_nothing_is_lost_if_all_clocks_jump_forward_and_come_back(tmp_path: Path) -> None:
+    async def work(site: Site) -> None:
+        parts, ann, clock = site.gateways[0].parts, await site.user(ANN), site.scene.clock
+        file = await site.put(ANN, "/ann/a")
+        await ann.good("POST", f"files/{file}/share", {"users": ["bob"]})
+        (share,) = await parts.shares.all()
+        expires_ns = parts.env.clock.wall_ns() + 10 * DAY_NS
+        await parts.shares.set(share.id, expires_ns=expires_ns)
+        secret = await parts.tokens.create(Token(BOB.uid, expires_ns=expires_ns))
+        await begin(ann, await site.folder(ANN, "/ann/new"), size=10)
+        await Samples(parts).take()
+        (day,) = await stored(site, "samples")
+
+        await sweep(site, after_s=365 * DAY_S)
+        await parts.shares.tidy(ANN.uid)  # as before each new share
+        await parts.uploads.expire()
+        await Samples(parts).take()
+        assert await parts.tokens.find(secret) is None
+
+        await advance_wall_time(clock, -365 * DAY_S)
+        assert await parts.tokens.find(secret) is not None
+        assert [one.id for one in await parts.shares.received(BOB)] == [share.id]
+        assert len(await stored(site, "web-uploads")) == 1
+        assert day in await stored(site, "samples")
 
     on_site(tmp_path, work)
 

@@ -28,6 +28,7 @@ import msgspec
 from dfs.client import Client, origin
 from dfs.gateway.accounts.tokens import Tokens
 from dfs.gateway.common import _rates
+from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.mirror import is_mirror
 from dfs.gateway.s3.auth import _key_policies, _session_tokens
 from dfs.gateway.s3.auth._policy import texts
@@ -233,7 +234,8 @@ class KeyRing:
         """End a temporary key. Nothing shows whether it has been issued."""
         self._require_access_rules("revoking a temporary key")
         now_ns, revoked = self._env.clock.wall_ns(), await self._revoked.all()
-        expired = [name for name, until_ns in revoked.items() if until_ns < now_ns]
+        time = SteadyTime(self._client)
+        expired = [name for name, until_ns in revoked.items() if await time.has_passed(until_ns)]
         for name in expired:
             await self._revoked.remove(name)
         if len(revoked) - len(expired) >= REVOKED_MAX:

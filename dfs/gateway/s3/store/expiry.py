@@ -11,6 +11,7 @@ from dfs.client.shards.isolation import is_away, one_request
 from dfs.client.shards.moves import MOVES
 from dfs.errors import Failure
 from dfs.files import leftovers
+from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.election import Holder, Turn
 from dfs.gateway.s3.api.call import Call, Parts
 from dfs.gateway.s3.api.payload import Payload
@@ -110,11 +111,12 @@ class Expiry:
     async def _apply(self, bucket: Bucket) -> None:
         rules = lifecycle.rules_of(bucket.settings)
         call = self._call(bucket)
-        await self._end_uploads(bucket, rules)
+        time = SteadyTime(self._parts.objects.client)
+        await self._end_uploads(bucket, rules, time)
         if not rules and not bucket.locks:
             return
         self._refreshed.clear()
-        now_s = self._env.clock.wall_ns() / 1e9
+        now_s = await time.now_ns() / 1e9
         async for found in Walk(call.files, lambda _: True).keys(bucket.directory, b""):
             # A retention may have ended, or a gateway may have died before it set the protection.
             if bucket.locks:
@@ -170,13 +172,13 @@ class Expiry:
             return False
         return since_s + rule.old_days * self._day_s <= now_s
 
-    async def _end_uploads(self, bucket: Bucket, rules: list[Rule]) -> None:
+    async def _end_uploads(self, bucket: Bucket, rules: list[Rule], time: SteadyTime) -> None:
         """Abort uploads that are due. Also remove what dead gateways have left."""
-        now_ns, known = self._env.clock.wall_ns(), set[bytes]()
+        known = set[bytes]()
         for upload in await self._parts.uploads.all(bucket):
-            age_days = (now_ns - upload.begun_ns) / 1e9 / self._day_s
             fitting = (r for r in rules if upload.key.startswith(r.prefix))
-            if any(r.upload_days is not None and age_days >= r.upload_days for r in fitting):
+            days = [r.upload_days for r in fitting if r.upload_days is not None]
+            if days and (await time.now_ns() - upload.begun_ns) / 1e9 / self._day_s >= min(days):
                 await self._parts.uploads.abort(bucket, upload)
             else:
                 known |= {upload.file.encode(), upload.joined.encode()}

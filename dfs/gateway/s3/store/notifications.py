@@ -25,6 +25,7 @@ import msgspec
 from dfs import backoff
 from dfs.client import Client
 from dfs.errors import Code, Failure
+from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.election import Holder, Turn
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Request
@@ -60,7 +61,7 @@ class Notices:
     """The stored events, and the webhooks."""
 
     def __init__(self, env: Env, client: Client) -> None:
-        self._env = env
+        self._env, self._client = env, client
         self.events = Documents(env, client, Event, "events")
         self.webhooks = Documents(env, client, Webhook, "webhooks")
 
@@ -143,12 +144,13 @@ class Delivery:
         )
 
     async def _deliver_all(self) -> None:
+        time = SteadyTime(self._notices._client)
         async for id_, _ in self._notices.events.each():
             if not await self._turn.take():
                 break
-            await self._deliver(id_)
+            await self._deliver(id_, time)
 
-    async def _deliver(self, id_: str) -> None:
+    async def _deliver(self, id_: str, time: SteadyTime) -> None:
         event = await self._notices.events.read(id_)
         age_s = 0.0 if event is None else (self._env.clock.wall_ns() - event.at_ns) / 1e9
         if event is None or (not event.is_certain and age_s < UNCERTAIN_S):
@@ -158,7 +160,7 @@ class Delivery:
             for webhook, rule in event.targets.items()
             if not await self._send(webhook, events.message(event, rule, id_))
         }
-        if left and age_s > KEPT_S:
+        if left and await time.has_passed(event.at_ns + KEPT_S * 1e9):
             text = "%s: %s of %s/%s could not be sent to %s for a week: given up"
             about = event.kind, event.bucket, event.key, ", ".join(left)
             log.error(text, self._env.name, *about)

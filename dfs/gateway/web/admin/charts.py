@@ -15,6 +15,7 @@ from dfs.admin.overview import Overview, look
 from dfs.client import classes
 from dfs.client.shards.isolation import in_each_shard
 from dfs.files.documents import Documents
+from dfs.gateway.common._steady_time import SteadyTime
 from dfs.gateway.common.election import Turn
 from dfs.gateway.web.admin.frame import Root, size_text
 from dfs.gateway.web.parts import Parts
@@ -80,8 +81,9 @@ class Samples:
                 0, sum(view.status.copies * one.plain_bytes - one.stored_bytes for one in uses)
             )
         await days.put(str(day), lambda old: (*(old or ()), sample_of(view, now_s, saved)))
+        time = SteadyTime(client)
         for name in await days.names():
-            if not day - DAYS <= int(name) <= day:
+            if int(name) > day or await time.has_passed((int(name) + DAYS + 1) * DAY_S * 10**9):
                 await days.remove(name)
 
 
