@@ -193,8 +193,7 @@ class Leadership:
             retention=self.usage.retention,
             want_names=self._names.want,
         )
-        self.access.space.thins_snapshots = self.snapshots.thins
-        self.access.space.frees_space = self.trash.limits.frees_space_for_volumes
+        self._connect_space_guard()
         self.locks.limited_locks = self.access.returned_locks
         self.checking = CheckService(shared, self.chunkservers, self.leases, self.answer)
         self.checking.rewrite = self.packs.upkeep.rewrite
@@ -217,6 +216,10 @@ class Leadership:
             *self.packs.polls,
         )
         check_connected(self)
+
+    def _connect_space_guard(self) -> None:
+        self.access.space.thins_snapshots = self.snapshots.thins
+        self.access.space.frees_space = self.trash.limits.frees_space_for_volumes
 
     def _note_snapshot(self) -> None:
         self.packs.wake()
