@@ -240,6 +240,8 @@ class _Planning:
         frozen = node.frozen = await self._frozen(story, min(since.values()))
         if frozen is None or stat.S_ISDIR(frozen.mode) != node.is_folder:
             node.frozen, node.problem = None, Reason.NOT_KEPT
+            if Aspect.CONTENTS in since:
+                self._keep_behind_its_gates(story)
             return
         await self._compare(node)
         if node.contents and node.known.mtime_ns > min(since.values()):

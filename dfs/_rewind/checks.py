@@ -29,6 +29,8 @@ def restrict(
         if not node.changes:
             continue
         if reason := _obstacle(node, caller):
+            if node.place is not None and node.loses_contents and not node.is_folder:
+                _keep_behind_its_gates(node)
             node.leave(reason)
         elif node.permissions and node.known.inode in managed:
             node.permissions = False
@@ -58,7 +60,12 @@ def spare_new_files(nodes: Sequence[Node], is_suspect: Callable[[int, int], bool
         is_new = node.known.inode not in old_files
         if is_new and not is_in_the_way and not is_suspect(node.known.uid, node.known.btime_ns):
             node.leave()
-            node.kept_behind = gates_of(list(node.with_folders(target=False)))
+            _keep_behind_its_gates(node)
+
+
+def _keep_behind_its_gates(node: Node) -> None:
+    """Later contents that stay may have been written while a folder above was closed."""
+    node.kept_behind = gates_of(list(node.with_folders(target=False)))
 
 
 def keep_to_steps_of(earlier: Iterable[Node], nodes: Sequence[Node]) -> None:

@@ -8,6 +8,7 @@ from random import Random
 
 import pytest
 
+from dfs._rewind import checks
 from dfs._rewind.applying import Applying
 from dfs._rewind.exposure import Exposure
 from dfs._rewind.nodes import Reason
@@ -241,6 +242,18 @@ async def test_a_file_goes_back_to_another_team_without_its_later_contents(rig: 
     assert (skips(done), seen, await root.state()) == ({}, {b"theirs"}, good)
 
 
+@case((checks.restrict, "_keep_behind_its_gates(node)", "pass"))
+async def test_a_folder_stays_closed_while_it_has_later_contents_that_stay(rig: Rig):
+    ann, bob = Desk(rig.client, ANN), Desk(rig.client, BOB)
+    await ann.mkdir("d")
+    await bob.write("d/file", b"public", 0o644)
+    await take(rig.client, b"good")
+    await ann.change("d", mode=0o770)
+    await bob.write("d/file", b"private")
+    done, seen = await watched_rewind(rig, ann, "good")
+    assert (seen, skips(done)) == (set(), {"d": Reason.STAYS_CLOSED, "d/file": Reason.FORBIDDEN})
+
+
 async def stir(root, random, count, users=(ANN, ANN, BOB)):
     """Change contents, names and permissions. All contents differ."""
     for _ in range(count):
@@ -328,6 +341,7 @@ async def random_rewind(rig, seed, remove_only=None):
     4672,
     4788,
     4804,
+    5031,
     502534592,
     weight=3,
 )
