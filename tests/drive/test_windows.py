@@ -57,11 +57,15 @@ os.rename("Drive/large", "Drive/renamed")
 
 
 def install_python(directory: Path) -> Path:
-    create = "micromamba create -qy -c conda-forge --platform win-64 python=3.15 -p"
+    """conda-forge builds a new Python for Windows late. Until then the one before stands in."""
+    create = "micromamba create -qy -c conda-forge --platform win-64 python>=3.14,<3.16 -p"
     subprocess.run([*create.split(), directory], check=True)
+    version = "3.15" if (directory / "python315.dll").exists() else "3.14"
     project = tomllib.loads((ROOT / "packaging/client/pyproject.toml").read_text())["project"]
-    install = "-m pip install -q --platform win_amd64 --python-version 3.15 --only-binary :all:"
-    install += " --no-compile"  # the bytecode would be for this Python's version
+    install = f"-m pip install -q --platform win_amd64 --python-version {version}"
+    install += (
+        " --only-binary :all: --no-compile"  # the bytecode would be for this Python's version
+    )
     places = "--constraint", PINS, "--target", directory / "Lib/site-packages"
     libraries = *project["dependencies"], "cffi", "colorama"  # pip reads markers as for Linux
     subprocess.run([sys.executable, *install.split(), *places, *libraries], check=True)
