@@ -16,12 +16,13 @@ import trio
 
 from dfs.runtime import Env
 
-M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3  # of mallopt(3)
+M_TRIM_THRESHOLD, M_MMAP_THRESHOLD, M_ARENA_MAX = -1, -3, -8  # of mallopt(3)
 TRIM_EVERY_S = 60.0
 # Smaller buffers come from the heap.
 SEARCH_BYTES = 512 << 10
 CHUNKSERVER_BYTES = 2 << 20  # so packets and reads of 1 MiB cost no page faults
 KEPT_BUFFERS = 4  # of that size may be free at the end of an arena
+SEARCH_ARENAS = 2
 
 
 def map_from(size_bytes: int) -> None:
@@ -30,6 +31,13 @@ def map_from(size_bytes: int) -> None:
     if hasattr(libc, "mallopt"):
         libc.mallopt(M_MMAP_THRESHOLD, size_bytes)
         libc.mallopt(M_TRIM_THRESHOLD, KEPT_BUFFERS * size_bytes)
+
+
+def limit_arenas(count: int) -> None:
+    """Let threads share arenas. tantivy keeps starting threads, and would fill all of them."""
+    libc = ctypes.CDLL(None)
+    if hasattr(libc, "mallopt"):
+        libc.mallopt(M_ARENA_MAX, count)
 
 
 async def returning_memory(

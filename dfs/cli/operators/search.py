@@ -248,6 +248,7 @@ def run_command(
     log_as("search", reloading.config)
     os.nice(NICENESS)
     serve = partial(process.run, env, reloading.config, wanted, task_status=Ready())
+    _allocator.limit_arenas(_allocator.SEARCH_ARENAS)
     main = partial(_allocator.returning_memory, env, _allocator.SEARCH_BYTES, serve)
     sys.exit(run_process(main, reload=partial(reloading.again, env)))
 

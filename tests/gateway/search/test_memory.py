@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 PROGRAM = """
-import re, sys
+import ctypes, re, sys
 from dfs.daemon import _allocator
 from dfs.gateway.search.embedded import Embedded
 from dfs.gateway.search.engine import Document
@@ -15,6 +15,7 @@ from dfs.gateway.search.engine import Document
 def heap_mib():
     return int(re.search(r"RssAnon:\\s*(\\d+)", open("/proc/self/status").read())[1]) >> 10
 
+_allocator.limit_arenas(_allocator.SEARCH_ARENAS)
 _allocator.map_from(_allocator.SEARCH_BYTES)
 engine = Embedded(sys.argv[1])
 engine.open()
@@ -24,9 +25,12 @@ for round in range(20):
         engine.change([], [], [Document(inode, "{}", text=f"round {round}")])
     list(engine.purge())
 print(heap_mib() - before)
+ctypes.CDLL(None).malloc_stats()
 """
 
 
 def test_rewriting_a_tiny_index_leaves_the_heap_small(tmp_path: Path) -> None:
-    grown_mib = subprocess.check_output([sys.executable, "-c", PROGRAM, tmp_path])
-    assert int(grown_mib) < 20
+    command = [sys.executable, "-c", PROGRAM, tmp_path]
+    done = subprocess.run(command, capture_output=True, check=True)
+    assert int(done.stdout) < 20
+    assert done.stderr.count(b"Arena ") == 2
