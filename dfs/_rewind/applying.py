@@ -151,6 +151,8 @@ class Applying:
         """Shut out whom the old permissions kept out. Nobody gets in before the end."""
         if node.frozen is None or not node.permissions or node in self._narrowed:
             return
+        if node.trashed is not None and node.place is not None:
+            return  # a version replaces it, and is restored only if it is open to no more people
         now = await self._client.attributes(self._inodes[node])
         then, present = behind((), node.frozen), behind((), now)
         is_wider = self._readers.are_more(present, than=then)

@@ -145,8 +145,9 @@ def _may_restore(node: Node, caller: Credentials) -> bool:
 
 def _may_restore_permissions(node: Node, caller: Credentials) -> bool:
     assert node.frozen is not None
-    keeps_group = node.frozen.gid == node.known.gid or in_group(caller, node.frozen.gid)
-    return may_chmod(node.known, caller) and (keeps_group or caller.uid == 0)
+    file = node.known if node.trashed is None else node.trashed.attributes  # it has its own owner
+    keeps_group = node.frozen.gid == file.gid or in_group(caller, node.frozen.gid)
+    return may_chmod(file, caller) and (keeps_group or caller.uid == 0)
 
 
 def _leave_databases(nodes: Sequence[Node]) -> None:

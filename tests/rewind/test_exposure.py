@@ -342,6 +342,7 @@ async def random_rewind(rig, seed, remove_only=None):
     4788,
     4804,
     5031,
+    6086,
     502534592,
     weight=3,
 )
