@@ -159,7 +159,7 @@ class Repair:
         self.cancel_piece_moves(server)
 
     def has_space_elsewhere(self, handle: int, servers: tuple[int, ...]) -> bool:
-        """Whether a server without a replica of the chunk could replace these.
+        """Whether a server without a replica of the chunk could replace these, or one has done so.
 
         Servers that the chunk has just left do not count: they may have been full as well.
         """
@@ -167,6 +167,9 @@ class Repair:
         if found is None:
             return True  # it is gone, as its writer will find out
         needs = self._needs(*found)
+        others = [s for s in needs.servers if s not in servers and s in fleet and fleet[s].takes]
+        if others and not needs.redundancy.is_endangered(len(others)):
+            return True  # the writer has not seen the new set yet
         recent = self._just_left(self._dropped(handle, fleet))
         needs = replace(needs, leaving=servers, avoid=(*needs.avoid, *recent))
         return choose_target(needs, (), fleet, UNBOUNDED) is not None

@@ -647,7 +647,7 @@ def test_a_new_leader_waits_for_its_servers_before_it_says_no_space(
         await cluster.until(lambda: (leader := cluster.leader()) and leader.leadership)
         servers = cluster.leadership().chunkservers
         await cluster.until(lambda: len(servers.alive()) == 3 + (spare == "reporting"))
-        message = MoveAway(chunk.handle, (servers_of(chunk)[0],))
+        message = MoveAway(chunk.handle, tuple(servers_of(chunk)[:2]))
         if spare == "dead":
             with pytest.raises(Failure, match="no other chunkserver has space"):
                 await writer.client.shared.leader.call(message, Done)
@@ -658,6 +658,17 @@ def test_a_new_leader_waits_for_its_servers_before_it_says_no_space(
             await writer.client.shared.leader.call(message, Done)
 
     simulate(tmp_path, scenario, "aaaa")
+
+
+def test_a_writer_with_an_older_set_gets_no_enospc_once_a_replacement_has_joined(tmp_path):
+    async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
+        (chunk,), leader = await writer.make(), writer.client.shared.leader
+        full, *others = servers_of(chunk)
+        assert await leader.call(MoveAway(chunk.handle, (full,)), Done) == Done()
+        with pytest.raises(Failure, match="no other chunkserver has space"):
+            await leader.call(MoveAway(chunk.handle, tuple(others)), Done)
+
+    simulate(tmp_path, scenario, "aaa")
 
 
 def test_a_chunk_is_unreadable_once_the_same_block_is_damaged_in_every_copy(tmp_path):
