@@ -104,10 +104,19 @@ class _Pairing:
         return [entry for entry in self._old if entry not in self._partners]
 
     def _separated(self) -> list[Entry]:
-        """Return the names whose file had hard links out of sight. A rewind makes them copies."""
+        """Return the names that a rewind makes copies, while their file may keep other names."""
         seen = Counter(entry.inode for entry in self._old)
         files = (entry for entry in self._unpaired() if not entry.is_folder)
-        return [entry for entry in files if entry.attributes.nlink > seen[entry.inode]]
+        return [
+            entry
+            for entry in files
+            if entry.attributes.nlink > seen[entry.inode] or self._is_written_elsewhere(entry)
+        ]
+
+    def _is_written_elsewhere(self, entry: Entry) -> bool:
+        """Whether a file that had one name has another one, and other contents."""
+        then, names = entry.attributes, self._free.get(entry.inode, ())
+        return then.nlink == 1 and any(one.attributes.mtime_ns != then.mtime_ns for one in names)
 
     def _at_place_of(self, entry: Entry) -> Entry | None:
         parent = entry.parent and self._partners.get(entry.parent)

@@ -343,6 +343,7 @@ async def random_rewind(rig, seed, remove_only=None):
     4804,
     5031,
     6086,
+    7178,
     502534592,
     weight=3,
 )
