@@ -36,6 +36,9 @@ NOISE = {DISKS: 0.1, DESCRIPTORS: 2, THREADS: 2, LOGS: 1}
 # These count things that come by chance, like the index's segments. Such a count varies by its
 # square root. Twice that is noise, which exceeds a tenth for counts below 400.
 COUNTS = FILES, ROWS, RECORDS
+# The index is up to three times as large until its next purge, which comes in real time. So a mean
+# follows the machine's load. A leak would raise the lowest value as well, and that one is judged.
+SAWTEETH = (f"{DISKS}: search index",)
 GROWTH_MAX = 0.1
 MEAN_DAYS = 28  # covers what happens weekly, and the scrub
 SETTLED_DAYS = 90
@@ -192,7 +195,8 @@ def verdicts(series: list[Sample]) -> list[Verdict]:
 
     def mean(name: str, day: float) -> float:
         window = (one for one in working if day - MEAN_DAYS < one[DAY] <= day)
-        return statistics.fmean(one.get(name, 0) for one in window)
+        values = [one.get(name, 0) for one in window]
+        return min(values) if name in SAWTEETH else statistics.fmean(values)
 
     def verdict(name: str) -> Verdict:
         means = [mean(name, day) for day in days]
