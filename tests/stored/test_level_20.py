@@ -18,7 +18,7 @@ from tests.whole.earlier import source_of
 
 pytestmark = [
     pytest.mark.mount,
-    pytest.mark.long(covered_by=("audit/test_quotas.py", "state/test_trash.py")),
+    pytest.mark.long(covered_by=("audit/test_quotas.py", "master/state/test_trash.py")),
     pytest.mark.timeout(600),
 ]
 AT_LEVEL_19 = "931cfc02"

@@ -124,7 +124,7 @@ def test_truncated_overwritten_and_punched_data_is_erased(tmp_path, is_asked: bo
 
 @pytest.mark.seeds(0)
 def test_after_any_history_all_files_leave_their_old_key(tmp_path, expected_logs, seed) -> None:
-    expected_logs("dfs.client")
+    expected_logs("dfs.client|copy not made: pack \\w+ does not exist any more")  # it was freed
     chance = random.Random(seed)
 
     async def scenario(p: Packs) -> None:
