@@ -1,6 +1,7 @@
 """One rewind: it is planned and checked, and after a snapshot planned again and applied.
 
-A last plan then finds what still differs.
+If the trash loses a file meanwhile, the failed steps are planned and applied once more. A last plan
+then finds what still differs.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Once glibc has freed a large buffer, it takes later ones of that size from the arena of the thread,
 and keeps them there. There are up to eight arenas for each processor. So tantivy's commits, or the
 jobs on packs, would leave hundreds of MiB behind. Fixed thresholds turn that off, and the free
-pages between smaller allocations are returned now and then.
+pages between smaller allocations are returned now and then. Search also limits its arenas.
 """
 
 from __future__ import annotations
