@@ -225,6 +225,8 @@ class AlertService:
         file = evidence.judged_file(self._tables, inode, suspect.name)
         if file is None or self._is_rewound(actor, file, suspect):
             return False
+        if self.suspects.is_changed_by_another(actor, inode):
+            return False
         fate = evidence.fate_of(self._tables, file, suspect)
         if (verdict := fate.by_names()) is not None:
             if not verdict:

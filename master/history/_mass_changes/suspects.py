@@ -127,6 +127,7 @@ class Suspects:
         self.actors = LruCache[tuple[int, int], Actor](most_entries=ACTORS_MAX)
         self.ignored = LruCache[int, int](most_entries=REMEMBERED_MAX)  # inode -> since when
         self.renamed = LruCache[int, tuple[bytes, Name]](most_entries=REMEMBERED_MAX)
+        self._changed_by = LruCache[int, tuple[int, int]](most_entries=REMEMBERED_MAX)  # an actor
         self._sources = LruCache[int, Source](most_entries=REMEMBERED_MAX)
         self._fresh = LruCache[int, tuple[int, int]](most_entries=REMEMBERED_MAX)  # session, time
         # The names that documents have left: when, and the document's name if that was another.
@@ -143,6 +144,10 @@ class Suspects:
     def note_snapshot(self) -> None:
         """It has the files that were new, so their next writes change something."""
         self._fresh.clear()
+
+    def is_changed_by_another(self, actor: Actor, inode: int) -> bool:
+        """Files are judged as they are now, so the last one to change a file answers for it."""
+        return self._changed_by.get(inode) not in (None, (actor.volume, actor.uid))
 
     def observe(
         self, transaction: Transaction, perform: Callable[[Numbered], Answer], numbered: Numbered
@@ -200,8 +205,7 @@ class Suspects:
         if creator == transaction.sender and now_ns - created_ns < FRESH_NS:
             return
         if write.caller and now_ns - (self.ignored.get(write.inode) or 0) > WINDOW_NS:
-            suspect = self._suspect(transaction, now_ns)
-            self._actor(transaction, write.caller).add(write.inode, suspect)
+            self._blame(transaction, write.caller, write.inode, self._suspect(transaction, now_ns))
 
     # -- names
 
@@ -250,7 +254,14 @@ class Suspects:
     ) -> None:
         if inode := inode_at(self._tables, *name):
             suspect = self._suspect(transaction, at_ns, name, original)
-            self._actor(transaction, caller).add(inode, suspect)
+            self._blame(transaction, caller, inode, suspect)
+
+    def _blame(
+        self, transaction: Transaction, caller: Credentials, inode: int, suspect: Suspect
+    ) -> None:
+        actor = self._actor(transaction, caller)
+        actor.add(inode, suspect)
+        self._changed_by.put(inode, (actor.volume, actor.uid))
 
     def _suspect(
         self, transaction: Transaction, at_ns: int, name: Name | None = None, original: bytes = b""

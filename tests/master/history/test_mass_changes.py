@@ -36,7 +36,7 @@ from tests.support.sim_credentials import limited_client, make_credential
 from tests.support.sim_snapshots import SLOW, take
 from tests.volumes.rig import Rig, case, mkdir, outcome, play, put
 
-FILES, ANN = 6, Credentials(1001, 1001)
+FILES, ANN, BOB = 6, Credentials(1001, 1001), Credentials(1002, 1002)
 TEXT, NOISE = b"an offer\n" * 3000, content(3, 27_000)
 RAISED = "mass change of"
 
@@ -233,6 +233,27 @@ async def test_damage_counts_across_sessions_and_no_lease_is_recalled(rig: Rig):
         assert sum(recalls.buckets) == before
     [alert] = await examined(rig, rig.client)
     assert (alert.client, alert.files, alert.owners) == ("script", FILES, (0,))
+
+
+@pytest.mark.parametrize("damage", [rename, overwrite])
+def test_who_has_edited_the_files_just_before_is_not_blamed(
+    tmp_path, expected_logs, monkeypatch, damage
+):
+    expected_logs(RAISED, required=True)
+    monkeypatch.setattr(service, "SETTLED_S", 5.0)
+
+    async def scenario(rig: Rig):
+        files = await documents(rig.client, rig.ours)
+        await take(rig.client, b"first")
+        for folder, name, size in files:
+            await put(rig.client, folder, name, TEXT[1:size], caller=BOB)
+        edited = await take(rig.client, b"edited")
+        for file in files:
+            await damage(rig.client, *file)
+        [alert] = await examined(rig, rig.client)
+        assert (alert.uid, alert.protected) == (ANN.uid, edited.number)
+
+    play(tmp_path, scenario, knobs=SLOW)
 
 
 @case(logs=RAISED, knobs=SLOW)
