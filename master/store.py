@@ -64,9 +64,9 @@ class Store:
         self._copying = trio.Lock()  # the file must not be replaced while it is copied
         self.on_damage: Callable[[Failure], None] = lambda _: None  # when the file cannot be read
         self.on_flushed: Callable[[WriteBatch], None] | None = None  # while it is rewritten
+        self.on_durable: Callable[[Overlay], None] | None = None  # while changes are recorded
         self.on_threaded_flush: Callable[[], None] = lambda: None  # when one begins
         self.replacements = 0  # how often another file has become the store
-        self.written_bytes = 0  # about how much was flushed or replaced since the start
         self.flushes = 0
         self.flush_timings = Timings()
 
@@ -169,6 +169,10 @@ class Store:
         """Whether a flush is needed before more entries are applied."""
         return self._active_bytes >= self._limits.overlay_bytes
 
+    def unflushed(self) -> tuple[Overlay, Overlay]:
+        """Return the writes that are not durable yet, the older ones first. Do not change them."""
+        return self._sealed, self._active
+
     async def flush(self, env: Env, only: str | None = None) -> None:
         """Make all writes so far durable, or `only` those of one table, in one transaction.
 
@@ -208,6 +212,8 @@ class Store:
         self._empty_tables.discard(JOURNAL)
         if self.on_flushed is not None:
             self.on_flushed(WriteBatch(dict(self._sealed)))
+        if self.on_durable is not None:
+            self.on_durable(self._sealed)
         self._sealed = {}
         self.flushes += 1
 
@@ -224,7 +230,6 @@ class Store:
 
     def _seal(self, only: str | None = None) -> WriteBatch:
         assert not self._sealed, "one flush at a time"
-        unsealed_bytes = self._active_bytes
         if only is None or len(self._active) == 1:
             self._sealed, self._active, self._active_bytes = self._active, {}, 0
         else:
@@ -232,7 +237,6 @@ class Store:
             self._sealed = {only: changes}
             sizes = (len(key) + len(value or b"") for key, value in changes.items())
             self._active_bytes -= sum(sizes) + len(changes) * _ENTRY_OVERHEAD_BYTES
-        self.written_bytes += unsealed_bytes - self._active_bytes
         return WriteBatch(dict(self._sealed))
 
     def write_now(self, batch: WriteBatch) -> None:
@@ -264,7 +268,6 @@ class Store:
             self._active, self._active_bytes = {}, 0
             self.replacements += 1
             await env.run_blocking(partial(self._key_value.replace_with, path), "raft")
-            self.written_bytes += self.used_bytes()
             self._forget_reads()
 
     # -- rewriting (`master.store_rewriting`)

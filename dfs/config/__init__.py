@@ -248,8 +248,8 @@ class MasterLimits:
     repair_disk_bytes_per_s: int = 80 << 20
     # Percentage of disks that fail in a year, for the estimate of durability in `dfs status`.
     disk_failure_percent: float = 2.0
-    # For how long a large dump is put off at most, if little has changed; 0: not at all.
-    dump_delay_max_s: float = 43_200.0
+    # For how long only changes are written after a large dump; 0: every dump is whole.
+    dump_delay_max_s: float = 604_800.0
 
 
 @dataclass(frozen=True)

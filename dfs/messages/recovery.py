@@ -30,6 +30,10 @@ class DumpFile(Message, tag=191):
     total_bytes: int = 0
     ready: bool = False
     problem: str = ""  # why it cannot be used
+    # Only in the answers of a search: the last file of changes after it, and the size of all.
+    last_changes: str = ""
+    changes_time_ns: int = 0
+    changes_bytes: int = 0
 
 
 class FetchDump(Message, tag=192):

@@ -69,6 +69,7 @@ LEVELS = (
     Level("0.19.0", 4),
     Level("0.20.0", 4),
     Level("0.20.0", 4),
+    Level("0.20.0", 4),
 )
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
 RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
@@ -110,6 +111,7 @@ KEPT_TRUNCATIONS = 19  # the level of `SetAttributes.keep`
 ALERT_SCOPES = 19  # the level from which an alert has its folders, and the owners of its files
 READ_ONLY_TRASH = 20  # the level from which the state machine refuses changes of the trash's files
 ONE_QUOTA_RECORD = 20  # the level from which a new quota leaves one audit record
+DUMP_CHANGES = 21  # the level from which files of changes continue a large dump
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -5,14 +5,27 @@ from __future__ import annotations
 from contextlib import closing, suppress
 
 from dfs.runtime.disk import Disk
+from master.backup import _file_names
 
-DIRECTORY, SUFFIX = "snapshots", ".dump"
+DIRECTORY = "snapshots"
+
+
+def files_in(disk: Disk, directory: str) -> list[str]:
+    return disk.list_directory(directory) if disk.exists(directory) else []
 
 
 def names_in(disk: Disk, directory: str) -> list[str]:
     """Return the names of the finished dumps."""
-    found = disk.list_directory(directory) if disk.exists(directory) else []
-    return [name for name in found if name.endswith(SUFFIX)]
+    return [name for name in files_in(disk, directory) if name.endswith(_file_names.DUMP_SUFFIX)]
+
+
+def sizes_in(disk: Disk, directory: str) -> dict[str, int]:
+    """Return what deleting each dump would free, with its files of changes."""
+    sizes = {name: size_of(disk, f"{directory}/{name}") for name in names_in(disk, directory)}
+    for name in files_in(disk, directory):
+        if (dump := _file_names.dump_of(name)) in sizes:
+            sizes[dump] += size_of(disk, f"{directory}/{name}")
+    return sizes
 
 
 def size_of(disk: Disk, path: str) -> int:
@@ -31,7 +44,7 @@ def lacking_bytes(disk: Disk, data_dir: str, *, state_bytes: int, reserve_bytes:
     directory = f"{data_dir}/{DIRECTORY}"
     lacking = 2 * state_bytes + reserve_bytes - disk.space(data_dir).free_bytes
     if lacking > 0:
-        sizes = [size_of(disk, f"{directory}/{name}") for name in names_in(disk, directory)]
+        sizes = sizes_in(disk, directory).values()
         largest = max(sizes, default=0)
         lacking -= sum(sizes) - largest + min(largest, state_bytes)
     return max(0, lacking)

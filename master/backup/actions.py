@@ -22,7 +22,9 @@ from dfs.errors import Code, Failure, printable
 from dfs.messages.recovery import DumpFile, FetchDump, FindDump, GetRecovery, RecoveryStatus
 from dfs.rpc import Connection
 from dfs.runtime import Env
+from master.backup import _space
 from master.backup import format as dump
+from master.backup._changes import Restored
 from master.backup.dumps import header_of, reading
 from master.backup.format import End, Header, Reader
 from master.backup.opening import check_cluster, check_state, verified_state
@@ -145,10 +147,17 @@ async def _copy(connection: Connection, name: str, out: Output) -> None:
 
 
 async def check(env: Env, path: str) -> dict[str, Any]:
-    """Verify a dump and return its facts. Raises Failure or OSError."""
-    with reading(env.disk, path) as (reader, total_bytes):
-        end = dump.verify(reader)
-        return _facts(reader.header, end, total_bytes)
+    """Verify a dump and return its facts. Raises Failure or OSError.
+
+    For a file of changes they are those of its dump, and "changes" tells the state that it reaches.
+    """
+    restored = Restored(env.disk, path)
+    restored.verify()
+    facts = _facts(restored.dump_header, restored.ends[0], _space.size_of(env.disk, restored.dump))
+    if restored.changes:
+        reached = {"applied": restored.header.applied, "time_ns": restored.header.time_ns}
+        facts["changes"] = {"files": len(restored.changes), **reached}
+    return facts
 
 
 async def check_offline(env: Env, config: Master) -> dict[str, Any]:
@@ -216,7 +225,7 @@ def described(path: str, facts: dict[str, Any]) -> list[str]:
     records = ", ".join(f"{count} {table}" for table, count in facts["records"].items() if count)
     masters = ", ".join(f"{m['id']} at {m['address']}" for m in facts["members"])
     whose = facts["cluster"] + (f", shard {facts['shard']}" if facts.get("shard") else "")
-    return [
+    lines = [
         f"{path} is sound.",
         f"cluster  {whose}, dumped by master {facts['master']} (dfs {facts['program']})",
         f"state    at {facts['applied']} of {output.timestamp(facts['time_ns'])}",
@@ -226,6 +235,12 @@ def described(path: str, facts: dict[str, Any]) -> list[str]:
         f" {output.human_bytes(facts['bytes'])} of keys and values",
         f"digest   {facts['digest']}",
     ]
+    if changes := facts.get("changes"):
+        reached = f"{changes['applied']} of {output.timestamp(changes['time_ns'])}"
+        lines.append(
+            f"changes  {changes['files']} files lead from this dump to the state at {reached}"
+        )
+    return lines
 
 
 # -- snapshots
@@ -265,9 +280,13 @@ def listed(masters: list[dict[str, Any]]) -> list[str]:
     for master in masters:
         for about in master["dumps"]:
             rows.append([str(master["master"]), about["name"], *_columns(about)])
+            if name := about.get("last_changes"):
+                made = output.timestamp(about["changes_time_ns"])
+                size = output.human_bytes(about["changes_bytes"])
+                rows.append([str(master["master"]), printable(name), made, "-", size, ""])
     lines = output.table(rows, right=frozenset({3, 4}))
     for master in masters:
-        sizes = [about["total_bytes"] for about in master["dumps"]]
+        sizes = [one["total_bytes"] + one.get("changes_bytes", 0) for one in master["dumps"]]
         reply = master["problem"] or f"{len(sizes)} dumps, {output.human_bytes(sum(sizes))}"
         lines.append(f"{master['address']}: {reply}")
     return lines

@@ -22,7 +22,7 @@ from dfs.config import load as load_config
 from dfs.messages.recovery import RecoveryStatus
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
-from master.backup import actions, refounding
+from master.backup import _changes, actions, refounding
 
 R = TypeVar("R")
 STDOUT = "-"
@@ -74,7 +74,10 @@ def dump(
 @click.option("--offline", metavar="MASTER.TOML", help="The state of this stopped master instead.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
 def check(file: str | None, offline: str | None, as_json: bool) -> int:
-    """Read the dump FILE, or a master's state, from beginning to end and verify all of it."""
+    """Read the dump FILE, or a master's state, from beginning to end and verify all of it.
+
+    If FILE is a file of changes, its dump and the earlier files beside it are verified, too.
+    """
     if (file is None) == (offline is None):
         raise click.UsageError("Give a FILE, or --offline MASTER.TOML.")
     if offline is not None:
@@ -99,8 +102,13 @@ def load(file: str, config_path: str, yes: bool) -> int:
     does not run; that master is then the only member of the group, and `dfs master add` brings it
     to more. What was changed after the dump was made is lost. Nothing is changed when the dump
     turns out to be damaged. Afterwards see `dfs meta recovered`.
+
+    FILE may also be a file of changes (*.changes), for a later state. Its dump and the earlier
+    files of changes must be in the same directory.
     """
     config = load_config(Master, config_path)
+    if newest := _changes.newest_after(RealEnv("meta").disk, file):
+        _print_progress(f"this dump has changes beside it: for the newest state, load {newest}")
     _confirm(
         yes,
         f"Master {config.id} in {config.data_dir} becomes a new group of masters of cluster "

@@ -1,6 +1,7 @@
 """Makes, verifies and sends the dumps of a running master.
 
-They are made on request, and regularly as far as the state changes (`master.backup._retention`).
+They are made on request, and regularly. A large regular one is continued by files of changes
+(`master.backup._recorder`), for as long as `master.backup._retention` says.
 
 Every master makes dumps of its own state, so that each surviving disk has some. First the state
 file is copied. LMDB can do this during reads and writes, and the copy has the state of one applied
@@ -11,10 +12,12 @@ with its digest, and gets its name. Reading the whole state also finds damage on
 In DATA_DIR/snapshots/, times in UTC:
 
     snapshot-20240131T235959.123Z.dump   made regularly; at most `snapshots_kept` stay
+    snapshot-*.changes                   continue such a dump, and are deleted with it
     asked-20240131T235959.123Z.dump      made by `dfs meta dump`; the newest two stay, since
                                          one may still be fetched when the next is there
     after-20240131T235959.123Z.dump      made by the leader after a snapshot that no schedule has
-                                         taken; two stay, but no longer than the regular ones
+                                         taken, unless it writes changes; two stay, but no
+                                         longer than the regular ones
     copying.mdb, *.dump.new              unfinished; deleted at the next start
 
 Space: a dump is about a quarter as large as its keys and values. While it is made, there is also a
@@ -26,14 +29,13 @@ successor fits in its place but not beside it, and only after the whole copy has
 
 from __future__ import annotations
 
-import datetime
 import logging
-import math
-from collections.abc import Callable, Container, Iterable, Iterator
-from contextlib import AbstractAsyncContextManager, closing, contextmanager, nullcontext, suppress
+from collections.abc import Callable, Iterator
+from contextlib import AbstractAsyncContextManager, closing, contextmanager, nullcontext
 from functools import partial
 
 import trio
+from msgspec.structs import replace
 
 from dfs import __version__
 from dfs.config import Master
@@ -43,26 +45,30 @@ from dfs.namespace.records import FORMAT
 from dfs.rpc import Handlers, Reply, Request
 from dfs.runtime import Env
 from dfs.runtime.disk import Disk
-from master.backup import _retention, _space
+from dfs.runtime.write_ahead_log import LOG_BYTES
+from dfs.upgrade.levels import DUMP_CHANGES
+from master.backup import _file_names, _retention, _space
 from master.backup import format as dump
+from master.backup._directory import Directory
+from master.backup._recorder import Recorder
 from master.backup.format import Header, Reader
 from master.raft import RaftNode, formats
 from master.raft.membership import applied_index, lineage, stored_members
 from master.raft.snapshots import remove_store
 from master.state import shards
-from master.state.level import level_of
+from master.state.level import level_at_least, level_of
 from master.store import JOURNAL, META, Store
 
 log = logging.getLogger(__name__)
 
 DIRECTORY = _space.DIRECTORY
-SUFFIX, PARTIAL = _space.SUFFIX, ".dump.new"
+SUFFIX, PARTIAL = _file_names.DUMP_SUFFIX, ".dump.new"
 BY_CLOCK, ASKED, AFTER = "snapshot", "asked", "after"
 AFTER_APART_S = 300.0  # the least time between two dumps that follow snapshots
 COPY = "copying.mdb"
 _ASKED_KEPT = 2
 _FIRST_FRACTION = 1 / 12  # of the interval, until the first dump
-_RETRY_FRACTION = 1 / 12  # of the interval: the wait after a failed or delayed attempt
+_RETRY_FRACTION = 1 / 12  # of the interval: the wait after a failed attempt
 _RESERVE_LOOK_S = 10.0
 
 
@@ -72,13 +78,14 @@ class Dumps:
     def __init__(self, env: Env, raft: RaftNode, store: Store, config: Master) -> None:
         self._env, self._raft, self._store, self._config = env, raft, store, config
         self._limits = config.limits
-        self._directory = f"{config.data_dir}/{DIRECTORY}"
+        self._files = Directory(env, config)
+        self._directory = self._files.path
         self._turn = trio.Lock()  # only one dump is made at a time
         self._making: DumpFile | None = None
         self._asked: DumpFile | None = None  # the requested dump that is queued
         self._failed: tuple[str, Failure] | None = None  # the last dump that failed
         self._snapshot_taken = trio.Event()  # since the last dump that follows one began
-        self._written_bytes = -math.inf  # by the store, at the last regular dump of this process
+        self._recorder = Recorder(env, store, config.limits, self._files)
         self._nursery: trio.Nursery | None = None
         self.around: Callable[[], AbstractAsyncContextManager[None]] = nullcontext  # each dump
 
@@ -96,9 +103,10 @@ class Dumps:
             if interval_s:
                 self._nursery.start_soon(self._follow_snapshots)
                 self._nursery.start_soon(self._keep_reserve)
+                self._nursery.start_soon(self._follow_recorder)
             while interval_s:
                 await self._env.clock.sleep(self._due_in_s())
-                if not (self._is_earned() and await self._make_one(BY_CLOCK)):
+                if not await self._save(BY_CLOCK):
                     await self._env.clock.sleep(interval_s * _RETRY_FRACTION)
             await trio.sleep_forever()
 
@@ -110,8 +118,43 @@ class Dumps:
         while True:
             await self._snapshot_taken.wait()
             self._snapshot_taken = trio.Event()
-            await self._make_one(AFTER)
+            await self._save(AFTER)
             await self._env.clock.sleep(AFTER_APART_S)
+
+    async def _follow_recorder(self) -> None:
+        """This does not wait for its turn: changes go on while a large dump is made."""
+        while True:
+            await self._recorder.until_due()
+            if not await self._write_changes():
+                await self._env.clock.sleep(_RESERVE_LOOK_S)
+
+    async def _save(self, kind: str) -> bool:
+        """Write the changes if that is enough, and else a dump. Returns whether it succeeded."""
+        async with self._turn:
+            if self._is_continued() and await self._write_changes():
+                return True
+        return await self._make_one(kind)
+
+    def _is_continued(self) -> bool:
+        name = self._recorder.dump
+        is_recent = 0 <= self._age_s(name) < self._limits.dump_delay_max_s
+        try:
+            return is_recent and name in self._files.dumps()
+        except OSError:  # the next dump reports it
+            return False
+
+    async def _write_changes(self) -> bool:
+        def header_now() -> Header:
+            return header_of(self._store, self._config, self._env.clock.wall_ns())
+
+        try:
+            async with self.around():
+                await self._raft.flush_applied()  # else the next file would repeat these rows
+                await self._recorder.write(header_now)
+        except (OSError, Failure) as error:
+            log.info("%s: no more changes are written until a new dump: %s", self._env.name, error)
+            return False
+        return True
 
     async def _keep_reserve(self) -> None:
         """Delete old dumps before the state lacks space, and clients have to wait."""
@@ -119,8 +162,8 @@ class Dumps:
             await self._env.clock.sleep(_RESERVE_LOOK_S)
             needed = self._limits.snapshot_reserve_bytes
             try:
-                if self._free_bytes() < needed:
-                    await self._env.run_blocking(partial(self._free_space, needed), "dump")
+                if self._files.free_bytes() < needed:
+                    await self._env.run_blocking(partial(self._files.free_space, needed), "dump")
             except OSError as error:  # the next dump reports it
                 log.info("%s: old dumps cannot be deleted: %s", self._env.name, error)
 
@@ -130,31 +173,20 @@ class Dumps:
         for name in self._env.disk.list_directory(self._directory):
             if name.endswith(PARTIAL):
                 self._env.disk.unlink(f"{self._directory}/{name}")
+        self._files.remove()
 
     def _due_in_s(self) -> float:
         interval_s = self._limits.snapshot_interval_s
         try:
-            mine = self._names_of(BY_CLOCK)
+            last_files = list(self._files.last_files(BY_CLOCK).values())
         except OSError:  # the next dump reports it
             return interval_s * _RETRY_FRACTION
-        if not mine:
+        if not last_files:
             return interval_s * _FIRST_FRACTION
-        return min(max(interval_s - self._age_s(mine[-1]), 1.0), interval_s)
-
-    def _is_earned(self) -> bool:
-        try:
-            mine = self._names_of(BY_CLOCK)
-            return not mine or _retention.is_earned(
-                self._limits,
-                size_bytes=self._size_of(mine[-1]),
-                age_s=self._age_s(mine[-1]),
-                written_bytes=self._store.written_bytes - self._written_bytes,
-            )
-        except OSError:  # the last dump may be of no use
-            return True
+        return min(max(interval_s - self._age_s(last_files[-1]), 1.0), interval_s)
 
     def _age_s(self, name: str) -> float:
-        return (self._env.clock.wall_ns() - _time_of(name)) / 1e9
+        return (self._env.clock.wall_ns() - _file_names.time_of(name)) / 1e9
 
     # -- handlers
 
@@ -169,10 +201,10 @@ class Dumps:
 
         An unreadable one is returned with its problem, as others may be good.
         """
-        for name in self._names():
+        for name in self._files.dumps():
             if name > after:
                 try:
-                    return self._describe(name)
+                    return self._with_changes(self._describe(name))
                 except FileNotFoundError:
                     continue  # it was deleted meanwhile, when a newer one was finished
                 except OSError as error:
@@ -201,7 +233,7 @@ class Dumps:
         if self._failed is not None and message.name == self._failed[0]:
             failure = self._failed[1]
             raise Failure(failure.code, failure.message, errno=failure.errno)
-        if message.name not in self._names():
+        if message.name not in self._files.dumps():
             text = f"{self._env.name} has no dump {message.name!r} (any more)"
             raise Failure(Code.CONFIG, text)
         return await self._env.run_blocking(partial(self._piece, message), "dump")
@@ -219,30 +251,29 @@ class Dumps:
             file.close()
         return Reply(about, [data])
 
-    def _names(self) -> list[str]:
-        return _space.names_in(self._env.disk, self._directory)
-
-    def _names_of(self, kind: str) -> list[str]:
-        return [name for name in self._names() if name.startswith(f"{kind}-")]
-
-    def _size_of(self, name: str) -> int:
-        return _space.size_of(self._env.disk, f"{self._directory}/{name}")
-
-    def _free_bytes(self) -> int:
-        return self._env.disk.space(self._directory).free_bytes
-
     def _describe(self, name: str) -> DumpFile:
         with reading(self._env.disk, f"{self._directory}/{name}") as (reader, total_bytes):
             header = reader.header
             return DumpFile(name, header.applied, header.time_ns, total_bytes, True)
 
+    def _with_changes(self, about: DumpFile) -> DumpFile:
+        changes = self._files.changes().get(about.name)
+        if not changes:
+            return about
+        return replace(
+            about,
+            last_changes=str(changes[-1]),
+            changes_time_ns=_file_names.time_of(str(changes[-1])),
+            changes_bytes=sum(self._files.size_of(str(one)) for one in changes),
+        )
+
     # -- making one
 
     def _new_name(self, kind: str) -> str:
         now_ns, making = self._env.clock.wall_ns(), self._making
-        name = f"{kind}-{_stamp(now_ns)}{SUFFIX}"
+        name = f"{kind}-{_file_names.stamp(now_ns)}{SUFFIX}"
         if making is not None and making.name == name:  # two requests within a millisecond
-            return f"{kind}-{_stamp(now_ns + 1_000_000)}{SUFFIX}"
+            return f"{kind}-{_file_names.stamp(now_ns + 1_000_000)}{SUFFIX}"
         return name
 
     async def _make_one(self, kind: str) -> bool:
@@ -257,48 +288,49 @@ class Dumps:
     async def replace_all(self) -> None:
         """If there are dumps, make a new one and delete all others. Raises Failure, OSError."""
         async with self._turn:
-            if not (old := await self._env.run_blocking(self._names, "dump")):
-                return
-            self._making = DumpFile(name := self._new_name(BY_CLOCK))
-            if not await self._make_this(name, BY_CLOCK):
-                assert self._failed is not None
-                raise self._failed[1]
-            await self._env.run_blocking(partial(self._remove, set(old) - {name}), "dump")
-
-    def _remove(self, names: Container[str]) -> None:
-        for name in self._names():
-            if name in names:
-                with suppress(FileNotFoundError):  # `_keep_reserve` was faster
-                    self._env.disk.unlink(f"{self._directory}/{name}")
-        self._env.disk.sync_directory(self._directory)
+            await self._recorder.end()
+            old = set(await self._env.run_blocking(self._files.dumps, "dump"))
+            if old:
+                self._making = DumpFile(name := self._new_name(BY_CLOCK))
+                if not await self._make_this(name, BY_CLOCK):
+                    assert self._failed is not None
+                    raise self._failed[1]
+                old.discard(name)
+            await self._env.run_blocking(partial(self._files.remove, old), "dump")
 
     async def _make_this(self, name: str, kind: str) -> bool:
-        written_bytes = self._store.written_bytes
+        self._files.making = name
         try:
             async with self.around():
-                await self._make(name)
+                await self._make(name, kind)
         except (OSError, Failure) as error:
             failure = error if isinstance(error, Failure) else _refused(error)
             self._failed = name, failure
             log.error("%s: no %s: %s", self._env.name, name, failure.message)
+            self._files.making = ""
+            if self._recorder.dump in (name, ""):
+                await self._recorder.end()
             await self._env.run_blocking(partial(self._remove_unfinished, name), "dump")
             return False
         else:
-            if kind == BY_CLOCK:
-                self._written_bytes = written_bytes
             try:
-                await self._env.run_blocking(partial(self._prune, kind, _time_of(name)), "dump")
+                await self._env.run_blocking(
+                    partial(self._prune, kind, _file_names.time_of(name)), "dump"
+                )
             except OSError as error:  # they go after the next one
                 log.error("%s: old dumps cannot be deleted: %s", self._env.name, error)
             return True
         finally:
-            self._making = None
+            self._making, self._files.making = None, ""
 
-    async def _make(self, name: str) -> None:
+    async def _make(self, name: str, kind: str) -> None:
         copy_path = f"{self._directory}/{COPY}"
         state_bytes = self._store.used_bytes()
         await self._env.run_blocking(partial(self._free_space_for_copy, state_bytes), "dump")
         await self._raft.flush_applied()
+        if kind == BY_CLOCK:
+            most_bytes = self._store.used_bytes() + LOG_BYTES  # that the dump may have
+            await self._recorder.begin(name, budget_bytes=self._budget_bytes(most_bytes))
         try:
             await self._store.copy_to(self._env, copy_path)
             with closing(Store.open(self._env, copy_path, self._config.raft)) as copy:
@@ -315,47 +347,34 @@ class Dumps:
         )
         text = "%s: %s of the state at %d, %d bytes, verified"
         log.info(text, self._env.name, name, header.applied, total_bytes)
+        if kind == BY_CLOCK:
+            self._recorder.limit_to(self._budget_bytes(total_bytes))
+
+    def _budget_bytes(self, dump_bytes: int) -> int:
+        """Older releases would neither delete files of changes, nor erase what is in them."""
+        is_known = level_at_least(self._store, DUMP_CHANGES)
+        return _retention.budget_bytes(self._limits, dump_bytes) if is_known else 0
 
     def _free_space_for_copy(self, state_bytes: int) -> None:
         """Raises Failure if the dump would not fit even without all old ones."""
         reserve_bytes = self._limits.snapshot_reserve_bytes
         sizes = {"state_bytes": state_bytes, "reserve_bytes": reserve_bytes}
         if lacking := _space.lacking_bytes(self._env.disk, self._config.data_dir, **sizes):
-            raise self._no_space(lacking)
-        self._free_space(2 * state_bytes + reserve_bytes)
-
-    def _no_space(self, lacking: int) -> Failure:
-        text = f"{self._directory} has {self._free_bytes()} bytes free, a dump needs {lacking}"
-        return Failure(Code.DISK, f"{text} more with its reserve: free some space there")
+            raise self._files.no_space(lacking)
+        self._files.free_space(2 * state_bytes + reserve_bytes)
 
     async def _free_space_for_dump(self, header: Header, copy: Store) -> None:
         """If the dump may not fit, measure it. That also shows that the copy is readable."""
         needed = self._limits.snapshot_reserve_bytes
-        if self._free_bytes() >= needed + copy.used_bytes():
+        if self._files.free_bytes() >= needed + copy.used_bytes():
             return
         frames = dump.frames(header, copy, self._limits.dump_frame_bytes)
         while frame := await self._env.run_blocking(partial(next, frames, b""), "dump"):
             needed += len(frame)
             await self._pause()
-        await self._env.run_blocking(partial(self._free_space, needed, keep_newest=False), "dump")
-
-    def _free_space(self, needed: int, *, keep_newest: bool = True) -> None:
-        """Delete the oldest dumps until that much is free, as far as there are any.
-
-        If the newest may go, too, and all together are too small, this only raises Failure.
-        """
-        by_age = _oldest_first(filter(_time_of, self._names()), self._env.clock.wall_ns())
-        leaving, free = list[str](), self._free_bytes()
-        for name in by_age[:-1] if keep_newest else by_age:
-            if free < needed:
-                leaving.append(name)
-                free += self._size_of(name)
-        if free < needed and not keep_newest:
-            raise self._no_space(needed - free)
-        if leaving:
-            text = "%s: the oldest %d dumps are deleted, since the disk is nearly full"
-            log.warning(text, self._env.name, len(leaving))
-            self._remove(leaving)
+        await self._env.run_blocking(
+            partial(self._files.free_space, needed, keep_newest=False), "dump"
+        )
 
     async def _write(self, name: str, header: Header, copy: Store) -> None:
         disk, path = self._env.disk, _partial(f"{self._directory}/{name}")
@@ -390,17 +409,19 @@ class Dumps:
         try:
             if self._env.disk.exists(path):
                 self._env.disk.unlink(path)
+            self._files.remove()  # its changes
         except OSError as error:  # it is deleted at the next start
             log.error("%s: %s cannot be removed: %s", self._env.name, path, error)
 
     def _prune(self, kind: str, newest_ns: int) -> None:
-        mine = _oldest_first(self._names_of(kind), newest_ns)
+        files = self._files
         if kind != BY_CLOCK:
-            self._remove(mine[:-_ASKED_KEPT])
+            files.remove(_file_names.oldest_first(files.dumps(kind), newest_ns)[:-_ASKED_KEPT])
             return
-        surplus = mine[: -_retention.count_kept(self._limits, [_time_of(one) for one in mine])]
-        expired_ns = max((at for at in map(_time_of, surplus) if at <= newest_ns), default=0)
-        self._remove(surplus + [one for one in self._names_of(AFTER) if _time_of(one) < expired_ns])
+        surplus = files.surplus(kind, newest_ns)
+        expired_ns = max((at for at in surplus.values() if at <= newest_ns), default=0)
+        expired = [one for one in files.dumps(AFTER) if _file_names.time_of(one) < expired_ns]
+        files.remove([*surplus, *expired])
 
 
 def header_of(store: Store, config: Master, time_ns: int) -> Header:
@@ -439,23 +460,3 @@ def _partial(path: str) -> str:
 
 def _refused(error: OSError) -> Failure:
     return Failure(Code.DISK, f"the disk refused a dump: {error}", errno=error.errno or 0)
-
-
-def _stamp(time_ns: int) -> str:
-    moment = datetime.datetime.fromtimestamp(time_ns // 1_000_000_000, datetime.UTC)
-    return f"{moment:%Y%m%dT%H%M%S}.{time_ns // 1_000_000 % 1000:03d}Z"
-
-
-def _oldest_first(names: Iterable[str], now_ns: int) -> list[str]:
-    """Dumps from the future count as the oldest: the clock was wrong then, or is wrong now."""
-    return sorted(names, key=lambda name: (_time_of(name) <= now_ns, _time_of(name)))
-
-
-def _time_of(name: str) -> int:
-    """Return the time in a dump's name, in ns, or 0 for any other name."""
-    try:
-        stamp = name.split("-")[1].removesuffix(SUFFIX)
-        moment = datetime.datetime.strptime(stamp, "%Y%m%dT%H%M%S.%fZ")
-    except ValueError, IndexError:
-        return 0
-    return int(moment.replace(tzinfo=datetime.UTC).timestamp()) * 1_000_000_000

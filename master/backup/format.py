@@ -41,7 +41,7 @@ import struct
 import zlib
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Protocol
 
 import msgpack
 import xxhash
@@ -52,7 +52,7 @@ from dfs.runtime.disk import File
 from dfs.upgrade.levels import HIGHEST
 from master.state import digest
 from master.state.digest import Pair, StateDigest
-from master.tables import STATE_TABLES, Tables
+from master.tables import STATE_TABLES
 
 MAGIC = b"DFSMDUMP"
 VERSION = 1
@@ -94,7 +94,11 @@ class End:
 # -- writing
 
 
-def frames(header: Header, tables: Tables, frame_bytes: int) -> Iterator[bytes]:
+class _Rows(Protocol):
+    def scan(self, table: str, /) -> Iterator[Pair]: ...
+
+
+def frames(header: Header, tables: _Rows, frame_bytes: int) -> Iterator[bytes]:
     """Yield the file in pieces of about `frame_bytes` before compression."""
     yield _PREFIX.pack(MAGIC, VERSION) + _frame(_HEADER, 0, _packed(header))
     state, total_bytes, counts, number = StateDigest(), 0, [0] * len(header.tables), 1
@@ -110,7 +114,7 @@ def frames(header: Header, tables: Tables, frame_bytes: int) -> Iterator[bytes]:
     yield _frame(_END, number, _packed(End(tuple(counts), total_bytes, state.hex())))
 
 
-def _portions(tables: Tables, table: str, frame_bytes: int) -> Iterator[tuple[int, int, bytes]]:
+def _portions(tables: _Rows, table: str, frame_bytes: int) -> Iterator[tuple[int, int, bytes]]:
     """Yield a table's records in portions: (number, bytes of keys and values, packed records)."""
     packed, count, content_bytes = bytearray(), 0, 0
     for key, value in tables.scan(table):

@@ -5,7 +5,7 @@ group. `dfs master add` then adds others. The new state is written to a separate
 `refounding.mdb`, which is renamed once it is complete. An error before that changes nothing and
 leaves no files.
 
-    load      the records of a verified dump, into an empty data directory
+    load      the records of a verified dump and its files of changes, into an empty data directory
     recover   a copy of this master's state, with all of its log applied: nobody knows any more
               which entries at its end were committed, and each may have been acknowledged. The old
               file is kept beside it as `state.mdb.replaced-TIME`
@@ -37,8 +37,9 @@ from dfs.errors import Code, Failure
 from dfs.runtime import Env, WriteBatch
 from dfs.runtime.disk import Disk
 from dfs.upgrade.levels import SPEED
-from master.backup.dumps import header_of, reading
-from master.backup.format import End, Header, Reader, verify
+from master.backup._changes import Restored
+from master.backup.dumps import header_of
+from master.backup.format import Header
 from master.backup.opening import STATE, check_cluster, check_shard, check_state, lock_directory
 from master.raft import formats
 from master.raft.formats import Member
@@ -76,8 +77,9 @@ async def load(env: Env, config: Master, path: str) -> Founded:
     if disk.exists(f"{config.data_dir}/{STATE}"):
         text = f"{config.data_dir} holds a master's state already; load into an empty data_dir"
         raise Failure(Code.CONFIG, text)
-    with reading(disk, path) as (reader, _):
-        header, end = reader.header, verify(reader)
+    verified = Restored(disk, path)
+    verified.verify()
+    header = verified.header
     if header.cluster != config.cluster:
         text = f"{path} is of cluster {header.cluster!r}, {config.data_dir} of {config.cluster!r}"
         raise Failure(Code.CONFIG, text)
@@ -85,16 +87,16 @@ async def load(env: Env, config: Master, path: str) -> Founded:
         text = f"{path} is of shard {header.shard}, and this master of shard {config.shard}"
         raise Failure(Code.CONFIG, f"{text}: load a dump of that shard")
     with _gone_on_failure(disk, f"{config.data_dir}/{WORK}"):
-        return await _load(env, config, path, header, end)
+        return await _load(env, config, path, verified)
 
 
-async def _load(env: Env, config: Master, path: str, header: Header, end: End) -> Founded:
+async def _load(env: Env, config: Master, path: str, verified: Restored) -> Founded:
+    header, again = verified.header, Restored(env.disk, path)
     with closing(_new_work(env, config)) as work:
         # The dump was too long to be kept in memory. So it is read, and verified, a second time.
-        with reading(env.disk, path) as (reader, _):
-            _store_all(work, reader, config.limits.dump_piece_bytes)
+        _store_all(work, again, config.limits.dump_piece_bytes)
         check_state(work, path)
-        if reader.end != end:
+        if again.ends != verified.ends:
             raise Failure(Code.CORRUPT, f"{path} was changed while it was loaded")
         source = f"the dump of master {header.master} at {header.applied}"
         counts = await _refound(env, config, work, header, source)
@@ -154,11 +156,11 @@ def _new_work(env: Env, config: Master) -> Store:
     return Store.open(env, path, config.raft)
 
 
-def _store_all(store: Store, reader: Reader, batch_bytes: int) -> None:
+def _store_all(store: Store, restored: Restored, batch_bytes: int) -> None:
     batch, size_bytes = WriteBatch(), 0
-    for table, pairs in reader.batches():
+    for table, pairs in restored.batches():
         batch.tables.setdefault(table, {}).update(pairs)
-        size_bytes += sum(len(key) + len(value) for key, value in pairs)
+        size_bytes += sum(len(key) + len(value or b"") for key, value in pairs)
         if size_bytes >= batch_bytes:  # each write is a transaction with its own fsync
             store.write_now(batch)
             batch, size_bytes = WriteBatch(), 0

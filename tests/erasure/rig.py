@@ -21,7 +21,7 @@ from dfs.messages.operations import (
 )
 from dfs.namespace.records import Inode, decode_entry, decode_index, key, range_of
 from dfs.namespace.tables import CONTENTS, DENTRIES, DIRINDEX, EXTENTS, INODES, SYMLINKS, XATTRS
-from master.backup.format import Reader
+from master.backup.format import MAGIC, Reader
 from master.state import snapshots as catalog
 from master.state.past import AsOf
 from tests.mirror import sites
@@ -79,8 +79,9 @@ def files_of(world: World, node: str) -> Iterator[tuple[str, bytes]]:
         data = b"".join(page for _, page in sorted(inode.content(0, FILE_BYTES_MAX).items()))
         if inode.store is not None:
             data += inode.store.to_bytes()
-        if path.endswith(".dump"):
-            reader = Reader(io.BytesIO(world.env(node).disk.read_file(path)).read, path)
+        if path.endswith((".dump", ".changes")):
+            stored = world.env(node).disk.read_file(path)
+            reader = Reader(io.BytesIO(stored[stored.index(MAGIC) :]).read, path)
             data = b"".join(at + value for _, pairs in reader.batches() for at, value in pairs)
         yield f"{node}:{path}", data
 

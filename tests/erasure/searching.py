@@ -30,6 +30,8 @@ def spellings(marker: bytes) -> list[bytes]:
 def layers(data: bytes) -> Iterator[bytes]:
     """Yield the bytes, and all that can be decompressed from them."""
     yield data
+    if data.startswith(b"DFSMCHNG"):
+        yield from layers(data[18:])
     if data.startswith(b"DFSMDUMP"):
         found_rows = []
         with suppress(Failure):  # a master may be writing it

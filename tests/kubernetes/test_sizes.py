@@ -7,7 +7,7 @@ import re
 import yaml
 
 from dfs.config import ChunkserverLimits, MasterLimits, Raft
-from master.backup._retention import count_kept
+from master.backup._retention import budget_bytes, count_kept
 from master.history import trash_limits
 from tests.kubernetes.images import ROOT
 
@@ -33,8 +33,7 @@ def needs_of_a_master(files: int) -> dict[str, float]:
     rows_bytes = names * stated(r"state, at (\d+) bytes for a file")
     state_bytes = rows_bytes + Raft().compact_bytes + PAGE_ROUNDING * limits.contents_bytes
     dump_bytes = names * stated(r"about (\d+) bytes for a file, and the") + limits.contents_bytes
-    rarest_ns = [n * int(limits.dump_delay_max_s * 1e9) for n in range(limits.snapshots_kept)]
-    dumps = count_kept(limits, rarest_ns)
+    dumps = count_kept(limits, [limits.dump_delay_max_s] * limits.snapshots_kept)
     assert (dumps, limits.snapshots_kept) == (
         stated(r"least (\d+) dumps"),
         stated(r"at most (\d+)\."),
@@ -42,7 +41,7 @@ def needs_of_a_master(files: int) -> dict[str, float]:
     return {
         "state": state_bytes,
         "free for the next dump": 2 * state_bytes,
-        f"{dumps} dumps": dumps * dump_bytes,
+        f"{dumps} dumps": dumps * (dump_bytes + budget_bytes(limits, dump_bytes)),
         "reserve": limits.snapshot_reserve_bytes,
     }
 

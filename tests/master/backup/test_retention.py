@@ -1,4 +1,4 @@
-"""Dumps cost work and space in proportion to change, and old ones give way."""
+"""So many dumps stay that they cover a day, and old ones give way."""
 
 from __future__ import annotations
 
@@ -12,99 +12,43 @@ from dfs.messages.cluster import GetClusterStatus
 from dfs.runtime import Env
 from master.backup import _retention
 from master.backup import format as dump_format
-from master.backup.dumps import AFTER, ASKED, BY_CLOCK
+from master.backup.dumps import ASKED, BY_CLOCK
 from tests.simulation.cluster import SimCluster
-from tests.support.scenarios import content, write_file
 from tests.support.short_waits import with_defaults
+from tests.support.sim_dumps import DELETED, DIRECTORY, finished, leave_free, store_small_files
 from tests.support.sim_snapshots import SLOW
 from tests.support.small_clusters import simulate_small
 
 KIB, MIB, GIB, HOUR_S = 1 << 10, 1 << 20, 1 << 30, 3600
-DIRECTORY = "/data/snapshots"
-DELETED = "dumps are deleted"
-
-
-def dump_hours(limits: MasterLimits, size_bytes: int, written_per_hour: int) -> list[int]:
-    """Return the hours of a week in which a dump is made."""
-    made = [0]
-    for hour in range(1, 7 * 24 + 1):
-        hours = hour - made[-1]
-        last = {"size_bytes": size_bytes, "age_s": hours * HOUR_S}
-        if _retention.is_earned(limits, **last, written_bytes=hours * written_per_hour):
-            made.append(hour)
-    return made
 
 
 @pytest.mark.parametrize(
-    ("size_bytes", "written_per_hour", "delay_max_s", "apart_hours", "kept"),
+    ("continued_hours", "kept"),
     [
-        (4 * MIB, 0, 12 * HOUR_S, 1, 24),
-        (10 * MIB, 0, 12 * HOUR_S, 3, 9),
-        (4 * GIB, 0, 12 * HOUR_S, 12, 3),
-        (4 * GIB, 110 * MIB, 12 * HOUR_S, 4, 7),
-        (4 * GIB, GIB, 12 * HOUR_S, 1, 24),
-        (4 * GIB, 0, 0, 1, 24),
-        (4 * GIB, 0, 48 * HOUR_S, 48, 2),
+        ([0] * 30, 24),
+        ([2] * 30, 9),
+        ([167] * 3, 2),
+        ([167, 167, 0], 2),
+        ([167, 167, 0, 0, 0], 4),
+        ([-10_000] * 30, 24),
     ],
 )
-def test_the_more_changes_the_more_dumps_there_are(
-    size_bytes, written_per_hour, delay_max_s, apart_hours, kept
-):
-    limits = MasterLimits(dump_delay_max_s=delay_max_s)
-    hours = dump_hours(limits, size_bytes, written_per_hour)
-    assert hours == list(range(0, 7 * 24 + 1, apart_hours))
-    assert _retention.count_kept(limits, [hour * HOUR_S * 10**9 for hour in hours]) == kept
+def test_the_dumps_that_stay_cover_a_day(continued_hours, kept):
+    continued_s = [hours * HOUR_S for hours in continued_hours]
+    assert _retention.count_kept(MasterLimits(), continued_s) == kept
 
 
-def test_a_wrong_clock_neither_stops_dumps_nor_expires_all():
-    limits = MasterLimits()
-    assert _retention.is_earned(limits, size_bytes=GIB, age_s=-HOUR_S, written_bytes=0)
-    times_ns = [hour * HOUR_S * 10**9 for hour in (*range(24), 10_000)]
-    assert _retention.count_kept(limits, times_ns) == 14
-
-
-def finished(cluster: SimCluster, kind: str = "") -> list[str]:
-    names = cluster.world.env(cluster.leader()).disk.list_directory(DIRECTORY)
-    return [name for name in names if name.startswith(kind) and name.endswith(".dump")]
-
-
-async def store_small_files(cluster: SimCluster, seeds: range) -> None:
-    async with cluster.client() as client:
-        for seed in seeds:
-            await write_file(client, b"%d" % seed, content(seed, 15 * KIB), sync=True)
-
-
-@with_defaults(MasterLimits, snapshot_interval_s=2.0, snapshots_kept=10, dump_delay_max_s=24.0)
-def test_a_large_state_is_dumped_after_change_or_a_restart_or_the_longest_delay(
-    tmp_path, monkeypatch
-):
-    monkeypatch.setattr(_retention, "FREE_BYTES", KIB)
-
-    async def scenario(cluster: SimCluster) -> None:
-        clock = cluster.world.clock
-
-        async def is_dumped_within(seconds: float) -> bool:
-            newest = finished(cluster, BY_CLOCK)[-1]
-            await clock.sleep(seconds)
-            return finished(cluster, BY_CLOCK)[-1] != newest
-
-        await store_small_files(cluster, range(40))
-        assert await cluster.leading()._dumps._make_one(AFTER)
-        await clock.sleep(4)
-        assert not await is_dumped_within(10)
-        await store_small_files(cluster, range(40, 44))
-        assert await is_dumped_within(4)
-        assert not await is_dumped_within(18)
-        assert await is_dumped_within(8)
-        assert len(finished(cluster)) == 2
-        cluster.world.restart(cluster.leader())
-        await clock.sleep(0.1)
-        newest = cluster.world.env("master-1").disk.list_directory(DIRECTORY)[-1]
-        await cluster.until_leader()
-        await clock.sleep(4)
-        assert finished(cluster)[-1] > newest
-
-    simulate_small(tmp_path, scenario, knobs=SLOW)
+@pytest.mark.parametrize(
+    ("limits", "dump_bytes", "budget_bytes"),
+    [
+        (MasterLimits(), 4 * MIB, 0),
+        (MasterLimits(), GIB, GIB),
+        (MasterLimits(dump_delay_max_s=0), GIB, 0),
+        (MasterLimits(snapshot_interval_s=0), GIB, 0),
+    ],
+)
+def test_only_a_large_dump_is_continued(limits, dump_bytes, budget_bytes):
+    assert _retention.budget_bytes(limits, dump_bytes) == budget_bytes
 
 
 async def make_dumps(cluster: SimCluster, count: int) -> list[str]:
@@ -113,11 +57,6 @@ async def make_dumps(cluster: SimCluster, count: int) -> list[str]:
     for _ in range(count):
         assert await cluster.leading()._dumps._make_one(BY_CLOCK)
     return finished(cluster)
-
-
-def leave_free(cluster: SimCluster, size_bytes: int) -> None:
-    disk = cluster.world.disk(cluster.leader())
-    disk.capacity_bytes += size_bytes - disk.free_bytes()
 
 
 def test_a_new_dump_never_fails_because_of_old_ones(tmp_path, expected_logs):
@@ -221,6 +160,7 @@ def test_the_newest_dump_stays_if_its_space_would_not_be_enough(
 
 
 @pytest.mark.parametrize("kind", [BY_CLOCK, ASKED])
+@with_defaults(MasterLimits, snapshots_kept=2)
 def test_dumps_of_a_clock_that_was_ahead_never_displace_a_new_one(tmp_path, expected_logs, kind):
     expected_logs(DELETED, required=True)
 

@@ -61,6 +61,7 @@ WARNINGS = (
     "dfs.mirror.process",
     "dfs.rpc.server",
     "master.access.space",
+    "master.backup._directory",
     "master.chunks.reachability",
     "master.chunks.servers",
     "master.clients.reaper",

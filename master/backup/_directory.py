@@ -1,0 +1,96 @@
+"""A master's directory of dumps: what is in it, and what is deleted when. All calls block.
+
+Files of changes go with their dump. For space the oldest dumps go first, and a dump is as young as
+its last file of changes.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Container
+from contextlib import suppress
+
+from dfs.config import Master
+from dfs.errors import Code, Failure
+from dfs.runtime import Env
+from master.backup import _file_names, _retention, _space
+from master.backup._file_names import oldest_first, time_of
+
+log = logging.getLogger(__name__)
+
+
+class Directory:
+    """`making` is the name of the dump that is being made, whose changes stay; else ""."""
+
+    def __init__(self, env: Env, config: Master) -> None:
+        self._env, self._disk, self._limits = env, env.disk, config.limits
+        self.path = f"{config.data_dir}/{_space.DIRECTORY}"
+        self.making = ""
+
+    def dumps(self, kind: str = "") -> list[str]:
+        """Return the names of the finished dumps, or of those of one kind."""
+        prefix = f"{kind}-" if kind else ""
+        return [one for one in _space.names_in(self._disk, self.path) if one.startswith(prefix)]
+
+    def changes(self) -> dict[str, list[_file_names.Changes]]:
+        return _file_names.changes_by_dump(_space.files_in(self._disk, self.path))
+
+    def last_files(self, kind: str = "") -> dict[str, str]:
+        """Return for each dump the name of its last file of changes, or else its own."""
+        changes = self.changes()
+        return {one: str(changes[one][-1]) if one in changes else one for one in self.dumps(kind)}
+
+    def size_of(self, name: str) -> int:
+        return _space.size_of(self._disk, f"{self.path}/{name}")
+
+    def free_bytes(self) -> int:
+        return self._disk.space(self.path).free_bytes
+
+    # -- deleting
+
+    def remove(self, dumps: Container[str] = ()) -> None:
+        """Delete these dumps, and all changes whose dump is neither there nor being made."""
+        files = _space.files_in(self._disk, self.path)
+        leaving = [name for name in files if name in dumps]
+        # In this order, a dump that is finished meanwhile is never missed.
+        staying = {"", self.making, *(name for name in self.dumps() if name not in dumps)}
+        leaving += [name for name in files if _file_names.dump_of(name) not in staying]
+        for name in leaving:
+            with suppress(FileNotFoundError):  # another thread was faster
+                self._disk.unlink(f"{self.path}/{name}")
+        if leaving:
+            self._disk.sync_directory(self.path)
+
+    def surplus(self, kind: str, newest_ns: int) -> dict[str, int]:
+        """Return the regular dumps that need not stay, each with the time of its last file."""
+        last_ns = {dump: time_of(last) for dump, last in self.last_files(kind).items()}
+        by_age = oldest_first(last_ns, newest_ns)
+        continued_s = [(last_ns[one] - time_of(one)) / 1e9 for one in by_age]
+        count = _retention.count_kept(self._limits, continued_s)
+        return {one: last_ns[one] for one in by_age[:-count]}
+
+    def free_space(self, needed: int, *, keep_newest: bool = True) -> None:
+        """Delete the oldest dumps until that much is free, as far as there are any.
+
+        If the newest may go, too, and all together are too small, this only raises Failure.
+        """
+        leaving, free = list[str](), self.free_bytes()
+        if free >= needed:
+            return
+        dumps = {last: dump for dump, last in self.last_files().items() if time_of(dump)}
+        by_age = [dumps[last] for last in oldest_first(dumps, self._env.clock.wall_ns())]
+        sizes = _space.sizes_in(self._disk, self.path)
+        for name in by_age[:-1] if keep_newest else by_age:
+            if free < needed:
+                leaving.append(name)
+                free += sizes.get(name, 0)
+        if free < needed and not keep_newest:
+            raise self.no_space(needed - free)
+        if leaving:
+            text = "%s: the oldest %d dumps are deleted, since the disk is nearly full"
+            log.warning(text, self._env.name, len(leaving))
+            self.remove(leaving)
+
+    def no_space(self, lacking: int) -> Failure:
+        text = f"{self.path} has {self.free_bytes()} bytes free, a dump needs {lacking}"
+        return Failure(Code.DISK, f"{text} more with its reserve: free some space there")

@@ -1,0 +1,361 @@
+"""A large dump is continued by files of changes, each of which restores the state of its moment."""
+
+from __future__ import annotations
+
+import posixpath
+from random import Random
+
+import pytest
+import trio
+
+from dfs.config import MasterLimits
+from dfs.errors import Code, Failure
+from dfs.messages.common import ROOT
+from dfs.messages.operations import Keep, Rename, Unlink
+from dfs.messages.recovery import FindDump
+from dfs.runtime import WriteBatch
+from dfs.upgrade.levels import DUMP_CHANGES
+from master import upgrade
+from master.backup import _recorder, _retention, actions, refounding
+from master.backup import dumps as dumps_module
+from master.backup._changes import Restored
+from master.backup.dumps import AFTER, BY_CLOCK
+from master.state import queries
+from tests.erasure import rig as erasure
+from tests.master.state import invariants
+from tests.master.state.memory_tables import MemoryTables
+from tests.simulation.taps import Taps
+from tests.support.scenarios import content, names, read_file, simulate, write_file
+from tests.support.short_waits import with_defaults
+from tests.support.sim_dumps import (
+    DELETED,
+    DIRECTORY,
+    KIB,
+    finished,
+    leave_free,
+    store_small_files,
+)
+from tests.support.sim_recovery import (
+    found_anew,
+    lose_masters,
+    recovery,
+    the_noise_of_lost_masters,
+    until_reported,
+)
+from tests.support.sim_snapshots import SLOW, take
+from tests.support.small_clusters import simulate_small
+
+ELSEWHERE = "/data-of-the-operator"
+OFTEN = {"snapshot_interval_s": 2.0, "snapshots_kept": 5, "dump_delay_max_s": 30.0}
+
+
+@pytest.fixture(autouse=True)
+def small_dumps_count_as_large(monkeypatch):
+    monkeypatch.setattr(_retention, "SMALL_BYTES", 100 * KIB)
+
+
+def disk_of(cluster, node=None):
+    return cluster.world.env(node or cluster.leader()).disk
+
+
+def changes(cluster, node=None):
+    return [n for n in disk_of(cluster, node).list_directory(DIRECTORY) if n.endswith(".changes")]
+
+
+def size_of(cluster, name):
+    return len(disk_of(cluster).read_file(f"{DIRECTORY}/{name}"))
+
+
+def restored(disk, path):
+    """Return the state that a file leads to, and its applied index."""
+    tables, files = MemoryTables(), Restored(disk, path)
+    for table, rows in files.batches():
+        for key, value in rows:
+            tables.delete(table, key) if value is None else tables.put(table, key, value)
+    return tables, files.header.applied
+
+
+async def continued(cluster, count=0):
+    """Make a large dump, and so many files of changes after it. Returns the master's `Dumps`."""
+    await store_small_files(cluster, range(20))
+    dumps = cluster.leading()._dumps
+    assert await dumps._make_one(BY_CLOCK)
+    for number in range(count):
+        await store_small_files(cluster, range(100 + number, 101 + number))
+        assert await dumps._save(BY_CLOCK)
+    return dumps
+
+
+@with_defaults(MasterLimits, **OFTEN)
+def test_a_new_dump_follows_as_much_change_or_the_longest_delay_or_a_restart(tmp_path):
+    async def scenario(cluster):
+        clock = cluster.world.clock
+
+        async def is_dumped_within(seconds):
+            newest = finished(cluster)[-1]
+            await clock.sleep(seconds)
+            return finished(cluster)[-1] != newest
+
+        await continued(cluster)
+        dump = finished(cluster)[-1]
+        await store_small_files(cluster, range(20, 21))
+        assert not await is_dumped_within(20)
+        mine = [name for name in changes(cluster) if name.startswith(dump.removesuffix(".dump"))]
+        assert len(mine) >= 9
+        assert 15 * KIB < sum(size_of(cluster, name) for name in mine) < size_of(cluster, dump) / 8
+        assert await is_dumped_within(13)
+        assert finished(cluster)[:-1] == [dump]
+        assert set(mine) <= set(changes(cluster))
+
+        await store_small_files(cluster, range(30, 55))
+        await clock.sleep(5)
+        assert dump not in finished(cluster)[-2:]
+
+        newest = finished(cluster)[-1]
+        cluster.world.restart(cluster.leader())
+        await clock.sleep(0.1)
+        await cluster.until_leader()
+        await clock.sleep(12)
+        assert finished(cluster)[-1] > newest
+        assert await is_dumped_within(22)
+        assert len(finished(cluster)) == 2
+        stems = tuple(name.removesuffix(".dump") for name in finished(cluster))
+        assert all(name.startswith(stems) for name in changes(cluster))
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+@pytest.mark.seeds(1, 2)
+def test_every_file_restores_the_state_of_its_moment(tmp_path, expected_logs, monkeypatch, seed):
+    """Dumps are slow and masters die, while files are written early, or not at all."""
+    expected_logs("")
+    random, digests, checked = Random(seed), {}, set()
+    monkeypatch.setattr(_recorder, "DUE_BYTES", random.choice([10, 40, 4000]) * KIB)
+    monkeypatch.setattr(_recorder, "MOST_BYTES", random.choice([4, 100]) * _recorder.DUE_BYTES)
+    header_of = dumps_module.header_of
+
+    def noting_the_digest(store, *arguments):
+        header = header_of(store, *arguments)
+        digest = queries.state_digest(store)
+        assert digests.setdefault(header.applied, digest) == digest
+        return header
+
+    monkeypatch.setattr(dumps_module, "header_of", noting_the_digest)
+
+    async def work(cluster):
+        async with cluster.client(hard=True) as client:
+            root, present = client.root_inode, set()
+            while True:
+                name, other = (b"f%d" % random.randrange(12) for _ in range(2))
+                if name not in present or random.random() < 0.3:
+                    size = random.choice([10, 3000, 15 * KIB])
+                    await write_file(client, name, content(random.randrange(99), size), sync=True)
+                    present.add(name)
+                elif name != other and random.random() < 0.5:
+                    await client.perform(Rename(root, name, root, other, 0, ROOT))
+                    present = present - {name} | {other}
+                else:
+                    await client.perform(Unlink(root, name, ROOT, keep=random.choice(list(Keep))))
+                    present.remove(name)
+                await cluster.world.clock.sleep(random.random() * 0.2)
+
+    def check(cluster, node):
+        disk, dumps = disk_of(cluster, node), finished_at(cluster, node)
+        for name in changes(cluster, node):
+            if (node, name) not in checked and name.startswith(dumps):
+                tables, applied = restored(disk, f"{DIRECTORY}/{name}")
+                assert queries.state_digest(tables) == digests[applied], name
+                invariants.check(tables)
+                checked.add((node, name))
+
+    def finished_at(cluster, node):
+        found = disk_of(cluster, node).list_directory(DIRECTORY)
+        return tuple(name.removesuffix("dump") for name in found if name.endswith(".dump"))
+
+    async def scenario(cluster):
+        await store_small_files(cluster, range(20))
+        nodes, world = [cluster.master_node(n) for n in (1, 2, 3)], cluster.world
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(work, cluster)
+            for _ in range(3):
+                await world.clock.sleep(4 + 3 * random.random())
+                for node in nodes:
+                    check(cluster, node)
+                world.crash(node := random.choice(nodes), power_loss=random.random() < 0.5)
+                await world.clock.sleep(random.random())
+                world.restart(node)
+            nursery.cancel_scope.cancel()
+            await cluster.until_leader()
+
+    rate = random.choice([300, 48 << 10]) * KIB
+    with with_defaults(MasterLimits, **OFTEN, dump_frame_bytes=30 * KIB, dump_bytes_per_s=rate):
+        simulate(tmp_path, scenario, seed, knobs=SLOW, chunkservers=1, masters=3)
+    assert len(checked) >= 3
+
+
+def export(cluster, target):
+    """Copy the leader's dumps and changes to another directory. Returns the paths of the latter."""
+    source = disk_of(cluster)
+    target.make_directory(ELSEWHERE)
+    for name in (*finished(cluster), *changes(cluster)):
+        target.write_file(f"{ELSEWHERE}/{name}", source.read_file(f"{DIRECTORY}/{name}"))
+    return [f"{ELSEWHERE}/{name}" for name in changes(cluster)]
+
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_cluster_comes_back_as_it_was_at_a_file_of_changes(tmp_path, expected_logs, number):
+    the_noise_of_lost_masters(expected_logs)
+    large = content(7, 200_000)
+
+    async def scenario(cluster):
+        dumps = await continued(cluster)
+        async with cluster.client() as client:
+            await cluster.until_registered(client, 1)
+            await write_file(client, b"large", large, sync=True)
+            await client.perform(Unlink(client.root_inode, b"0", ROOT))
+            await client.commit()
+            assert await dumps._save(BY_CLOCK)
+            expected = [await names(client)]
+            await write_file(client, b"later", b"small", sync=True)
+            assert await dumps._save(BY_CLOCK)
+            expected.append(await names(client))
+            await write_file(client, b"lost", b"small", sync=True)
+        outside = disk_of(cluster, "chunkserver-1")
+        paths = export(cluster, outside)
+        await lose_masters(cluster, 1, disks=True)
+        disk_of(cluster, "master-1").make_directory(ELSEWHERE)
+        for name in outside.list_directory(ELSEWHERE):
+            path = f"{ELSEWHERE}/{name}"
+            disk_of(cluster, "master-1").write_file(path, outside.read_file(path))
+        await found_anew(cluster, 1, refounding.load, paths[number - 1])
+        async with cluster.client() as client:
+            assert (await until_reported(cluster, client, 1)).missing_chunks == 0
+            await recovery(client, finish=True)
+            assert await names(client) == expected[number - 1]
+            assert await read_file(client, b"large") == large
+            assert await read_file(client, b"1") == content(1, 15 * KIB)
+        cluster.check_invariants()
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+def test_damage_and_missing_files_are_named_and_earlier_files_still_serve(tmp_path):
+    async def scenario(cluster):
+        await continued(cluster, 3)
+        env = cluster.world.env("chunkserver-1")
+        disk, (first, second, third) = env.disk, export(cluster, env.disk)
+        [dump] = (f"{ELSEWHERE}/{name}" for name in finished(cluster))
+        facts = await actions.check(env, third)
+        assert facts["changes"]["applied"] > facts["applied"]
+        assert "3 files lead from this dump" in actions.described(third, facts)[-1]
+        assert "changes" not in await actions.check(env, dump)
+
+        async def refusal(path, data):
+            """Check the third file while that one has these bytes, or is missing."""
+            good = disk.read_file(path)
+            disk.unlink(path) if data is None else disk.write_file(path, data)
+            with pytest.raises(Failure) as refused:
+                await actions.check(env, third)
+            if path != dump:
+                await actions.check(env, first)
+            disk.write_file(path, good)
+            return refused.value
+
+        good = disk.read_file(second)
+        flipped = good[:-900] + bytes([good[-900] ^ 1]) + good[-899:]
+        for data in (flipped, good[:-1], good[:30], b"", good + b"\0", disk.read_file(dump)):
+            failure = await refusal(second, data)
+            assert (failure.code, second in failure.message) == (Code.CORRUPT, True)
+        assert "does not continue" in (await refusal(second, disk.read_file(first))).message
+        assert "has format 2" in (await refusal(second, good[:9] + b"\2" + good[10:])).message
+        assert ".000002-*.changes beside it" in (await refusal(second, None)).message
+        assert f"put {posixpath.basename(dump)} beside" in (await refusal(dump, None)).message
+        disk.write_file(f"{ELSEWHERE}/renamed", good)
+        with pytest.raises(Failure, match="its original name"):
+            await actions.check(env, f"{ELSEWHERE}/renamed")
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+def test_the_listing_names_the_last_file_and_a_snapshot_needs_no_dump(tmp_path):
+    async def scenario(cluster):
+        await continued(cluster, 1)
+        async with cluster.client() as client:
+            await take(client, b"by hand")
+            await cluster.world.clock.sleep(2)
+            about = await client.cluster_call(FindDump(""))
+        assert not finished(cluster, AFTER)
+        assert [about.name] == finished(cluster)
+        assert about.last_changes == changes(cluster)[1]
+        assert about.changes_bytes == sum(size_of(cluster, name) for name in changes(cluster))
+        assert abs(about.changes_time_ns - about.time_ns) < 2 * 10**9
+        tables, _ = restored(disk_of(cluster), f"{DIRECTORY}/{about.last_changes}")
+        assert any(b"by hand" in key + value for key, value in tables.scan("settings"))
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+@pytest.mark.parametrize("cause", ["level", "memory", "store", "deleted dump", "disk"])
+def test_a_whole_dump_is_made_when_changes_cannot_serve(tmp_path, monkeypatch, cause):
+    if cause == "level":
+        monkeypatch.setattr(upgrade, "HIGHEST", DUMP_CHANGES - 1)
+    if cause == "memory":
+        monkeypatch.setattr(_recorder, "MOST_BYTES", 20 * KIB)
+
+    def failing(*_):
+        raise OSError(5, "Input/output error")
+
+    async def scenario(cluster):
+        dumps = await continued(cluster)
+        [old] = finished(cluster)
+        await store_small_files(cluster, range(20, 23))
+        await cluster.world.clock.sleep(2)
+        if cause == "store":
+            await cluster.leading()._own_files._rewrite(WriteBatch(), dumps._store.replacements)
+        if cause == "deleted dump":
+            disk_of(cluster).unlink(f"{DIRECTORY}/{old}")
+        with Taps() as taps:
+            if cause == "disk":
+                taps.replace(_recorder._changes, "verify_alone", failing)
+            assert await dumps._save(BY_CLOCK)
+        assert finished(cluster)[-1] > old
+        assert not changes(cluster)
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+def test_for_space_older_dumps_go_with_their_changes(tmp_path, expected_logs):
+    expected_logs(f"{DELETED}|no snapshot-", required=True)
+
+    async def scenario(cluster):
+        dumps = await continued(cluster, 2)
+        await cluster.world.clock.sleep(10)  # until the state has stopped growing
+        assert await dumps._make_one(BY_CLOCK)
+        newest = finished(cluster)[-1]
+        leave_free(cluster, dumps._limits.snapshot_reserve_bytes)
+        assert await dumps._save(BY_CLOCK)
+        [written] = changes(cluster)
+        assert finished(cluster) == [newest]
+        leave_free(cluster, dumps._limits.snapshot_reserve_bytes)
+        assert not await dumps._save(BY_CLOCK)
+        assert (finished(cluster), changes(cluster)) == ([newest], [written])
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+def test_an_erasure_takes_files_of_changes_and_what_is_recorded(tmp_path, expected_logs):
+    expected_logs("")
+    secret = b"a-secret-name"
+
+    async def scene(site):
+        dumps = await continued(site.cluster)
+        await site.write(b"/" + secret, secret)
+        await site.client.commit()
+        assert await dumps._save(BY_CLOCK)
+        assert any(path.endswith(".changes") for path in site.found(secret))
+        await site.erase(b"/" + secret)
+        assert await dumps._save(BY_CLOCK)
+        assert len(changes(site.cluster)) == 1
+        assert not site.found(secret)
+
+    erasure.play(tmp_path, scene, chunkservers=1)
