@@ -30,8 +30,9 @@ class DumpFile(Message, tag=191):
     total_bytes: int = 0
     ready: bool = False
     problem: str = ""  # why it cannot be used
-    # Only in the answers of a search: the last file of changes after it, and the size of all.
+    # In a search and with the first piece: the last file of changes after it, and the size of all.
     last_changes: str = ""
+    changes_index: int = 0
     changes_time_ns: int = 0
     changes_bytes: int = 0
 

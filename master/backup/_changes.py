@@ -24,7 +24,7 @@ from collections.abc import Iterator
 from contextlib import closing
 
 from dfs.errors import Code, Failure, unknown_format
-from dfs.runtime.disk import Disk
+from dfs.runtime.disk import Disk, File
 from dfs.runtime.write_ahead_log import Overlay
 from master.backup import _file_names
 from master.backup import format as dump
@@ -92,9 +92,7 @@ class Restored:
 
     def _changes(self, path: str) -> Iterator[tuple[str, list[Change]]]:
         with closing(self._disk.open(path)) as file:
-            read = dump.sequential(file)
-            since = _since(read(_PREFIX.size), path)
-            reader = Reader(read, path)
+            since, reader = _opened(file, path)
             if _origin(reader.header) != _origin(self.header) or since > self.header.applied:
                 text = f"{path} does not continue the files before it: use one of those"
                 raise Failure(Code.CORRUPT, text)
@@ -106,12 +104,16 @@ class Restored:
             self.ends.append(_end_of(reader))
 
 
+def header_of(disk: Disk, path: str) -> Header:
+    """Read the header of a file of changes. Raises Failure or OSError."""
+    with closing(disk.open(path)) as file:
+        return _opened(file, path)[1].header
+
+
 def verify_alone(disk: Disk, path: str) -> None:
     """Verify one file of changes without its dump. Raises Failure or OSError."""
     with closing(disk.open(path)) as file:
-        read = dump.sequential(file)
-        _since(read(_PREFIX.size), path)
-        dump.verify(Reader(read, path))
+        dump.verify(_opened(file, path)[1])
 
 
 def newest_after(disk: Disk, path: str) -> str:
@@ -146,13 +148,16 @@ def _files_up_to(disk: Disk, path: str) -> list[str]:
     return [*paths, path]
 
 
-def _since(prefix: bytes, path: str) -> int:
+def _opened(file: File, path: str) -> tuple[int, Reader]:
+    """Return the index since which it has the changes, and a reader of them."""
+    read = dump.sequential(file)
+    prefix = read(_PREFIX.size)
     if len(prefix) < _PREFIX.size or not prefix.startswith(MAGIC):
         raise Failure(Code.CORRUPT, f"{path} is damaged at its start: use an earlier file")
     _, version, since = _PREFIX.unpack(prefix)
     if version != VERSION:
         raise unknown_format(path, f"it has format {version}, this version knows {VERSION}")
-    return int(since)
+    return since, Reader(read, path)
 
 
 def _end_of(reader: Reader) -> End:

@@ -1,7 +1,8 @@
 """Records the rows that change after a dump, and writes them as files (`master.backup._changes`).
 
 The rows are only in memory until they are written. So a recording has no gaps, but ends for good
-with the process, with a replaced store, or with any failure. The next dump begins a new one.
+with the process, with a replaced store, when one of its files is deleted or truncated, or with any
+failure. The next dump begins a new one.
 
 Its memory is bounded: a file is due at `DUE_BYTES`, and the recording ends at `MOST_BYTES`. So is
 its space: it ends once its files are as large as their dump, which is then cheaper to make anew.
@@ -39,6 +40,8 @@ class Recorder:
     def __init__(self, env: Env, store: Store, limits: MasterLimits, files: Directory) -> None:
         self._env, self._store, self._limits, self._files = env, store, limits, files
         self.dump = ""
+        self.files_written = 0  # since the start
+        self._sizes = dict[str, int]()  # of the files that the next one needs, by name
         self._rows: Overlay = {}
         self._rows_bytes = self._written_bytes = self._budget_bytes = 0
         self._since = self._number = self._replacements = 0
@@ -51,11 +54,17 @@ class Recorder:
         self.dump = dump
         self._since = formats.unpack_u64(self._store.get_durable(META, b"applied") or bytes(8))
         self._replacements = self._store.replacements
-        self._number = self._written_bytes = 0
+        self._number, self._written_bytes, self._sizes = 0, 0, {}
         self._store.on_durable = self._note
-        self.limit_to(budget_bytes)
+        self._limit_to(budget_bytes)
 
-    def limit_to(self, budget_bytes: int) -> None:
+    def note_dump(self, size_bytes: int, *, budget_bytes: int) -> None:
+        """The dump is finished."""
+        if self.dump:
+            self._sizes[self.dump] = size_bytes
+            self._limit_to(budget_bytes)
+
+    def _limit_to(self, budget_bytes: int) -> None:
         self._budget_bytes = budget_bytes
         if self._written_bytes >= budget_bytes:
             self._drop()
@@ -114,7 +123,9 @@ class Recorder:
         text = "%s: %s has the changes up to %d, %d bytes, verified"
         log.info(text, self._env.name, name, header.applied, size_bytes)
         self._written_bytes += max(size_bytes, _FILE_LEAST_BYTES)
-        self.limit_to(self._budget_bytes)
+        self._sizes[str(name)] = size_bytes
+        self.files_written += 1
+        self._limit_to(self._budget_bytes)
 
     def _store_file(
         self, name: _file_names.Changes, header: Header, rows: Overlay, since: int
@@ -126,6 +137,9 @@ class Recorder:
         self._files.free_space(needed)
         if (lacking := needed - self._files.free_bytes()) > 0:
             raise self._files.no_space(lacking)
+        for earlier, size_bytes in list(self._sizes.items()):
+            if self._files.size_of(earlier) != size_bytes:
+                raise Failure(Code.CORRUPT, f"{earlier} was deleted or changed")
         disk.write_file(path, data)
         try:
             _changes.verify_alone(disk, path)

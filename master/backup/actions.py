@@ -114,7 +114,7 @@ async def dump_online(env: Env, fetch: Fetch, path: str) -> str:
 
     async def talk(connection: Connection) -> None:
         name = fetch.snapshot or await _made(env, connection, fetch)
-        await _copy(connection, name, out)
+        await _copy(connection, name, out, fetch.progress)
 
     try:
         await conversing(env, settings, address, talk)
@@ -135,13 +135,18 @@ async def _made(env: Env, connection: Connection, fetch: Fetch) -> str:
     return about.name
 
 
-async def _copy(connection: Connection, name: str, out: Output) -> None:
+async def _copy(
+    connection: Connection, name: str, out: Output, warn: Callable[[str], None]
+) -> None:
     offset, total_bytes = 0, 1
     while offset < total_bytes:
         received = await connection.call(FetchDump(name, offset), timeout_s=PIECE_TIMEOUT_S)
         about: DumpFile = received.message
         if not received.payload:
             raise Failure(Code.UNAVAILABLE, f"{connection.peer}: {name} is not ready")
+        if about.last_changes:
+            since = output.timestamp(about.time_ns)
+            warn(f"{name} lacks the changes since {since}: leave out --name for the present state")
         out.write(bytes(received.payload))
         offset, total_bytes = offset + len(received.payload), about.total_bytes
 
@@ -283,7 +288,8 @@ def listed(masters: list[dict[str, Any]]) -> list[str]:
             if name := about.get("last_changes"):
                 made = output.timestamp(about["changes_time_ns"])
                 size = output.human_bytes(about["changes_bytes"])
-                rows.append([str(master["master"]), printable(name), made, "-", size, ""])
+                applied = str(about["changes_index"])
+                rows.append([str(master["master"]), printable(name), made, applied, size, ""])
     lines = output.table(rows, right=frozenset({3, 4}))
     for master in masters:
         sizes = [one["total_bytes"] + one.get("changes_bytes", 0) for one in master["dumps"]]

@@ -31,7 +31,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from contextlib import AbstractAsyncContextManager, closing, contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, closing, contextmanager, nullcontext, suppress
 from functools import partial
 
 import trio
@@ -47,7 +47,7 @@ from dfs.runtime import Env
 from dfs.runtime.disk import Disk
 from dfs.runtime.write_ahead_log import LOG_BYTES
 from dfs.upgrade.levels import DUMP_CHANGES
-from master.backup import _file_names, _retention, _space
+from master.backup import _changes, _file_names, _retention, _space
 from master.backup import format as dump
 from master.backup._directory import Directory
 from master.backup._recorder import Recorder
@@ -71,6 +71,8 @@ _FIRST_FRACTION = 1 / 12  # of the interval, until the first dump
 _RETRY_FRACTION = 1 / 12  # of the interval: the wait after a failed attempt
 _RESERVE_LOOK_S = 10.0
 
+_Around = Callable[[], AbstractAsyncContextManager[None]]
+
 
 class Dumps:
     """The dumps of one master."""
@@ -87,7 +89,7 @@ class Dumps:
         self._snapshot_taken = trio.Event()  # since the last dump that follows one began
         self._recorder = Recorder(env, store, config.limits, self._files)
         self._nursery: trio.Nursery | None = None
-        self.around: Callable[[], AbstractAsyncContextManager[None]] = nullcontext  # each dump
+        self.around: _Around = nullcontext  # each dump, and each file of changes
 
     def handlers(self) -> Handlers:
         return {FindDump: self._find, FetchDump: self._fetch}
@@ -104,11 +106,19 @@ class Dumps:
                 self._nursery.start_soon(self._follow_snapshots)
                 self._nursery.start_soon(self._keep_reserve)
                 self._nursery.start_soon(self._follow_recorder)
-            while interval_s:
-                await self._env.clock.sleep(self._due_in_s())
-                if not await self._save(BY_CLOCK):
-                    await self._env.clock.sleep(interval_s * _RETRY_FRACTION)
+                await self._save_regularly(interval_s)
             await trio.sleep_forever()
+
+    async def _save_regularly(self, interval_s: float) -> None:
+        """Only the first wait goes by the files' times, so that jumps of the clock do no harm."""
+        clock = self._env.clock
+        await clock.sleep(self._due_in_s())
+        while True:
+            began = clock.monotonic()
+            if await self._save(BY_CLOCK):
+                await clock.sleep(max(began + interval_s - clock.monotonic(), 1.0))
+            else:
+                await clock.sleep(interval_s * _RETRY_FRACTION)
 
     def follow_snapshot(self) -> None:
         """Make a dump soon, unless dumps are off. Snapshots outlive the masters only in dumps."""
@@ -122,33 +132,38 @@ class Dumps:
             await self._env.clock.sleep(AFTER_APART_S)
 
     async def _follow_recorder(self) -> None:
-        """This does not wait for its turn: changes go on while a large dump is made."""
+        """Changes go on while a dump is made. Then `around` is that dump's, and not repeated."""
         while True:
             await self._recorder.until_due()
-            if not await self._write_changes():
+            if self._making is not None:
+                is_written = await self._write_changes(nullcontext)
+            else:
+                async with self._turn:
+                    is_written = await self._write_changes(self.around)
+            if not is_written:
                 await self._env.clock.sleep(_RESERVE_LOOK_S)
 
     async def _save(self, kind: str) -> bool:
-        """Write the changes if that is enough, and else a dump. Returns whether it succeeded."""
+        """Write the changes if that is enough, and else a dump. Returns whether either was done."""
+        is_recent = 0 <= self._age_s(self._recorder.dump) < self._limits.dump_delay_max_s
+        if kind == BY_CLOCK and not is_recent:
+            return await self._make_one(kind) or await self._continue_dump()
+        return await self._continue_dump() or await self._make_one(kind)
+
+    async def _continue_dump(self) -> bool:
         async with self._turn:
-            if self._is_continued() and await self._write_changes():
-                return True
-        return await self._make_one(kind)
+            name = self._recorder.dump
+            if not (name and await self._write_changes(self.around)):
+                return False
+            await self._delete_surplus(BY_CLOCK, newest=name)
+            return True
 
-    def _is_continued(self) -> bool:
-        name = self._recorder.dump
-        is_recent = 0 <= self._age_s(name) < self._limits.dump_delay_max_s
-        try:
-            return is_recent and name in self._files.dumps()
-        except OSError:  # the next dump reports it
-            return False
-
-    async def _write_changes(self) -> bool:
+    async def _write_changes(self, around: _Around) -> bool:
         def header_now() -> Header:
             return header_of(self._store, self._config, self._env.clock.wall_ns())
 
         try:
-            async with self.around():
+            async with around():
                 await self._raft.flush_applied()  # else the next file would repeat these rows
                 await self._recorder.write(header_now)
         except (OSError, Failure) as error:
@@ -233,6 +248,9 @@ class Dumps:
         if self._failed is not None and message.name == self._failed[0]:
             failure = self._failed[1]
             raise Failure(failure.code, failure.message, errno=failure.errno)
+        if _file_names.parse_changes(message.name):
+            text = "a file of changes cannot be fetched: leave out --name for the present state"
+            raise Failure(Code.CONFIG, f"{text}, or copy {self._directory} from that master")
         if message.name not in self._files.dumps():
             text = f"{self._env.name} has no dump {message.name!r} (any more)"
             raise Failure(Code.CONFIG, text)
@@ -240,6 +258,8 @@ class Dumps:
 
     def _piece(self, message: FetchDump) -> Reply:
         about = self._describe(message.name)
+        if message.offset <= 0:
+            about = self._with_changes(about)
         file = self._env.disk.open(f"{self._directory}/{message.name}")
         try:
             left = max(0, about.total_bytes - max(0, message.offset))
@@ -257,15 +277,20 @@ class Dumps:
             return DumpFile(name, header.applied, header.time_ns, total_bytes, True)
 
     def _with_changes(self, about: DumpFile) -> DumpFile:
-        changes = self._files.changes().get(about.name)
-        if not changes:
-            return about
-        return replace(
-            about,
-            last_changes=str(changes[-1]),
-            changes_time_ns=_file_names.time_of(str(changes[-1])),
-            changes_bytes=sum(self._files.size_of(str(one)) for one in changes),
-        )
+        """Add the last file of changes whose header is sound, and before which none is missing."""
+        changes = enumerate(self._files.changes().get(about.name, []), start=1)
+        usable = [str(name) for number, name in changes if name.number == number]
+        for name in reversed(usable):
+            with suppress(OSError, Failure):
+                header = _changes.header_of(self._env.disk, f"{self._directory}/{name}")
+                return replace(
+                    about,
+                    last_changes=name,
+                    changes_index=header.applied,
+                    changes_time_ns=header.time_ns,
+                    changes_bytes=sum(map(self._files.size_of, usable)),
+                )
+        return about
 
     # -- making one
 
@@ -299,7 +324,7 @@ class Dumps:
             await self._env.run_blocking(partial(self._files.remove, old), "dump")
 
     async def _make_this(self, name: str, kind: str) -> bool:
-        self._files.making = name
+        self._files.making, files_written = name, self._recorder.files_written
         try:
             async with self.around():
                 await self._make(name, kind)
@@ -313,12 +338,9 @@ class Dumps:
             await self._env.run_blocking(partial(self._remove_unfinished, name), "dump")
             return False
         else:
-            try:
-                await self._env.run_blocking(
-                    partial(self._prune, kind, _file_names.time_of(name)), "dump"
-                )
-            except OSError as error:  # they go after the next one
-                log.error("%s: old dumps cannot be deleted: %s", self._env.name, error)
+            if self._recorder.files_written != files_written and self._recorder.dump:
+                await self._write_changes(self.around)  # it is for the newest state
+            await self._delete_surplus(kind, newest=name)
             return True
         finally:
             self._making, self._files.making = None, ""
@@ -348,7 +370,7 @@ class Dumps:
         text = "%s: %s of the state at %d, %d bytes, verified"
         log.info(text, self._env.name, name, header.applied, total_bytes)
         if kind == BY_CLOCK:
-            self._recorder.limit_to(self._budget_bytes(total_bytes))
+            self._recorder.note_dump(total_bytes, budget_bytes=self._budget_bytes(total_bytes))
 
     def _budget_bytes(self, dump_bytes: int) -> int:
         """Older releases would neither delete files of changes, nor erase what is in them."""
@@ -412,6 +434,13 @@ class Dumps:
             self._files.remove()  # its changes
         except OSError as error:  # it is deleted at the next start
             log.error("%s: %s cannot be removed: %s", self._env.name, path, error)
+
+    async def _delete_surplus(self, kind: str, *, newest: str) -> None:
+        try:
+            pruning = partial(self._prune, kind, _file_names.time_of(newest))
+            await self._env.run_blocking(pruning, "dump")
+        except OSError as error:  # they go after the next one
+            log.error("%s: old dumps cannot be deleted: %s", self._env.name, error)
 
     def _prune(self, kind: str, newest_ns: int) -> None:
         files = self._files

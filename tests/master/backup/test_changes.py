@@ -12,7 +12,8 @@ from dfs.config import MasterLimits
 from dfs.errors import Code, Failure
 from dfs.messages.common import ROOT
 from dfs.messages.operations import Keep, Rename, Unlink
-from dfs.messages.recovery import FindDump
+from dfs.messages.recovery import FetchDump, FindDump
+from dfs.namespace.records import Extent, key
 from dfs.runtime import WriteBatch
 from dfs.upgrade.levels import DUMP_CHANGES
 from master import upgrade
@@ -21,9 +22,12 @@ from master.backup import dumps as dumps_module
 from master.backup._changes import Restored
 from master.backup.dumps import AFTER, BY_CLOCK
 from master.state import queries
+from master.tables import CHUNKS, EXTENTS
 from tests.erasure import rig as erasure
 from tests.master.state import invariants
 from tests.master.state.memory_tables import MemoryTables
+from tests.mirror import sites as mirror
+from tests.mirror.rules.common import mirrored
 from tests.simulation.taps import Taps
 from tests.support.scenarios import content, names, read_file, simulate, write_file
 from tests.support.short_waits import with_defaults
@@ -70,8 +74,8 @@ def restored(disk, path):
     """Return the state that a file leads to, and its applied index."""
     tables, files = MemoryTables(), Restored(disk, path)
     for table, rows in files.batches():
-        for key, value in rows:
-            tables.delete(table, key) if value is None else tables.put(table, key, value)
+        for at, value in rows:
+            tables.delete(table, at) if value is None else tables.put(table, at, value)
     return tables, files.header.applied
 
 
@@ -288,14 +292,15 @@ def test_the_listing_names_the_last_file_and_a_snapshot_needs_no_dump(tmp_path):
         assert [about.name] == finished(cluster)
         assert about.last_changes == changes(cluster)[1]
         assert about.changes_bytes == sum(size_of(cluster, name) for name in changes(cluster))
-        assert abs(about.changes_time_ns - about.time_ns) < 2 * 10**9
-        tables, _ = restored(disk_of(cluster), f"{DIRECTORY}/{about.last_changes}")
-        assert any(b"by hand" in key + value for key, value in tables.scan("settings"))
+        assert about.changes_time_ns > about.time_ns
+        tables, applied = restored(disk_of(cluster), f"{DIRECTORY}/{about.last_changes}")
+        assert about.changes_index == applied
+        assert any(b"by hand" in at + value for at, value in tables.scan("settings"))
 
     simulate_small(tmp_path, scenario, knobs=SLOW)
 
 
-@pytest.mark.parametrize("cause", ["level", "memory", "store", "deleted dump", "disk"])
+@pytest.mark.parametrize("cause", ["level", "memory", "store", "deleted dump", "cut dump", "disk"])
 def test_a_whole_dump_is_made_when_changes_cannot_serve(tmp_path, monkeypatch, cause):
     if cause == "level":
         monkeypatch.setattr(upgrade, "HIGHEST", DUMP_CHANGES - 1)
@@ -314,6 +319,8 @@ def test_a_whole_dump_is_made_when_changes_cannot_serve(tmp_path, monkeypatch, c
             await cluster.leading()._own_files._rewrite(WriteBatch(), dumps._store.replacements)
         if cause == "deleted dump":
             disk_of(cluster).unlink(f"{DIRECTORY}/{old}")
+        if cause == "cut dump":
+            disk_of(cluster).write_file(f"{DIRECTORY}/{old}", b"DFSMDUMP")
         with Taps() as taps:
             if cause == "disk":
                 taps.replace(_recorder._changes, "verify_alone", failing)
@@ -341,6 +348,104 @@ def test_for_space_older_dumps_go_with_their_changes(tmp_path, expected_logs):
         assert (finished(cluster), changes(cluster)) == ([newest], [written])
 
     simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+def test_after_a_gap_only_earlier_files_are_listed_and_none_is_added(tmp_path):
+    async def scenario(cluster):
+        dumps = await continued(cluster, 3)
+        first, second, third = changes(cluster)
+        disk_of(cluster).unlink(f"{DIRECTORY}/{second}")
+        assert await dumps._save(BY_CLOCK)
+        assert (len(finished(cluster)), changes(cluster)) == (2, [first, third])
+        async with cluster.client() as client:
+            about = await client.cluster_call(FindDump(""))
+            assert about.last_changes == first
+            assert (await client.cluster_call(FetchDump(about.name, 0))).last_changes == first
+            with pytest.raises(Failure, match="leave out --name"):
+                await client.cluster_call(FetchDump(first, 0))
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+@with_defaults(MasterLimits, snapshot_interval_s=10.0)
+def test_a_clock_that_is_set_back_does_not_hasten_the_files(tmp_path):
+    async def scenario(cluster):
+        await continued(cluster)
+        cluster.world.jump_wall("master-1", -25)
+        await cluster.world.clock.sleep(55)
+        assert 3 <= len(changes(cluster)) <= 6
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+@with_defaults(MasterLimits, **OFTEN | {"dump_delay_max_s": 14.0})
+def test_changes_displace_old_dumps_and_go_on_while_no_new_one_fits(tmp_path, expected_logs):
+    expected_logs("no snapshot-", required=True)
+
+    async def scenario(cluster):
+        dumps = await continued(cluster)
+        for _ in range(3):
+            await cluster.world.clock.sleep(1.1)
+            assert await dumps._make_one(BY_CLOCK)
+        assert len(finished(cluster)) >= 4
+        await cluster.world.clock.sleep(13)
+        assert len(kept := finished(cluster)) == 2
+        leave_free(cluster, dumps._limits.snapshot_reserve_bytes + 100 * KIB)
+        before = len(changes(cluster))
+        await cluster.world.clock.sleep(10)
+        assert finished(cluster) == kept
+        assert len(changes(cluster)) >= before + 4
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+def test_a_mirrors_source_keeps_the_chunks_of_its_newest_file(tmp_path, monkeypatch, expected_logs):
+    """Changes are written early while a slow dump is made. They cannot be loaded until it ends."""
+    expected_logs("")
+    monkeypatch.setattr(_retention, "SMALL_BYTES", 0)
+    monkeypatch.setattr(_recorder, "DUE_BYTES", 10 * KIB)
+
+    async def scene(sites):
+        dumps, disk = sites.a.cluster.leading()._dumps, sites.world.env("a-master-1").disk
+
+        async def overwrite(*seeds):
+            for seed in seeds:
+                async with sites.a.client() as client:
+                    await mirror.write(client, b"file", content(seed, 100 * KIB))
+                await sites.until_current()
+            await sites.clock.sleep(10)
+
+        def lost_chunks():
+            newest = list(dumps._files.last_files().values())[-1]
+            tables, _ = restored(disk, f"{DIRECTORY}/{newest}")
+            named = {key(Extent.decode(value).handle) for _, value in tables.scan(EXTENTS)}
+            return named - {at for at, _ in sites.a.tables.scan(CHUNKS)}
+
+        async def slowly(real, *arguments):
+            await may_end.wait()
+            return await real(*arguments)
+
+        await mirrored(sites)
+        async with sites.a.client() as client:
+            for number in range(12):
+                await mirror.write(client, b"%d" % number, content(50 + number, 15 * KIB))
+        await overwrite(2, 3, 4, 5)
+        assert await dumps._make_one(BY_CLOCK)
+        may_end = trio.Event()
+        sites.taps.around(type(dumps), "_verify", slowly)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(dumps._make_one, BY_CLOCK)
+            await overwrite(6, 7, 8)
+            async with sites.a.client() as client:
+                await mirror.write(client, b"small", content(9, 15 * KIB))
+            await overwrite(10, 11, 12)
+            assert dumps._recorder.files_written
+            assert not lost_chunks()
+            may_end.set()
+        await overwrite(13, 14, 15)
+        assert not lost_chunks()
+
+    mirror.play(tmp_path, scene)
 
 
 def test_an_erasure_takes_files_of_changes_and_what_is_recorded(tmp_path, expected_logs):
