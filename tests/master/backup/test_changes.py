@@ -441,6 +441,7 @@ def test_a_mirrors_source_keeps_the_chunks_of_its_newest_file(tmp_path, monkeypa
             await overwrite(10, 11, 12)
             assert dumps._recorder.files_written
             assert not lost_chunks()
+            monkeypatch.setattr(_recorder, "DUE_BYTES", 1 << 30)
             may_end.set()
         await overwrite(13, 14, 15)
         assert not lost_chunks()
