@@ -162,7 +162,11 @@ def test_what_a_client_dropped_during_maintenance_is_caught_up_afterwards(tmp_pa
     simulate(tmp_path, scenario, "aaaa")
 
 
-def test_draining_empties_a_server_without_lowering_any_chunks_copies(tmp_path: Path) -> None:
+def test_draining_empties_a_server_without_lowering_any_chunks_copies(
+    tmp_path: Path, expected_logs: ExpectedLogs
+) -> None:
+    expected_logs("chunkserver-1: refused .* during the handshake")  # it is killed at any moment
+
     async def scenario(cluster: FakeCluster, writer: FakeWriter) -> None:
         await writer.make(60)
         await set_mode(writer, 1, DRAINING)

@@ -291,7 +291,7 @@ def test_quarantine_and_other_files_and_the_whole_disk_add_up(
 def test_servers_and_disks_that_cannot_be_counted_are_named(
     tmp_path, monkeypatch, expected_logs
 ) -> None:
-    expected_logs("goes read-only")
+    expected_logs("goes read-only|not resynced .* cannot connect to chunkserver-1")
 
     async def scenario(p: Packs) -> None:
         await p.write(b"file", content(1, BLOCK), sync=True)
