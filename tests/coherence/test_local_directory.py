@@ -18,6 +18,7 @@ BRIEFLY = Limits(turns=5)
 
 
 @pytest.mark.parametrize("name", ALL_SCENES)
+@pytest.mark.long_except("sqlite", "races", "creates")
 def test_a_scene_passes_in_one_directory(name: str, tmp_path: Path) -> None:
     places = [Place(mount, tmp_path) for mount in range(2)]
     calls = play(ALL_SCENES[name](places), BRIEFLY, lambda: places)
@@ -39,6 +40,7 @@ def test_a_scene_passes_in_one_directory(name: str, tmp_path: Path) -> None:
         ("calm", Kind.OLD),
     ],
 )
+@pytest.mark.long_except("watchers-old", "sqlite-lost", "creates-wrong")
 def test_a_scene_fails_in_two_copies_of_a_directory(name: str, kind: Kind, tmp_path: Path) -> None:
     places = [Place(mount, tmp_path / str(mount)) for mount in range(2)]
     places[0].directory.mkdir()

@@ -305,6 +305,7 @@ def test_other_kinds_of_mounts_have_no_violation(mounts: str, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("number", [0, 2], ids=["root", "other-user"])
+@pytest.mark.long_except("other-user")
 def test_a_killed_mount_ends_although_its_barrier_waits_for_a_write(cluster, number):
     victim, name = cluster.mounts[number], f"killed-{number}"
     elsewhere = cluster.mounts[1].path / name

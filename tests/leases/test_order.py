@@ -273,6 +273,7 @@ def test_a_dead_holders_lock_is_passed_on_when_its_lease_ends(tmp_path, expected
 
 
 @pytest.mark.parametrize("name", names_in("queues"))
+@pytest.mark.long_except("line_up_anew_for_locks", "keep_places_for_ever")
 def test_a_mutant_is_found(tmp_path, expected_logs, name):
     known = {"tmp_path": tmp_path, "expected_logs": expected_logs, "end": "silent"}
     test = globals()[DIRECTED[name].test]

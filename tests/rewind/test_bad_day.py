@@ -71,6 +71,7 @@ def until_alerts(office):
 
 
 @pytest.mark.parametrize("kind", [Device, Mount, Dav, S3])
+@pytest.mark.long_except("Device", "Mount")
 def test_a_member_gets_everything_back_and_laptops_follow(office, kind):
     """Ann's laptop has taken the damage, and Bob's holds it."""
     hers, his = office.ann.laptop, office.bob.laptop

@@ -60,6 +60,7 @@ def test_a_seed_has_one_history(tmp_path, expected_logs):
 
 
 @pytest.mark.parametrize("name", MUTANTS)
+@pytest.mark.long_except("drop_pages_at_each_open", "keep_refilled_pages")
 def test_the_checker_finds_the_mutant(name, request, tmp_path, expected_logs):
     expected_logs(EVEN_BUGS)
     mutant = MUTANTS[name]
