@@ -48,6 +48,11 @@ class Recorder:
         self._writing = trio.Lock()
         self._is_due = trio.Event()
 
+    @property
+    def dump_bytes(self) -> int:
+        """The size of `dump`, once it is finished; else 0."""
+        return self._sizes.get(self.dump, 0)
+
     async def begin(self, dump: str, *, budget_bytes: int) -> None:
         """Call this before the dump's state is copied."""
         await self.end()

@@ -1,9 +1,11 @@
 """Decides which dumps are continued by files of changes, and how many dumps stay. Pure.
 
-A dump has the whole state, so that it can be copied and loaded by itself. A small one is made anew
-in each interval. After a large one only the changes are written, until they are as large as the
-dump. So both together cost about twice what has changed. After `dump_delay_max_s` there is a new
-dump in any case: reading the whole state finds damage, and deleted rows leave the old dumps.
+A dump has the whole state, so that it can be copied and loaded by itself. Each interval may spend
+`SMALL_BYTES` on dumps, so a small one is made anew every time. After a larger one only the changes
+are written, until the intervals have paid for the next, or the changes are as large as the dump.
+So beyond that constant, all together cost about twice what has changed. After `dump_delay_max_s`
+there is a new dump in any case: reading the whole state finds damage, and deleted rows leave the
+old dumps.
 """
 
 from __future__ import annotations
@@ -20,6 +22,12 @@ def budget_bytes(limits: MasterLimits, dump_bytes: int) -> int:
     """Return how much the changes after a dump of that size may take; 0: none are written."""
     has_time = limits.dump_delay_max_s > limits.snapshot_interval_s > 0
     return dump_bytes if has_time and dump_bytes > SMALL_BYTES else 0
+
+
+def is_dump_due(limits: MasterLimits, *, dump_bytes: int, age_s: float) -> bool:
+    """Whether a dump of that size and age is replaced, however little has changed."""
+    paid_after_s = limits.snapshot_interval_s * dump_bytes / SMALL_BYTES
+    return not 0 <= age_s < min(paid_after_s, limits.dump_delay_max_s)
 
 
 def count_kept(limits: MasterLimits, continued_s: Sequence[float]) -> int:

@@ -145,8 +145,9 @@ class Dumps:
 
     async def _save(self, kind: str) -> bool:
         """Write the changes if that is enough, and else a dump. Returns whether either was done."""
-        is_recent = 0 <= self._age_s(self._recorder.dump) < self._limits.dump_delay_max_s
-        if kind == BY_CLOCK and not is_recent:
+        size_bytes, age_s = self._recorder.dump_bytes, self._age_s(self._recorder.dump)
+        is_due = _retention.is_dump_due(self._limits, dump_bytes=size_bytes, age_s=age_s)
+        if kind == BY_CLOCK and is_due:
             return await self._make_one(kind) or await self._continue_dump()
         return await self._continue_dump() or await self._make_one(kind)
 

@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.timeout(600),
 ]
 AT_LEVEL_20 = "45c6e238"
-LIMITS = "\n[limits]\nsnapshot_interval_s = 3\ndump_delay_max_s = 3000\n"
+LIMITS = "\n[limits]\nsnapshot_interval_s = 5\ndump_delay_max_s = 3000\n"
 
 
 @pytest.fixture
@@ -34,7 +34,7 @@ def test_it_opens_whole_and_comes_back_from_a_file_of_changes(cluster, tmp_path)
     cluster.ok("up", "--mount", mount)
     assert cluster.overview()["leader"]["level"] == DUMP_CHANGES - 1
     fill(mount / "old")
-    for number in range(400):
+    for number in range(3200):  # their dump is continued for twelve intervals
         (mount / f"small-{number}").write_bytes(os.urandom(15_000))
     cluster.run("sync", mount)
     before = facts(mount / "old")
@@ -53,7 +53,7 @@ def test_it_opens_whole_and_comes_back_from_a_file_of_changes(cluster, tmp_path)
         regular = [one for one in master["dumps"] if one["name"].startswith("snapshot-")]
         return regular[-1] if regular else {}
 
-    cluster.until(lambda: newest().get("last_changes"))
+    cluster.until(lambda: newest().get("last_changes"))  # the first dump at this level
     first = newest()["name"]
     (mount / "new").write_bytes(data := os.urandom(1 << 20))
     (mount / "small-0").unlink()

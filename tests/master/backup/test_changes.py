@@ -55,7 +55,7 @@ OFTEN = {"snapshot_interval_s": 2.0, "snapshots_kept": 5, "dump_delay_max_s": 30
 
 @pytest.fixture(autouse=True)
 def small_dumps_count_as_large(monkeypatch):
-    monkeypatch.setattr(_retention, "SMALL_BYTES", 100 * KIB)
+    monkeypatch.setattr(_retention, "SMALL_BYTES", 10 * KIB)
 
 
 def disk_of(cluster, node=None):
@@ -350,6 +350,21 @@ def test_for_space_older_dumps_go_with_their_changes(tmp_path, expected_logs):
     simulate_small(tmp_path, scenario, knobs=SLOW)
 
 
+@with_defaults(MasterLimits, **OFTEN)
+def test_a_dump_of_a_few_times_the_small_size_is_replaced_after_as_many_intervals(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(_retention, "SMALL_BYTES", 120 * KIB)
+
+    async def scenario(cluster):
+        await continued(cluster)
+        await cluster.world.clock.sleep(14)
+        before_last = finished(cluster)[-2].removesuffix("dump")
+        assert len([name for name in changes(cluster) if name.startswith(before_last)]) == 2
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
 def test_after_a_gap_only_earlier_files_are_listed_and_none_is_added(tmp_path):
     async def scenario(cluster):
         dumps = await continued(cluster, 3)
@@ -402,7 +417,7 @@ def test_changes_displace_old_dumps_and_go_on_while_no_new_one_fits(tmp_path, ex
 def test_a_mirrors_source_keeps_the_chunks_of_its_newest_file(tmp_path, monkeypatch, expected_logs):
     """Changes are written early while a slow dump is made. They cannot be loaded until it ends."""
     expected_logs("")
-    monkeypatch.setattr(_retention, "SMALL_BYTES", 0)
+    monkeypatch.setattr(_retention, "SMALL_BYTES", 1)
     monkeypatch.setattr(_recorder, "DUE_BYTES", 10 * KIB)
 
     async def scene(sites):

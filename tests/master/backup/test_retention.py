@@ -51,6 +51,17 @@ def test_only_a_large_dump_is_continued(limits, dump_bytes, budget_bytes):
     assert _retention.budget_bytes(limits, dump_bytes) == budget_bytes
 
 
+@pytest.mark.parametrize(
+    ("dump_bytes", "hours"), [(4 * MIB, 1), (10 * MIB, 3), (96 * MIB, 24), (100 * GIB, 168)]
+)
+def test_the_larger_a_quiet_state_the_rarer_its_dumps(dump_bytes, hours):
+    def is_due(hour):
+        return _retention.is_dump_due(MasterLimits(), dump_bytes=dump_bytes, age_s=hour * HOUR_S)
+
+    assert next(filter(is_due, range(1000))) == hours
+    assert is_due(-1)  # the clock was set back
+
+
 async def make_dumps(cluster: SimCluster, count: int) -> list[str]:
     await store_small_files(cluster, range(10))
     await cluster.world.clock.sleep(10)  # until the state has stopped growing
