@@ -27,8 +27,9 @@ from dfs.errors import Code, Failure
 
 DEBUG_VARIABLE = "DFS_DEBUG"
 ENTRY_POINTS = "dfs.commands"
-# New objects until Python looks for reference cycles. Imports make many, and no garbage.
-_GARBAGE_OBJECTS = 20_000
+# New objects until Python looks for reference cycles. With `_IMPORTING` it does not look at all:
+# imports make many objects and no garbage, and the search took a tenth of a command's start.
+_GARBAGE_OBJECTS, _IMPORTING = 20_000, 0
 
 SECTIONS: dict[str, dict[str, str]] = {
     "A whole cluster on this machine": {
@@ -215,6 +216,9 @@ def _from_entry_points(name: str) -> click.Command | None:
 @click.pass_context
 def cli(ctx: click.Context, config: str | None, debug: bool) -> None:
     """A replicated, strictly consistent file system that mounts as a directory."""
+    if gc.get_threshold()[0] == _IMPORTING:  # the command's module is loaded now
+        gc.freeze()
+        gc.set_threshold(_GARBAGE_OBJECTS)
     # These options equal their environment variables. So they work for every command, wherever it
     # is defined. Only this process and its children see the variables.
     if config:
@@ -228,7 +232,7 @@ def cli(ctx: click.Context, config: str | None, debug: bool) -> None:
 def main(arguments: Sequence[str] | None = None) -> NoReturn:
     """Run the program and exit with a code of `dfs.cli.exits`."""
     output.open_missing()
-    gc.set_threshold(_GARBAGE_OBJECTS)
+    gc.set_threshold(_IMPORTING)
     code = run(arguments)
     gc.freeze()  # at its exit, Python would search all objects for cycles several times
     sys.exit(code)

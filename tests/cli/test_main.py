@@ -190,3 +190,14 @@ def test_nothing_is_printed_into_what_took_the_place_of_a_closed_stream() -> Non
         assert (done.returncode, done.stderr) == (code, line)
     words = ["sh", "-c", 'exec "$0" -m dfs.cli.main nonsense <&- >&- 2>&-', sys.executable]
     assert subprocess.run(words, check=False).returncode == Exit.USAGE
+
+
+def test_cycles_are_collected_again_once_a_command_runs(tmp_path) -> None:
+    program = (
+        "import atexit, gc, sys; from dfs.cli.main import main;"
+        "atexit.register(lambda: print(gc.isenabled(), gc.get_threshold()[0] > 0));"
+        "main(sys.argv[1:])"
+    )
+    command = [sys.executable, "-c", program, "meta", "check", tmp_path / "missing"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.stdout == "True True\n", done.stderr
