@@ -39,6 +39,7 @@ def bystander(tmp_path_factory):
         yield base / "mount"
 
 
+@pytest.mark.long_except("pytest is killed", "the script is terminated")
 @pytest.mark.parametrize(
     ("victim", "sent", "exit_code"),
     [

@@ -223,6 +223,7 @@ def test_a_clone_restores_a_file_and_outlives_its_snapshot(tmp_path: Path) -> No
     with_snapshot(tmp_path, check)
 
 
+@pytest.mark.long_except("none", "new leader")
 @pytest.mark.three_masters
 @pytest.mark.parametrize("trouble", ["none", "new leader", "silent", "same slot"])
 def test_an_open_file_of_a_removed_snapshot_is_stale(

@@ -57,18 +57,7 @@ def check(cluster: Cluster, scene: Callable[[Places], Scene], limits: Limits = B
     return sum(call.act in CHANGES for call in outcome.history.calls)
 
 
-@pytest.mark.long_except(
-    "records",
-    "watchers",
-    "unlinked",
-    "stores",
-    "direct",
-    "locks",
-    "shrinks",
-    "races",
-    "creates",
-    "renames",
-)
+@pytest.mark.long_except("records", "watchers", "unlinked", "stores", "races", "renames")
 @pytest.mark.parametrize("name", [name for name in SCENES if name != "crowd"])  # slow to lay out
 def test_a_scene_has_no_violation(cluster: Cluster, name: str) -> None:
     assert check(cluster, SCENES[name]) >= BRIEFLY.turns / 2
@@ -108,6 +97,7 @@ def test_busy_mappings_end_with_all_that_another_mount_wrote(cluster: Cluster) -
     check(cluster, scene, Limits(turns=96))
 
 
+@pytest.mark.long_except("write-3000000-3")
 @pytest.mark.parametrize(("how", "size", "turns"), [("write", 3_000_000, 3), ("fcntl", 300, 40)])
 def test_each_append_arrives_in_one_piece(
     cluster: Cluster, how: str, size: int, turns: int

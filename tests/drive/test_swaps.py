@@ -77,7 +77,7 @@ async def id_of(laptop, path):
     return (await find(laptop.site, path.rstrip("/"))).inode
 
 
-@pytest.mark.long_except("files-killed", "folders-killed", "all-running")
+@pytest.mark.long_except("folders-killed", "files-killed")
 @pytest.mark.parametrize(
     ("name", "client"),
     [("all", "once"), ("all", "running"), *((name, "killed") for name in ("all", *CYCLES))],

@@ -22,6 +22,7 @@ from tests.support.sweeps import moments
 SECRET = b"s3cret"
 
 
+@pytest.mark.long_except("0")
 @pytest.mark.seeds(0, 629558220, 353901932, weight=4)
 @pytest.mark.timeout(300)
 def test_only_the_erased_files_leave_a_random_history(seed, tmp_path, expected_logs):

@@ -289,6 +289,7 @@ def test_sync_of_what_is_no_mount_is_one_clear_line(tmp_path: Path) -> None:
     assert "no dfs is mounted here" in ended.output
 
 
+@pytest.mark.long_except("1025")
 @pytest.mark.parametrize("flags", [os.O_WRONLY, os.O_RDWR, os.O_WRONLY | os.O_APPEND])
 def test_on_a_synchronous_mount_a_write_is_durable_when_it_returns(
     tmp_path: Path, flags: int

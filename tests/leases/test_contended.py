@@ -126,7 +126,7 @@ def test_a_client_that_is_left_alone_keeps_the_inode_again(tmp_path):
         play(tmp_path, story, nodes=2)
 
 
-@pytest.mark.long_except("append")
+@pytest.mark.long(covered_by="test_batches.py")
 @pytest.mark.parametrize("change", [create, append])
 def test_messages_for_a_change_do_not_grow_with_the_clients(tmp_path, change):
     def messages(nodes):

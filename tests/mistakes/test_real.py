@@ -201,11 +201,7 @@ def the_cluster_was_set_up_a_year_ahead(machines: Machines) -> None:
     assert "is not ahead" in machines.dfs("clock", "reset").stdout
 
 
-@pytest.mark.long_except(
-    "a_disk_mounts_late_and_is_then_replaced",
-    "a_disk_has_no_inodes_left",
-    "a_host_name_leads_to_loopback",
-)
+@pytest.mark.long_except("a_disk_has_no_inodes_left", "a_host_name_leads_to_loopback")
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.__name__)
 def test_the_verdict_after(row: Callable[[Machines], None], machines: Machines) -> None:
     row(machines)

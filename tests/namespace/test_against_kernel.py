@@ -37,6 +37,7 @@ def reason_to_skip(directory: Path) -> str:
     return ""
 
 
+@pytest.mark.long_except("3")
 @pytest.mark.parametrize("seed", [3, 20, 24])
 def test_random_operations_do_what_the_kernel_does(tmp_path: Path, seed: int) -> None:
     """In a process of its own, because it changes its user all the time."""

@@ -74,6 +74,7 @@ def test_the_source_distribution_has_documentation_and_packaging(
     assert "packaging/editor/package-lock.json" in names
 
 
+@pytest.mark.long(covered_by="test_the_wheel_has_the_documentation_and_the_pages")
 def test_a_wheel_is_built_without_codemirror_if_npm_cannot_fetch_it(
     source: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

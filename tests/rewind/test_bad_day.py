@@ -71,7 +71,7 @@ def until_alerts(office):
 
 
 @pytest.mark.parametrize("kind", [Device, Mount, Dav, S3])
-@pytest.mark.long_except("Device", "Mount")
+@pytest.mark.long_except("Device")
 def test_a_member_gets_everything_back_and_laptops_follow(office, kind):
     """Ann's laptop has taken the damage, and Bob's holds it."""
     hers, his = office.ann.laptop, office.bob.laptop
@@ -134,6 +134,7 @@ def test_three_clicks_rewind_a_folder_in_the_browser(office, local):
         assert tab.errors == []
 
 
+@pytest.mark.long_except("wal")
 @pytest.mark.parametrize("journal", ["wal", "delete"])
 def test_a_database_comes_back_consistent_once_it_is_closed(office, journal):
     office.on_mount(journal).mkdir()

@@ -312,6 +312,7 @@ async def random_rewind(rig, seed, remove_only=None):
     assert changes(await root.of(caller).preview("good", **whose)) == {}
 
 
+@pytest.mark.long_except("2", "2043", "7178", "1052", "215129934", "960190005")
 @pytest.mark.seeds(
     0,
     1,

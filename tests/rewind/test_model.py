@@ -148,6 +148,7 @@ async def desk_of(rig, caller):
     return Desk(rig.client, caller, "/ours/top")
 
 
+@pytest.mark.long_except("704545078", "6001", "1202")
 @pytest.mark.seeds(
     1, 1202, 5038, 6001, 6199, 10396, 704545078, 1050854809, 214466663, 1017369852, weight=4
 )

@@ -30,6 +30,7 @@ def rewound_facts(top):
     return found
 
 
+@pytest.mark.long(covered_by=("test_versions.py", "rewind/test_bad_day.py"))
 def test_a_stored_snapshot_is_reached_once_the_servers_are_upgraded(cluster, tmp_path):
     unpack(RELEASE, cluster.root)
     cluster.source, mount = source_of(RELEASE, tmp_path / "earlier"), cluster.mount

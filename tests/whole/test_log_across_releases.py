@@ -20,6 +20,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.long(covered_by=("runtime/test_write_ahead_log.py", "test_upgrade.py"))
 def test_no_commit_is_lost_on_the_way_there_and_back(tmp_path: Path) -> None:
     cluster, earlier = Cluster(tmp_path), source_of(EARLIER, tmp_path / EARLIER)
     config = ("--config", cluster.root / "client.toml")

@@ -129,6 +129,7 @@ def test_a_new_dump_follows_as_much_change_or_the_longest_delay_or_a_restart(tmp
     simulate_small(tmp_path, scenario, knobs=SLOW)
 
 
+@pytest.mark.long_except("1")
 @pytest.mark.seeds(1, 2)
 def test_every_file_restores_the_state_of_its_moment(tmp_path, expected_logs, monkeypatch, seed):
     """Dumps are slow and masters die, while files are written early, or not at all."""

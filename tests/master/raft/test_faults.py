@@ -205,6 +205,7 @@ class Storm:
                 assert made == b"1", f"addition {number} of client {client} made {made!r} times"
 
 
+@pytest.mark.long_except("0", "1110")
 @pytest.mark.seeds(0, 1110, 698498424, 250018419, weight=4)
 def test_nothing_acknowledged_is_lost_or_doubled(seed: int, expected_logs: ExpectedLogs) -> None:
     expected_logs("no snapshot")  # the source dies in the middle: the next attempt succeeds
