@@ -252,6 +252,7 @@ def test_a_shutdown_without_the_cluster_loses_nothing(driver: Driver) -> None:
     driver.unpublish(id)
 
 
+@pytest.mark.long(covered_by="test_a_killed_process_leaves_files_locks_and_unwritten_data")
 def test_a_lock_stays_while_others_only_look(driver: Driver) -> None:
     volume = driver.publish(id := driver.create("looked-at"))
     with (volume / "file").open("wb", 0) as file:
@@ -285,6 +286,7 @@ def lane_bytes(pid: int) -> int:
     return 0
 
 
+@pytest.mark.long(covered_by="test_a_killed_process_leaves_files_locks_and_unwritten_data")
 def test_reads_on_lanes_go_on_with_the_next_process(driver: Driver) -> None:
     """The file is packed, or it would be read from the replica on this machine."""
     volume, data = driver.publish(id := driver.create("lanes")), os.urandom(12 * MIB)

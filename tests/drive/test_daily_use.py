@@ -73,6 +73,7 @@ def test_an_ended_share_keeps_work_and_gives_it_to_no_namesake(office, laptop, h
     assert (plans.names(), namesake.names(), home.names()) == (["a", "work"], [], ["rescued"])
 
 
+@pytest.mark.long(covered_by="test_mass_changes.py")
 def test_mass_changes_in_a_share_are_undone_or_confirmed(laptop, plans, here, monkeypatch):
     def add_endings():
         for file in list(here.glob("*.txt*")):

@@ -103,6 +103,7 @@ def test_reports_and_settings(shards: Sharded, tmp_path):
     assert shards.dfs("--config", config, "ls", "/").stdout == "file\n"
 
 
+@pytest.mark.long(covered_by="test_reports_and_settings")
 def test_statuses_and_arrays_as_json_cover_all_shards(cluster: Sharded):
     cluster.ok("up", "--shards", 2, "--masters", 1, "--chunkservers", 1)
     (other,) = cluster.json("mirror", "status")["other_shards"]

@@ -25,6 +25,7 @@ def driver(cluster: Sharded, tmp_path: Path) -> Iterator[Driver]:
     made.end()
 
 
+@pytest.mark.long(covered_by=("csi/test_calls.py", "test_commands.py"))
 @pytest.mark.parametrize("loses_a_shard", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_claims_are_volumes_of_all_shards(cluster: Sharded, driver: Driver, loses_a_shard: bool):
     def shard(id: str) -> int:

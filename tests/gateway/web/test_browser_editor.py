@@ -109,6 +109,9 @@ def test_thousands_of_replacements_arrive_and_are_undone(office: Office) -> None
     assert tab.errors == []
 
 
+@pytest.mark.long(
+    covered_by=("test_markdown_is_formatted_searched_and_previewed", "test_editing.py")
+)
 def test_the_plain_editor_works_together_with_the_other(office: Office) -> None:
     file = text_of(office, "cy", "notes.md", "😀 one\ntwo")
     plain, full = office.tab("cy"), office.tab("cy")

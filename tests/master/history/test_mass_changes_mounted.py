@@ -53,6 +53,7 @@ def do_ordinary_work(work: Path, photos: Path) -> None:
             database.execute("insert into orders values (randomblob(2000))")
 
 
+@pytest.mark.long(covered_by="test_mass_changes.py")
 @pytest.mark.parametrize("has_work", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_only_the_destroyed_files_are_in_the_alert(
     cluster: Local, tmp_path: Path, *, has_work: bool
