@@ -13,7 +13,7 @@ from importlib import import_module
 
 from dfs import aliases
 
-__version__ = "0.20.0"
+__version__ = "0.21.0"
 
 _LAZY = {
     **dict.fromkeys(("connect", "FileSystem"), "dfs.library.blocking"),

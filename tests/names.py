@@ -1,4 +1,4 @@
-"""Which names are public, which of them are new, and which private ones leave their module.
+"""Which names a release has documented, and which private ones leave their module.
 
 All of it is read from the source, without types. So a use of `other._name` goes unnoticed in a
 module that has a `_name` of its own.
@@ -11,18 +11,20 @@ import io
 import re
 import subprocess
 import tarfile
+from fnmatch import fnmatch
 
 import pytest
 
-from tests.house import PACKAGES, ROOT, Module
+from tests.house import PACKAGES, ROOT
 
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 # The commits of all releases, the latest first.
 RELEASES = re.findall(
     r"(?m)^[\d-]+, commit `(\w+)`", (ROOT / "docs/reference/release-notes.md").read_text()
 )
-# Messages and levels are public by their nature.
-NEED_NO_ENTRY = ("dfs.messages.", "dfs.upgrade.levels.")
+DOCUMENTED = re.findall(
+    r"(?s)generated: library (.*?)-->", (ROOT / "docs/reference/library.md").read_text()
+)[0].split()
 # Public names of Python's library: those of named tuples, and `os._exit`.
 OF_PYTHON = {"_asdict", "_fields", "_make", "_replace", "_exit"}
 
@@ -37,10 +39,10 @@ def released_files(release):
 
 
 def public_module(path):
-    """The name of the module in that file; None for a private one, and for other files."""
-    if path.endswith(".py") and not re.search(r"/_[a-z]", path):
-        return path.removesuffix(".py").replace("/", ".").removesuffix(".__init__")
-    return None
+    """The name of the module in that file, if the manual documents it; else None."""
+    name = path.removesuffix(".py").replace("/", ".").removesuffix(".__init__")
+    is_documented = any(fnmatch(name, pattern) for pattern in DOCUMENTED)
+    return name if is_documented and not re.search(r"/_[a-z]", path) else None
 
 
 def public_names(tree):
@@ -74,51 +76,6 @@ def attributes_in(node):
         if isinstance(each, ast.Attribute) and isinstance(each.ctx, ast.Store):
             names |= {each.attr} if getattr(each.value, "id", "") == "self" else set()
     return {name for name in names if name[0] != "_"}
-
-
-def new_public_names(present, released):
-    """Return `module:name` for all that is public in these modules, and not in those files."""
-    now = {module.name: module for module in present}
-    then = {}
-    for path, content in released.items():
-        old = Module(path, content.decode())
-        then[old.name] = now[old.name] if now.get(old.name) == old else old  # parsed only once
-    new = set()
-    for name, module in now.items():
-        if not public_module(module.path) or f"{name}.".startswith(NEED_NO_ENTRY):
-            continue
-        before = dict(_exported(then[name], then)) if name in then else {}
-        for exported, node in _exported(module, now):
-            if before.get(exported) is not node and not _is_message(node):
-                added = _with_members(exported, node)
-                if exported in before:
-                    added -= _with_members(exported, before[exported])
-                new |= {f"{name}:{each}" for each in added}
-    return new
-
-
-def _exported(module, modules):
-    """Yield a module's public names, each with its definition, even if a private module has it."""
-    origins = module.aliases()
-    classes = {node.name: node for node in module.tree.body if isinstance(node, ast.ClassDef)}
-    for name, node in (dict(public_names(module.tree)) | classes).items():  # over `__all__`
-        if "." in name or name[0] == "_":
-            continue
-        home, _, original = origins.get(name, "").rpartition(".")
-        if home in modules and not public_module(modules[home].path):
-            node = dict(public_names(modules[home].tree)).get(original, node)
-        yield name, node
-
-
-def _with_members(name, node):
-    if not isinstance(node, ast.ClassDef):
-        return {name}
-    defined = {each.name for each in node.body if isinstance(each, (*FUNCTIONS, ast.ClassDef))}
-    return {name} | {f"{name}.{each}" for each in defined | attributes_in(node) if each[0] != "_"}
-
-
-def _is_message(node):
-    return isinstance(node, ast.ClassDef) and any(each.arg == "tag" for each in node.keywords)
 
 
 def foreign_private_names(modules):

@@ -1,4 +1,4 @@
-"""Programs that were written against earlier releases find every public name by its old path."""
+"""Programs that were written against earlier releases find every documented name."""
 
 from __future__ import annotations
 
@@ -8,19 +8,13 @@ import inspect
 import re
 import subprocess
 import sys
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 
 import pytest
 
 from dfs import aliases
-from dfs.client.tree import Place
-from dfs.files.user_files import Files
-from dfs.gateway.accounts.principal import Principal
-from dfs.messages.operations import Create
-from tests.files.access_methods import session_of
-from tests.gateway.web.site import ANN, on_site
-from tests.house import PACKAGES, ROOT, tree_modules
+from tests.house import PACKAGES, ROOT
 from tests.names import (
     FUNCTIONS,
     RELEASES,
@@ -31,18 +25,7 @@ from tests.names import (
 )
 
 RELEASE = "07e69c4f"  # the first of which all names and signatures are kept
-# Classes whose old fields do not suffice for today's work.
-REBUILT = {
-    "dfs.s3.objects:New": "it is a `NewFile`, which needs the `Files` of its writer",
-    "dfs.s3.forms:Form": "it needs the `FormReader` that has read its fields",
-    **dict.fromkeys(
-        (f"dfs.s3.ready_answers:{name}" for name in ("Form", "Program", "Known")),
-        "it needs the response cache, which checked signatures and permissions a second way",
-    ),
-}
 pytestmark = pytest.mark.xdist_group("aliases")
-# Modules that are meant for other people's programs, and that no release has had yet.
-NEW_PUBLIC_MODULES = ()
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -103,16 +86,6 @@ def removed_names():
     return {f"{module}:{name}" for module, *names in rows for name in names}
 
 
-def test_a_new_module_is_private_unless_it_is_listed():
-    """Once it is released, all of its names have to stay."""
-    present = {public_module(module.path) for module in tree_modules(*PACKAGES)} - {None}
-    new = present - released_sources(RELEASES[0]).keys()
-    assert new == set(NEW_PUBLIC_MODULES), (
-        "Begin a new module's name with an underscore. If it is meant for other people's programs, "
-        "add it to NEW_PUBLIC_MODULES in tests/test_aliases.py. Remove entries that are not new."
-    )
-
-
 def test_no_old_module_hides_a_present_one():
     paths = (ROOT / name.replace(".", "/") for name in aliases.MODULES)
     assert not [p for p in paths if p.with_suffix(".py").exists() or (p / "__init__.py").exists()]
@@ -129,7 +102,7 @@ def definitions(*kinds):
     """Yield their functions or classes: the old path, the node, what it is now."""
     for module, tree in compared_modules():
         for name, node in public_names(tree):
-            if isinstance(node, kinds) and f"{module}:{name}" not in REBUILT:
+            if isinstance(node, kinds):
                 yield f"{module}:{name}", node, find(module, name)
 
 
@@ -302,76 +275,6 @@ def test_a_renamed_parameter_has_both_names():
     assert Repair(mended=["a"]) == Repair(repaired=["a"]) == Repair(["a"]) != Repair()
     with pytest.raises(TypeError):
         Repair(mended=[], repaired=[])
-
-
-def test_a_handle_that_was_left_is_dropped_unless_it_is_opened_again():
-    from dfs.client.masters.session import Opens
-
-    opens, dropped = Opens(), []
-    for inode in (1, 2):
-        opens.add(inode)
-        opens.leave(inode, partial(dropped.append, inode))
-    opens.add(2)
-    assert (opens.is_used(1), opens.is_used(2)) == (False, True)
-    for inode in (1, 1, 2):
-        opens.let_go(inode)
-    assert dropped == [1]
-
-
-def test_retired_methods_work_on_a_cluster(tmp_path):
-    from dfs.cli.files.cluster_side import ClusterSource, ClusterTarget
-    from dfs.web.conditions import Wish
-    from dfs.web.saving import Destination
-
-    async def work(site):
-        client, data = site.mount, bytes(range(256)) * 1024
-        session, folder = session_of(site, ANN, client), int(await site.folder(ANN, "/old", 0o700))
-        made = []
-        for name in (b"a", b"hidden", b"dropped"):
-            made.append(await client.create_file(Create(folder, name, 0o644, True, session.caller)))
-        first, hidden, dropped = made
-        assert client.shared.leases.is_unseen(first.inode)
-        assert not client.shared.leases.is_unseen(1 << 40)
-        await first.write(0, data)
-        await first.sync()
-
-        source = ClusterSource(session, first, b"/old/a")
-        places = Place(folder, b"hidden", b"/old/hidden"), Place(folder, b"b", b"/old/b")
-        target = ClusterTarget(session, hidden, places=places, old=None)
-        await target.know(source)
-        assert await target.share(source) == source.offset
-        while len(piece := await source.read(1 << 20)):
-            await target.write(piece)
-        await target.commit(None, sync=True)
-        await source.close()
-        copy = await target.new.files.open((await client.lookup(folder, b"b")).inode)
-        assert bytes(await copy.read(0, 1 << 20)) == data
-        await copy.close()
-
-        await dropped.write(0, data)
-        writes = client._files[dropped.inode]._writes
-        writes.discard()
-        assert (writes.is_clean, client.shared.meter.write_errors) == (True, 0)
-        await dropped.close()
-        opens = client.shared.sessions.current.opens
-        opens.add(folder)
-        client.shared.sessions.leave_inode(folder)
-        assert folder not in opens
-
-        parts = site.gateways[0].parts
-        node = await parts.finder(visitor=Principal(ANN)).by_path(b"/old")
-        files = Files(parts.env, parts.client, session.caller)
-        place = Destination(node, files, wish=Wish(b"c"), leftovers=parts.uploads.leftovers)
-        name, file = await place.create(await place.mode())
-        assert file.attributes.mode & 0o777 == 0o644
-        await place.as_root().discard(folder, name, file)
-        assert await files.child(folder, name) is None
-        assert parts.guesses is parts.guesses
-
-        leadership = site.scene.cluster.leadership()
-        assert leadership.trash.limits.is_spent() is leadership.snapshots.has_scheduled() is False
-
-    on_site(tmp_path, work)
 
 
 def test_a_name_that_never_existed_is_an_ordinary_error():

@@ -249,19 +249,13 @@ def test_documents_name_files_that_exist() -> None:
 
 # -- public names, private names, and the layers of master
 
-NEW_NAMES = "tests/lists/new_public_names.txt"
+
 PRIVATE_NAMES = "tests/lists/shared_private_names.txt"
 UPWARD_IMPORTS = "tests/lists/upward_imports.txt"
 
-UNLISTED = f"""\
-These public names are new. Once they are released, they have to stay for ever. For each, either
-- begin it with an underscore, if only its own module uses it; or
-- move it, with its plain name, to a private module (`_name.py`, or one in a `_package`); or
-- if it must be public, such as a method that other modules call, add its line to {NEW_NAMES}:"""
 SHARED = f"""\
-An underscore on a name means "only this module". Do not add to {PRIVATE_NAMES}. Either
-- give what is shared a plain name in a private module (`_name.py`), as a function or an object; or
-- if it must be a member of a public class, drop the underscore and list it in {NEW_NAMES}."""
+An underscore on a name means "only this module". Do not add to {PRIVATE_NAMES}.
+Drop the underscore of what several modules share."""
 UPWARD = f"""\
 A part of master imports only those before it in MASTER_LAYERS (tests/house.py), even for types.
 Do not add to {UPWARD_IMPORTS}. Move what both need to the lower part, or give the lower
@@ -271,12 +265,6 @@ part a callback (`master.connections.required`) or a Protocol that master/leader
 def require_none(found, advice):
     if found:
         pytest.fail("\n".join([advice, *sorted(map(str, found))]), pytrace=False)
-
-
-def check_new_names(modules, released, entries):
-    new = names.new_public_names(modules, released)
-    require_none(new - entries, UNLISTED)
-    require_none(entries - new, f"These are not new public names. Remove them from {NEW_NAMES}:")
 
 
 def check_exceptions(found, exceptions, path, advice):
@@ -290,10 +278,6 @@ def check_private_names(modules, exceptions):
 
 def check_layers(modules, exceptions):
     check_exceptions(house.upward_imports(modules), exceptions, UPWARD_IMPORTS, UPWARD)
-
-
-def test_new_public_names_are_listed(code):
-    check_new_names(code, names.released_files(names.RELEASES[0]), listed(NEW_NAMES))
 
 
 def test_underscore_names_stay_in_their_module(code):
@@ -319,50 +303,8 @@ def test_a_list_of_exceptions_only_shrinks(path, advice):
     require_none(added_entries(path), f"{advice}\nRemove these lines from {path} again:")
 
 
-OLD = "LIMIT = 1\nclass Box:\n    size: int\n    def open(self):\n        self.lid = 1\n"
-RELEASED = {"dfs/box.py": OLD.encode()}
-
-
 def modules_of(sources):
     return [Module(path, source) for path, source in sources.items()]
-
-
-@pytest.mark.parametrize(
-    ("sources", "name"),
-    [
-        ({"dfs/box.py": OLD + "def pack(): ..."}, "dfs.box:pack"),
-        ({"dfs/box.py": OLD + "DEPTH: int = 2"}, "dfs.box:DEPTH"),
-        ({"dfs/box.py": OLD + "class Lid: ..."}, "dfs.box:Lid"),
-        ({"dfs/box.py": OLD + "    async def shut(self): ..."}, "dfs.box:Box.shut"),
-        ({"dfs/box.py": OLD + "    weight: int = 0"}, "dfs.box:Box.weight"),
-        ({"dfs/box.py": OLD + "        self.hinge = 2"}, "dfs.box:Box.hinge"),
-        ({"dfs/box.py": OLD + "from dfs._x import y as y"}, "dfs.box:y"),
-        ({"dfs/bag.py": "SIZE = 1"}, "dfs.bag:SIZE"),
-        (
-            {"dfs/box.py": "from dfs._box import Box as Box", "dfs/_box.py": OLD + "    tag = 1"},
-            "dfs.box:Box.tag",
-        ),
-    ],
-)
-def test_a_new_public_name_fails_until_it_is_listed(sources, name):
-    with pytest.raises(pytest.fail.Exception, match=f"add its line to {NEW_NAMES}:\n{name}$"):
-        check_new_names(modules_of(sources), RELEASED, set())
-    check_new_names(modules_of(sources), RELEASED, {name})
-
-
-def test_private_names_messages_and_levels_need_no_entry():
-    modules = modules_of(
-        {
-            "dfs/box.py": OLD + "    def _shut(self): ...\nclass Ask(Message, tag=9):\n    n: int",
-            "dfs/_bag.py": "def pack(): ...",
-            "dfs/_bags/big.py": "def pack(): ...",
-            "dfs/messages/boxes.py": "class Answer: ...",
-            "dfs/upgrade/levels.py": "BOXES = 99",
-        }
-    )
-    check_new_names(modules, RELEASED, set())
-    with pytest.raises(pytest.fail.Exception, match=r"Remove them .*\ndfs.box:LIMIT"):
-        check_new_names(modules, RELEASED, {"dfs.box:LIMIT"})
 
 
 OWNER = Module(

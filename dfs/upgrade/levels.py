@@ -70,6 +70,7 @@ LEVELS = (
     Level("0.20.0", 4),
     Level("0.20.0", 4),
     Level("0.20.0", 4),
+    Level("0.21.0", 4),
 )
 HISTORY = 2  # the level of snapshots, the trash, the feed and deferred sizes
 RETENTION = 3  # the level of whole trees in the trash, evictions, and records of clock jumps
@@ -112,6 +113,7 @@ ALERT_SCOPES = 19  # the level from which an alert has its folders, and the owne
 READ_ONLY_TRASH = 20  # the level from which the state machine refuses changes of the trash's files
 ONE_QUOTA_RECORD = 20  # the level from which a new quota leaves one audit record
 DUMP_CHANGES = 21  # the level from which files of changes continue a large dump
+REMAINS = 22  # the level from which the masters keep what a silent mount needs to go on
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -2,6 +2,6 @@ apiVersion: v2
 name: dfs
 description: A replicated, strictly consistent file system, and its CSI driver
 type: application
-version: 0.20.0
-appVersion: 0.20.0
+version: 0.21.0
+appVersion: 0.21.0
 kubeVersion: ">=1.27.0-0"
