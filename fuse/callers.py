@@ -162,3 +162,30 @@ def is_refusal(failure: Failure) -> bool:
 def groups_may_help(ctx: pyfuse3.RequestContext, caller: Credentials, failure: Failure) -> bool:
     """Whether the refusal may be due to missing supplementary groups."""
     return is_refusal(failure) and ctx.uid != 0 and not caller.groups
+
+
+async def creator_of(
+    ctx: pyfuse3.RequestContext, backend: Backend, parent: int, mode: int
+) -> Credentials:
+    """The caller who creates an inode with that mode, with groups if these matter."""
+    if not needs_groups(ctx, mode, None):
+        return caller_of(ctx)
+    if mode & stat.S_IXGRP and kernel_checks_setgid():
+        return await permitted_caller_of(ctx, backend, parent)
+    return full_caller_of(ctx)
+
+
+async def setter_of(
+    ctx: pyfuse3.RequestContext, backend: Backend, inode: int, name: bytes
+) -> Credentials:
+    """The caller who sets an extended attribute. For an ACL the groups matter.
+
+    The setgid bit survives a new ACL only if the file's group is one of the caller's, and the
+    kernel leaves this check to us. If the groups are not known, a directory keeps the bit,
+    since it gives nobody any rights there.
+    """
+    if name != acls.ACCESS or ctx.uid == 0:
+        return caller_of(ctx)
+    if stat.S_ISDIR((await backend.attributes(inode)).mode):
+        return await permitted_caller_of(ctx, backend, inode)
+    return full_caller_of(ctx)

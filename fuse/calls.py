@@ -43,6 +43,9 @@ PARALLEL_DIROPS = 1 << 18  # several look-ups in a directory at once
 SPLICE_READ = 1 << 9
 # Turned off: the kernel would set the size to 0 after the open, even if others have appended since.
 _ATOMIC_O_TRUNC = 1 << 3
+# Turned off: the kernel would send all parts of a direct write at once, without the inode's lock.
+# Later parts would be written although an earlier one has failed, and appends in any order.
+_ASYNC_DIO = 1 << 15
 ATIME_NOW, MTIME_NOW = 1 << 7, 1 << 8  # FATTR_*
 READ, WRITE = 15, 16  # FUSE_READ, FUSE_WRITE
 READ_PAST_CACHE = 1 << 1  # FUSE_READ_LOCKOWNER: set only for reads that do not fill the page cache
@@ -91,7 +94,7 @@ class Calls:
         for name, handler in self._handlers.items():
             _calls.set_handler(name, partial(self._begin, name, handler))
         _calls.set_handler("interrupt", self._interrupt)
-        _calls.set_flags(DONT_MASK | PARALLEL_DIROPS, SPLICE_READ | _ATOMIC_O_TRUNC)
+        _calls.set_flags(DONT_MASK | PARALLEL_DIROPS, SPLICE_READ | _ATOMIC_O_TRUNC | _ASYNC_DIO)
 
     def lacking(self) -> str:
         """Why some of these requests do not arrive here; "" if all do.

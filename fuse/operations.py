@@ -81,6 +81,7 @@ from fuse.own_keys import OwnKeys
 from fuse.removals import Removals
 from fuse.root import Root
 from fuse.set_id_credentials import SetIdCredentials
+from fuse.sizes import Change
 from fuse.space import MountSpace
 from fuse.task_dump import describe_tasks
 from fuse.writes import Writes
@@ -130,7 +131,7 @@ class Operations(pyfuse3.Operations):
         self._sizes.only_appends = self._handles.only_appends
         self.locks = MountLocks(backend.locking, self._handles)
         self._credentials = SetIdCredentials(backend)
-        self.space = MountSpace(self._handles, kernel_cache, self._credentials, sync=sync)
+        self.space = MountSpace(backend, self._handles, kernel_cache, self._credentials, sync=sync)
         self.flags = MountFlags(backend, kernel_cache)
         self._directories: dict[int, Directory] = {}
         self._removals = Removals(backend.now_ns)
@@ -227,7 +228,7 @@ class Operations(pyfuse3.Operations):
         self, parent_inode: InodeT, name: FileNameT, mode: ModeT, rdev: int, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
         _must_fit(name)
-        caller = await self._creator(ctx, parent_inode, mode)
+        caller = await callers.creator_of(ctx, self._backend, parent_inode, mode)
         return await self._make(MakeNode(parent_inode, name, mode, rdev, caller, ctx.umask), ctx)
 
     @handler
@@ -236,7 +237,7 @@ class Operations(pyfuse3.Operations):
         self, parent_inode: InodeT, name: FileNameT, mode: ModeT, ctx: Ctx
     ) -> pyfuse3.EntryAttributes:
         _must_fit(name)
-        caller = await self._creator(ctx, parent_inode, mode)
+        caller = await callers.creator_of(ctx, self._backend, parent_inode, mode)
         permissions = stat.S_IMODE(mode)
         if not ctx.umask:
             permissions = await before_umask(self._backend, parent_inode, name, permissions)
@@ -363,9 +364,11 @@ class Operations(pyfuse3.Operations):
                 groups = () if operation.gid is None else (operation.gid,)
                 caller = await callers.permitted_caller_of(ctx, self._backend, inode, *groups)
                 operation = replace(operation, caller=caller)
-            change = partial(self._set_attributes, operation, ctx)
+            change: Change = partial(self._set_attributes, operation, ctx)
             if file := self._files.get(inode):
                 truncates = operation.size_bytes is not None
+                if truncates and fh is not None:
+                    change = self.space.truncation(fh, operation, ctx.pid, change)
                 found = await self._sizes.set_attributes(file, change, ctx.pid, truncates)
             else:
                 found = await change()
@@ -399,7 +402,8 @@ class Operations(pyfuse3.Operations):
     @handler
     async def getxattr(self, inode: InodeT, name: XAttrNameT, ctx: Ctx) -> bytes:
         if name == CAPABILITY:  # the kernel asks before each write through its cache
-            file = self._files.get(inode)
+            if file := self._files.get(inode):
+                file.truncations.note_question(ctx.pid)
             if file and file.cached_writers and not self._pages.begin_call_at_once(file, ctx.pid):
                 return await self._getxattr(inode, name, ctx, file)
             if self._xattrs.lacks_capability(inode):
@@ -433,8 +437,7 @@ class Operations(pyfuse3.Operations):
             await self._sync_all()
             return
         flags = self._xattrs.flags_of(ctx)
-        is_list = name == acls.ACCESS and ctx.uid != 0
-        caller = await self._setter_of_list(ctx, inode) if is_list else callers.caller_of(ctx)
+        caller = await callers.setter_of(ctx, self._backend, inode, name)
         await self._change_xattr(SetXattr(inode, name, value, flags, caller), ctx)
 
     @handler
@@ -466,7 +469,7 @@ class Operations(pyfuse3.Operations):
         self, parent_inode: InodeT, name: FileNameT, mode: ModeT, flags: FlagT, ctx: Ctx
     ) -> tuple[pyfuse3.FileInfo, pyfuse3.EntryAttributes]:
         _must_fit(name)
-        caller = await self._creator(ctx, parent_inode, mode)
+        caller = await callers.creator_of(ctx, self._backend, parent_inode, mode)
         permissions = stat.S_IMODE(mode)
         if not ctx.umask:
             permissions = await before_umask(self._backend, parent_inode, name, permissions)
@@ -662,24 +665,6 @@ class Operations(pyfuse3.Operations):
             # size.
             made = await self._backend.attributes(made.inode)
         return self._kernel_cache.entry(operation.parent, operation.name, made)
-
-    async def _creator(self, ctx: Ctx, parent: int, mode: int) -> Credentials:
-        if not callers.needs_groups(ctx, mode, None):
-            return callers.caller_of(ctx)
-        if mode & stat.S_IXGRP and callers.kernel_checks_setgid():
-            return await callers.permitted_caller_of(ctx, self._backend, parent)
-        return callers.full_caller_of(ctx)
-
-    async def _setter_of_list(self, ctx: Ctx, inode: int) -> Credentials:
-        """The caller who sets an ACL, with groups.
-
-        The setgid bit survives a new ACL only if the file's group is one of the caller's, and the
-        kernel leaves this check to us. If the groups are not known, a directory keeps the bit,
-        since it gives nobody any rights there.
-        """
-        if stat.S_ISDIR((await self._backend.attributes(inode)).mode):
-            return await callers.permitted_caller_of(ctx, self._backend, inode)
-        return callers.full_caller_of(ctx)
 
     async def _change_xattr(self, operation: SetXattr | RemoveXattr, ctx: Ctx) -> None:
         if operation.name == CAPABILITY:

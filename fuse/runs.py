@@ -58,6 +58,7 @@ class Runs:
         self.writes = self.questions = 0  # that runs have answered
         self.is_due = False
         self.on_answered: Callable[[int, int], None] = lambda writes, questions: None
+        self.on_questions: Callable[[int], None] = lambda inode: None  # a run has answered some
         self._last: tuple[int, Handle, int, Credentials] | None = None
         self._last_request = self._streak = 0
         self._is_left = False
@@ -95,4 +96,6 @@ class Runs:
         self.writes += answered.writes
         self.questions += answered.questions
         self.on_answered(answered.writes, answered.questions)
+        if answered.questions:
+            self.on_questions(writer.inode)
         return answered.pieces, answered.written_s

@@ -38,7 +38,7 @@ from fuse.invalidation import Invalidation
 
 log = logging.getLogger(__name__)
 
-_Change = Callable[[], Awaitable[Attributes]]
+Change = Callable[[], Awaitable[Attributes]]
 IDLE_S = 0.8  # until a size is fetched again that could not be
 BUSY_S = 0.1  # not used any more
 
@@ -197,7 +197,7 @@ class Sizes:
             await self._known.raise_to(inode, self._known.shown(inode, size_bytes))
 
     async def set_attributes(
-        self, file: CachedFile, change: _Change, pid: int, truncates: bool
+        self, file: CachedFile, change: Change, pid: int, truncates: bool
     ) -> Attributes:
         """Carry out the SETATTR of an open file. The caller answers in the same step.
 
@@ -212,7 +212,7 @@ class Sizes:
             file.note_truncated(found.size_bytes)
         return found
 
-    async def _newest(self, inode: int, change: _Change) -> Attributes:
+    async def _newest(self, inode: int, change: Change) -> Attributes:
         """The kernel takes this answer's size, even if it has got a newer one meanwhile."""
         self._setting[inode] = None
         try:

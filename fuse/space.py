@@ -1,4 +1,4 @@
-"""Handles fallocate(2), copy_file_range(2), and lseek(2) with SEEK_DATA and SEEK_HOLE."""
+"""Handles fallocate(2), ftruncate(2), copy_file_range(2), and lseek(2) for data and holes."""
 
 from __future__ import annotations
 
@@ -8,13 +8,18 @@ from collections.abc import Coroutine
 from typing import Any
 
 from dfs.errors import os_failure
-from dfs.layout import CHUNK_BYTES
+from dfs.layout import CHUNK_BYTES, FILE_MAX_BYTES
 from dfs.messages.chunks import Clearing
-from dfs.messages.common import Credentials
+from dfs.messages.common import Attributes, Credentials
+from dfs.messages.operations import SetAttributes
+from fuse._coherence.leases import lease_of
+from fuse.backend import Backend
 from fuse.calls import caller_of_request, pid_of_caller
+from fuse.errors import refusal
 from fuse.handles import Handles
 from fuse.kernel_cache import KernelCache
 from fuse.set_id_credentials import SetIdCredentials
+from fuse.sizes import Change
 
 # fallocate(2)
 KEEP_SIZE = 0x01
@@ -38,6 +43,7 @@ class MountSpace:
 
     def __init__(
         self,
+        backend: Backend,
         handles: Handles,
         kernel_cache: KernelCache,
         credentials: SetIdCredentials,
@@ -45,7 +51,7 @@ class MountSpace:
         sync: bool = False,
     ) -> None:
         self._handles, self._kernel_cache, self._sync = handles, kernel_cache, sync
-        self._credentials, self._files = credentials, kernel_cache.files
+        self._backend, self._credentials, self._files = backend, credentials, kernel_cache.files
 
     def fallocate(
         self, inode: int, handle: int, mode: int, offset: int, length_bytes: int
@@ -76,6 +82,32 @@ class MountSpace:
         self._note_size(inode, offset + length_bytes if grows else 0)
         if self._sync or opened.flags & os.O_DSYNC:  # the kernel asks for a sync only after writes
             await opened.file.sync()
+
+    def truncation(self, number: int, operation: SetAttributes, pid: int, change: Change) -> Change:
+        """Return how to truncate through this handle. `change` is the usual way.
+
+        Raises if the kernel wants to undo a failed write (`fuse._coherence.truncations`). A write
+        with O_DIRECT that fails before its first request, as with EFAULT, cannot be recognised. But
+        its question has got the file, so it names the present size. Such a truncation is done
+        without letting the file go, and only frees the space behind the end.
+        """
+        handle, size_bytes = self._handles.get(number), operation.size_bytes or 0
+        file, lease = self._files.of(handle), lease_of(handle.file)
+        if not file.truncations.is_of_program(pid):
+            file.calls.note_locked(pid)
+            raise refusal(errno.EIO)
+        if handle.is_direct or not (handle.flags & os.O_DIRECT or file.calls.is_wanted):
+            return change
+
+        async def keep_size() -> Attributes:
+            known = self._backend.known_attributes(file.inode)
+            if known is None or known.size_bytes != size_bytes or not lease.is_owned:
+                return await change()
+            behind_bytes = min(known.allocated_bytes, FILE_MAX_BYTES - size_bytes)
+            await handle.file.clear(size_bytes, behind_bytes, Clearing.HOLE, operation.caller)
+            return await self._backend.attributes(file.inode)
+
+        return keep_size
 
     def copy(
         self,

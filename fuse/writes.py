@@ -43,6 +43,7 @@ class Writes:
         self._pages, self._sizes, self._xattrs = pages, sizes, xattrs
         self._credentials, self.waiting, self._sync = credentials, waiting, sync
         self.runs = Runs(self._permits_run)
+        self.runs.on_questions = self._note_questions
         self.begun = self.ended = 0  # outside of runs
 
     async def write(self, number: int, handle: Handle, off: int, buf: bytes) -> int:
@@ -69,6 +70,7 @@ class Writes:
             else:
                 await self._write(handle, off, buf, flags, writer, pid)
         except Failure, pyfuse3.FUSEError:
+            self._pages.files.of(handle).truncations.note_refused(pid)
             if not handle.is_direct:
                 await self._pages.refused(handle.file.inode, off, len(buf))
             raise
@@ -92,6 +94,10 @@ class Writes:
             return False
         self._pages.note_run(handle)
         return True
+
+    def _note_questions(self, inode: int) -> None:
+        if file := self._pages.files.get(inode):
+            file.truncations.note_unseen_questions()
 
     @killable
     async def _write(

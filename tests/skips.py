@@ -16,7 +16,7 @@ import pytest
 
 # What no script can install.
 OF_THE_MACHINE = (
-    "older kernel|kernel is older|this kernel repeats no requests",
+    "older kernel|kernel is older|this kernel (repeats no requests|has no asynchronous I/O)",
     "the kernel is a package of Debian 12",
     "threads of the kernel cannot be seen",
     "this file system is in memory|not on ext4",

@@ -6,6 +6,7 @@
     page_cache   which pages the kernel may show, and how they are dropped
     write_backs  changed pages of mappings, on their way to the client
     write_calls  where a program's write begins and ends
+    truncations  which truncations are those of programs
     pages        reads and writes, in order with all of that
     kernel_sizes what the kernel believes of sizes; `fuse.sizes` brings new ones
     floods       the limit on reads ahead that wait

@@ -26,6 +26,7 @@ from fuse._coherence.page_cache import PageCache
 from fuse._coherence.ranges import ALL, END, Range, Ranges
 from fuse._coherence.rights import KernelRights
 from fuse._coherence.threads import NoticeThreads
+from fuse._coherence.truncations import Truncations
 from fuse._coherence.write_backs import WriteBacks
 from fuse._coherence.write_calls import UNKNOWN, WriteCalls
 from fuse.backend import Backend, BackendFile
@@ -58,6 +59,7 @@ class CachedFile:
         "reads",
         "refilled",
         "rights",
+        "truncations",
         "write_backs",
         "written_end",
     )
@@ -69,6 +71,7 @@ class CachedFile:
         self.write_backs = WriteBacks(changed, files.start_soon, partial(files.on_kept, inode))
         self.pages = PageCache(inode, files.notices, self.write_backs, changed, files.revoke)
         self.calls = WriteCalls(inode, files.notices, changed)
+        self.truncations = Truncations()
         self.handles = self.readers = 0
         self.cached_writers: list[Handle] = []
         # Until a program has used the file, each open has the kernel drop its pages. One that
@@ -265,6 +268,7 @@ class CachedFiles:
         file = self.open(handle)
         file.pages.show(ALL)
         file.written_end = END
+        file.truncations.note_unseen_questions()
         if handle.writes:
             file.calls.note_run()
 

@@ -195,6 +195,7 @@ class Pages:
         file = self.files.of(handle)
         may_go_on = not handle.is_direct or stop - offset >= FULL_REQUEST_BYTES
         file.calls.note_write(pid, may_go_on=may_go_on)
+        file.truncations.note_written(pid)
         file.written_end = max(file.written_end, stop)
         if not handle.is_direct:
             file.has_old_pages = False

@@ -126,6 +126,8 @@ def test_truncations_that_wait_for_each_others_changed_pages_end_and_lose_no_sto
             await file.store(number * PAGE, b"stored")
 
         async def truncate(file):
+            connection, number = file._connection, file._inode.number
+            connection._operations.pages.files.get(number).truncations.note_unseen_questions()
             try:
                 async with file._inode.lock:
                     await file._inode.truncate(file.handle, 4 * PAGE)
