@@ -59,7 +59,7 @@ def preload() -> None:
     "options",
     multiple=True,
     metavar="OPTIONS",
-    help="As in /etc/fstab: ro,noexec,nosuid,nodev,noatime,allow_other,remount …",
+    help="As in /etc/fstab: ro,noexec,allow_suid,noatime,allow_other,remount …",
 )
 @click.option(
     "--foreground", is_flag=True, help="Stay in the foreground, and log to standard error."
@@ -282,8 +282,8 @@ def _check_options(place: MountOptions, mounted: Mounted) -> None:
     if "ro" in mounted.options - place.kernel_options:
         lacking.append("rw")
     if lacking:
-        asked = ",".join(sorted(place.kernel_options) or ["rw"])
-        text = f"{place.mountpoint}: mounted already, without {','.join(lacking)}"
+        asked = ",".join(lacking)
+        text = f"{place.mountpoint}: mounted already, without {asked}"
         fail(f"{text}; `-o remount,{asked}` changes that")
 
 

@@ -54,6 +54,7 @@ from fuse.mapped_users import MappedOperations
 from fuse.memory import trim_when_idle
 from fuse.metrics import FuseMeter
 from fuse.operations import Operations
+from fuse.options import BY_DEFAULT
 from fuse.processes import own_identity
 
 log = logging.getLogger(__name__)
@@ -73,7 +74,7 @@ class MountOptions:
     sync: bool = False  # every change is durable when the call returns
     local_locks: bool = False  # other mounts need not see file locks
     atime: Policy = Policy.RELATIVE
-    kernel_options: frozenset[str] = frozenset()  # such as "ro": see `fuse.options`
+    kernel_options: frozenset[str] = BY_DEFAULT  # such as "ro": see `fuse.options`
     background: bool = False  # without a master, mount all the same: programs wait
     snapshots: bytes = snapshot_inodes.NAME  # the name that leads to the snapshots; b"" for none
     root: int = pyfuse3.ROOT_INODE  # the directory that is shown

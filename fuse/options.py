@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
 from dfs.client.access_times import Policy
 from dfs.errors import Code, Failure
@@ -26,6 +26,11 @@ OPPOSITES = {
     "nodiratime": "diratime",
     "dirsync": "nodirsync",
 }
+# Anybody who may write as root anywhere in the cluster, such as a volume's tenant, could otherwise
+# become root on this machine.
+BY_DEFAULT = frozenset({"nosuid", "nodev"})
+# mount(8) does not pass on `suid` and `dev`, and mount.fuse3 adds them unasked. These get through.
+_ALLOWING = {"allow_suid": "suid", "allow_dev": "dev"}
 NOT_OURS = frozenset(
     {
         "auto",
@@ -60,7 +65,7 @@ _OPPOSITES = {undoes: option for option, undoes in OPPOSITES.items()}
 class Options:
     """The options that were asked for. If they contradict each other, the last one counts."""
 
-    kernel: frozenset[str] = field(default_factory=frozenset)
+    kernel: frozenset[str] = BY_DEFAULT
     allow_other: bool | None = None  # None: only if root mounts
     sync: bool = False
     local_locks: bool = False
@@ -73,15 +78,16 @@ class Options:
     zone: str | None = None  # in place of that in the configuration
 
 
-def parse(texts: Iterable[str], kernel: frozenset[str] = frozenset()) -> Options:
+def parse(texts: Iterable[str], kernel: frozenset[str] = BY_DEFAULT) -> Options:
     """Parse options with commas between them, and add them to the kernel's present ones.
 
-    With `ALL` the present ones are dropped first. Raises Failure(CONFIG) for an unknown option.
+    With `ALL` the defaults replace the present ones. Raises Failure(CONFIG) for an unknown option.
     """
     words = [word.strip() for text in texts for word in text.split(",") if word.strip()]
-    found = Options(frozenset() if ALL in words else kernel)
+    found = Options(BY_DEFAULT if ALL in words else kernel)
     for option in words:
-        found = _with(found, option)
+        if ALL not in words or option not in _ALLOWING.values():
+            found = _with(found, _ALLOWING.get(option, option))
     return found
 
 
@@ -127,7 +133,7 @@ def _with(found: Options, option: str) -> Options:
         case "remount":
             return replace(found, remount=True)
     known = sorted(
-        {*OPPOSITES, *_OPPOSITES, *ATIME}
+        {*OPPOSITES, *_OPPOSITES, *_ALLOWING, *ATIME}
         | {"allow_other", "bg", "config=FILE", "keep", "local_locks", "snapshots=NAME", "sync"}
         | {"zone=NAME"}
     )

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import codecs
-import os
+import tempfile
 from pathlib import Path
 
 import pytest
 
-from dfs.config.key_file import Keyring, fingerprint, read_keys, warn_if_public
+from dfs.config.key_file import Keyring, fingerprint, read_keys
 from dfs.errors import Failure
 from tests.conftest import ExpectedLogs
 
@@ -63,18 +63,18 @@ def test_a_file_that_cannot_be_used_changes_nothing(
         Keyring.load(str(path))
 
 
-def test_a_key_that_everybody_may_read_is_pointed_out(
-    tmp_path: Path, expected_logs: ExpectedLogs, caplog: pytest.LogCaptureFixture
-) -> None:
-    expected_logs("can be read by every user")
-    path = tmp_path / "key"
-    path.write_bytes(OLD)
-    os.chmod(path, 0o640)
-    warn_if_public(str(path))
-    assert not caplog.records
-    os.chmod(path, 0o644)
-    warn_if_public(str(path))
-    assert str(path) in caplog.text
+def test_a_key_that_everybody_can_use_is_refused() -> None:
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
+        (path := Path(directory, "key")).write_bytes(OLD)
+        path.chmod(0o644)
+        assert read_keys(str(path)) == (OLD,)  # nobody else can enter the directory
+        path.parent.chmod(0o755)
+        for mode in (0o644, 0o602):
+            path.chmod(mode)
+            with pytest.raises(Failure, match="open to every user"):
+                Keyring.load(str(path))
+        path.chmod(0o640)
+        assert read_keys(str(path)) == (OLD,)
 
 
 def test_a_fingerprint_tells_keys_apart_and_not_what_they_are() -> None:

@@ -174,9 +174,6 @@ def _greet_s3(root: Root, state: State) -> None:
     output.line(f"export AWS_ACCESS_KEY_ID={access_key} AWS_SECRET_ACCESS_KEY={secret_key}")
     old = "aws before 2.13 and boto3 before 1.28"
     output.remark(f"{old} do not read AWS_ENDPOINT_URL: use --endpoint-url or endpoint_url=")
-    if os.getuid() == 0:
-        text = "this key is root's, and no policy holds for root, not even a Deny: make others"
-        output.remark(f"{text} with `dfs s3 key create --uid UID`")
 
 
 def _greet_web(root: Root, state: State) -> None:

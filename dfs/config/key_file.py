@@ -27,6 +27,7 @@ import os
 import re
 import stat
 from collections.abc import Sequence
+from pathlib import Path
 
 from dfs.config import text_file
 from dfs.errors import Code, Failure
@@ -159,6 +160,7 @@ def read_keys(path: str) -> tuple[bytes, ...]:
 
 def _read(path: str) -> bytes:
     content = text_file.read(path, "key file")
+    _refuse_if_public(path)
     if len(content.strip()) < KEY_MIN_BYTES:
         raise Failure(Code.CONFIG, f"key file {path}: expected at least {KEY_MIN_BYTES} bytes")
     if _CREDENTIAL_MAGIC in content and not credential_name(content.strip()):
@@ -209,15 +211,17 @@ def oddity(key: bytes) -> str:
     return "capital letters" if _LINE.fullmatch(key) and key != key.lower() else ""
 
 
-def warn_if_public(path: str) -> None:
-    """Log a warning if every user of this machine can read the key. A later release refuses it."""
+def _refuse_if_public(path: str) -> None:
+    """Raise Failure(CONFIG) if every user of this machine can read or change the file."""
+    real = Path(path).resolve()
     try:
-        is_public = os.stat(path).st_mode & stat.S_IROTH
+        mode, above = real.stat().st_mode, [one.stat().st_mode for one in real.parents]
     except OSError:
-        return  # reading the key reports the reason
-    if is_public:
-        text = "key file %s can be read by every user of this machine: chmod 600 (or 640)"
-        log.warning(text, path)
+        return  # such as a pipe
+    is_open = stat.S_ISREG(mode) and mode & (stat.S_IROTH | stat.S_IWOTH)
+    if is_open and all(one & stat.S_IXOTH for one in above):
+        text = f"key file {path} is open to every user of this machine"
+        raise Failure(Code.CONFIG, f"{text}: `chmod o-rw` it, and give those who need it its group")
 
 
 def _version_of(path: str) -> _Version:

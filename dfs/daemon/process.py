@@ -23,7 +23,6 @@ from typing import Any
 import trio
 
 from dfs.config import Chunkserver, Client, Log, Master, load
-from dfs.config.key_file import warn_if_public
 from dfs.daemon import _allocator, _cycles, hangups, logs
 from dfs.daemon.logs import LogHandler
 from dfs.daemon.reloading import Reloading
@@ -41,10 +40,9 @@ GARBAGE_OBJECTS = 20_000  # new objects until Python looks for reference cycles
 
 
 def log_as(node: str, config: Master | Chunkserver | Client) -> None:
-    """Set up logging as the configuration says. Log a warning if other users can read the key."""
+    """Set up logging as the configuration says."""
     log_to_stderr(node, limits=config.log)
     logs.change(config.log_format, config.log_level)
-    warn_if_public(config.key_file)
 
 
 def sandbox_problems(unit: str, directories: Iterable[str]) -> list[str]:

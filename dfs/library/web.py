@@ -22,7 +22,7 @@ from dfs.layout import NAME_MAX_BYTES
 from dfs.library.backend import Feed, FileVersion, Handle, OpenFlags, Tally, must_be_regular
 from dfs.library.records import Change, Entry, Matches, Snapshot, Stat, Version
 from dfs.library.trees import Strict, find_or_none, walk
-from dfs.library.web_handles import RangeReader, Upload, content_route, etag_of
+from dfs.library.web_handles import PRIVACY, RangeReader, Upload, content_route, etag_of
 from dfs.namespace.paths import base_name, join
 from dfs.rest import RestClient
 
@@ -138,10 +138,18 @@ class WebBackend:
     async def mkdir(self, path: bytes, mode: int | None = None) -> None:
         if mode not in (None, 0o700):
             raise unsupported("setting permissions")
-        await self._posix("POST", "mkdir", _named(path), private="true" if mode else "false")
-        if mode and (await self.stat(path)).mode & 0o077:  # a gateway before 0.10.0
-            await self._posix("POST", "rmdir", path)
-            raise unsupported("setting permissions")
+        await self.mkdir_without(path, 0o077 if mode else 0)
+
+    async def mkdir_without(self, path: bytes, closed_bits: int) -> None:
+        await self._posix("POST", "mkdir", _named(path), private=PRIVACY[closed_bits])
+        await self.must_lack(path, closed_bits)
+
+    async def must_lack(self, path: bytes, closed_bits: int) -> None:
+        """Take back what an older gateway has just created with these permissions."""
+        if closed_bits and (made := await self.stat(path)).mode & closed_bits:
+            await self._posix("POST", "rmdir" if made.is_directory else "unlink", path)
+            text = f"{quoted(path)} is private, and this gateway cannot keep it so: upgrade it"
+            raise Failure(Code.ERRNO, text, errno=errno.EOPNOTSUPP)
 
     async def rename(self, source: bytes, target: bytes, *, replace: bool) -> None:
         if source.endswith(b"/") or target.endswith(b"/"):

@@ -35,6 +35,10 @@ def _version_of(etag: str) -> FileVersion:
     return int(inode, 16), int(data_version, 16)
 
 
+# The permissions that a new file must lack -> the parameter `private`.
+PRIVACY = {0: "false", 0o007: "group", 0o077: "true"}
+
+
 class RangeReader:
     """A `backend.Handle` that reads one version. Sequential reads share one download."""
 
@@ -177,6 +181,11 @@ class Upload(LocalCopy):
         self._rest, self._path, self._conditions = rest, path, conditions
         self.query: dict[str, str] = {}
         self.version: FileVersion | None = None
+        self.closed_bits = 0
+
+    def close_to(self, closed_bits: int) -> None:
+        """Have a new file made without these permissions."""
+        self.closed_bits, self.query["private"] = closed_bits, PRIVACY[closed_bits]
 
     async def load(self, reader: RangeReader) -> None:
         """Begin with the present contents. Only that version will be replaced."""

@@ -25,8 +25,9 @@ from tests.support.s3_keys import DENIED, OK, field, new_key
 PIECE = 256 << 10
 
 
-async def set_strict(rig, name, *, is_strict):
-    await rig.buckets.change(name, lambda one: one.settings.update({STRICT: is_strict}))
+async def make_older(rig, name):
+    """Releases before 0.20.0 have stored no such setting."""
+    await rig.buckets.change(name, lambda one: one.settings.pop(STRICT))
 
 
 async def notes(rig):
@@ -35,26 +36,22 @@ async def notes(rig):
 
 
 @simulated
-async def test_a_bucket_in_a_private_home_is_private_unless_it_is_older(rig):
+async def test_a_bucket_in_a_private_home_is_private(rig):
     await rig.add("/ann/added")
+    await make_older(rig, "added")
     await rig.do("PUT", "/added/k")
     assert await rig.bob.tries("GET", "/added/k") == await rig.bob.tries("GET", "/added") == DENIED
     assert await notes(rig) == {}
-    await set_strict(rig, "added", is_strict=False)
-    assert await rig.bob.tries("GET", "/added/k") == OK
-    assert "added" in (await notes(rig))["BUCKET_NOT_STRICT"]
 
 
 @simulated
-async def test_reading_alone_opens_no_listing_unless_the_bucket_is_older(rig):
+async def test_reading_alone_opens_no_listing(rig):
     await rig.do("PUT", "/box/k")
     await rig.allow(["s3:GetObject"])
+    await make_older(rig, "box")
+    await rig.chmod("/s3/box", 0o755)  # as those releases have left it
+    await rig.buckets.repair()
     assert not await rig.reaches(BOB, "/s3/box/k")
-    await set_strict(rig, "box", is_strict=False)
-    assert await rig.reaches(BOB, "/s3/box/k")
-    assert "box" in (await notes(rig))["BUCKET_NOT_STRICT"]
-    await rig.allow(READING)
-    assert await notes(rig) == {}
 
 
 @simulated

@@ -9,6 +9,7 @@ import pytest
 from dfs.gateway.common import _tag_readers, rights
 from dfs.gateway.s3.api import routing
 from dfs.gateway.s3.api.call import Call
+from dfs.gateway.s3.auth.mount_access import READ, Admitted
 from dfs.gateway.s3.store import _object_grants
 from dfs.gateway.s3.store.buckets import Buckets
 from dfs.gateway.web.call import API
@@ -68,11 +69,14 @@ async def all_callers(_client, _file, callers):
     return callers
 
 
-_admitted = Buckets.admitted
+async def admitting_readers(_buckets, _bucket):
+    return Admitted(READ, {})
+
+
 MUTANTS = {
     "s3-acl": ("s3", _object_grants, "acl_of", lambda found, _: found.record.acl),
     "s3-path": ("s3", Call, "_must_reach_bucket", nothing),
-    "mount": ("mount", Buckets, "admitted", lambda *both, **_: _admitted(*both, is_strict=False)),
+    "mount": ("mount", Buckets, "admitted", admitting_readers),
     "browser": ("browser", rights, "may", lambda *_: True),
     "webdav": ("webdav", rights, "may", lambda *_: True),
     "search": ("search", _tag_readers, "among", all_callers),

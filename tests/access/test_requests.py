@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+import base64
 import gzip
+import json
+from datetime import UTC, datetime
 
+import pytest
+
+from dfs.gateway.s3.auth import sigv4
+from dfs.gateway.s3.auth._policy.parser import parse
 from dfs.messages.common import ROOT
 from tests.access.rig import simulated
 from tests.gateway.web.site import ANN
-from tests.support.s3_keys import OK
+from tests.support.s3_keys import DENIED, OK, field, policy_of, statement
 
 
 def form(**fields):
@@ -98,3 +105,103 @@ async def test_only_empty_directories_give_way_to_an_object(rig):
     assert await rig.ann.tries("PUT", "/box/empty", b"x") == OK
     assert await rig.ann.tries("PUT", "/box/full", b"x") == "InvalidRequest"
     assert await rig.ann.tries("GET", "/box/full/below/k") == OK
+
+
+@simulated
+async def test_what_asks_for_nothing_is_accepted(rig):
+    await rig.do("PUT", "/other", b"", {"x-amz-bucket-namespace": "global"})
+    await rig.do("PUT", "/box/k", b"abc", {"content-range": "bytes 0-2/3"})
+    for directive in ("EXCLUDE", "COPY"):
+        headers = {"x-amz-copy-source": "box/k", "x-amz-object-annotation-directive": directive}
+        await rig.do("PUT", "/box/copy", b"", headers)
+
+
+@simulated
+async def test_an_upload_does_not_ignore_its_range_time_or_key(rig):
+    await rig.do("PUT", "/box/k", b"first")
+    stale = {"if-unmodified-since": "Thu, 01 Jan 1970 00:00:01 GMT"}
+    kms = "x-amz-server-side-encryption"
+    for method, headers, outcome in (
+        ("PUT", {"content-range": "bytes 5-5/6"}, "NotImplemented"),
+        ("PUT", stale, "PreconditionFailed"),
+        ("DELETE", stale, "NotImplemented"),
+        ("PUT", {kms: "aws:kms", f"{kms}-aws-kms-key-id": "none"}, "KMS.NotFoundException"),
+    ):
+        assert await rig.ann.tries(method, "/box/k", b"x", headers) == outcome
+    assert (await rig.do("GET", "/box/k")).body == b"first"
+    await rig.do("PUT", "/box/k", b"x", {"if-unmodified-since": "Fri, 01 Jan 2100 00:00:00 GMT"})
+
+
+@simulated
+async def test_a_private_acl_closes_the_file_in_an_added_bucket(rig):
+    await rig.add("/added")
+    await rig.chmod("/added", 0o777)
+    private = {"x-amz-acl": "private"}
+    for key in ("replaced", "changed", "shared"):
+        await rig.do("PUT", f"/added/{key}", b"x")
+    await rig.do("PUT", "/added/new", b"x", private)
+    await rig.do("PUT", "/added/replaced", b"x", private)
+    await rig.do("PUT", "/added/changed?acl", b"", private)
+    await rig.do("PUT", "/added/copy", b"", {"x-amz-copy-source": "added/shared", **private})
+    id_ = field(await rig.do("POST", "/added/parts?uploads", b"", private), "UploadId")
+    etag = (await rig.do("PUT", f"/added/parts?uploadId={id_}&partNumber=1", b"x")).headers["ETag"]
+    parts = f"<Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>"
+    body = f"<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>".encode()
+    await rig.do("POST", f"/added/parts?uploadId={id_}", body)
+    for key in ("new", "replaced", "changed", "copy", "parts"):
+        assert await rig.bob.tries("GET", f"/added/{key}") == DENIED, key
+        assert await rig.ann.tries("GET", f"/added/{key}") == OK, key
+    await rig.chmod("/added/shared", 0o666)
+    assert await rig.bob.tries("PUT", "/added/shared", b"y", private) == DENIED
+    assert (await rig.bob.ask("GET", "/added/shared")).body == b"x"
+
+
+async def deny(rig, condition):
+    denied = statement("s3:*", "box/*", effect="Deny", Principal="*", Condition=condition)
+    await rig.do("PUT", "/box?policy", policy_of(denied).encode())
+
+
+@simulated
+async def test_a_deny_finds_a_temporary_key_by_either_id(rig):
+    leaked, other = [await rig.ann.assume(RoleSessionName=name) for name in ("leaked", "other")]
+    for named, outcomes in (leaked, [DENIED, OK]), (rig.ann, [DENIED, DENIED]):
+        user_id = field(await named.sts("GetCallerIdentity"), "UserId")
+        await deny(rig, {"StringEquals": {"aws:userid": user_id}})
+        assert [await key.tries("PUT", "/box/k") for key in (leaked, other)] == outcomes
+
+
+@simulated
+async def test_conditions_on_signatures_apply_to_forms(rig):
+    at = f"{datetime.fromtimestamp(rig.ann.now_s - 60, UTC):%Y%m%dT%H%M%SZ}"
+    scope = f"{at[:8]}/us-east-1/s3/aws4_request"
+    fields = {"key": "k", "x-amz-date": at, "x-amz-credential": f"{rig.ann.access_key}/{scope}"}
+    conditions = [{name: value} for name, value in fields.items()]
+    document = {"expiration": "2100-01-01T00:00:00Z", "conditions": conditions}
+    policy = base64.b64encode(json.dumps(document).encode()).decode()
+    signature = sigv4.sign(policy, rig.ann.secret, scope)
+    signed = form(**fields, policy=policy, x_amz_signature=signature, file="x")
+    for condition, outcome in (
+        ({"NumericGreaterThan": {"s3:signatureAge": 30_000}}, DENIED),
+        ({"NumericGreaterThan": {"s3:signatureAge": 300_000}}, OK),
+        ({"StringNotEquals": {"s3:signatureversion": "AWS4-HMAC-SHA256"}}, OK),
+        ({"StringEquals": {"s3:x-amz-content-sha256": "UNSIGNED-PAYLOAD"}}, DENIED),
+    ):
+        await deny(rig, condition)
+        assert await rig.stranger.tries("POST", "/box", *signed) == outcome, condition
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_fine_as_deny"),
+    [
+        ({"Action": ["kms:Decrypt", "s3:PutObjectAnnotation"]}, True),
+        ({"Action": "kms:*", "Resource": "arn:aws:kms:eu-west-1:123456789012:key/a"}, True),
+        ({"Principal": {"Service": "logging.s3.amazonaws.com"}}, True),
+        ({"Action": "s3:ListBucket"}, False),
+        ({"Action": "sss:GetObject"}, False),
+        ({"Condition": {"StringEquals": {"aws:SourceVpc": "vpc-1"}}}, False),
+    ],
+)
+def test_a_statement_that_asks_for_nothing_is_no_fault(changes, is_fine_as_deny):
+    for effect, is_fine in ("Allow", True), ("Deny", is_fine_as_deny):
+        one = statement("s3:GetObject", "box/*", effect=effect, Principal="*") | changes
+        assert (not parse(json.loads(policy_of(one)), "box").faults) == is_fine

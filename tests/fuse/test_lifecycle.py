@@ -499,11 +499,13 @@ def test_mount_8_can_remount(running: MountProcess, capsys: pytest.CaptureFixtur
     """What `mount -o remount,ro DIR` runs: the mount table's source, and its options again."""
     place = str(running.mountpoint)
     shown = "relatime,remount,user_id=0,group_id=0,default_permissions,allow_other"
-    for options in ("ro,noexec,nosuid", "rw,nosuid", "rw"):  # exec is said by leaving noexec out
+    for options in ("ro,noexec,nosuid", "rw,nosuid", "rw,allow_suid"):  # no noexec means exec
         assert main.run(["dfs#memory", place, "-o", f"{options},{shown}"]) == 0
         mounted = mountpoints.mounted_at(place)
         assert mounted is not None
-        assert mounted.options & {"ro", "rw", "noexec", "nosuid"} == set(options.split(","))
+        assert mounted.options & {"ro", "rw", "noexec", "nosuid"} == set(options.split(",")) - {
+            "allow_suid"
+        }
     with pytest.raises(SystemExit):  # the mount table does not tell the file
         main.run(["dfs#memory", place, "-o", "rw"])
     missing = os.path.abspath("dfs#memory")

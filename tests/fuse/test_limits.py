@@ -105,11 +105,11 @@ def test_who_opens_with_noatime_leaves_the_access_time(mounted: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="the kernel allows it to root only")
-def test_device_files_open_where_root_mounted(mounted: Path) -> None:
-    assert os.statvfs(mounted).f_flag & (ST_NOSUID | ST_NODEV) == 0
+def test_device_files_do_not_open_by_default(mounted: Path) -> None:
+    assert os.statvfs(mounted).f_flag & (ST_NOSUID | ST_NODEV) == ST_NOSUID | ST_NODEV
     os.mknod(mounted / "null", stat.S_IFCHR | 0o666, os.makedev(1, 3))
-    with opened(mounted / "null", os.O_RDONLY) as null:
-        assert os.read(null, 1) == b""
+    with pytest.raises(PermissionError):
+        os.open(mounted / "null", os.O_RDONLY)
 
 
 def test_fifos_and_sockets_work(mounted: Path) -> None:

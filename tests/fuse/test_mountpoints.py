@@ -25,7 +25,9 @@ def test_a_path_is_resolved_but_for_its_last_part(
 
 def test_a_cluster_name_cannot_smuggle_mount_options() -> None:
     options = MountOptions("/m", "a,ro,dev b", True).options
-    assert options - {"dev", "suid"} == {
+    assert options == {
+        "nosuid",
+        "nodev",
         "default_permissions",
         "fsname=dfs#a_ro_dev_b",
         "subtype=dfs",

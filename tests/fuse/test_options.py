@@ -11,9 +11,16 @@ from fuse.options import parse
 
 def test_the_last_word_on_something_counts() -> None:
     found = parse(["ro,noexec,_netdev,x-systemd.automount", "rw,allow_other", "noatime"])
-    assert found.kernel == {"noexec", "noatime"}
+    assert found.kernel == {"noexec", "noatime", "nosuid", "nodev"}
     assert found.allow_other
     assert found.atime is Policy.NONE
+
+
+def test_set_id_programs_and_devices_work_only_if_somebody_asks() -> None:
+    by_mount_fuse3 = "x-dfs.all,bg,rw,dev,suid"
+    assert parse([]).kernel == parse([by_mount_fuse3]).kernel == {"nosuid", "nodev"}
+    assert parse(["suid"]).kernel == parse([by_mount_fuse3, "allow_suid"]).kernel == {"nodev"}
+    assert parse(["allow_dev"]).kernel == {"nosuid"}
 
 
 def test_the_snapshots_can_have_another_name_or_none() -> None:
@@ -24,7 +31,7 @@ def test_the_snapshots_can_have_another_name_or_none() -> None:
 @pytest.mark.parametrize(
     ("option", "told"),
     [
-        ("noexce", "'noexce' is not known; there are allow_other"),
+        ("noexce", "'noexce' is not known; there are allow_dev"),
         ("uid=1000", "use chown or setfacl"),
         ("snapshots=a/b", "is no file name"),
         ("snapshots=..", "is no file name"),

@@ -366,7 +366,7 @@ async def s3_has_no_fallback_and_keeps_what_it_has(r: Rig) -> None:
             assert b"8200" not in answer.body
         await s3.do("DELETE", "/bucket/gone")
         assert (await s3.read("/bucket")).count(b"<Key>") == 1
-        await s3.do("PUT", "/other/c", b"without the service", sse("mine"))
+        await s3.do("PUT", "/other/c", b"without the service", sse(""))
         r.service.unseal()
         await r.clock.sleep(6)
         assert await s3.read("/bucket/a") == b"old"
@@ -413,10 +413,10 @@ async def key_ids_work_only_where_they_were_added(r: Rig) -> None:
         return [await outcome(bucket, key_id) for key_id in ("acme", "acne", "")]
 
     async with r.gateway() as s3:
-        assert await outcomes("bucket") == ["derived"] * 3
+        assert await outcomes("bucket") == ["refused", "refused", "derived"]
         await r.add()
         assert await outcomes("bucket") == ["wrapped", "refused", "refused"]
-        assert await outcomes("other") == ["refused", "derived", "derived"]
+        assert await outcomes("other") == ["refused", "refused", "derived"]
         assert await outcome("bucket", "../../state/secret") == "refused"
         typo = rig.default_encryption("acne")
         assert await s3.refusal("PUT", "/bucket?encryption", typo) == "KMS.NotFoundException"
@@ -425,7 +425,7 @@ async def key_ids_work_only_where_they_were_added(r: Rig) -> None:
         await s3.do("PUT", "/bucket/kept", b"kept", sse())
         for id_ in ("acme", "aws/s3"):
             await r.ids.disallow(id_, ["bucket"])
-        assert await outcomes("bucket") == ["refused", "derived", "derived"]
+        assert await outcomes("bucket") == ["refused", "refused", "derived"]
         await r.clock.sleep(6)
         assert await s3.read("/bucket/kept") == b"kept"
         del r.service.keys["acme"]
@@ -569,7 +569,7 @@ MUTANTS = {
     ),
     "K5 derives the key of another bucket's id": (
         "key_ids_work_only_where_they_were_added",
-        (DataKeys.name_for_new, "if is_reserved or", "if"),
+        (DataKeys.name_for_new, "if key_id not in _DEFAULT_IDS or", "if"),
     ),
     "K5 creates transit keys": (
         "a_mistyped_transit_key_is_not_created",

@@ -80,7 +80,10 @@ class Story:
         assert ("SAFE" in status, self.dfs("node", "list").count("zone-1")) == (True, 3), status
 
     gateways = {"web": {"replicas": 1, "args": ["--proxy=10.0.0.0/8"]}}  # noqa: RUF012
-    gateways |= {"s3": {"replicas": 1}, "search": {"replicas": 1}}
+    gateways |= {
+        "s3": {"replicas": 1, "args": ["--trusted-proxy=10.0.0.0/8"]},
+        "search": {"replicas": 1},
+    }
 
     def claim(self, name: str, size: str = "1Gi", **more: object) -> None:
         spec = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": size}}}

@@ -64,7 +64,7 @@ def test_chunkservers_get_keys_buckets_and_an_authority() -> None:
 @pytest.mark.parametrize("secret", ["vault", ""])
 def test_only_pods_that_unwrap_keys_get_the_token(secret: str) -> None:
     objects = rendered(f"""
-        {{kmsSecret: "{secret}", s3: {{replicas: 1}}, search: {{replicas: 1}},
+        {{kmsSecret: "{secret}", s3: {{replicas: 1, tlsSecret: tls}}, search: {{replicas: 1}},
           web: {{replicas: 1, tlsSecret: tls}}}}
     """)
     pods = {

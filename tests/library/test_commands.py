@@ -52,6 +52,16 @@ def test_files_go_in_and_out(run, here, tmp_path, cluster_fs):
     assert run("ls", here) == "x\n"
 
 
+def test_what_is_private_arrives_private(run, here, tmp_path, cluster_fs):
+    modes = {"top": 0o750, "top/diary": 0o700, "top/key": 0o600, "top/team": 0o640}
+    for name, mode in (modes | {"top/open": 0o644}).items():
+        (tmp_path / name).mkdir() if mode & 0o100 else (tmp_path / name).touch()
+        (tmp_path / name).chmod(mode)
+    run("put", "-r", tmp_path / "top", here)
+    assert {name: cluster_fs.stat(f"{here}/{name}").mode & 0o777 for name in modes} == modes
+    assert cluster_fs.stat(f"{here}/top/open").mode & 0o004
+
+
 def test_listings_are_those_of_the_cluster(run, site, here, cluster_fs):
     cluster_fs.mkdir(f"{here}/d")
     put(cluster_fs, f"{here}/d/f", b"abc")

@@ -77,14 +77,12 @@ def test_the_upgrade_closes_leaks_and_names_what_needs_attention(cluster, tmp_pa
     for process in ("chunkserver", "master", "s3"):
         cluster.replace(process, 1, None)
     cluster.until(lambda: cluster.overview()["leader"]["level"] >= ACCESS_RULES)
-    cluster.until(lambda: [others_may(bucket) for bucket in policies] == [0, 0, 0o5, 0])
-    cluster.until(lambda: "BUCKET_NOT_STRICT" in status() and "BUCKET_POLICY_UNCLEAR" in status())
+    cluster.until(lambda: [others_may(bucket) for bucket in policies] == [0, 0, 0, 0])
+    cluster.until(lambda: "BUCKET_POLICY_UNCLEAR" in status())
     assert refused(stranger.get_object, Bucket="slip", Key="k") == DENIED
     assert json.loads(zoe.get_bucket_policy(Bucket="slip")["Policy"])["Statement"] == [slip]
     temporary.head_object(Bucket="slip", Key="k")
 
-    cluster.run("s3", "bucket", "strict", "reading", "on")
-    assert (others_may("reading"), "BUCKET_NOT_STRICT" in status()) == (0, False)
     settings = cluster.mount / ".dfs-s3/buckets"
     cluster.until(
         lambda: all(b"Since" in (settings / one / "settings").read_bytes() for one in policies)

@@ -70,6 +70,8 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         form = dict(parse_qsl(self.rfile.read(int(self.headers["Content-Length"] or 0)).decode()))
         status, answer = self.server.answer(self.path, form, self.headers["Authorization"])
+        if self.path == "/keys" and "application/jwk-set+json" not in self.headers["Accept"]:
+            status = 406  # as Kubernetes does
         self.send_response(status)
         self.end_headers()
         self.wfile.write(json.dumps(answer).encode())

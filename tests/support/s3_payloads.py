@@ -18,7 +18,7 @@ def customer(letter: str, source: str = "") -> dict[str, Any]:
 WAYS: dict[str, dict[str, Any]] = {
     "plain": {},
     "ours": {"ServerSideEncryption": "AES256"},
-    "named": {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "accounts"},
+    "named": {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "aws/s3"},
     "customer": customer("a"),
 }
 

@@ -286,8 +286,10 @@ class Transfer:
 
 def _first_permissions(node: Node) -> int:
     """A copy that will get an ACL is private until then. Other attributes need it writable."""
-    gets_any = any(value or name not in acls.NAMES for name, value in node.xattrs.items())
-    return stat.S_IRUSR | stat.S_IWUSR if gets_any else node.permissions
+    if any(node.xattrs.get(name) for name in acls.NAMES):
+        return stat.S_IRUSR | stat.S_IWUSR
+    gets_any = any(name not in acls.NAMES for name in node.xattrs)
+    return node.permissions | (stat.S_IRUSR | stat.S_IWUSR if gets_any else 0)
 
 
 def warn_of_set_id_bits(node: Node) -> None:

@@ -1,6 +1,7 @@
 """A web gateway's end of a copy. Files appear whole, but trees file by file.
 
 Of a file's properties a gateway takes only the time of modification, and a directory's marks.
+What is closed to its group or to others is created so, and is never open in between.
 """
 
 from __future__ import annotations
@@ -67,13 +68,16 @@ class WebSide:
         return await self._backend.read_link(await self._backend.stat(node.path), node.path)
 
     async def create(self, path: bytes, permissions: int, size_bytes: int | None = 0) -> WebTarget:
-        return WebTarget(self._backend, await self._backend.replace(path), path)
+        upload, closed = await self._backend.replace(path), _closed_bits(permissions)
+        if closed and await self.find(path) is None:  # otherwise the present permissions stay
+            upload.close_to(closed)
+        return WebTarget(self._backend, upload, path)
 
     def new_tree(self, path: bytes) -> AbstractAsyncContextManager[bytes]:
         return nullcontext(path)
 
     async def make_directory(self, path: bytes, permissions: int) -> None:
-        await self._backend.mkdir(path)
+        await self._backend.mkdir_without(path, _closed_bits(permissions))
 
     async def protect(self, path: bytes, like: Node, *, keeps_key: bool) -> None:
         for name, value in like.xattrs.items():
@@ -143,6 +147,7 @@ class WebTarget:
         if like is not None:
             self._upload.query["modified_at"] = _time(like.mtime_ns)
         await self._upload.close()
+        await self._backend.must_lack(self._path, self._upload.closed_bits)
 
     async def discard(self) -> None:
         await self._upload.discard()
@@ -153,6 +158,12 @@ async def clone(source: Source, target: Target, *, shares: bool = True) -> int:
     if shares and isinstance(source, WebSource) and isinstance(target, WebTarget):
         source.is_copied, target.origin = True, source.path
     return 0
+
+
+def _closed_bits(permissions: int) -> int:
+    if not permissions & stat.S_IRGRP:
+        return stat.S_IRWXG | stat.S_IRWXO
+    return 0 if permissions & stat.S_IROTH else stat.S_IRWXO
 
 
 def _time(time_ns: int) -> str:

@@ -1,4 +1,4 @@
-"""The commands of `dfs s3` that revoke or import keys, and make buckets strict."""
+"""The commands of `dfs s3` that revoke or import keys."""
 
 from __future__ import annotations
 
@@ -18,9 +18,6 @@ from dfs.gateway.s3.auth._session_tokens import looks_temporary
 from dfs.gateway.s3.auth.accounts import follow
 from dfs.gateway.s3.auth.keys import Key
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store._access_settings import STRICT
-from dfs.gateway.s3.store._upkeep import Upkeep
-from dfs.gateway.s3.store.buckets import Buckets
 
 IMPORTED = "from MinIO"
 
@@ -41,34 +38,6 @@ async def revoke_key(session: CommandSession, _registry: Registry, access_key: s
         raise refusal(error.message) from None
     output.remark(
         f"{access_key} is refused from now on; dfs cannot tell whether it was ever issued"
-    )
-
-
-@click.command("strict")
-@managing
-@click.argument("name")
-@click.argument("state", type=click.Choice(["on", "off"]), required=False)
-@_json_option
-async def strict_bucket(
-    session: CommandSession, _registry: Registry, name: str, state: str | None, as_json: bool
-) -> None:
-    """Show or set whether a bucket has the strict rules, as new ones do.
-
-    In an added bucket, every key then has to be able to enter all directories on its path. Any
-    other bucket opens on mounts only to users who may also list it.
-    """
-    buckets = Buckets(session.env, session.client)
-    try:
-        bucket = await buckets.find(name)
-        if state is not None:
-            setting = {STRICT: state == "on"}
-            bucket = await buckets.change(name, lambda one: one.settings.update(setting))
-            await Upkeep(session.env, session.client, buckets).publish_notes()
-    except S3Error as error:
-        raise refusal(f"{error.message}: `dfs s3 bucket list` shows all") from None
-    is_strict = bool(bucket.settings.get(STRICT))
-    output.result(
-        {"strict": is_strict}, [f"{name} is {'' if is_strict else 'not '}strict"], as_json
     )
 
 

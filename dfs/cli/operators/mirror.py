@@ -18,7 +18,7 @@ from dfs.cli.exits import Exit
 from dfs.cli.target import CommandSession, Target, in_each_shard, shard_options
 from dfs.client import snapshots
 from dfs.config import units
-from dfs.config.key_file import Keyring, warn_if_public
+from dfs.config.key_file import Keyring
 from dfs.errors import Code, Failure
 from dfs.messages.mirror import (
     TOO_EARLY,
@@ -109,7 +109,6 @@ def run_command(
         text = "the link key is this cluster's key, so the other site could change everything here"
         raise Failure(Code.CONFIG, f"{text}: make one with `dfs mirror key`")
     log_as("mirror", reloading.config)
-    warn_if_public(link_key)
     env = RealEnv("mirror")
     serve = partial(process.run, env, reloading.config, wanted, task_status=Ready())
     sys.exit(run_process(serve, reload=partial(reloading.again, env)))

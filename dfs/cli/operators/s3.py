@@ -32,7 +32,6 @@ from dfs.gateway.s3.auth._session_tokens import looks_temporary
 from dfs.gateway.s3.auth.accounts import follow
 from dfs.gateway.s3.auth.keys import Identity, Key, Keys, User, is_key_name, switched
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store._access_settings import STRICT
 from dfs.gateway.s3.store._upkeep import Upkeep
 from dfs.gateway.s3.store.buckets import Buckets
 from dfs.gateway.s3.store.notifications import Notices, Webhook
@@ -89,15 +88,20 @@ def run_command(
     """
     from dfs.gateway.people._web_identities import WebIdentities
     from dfs.gateway.s3 import process
+    from dfs.gateway.web.authentication import is_loopback
 
     if proxy_protocol and not trusted_proxies:
         raise click.UsageError(
             "--proxy-protocol needs --trusted-proxy, which says who may speak it."
         )
+    certificate = certificate_of(tls_cert, tls_key)
+    if not (certificate or trusted_proxies or is_loopback(listen)):
+        remedy = "give --tls-cert and --tls-key, or --trusted-proxy NETWORK for a balancer with TLS"
+        raise click.UsageError(f"On {listen} objects would travel unencrypted: {remedy}.")
     wanted = process.Wanted(
         listen,
         tuple(domain.lower() for domain in domains),
-        certificate_of(tls_cert, tls_key),
+        certificate,
         metrics_listen,
         day_s,
         Proxies(trusted_proxies, speaks_first=proxy_protocol),
@@ -163,8 +167,8 @@ async def create_command(
 ) -> None:
     """Make a key and print it. The secret is not shown again.
 
-    A key has its user's rights, within all limits that are given here. Only these bind a key of
-    root's: no access control list and no bucket policy does, not even a Deny.
+    A key has its user's rights, within all limits that are given here. A key of root may do all
+    that neither these limits nor a bucket's policy deny.
     """
     _must_be_root(session)
     if access_key and not is_key_name(access_key):
@@ -466,7 +470,6 @@ def bucket_group() -> None:
 
 
 bucket_group.add_command(_gateway_limits.cache_bucket)
-bucket_group.add_command(_s3_access.strict_bucket)
 
 
 @bucket_group.command("add")
@@ -512,7 +515,7 @@ async def buckets_command(session: CommandSession, as_json: bool) -> None:
     lines = list(output.table([["bucket", "uid", "inode", "versions", "created"], *rows]))
     for bucket, fields in zip(found, listed, strict=True):
         fault = next(iter(of_bucket(bucket.policy, bucket.name).faults), None)
-        fields |= {"strict": bool(bucket.settings.get(STRICT)), "policy_fault": fault}
+        fields["policy_fault"] = fault
         if fault:
             lines.append(f"the policy of {bucket.name} is not understood: {fault}")
     output.result(listed, lines, as_json)

@@ -140,7 +140,8 @@ class OpenId:
     async def _ask(
         self, url: str, form: Mapping[str, str] | None = None, authorization: str = ""
     ) -> tuple[int, Claims]:
-        headers = {"Accept": "application/json", "User-Agent": "dfs"}
+        # Kubernetes offers its keys only under the type of RFC 7517.
+        headers = {"Accept": "application/json, application/jwk-set+json", "User-Agent": "dfs"}
         headers |= {"Authorization": authorization} if authorization else {}
         method, body = ("POST", urlencode(form).encode()) if form else ("GET", None)
         work = partial(json_client.ask, method, url, body, headers)

@@ -74,6 +74,10 @@ class Conditions(msgspec.Struct, frozen=True, omit_defaults=True):
         return _names(self.none_match.replace("W/", ""), present, self.promotions)
 
 
+Privacy = Literal["false", "group", "true"]  # `group`: for the owner and the group
+UMASKS: Mapping[Privacy, int] = {"false": 0, "group": 0o007, "true": 0o077}
+
+
 class SaveOptions(msgspec.Struct, frozen=True, omit_defaults=True):
     """How a new file is to be saved."""
 
@@ -81,6 +85,7 @@ class SaveOptions(msgspec.Struct, frozen=True, omit_defaults=True):
     on_conflict: OnConflict = "fail"
     modified_ns: int | None = None
     conditions: Conditions = Conditions()
+    umask: int = 0  # the permissions that it must not get, unless it replaces a file
 
 
 def _names(header: str, file: Attributes | None, promotions: int) -> bool:

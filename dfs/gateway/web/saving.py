@@ -82,6 +82,7 @@ class Destination:
         mode: int = MODE,
     ) -> NewFile:
         """A replacement gets its class at once, or it might be packed without the class's key."""
+        mode &= ~self.options.umask
         about, namer = (self.files, self.folder.inode, mode), namer or self.leftovers.new_name
         new = await NewFile.begin(*about, replaces=old is not None, is_long=is_long, namer=namer)
         if old is not None:
@@ -130,7 +131,8 @@ class Destination:
 
     async def publish(self, hidden: bytes, new: Attributes) -> tuple[Node, bool]:
         """Give a whole hidden file its name. Returns the file, and whether it has replaced one."""
-        return await self._publish(NewFile(self.files, self.folder.inode, hidden, new, MODE))
+        mode = MODE & ~self.options.umask
+        return await self._publish(NewFile(self.files, self.folder.inode, hidden, new, mode))
 
     async def _publish(self, new: NewFile) -> tuple[Node, bool]:
         files, inode = self.files, new.attributes.inode

@@ -56,8 +56,8 @@ web:
 
 s3:
   replicas: 0
-  args: []
-  tlsSecret: ""
+  args: [] # of `dfs s3 run`, such as [--trusted-proxy=10.0.0.0/8] behind a balancer with HTTPS
+  tlsSecret: "" # or HTTPS in the gateway itself
   resources: {requests: {cpu: 100m, memory: 256Mi}}
 
 search:

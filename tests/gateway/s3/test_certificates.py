@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from dfs.cli import main
 from tests.gateway.s3.conftest import Site
 from tests.log_lines import following, line_with
 from tests.support.certificates import make_certificate
@@ -41,3 +42,9 @@ def test_a_new_certificate_is_used_and_a_bad_one_is_told(site: Site, tmp_path: P
     finally:
         gateway.terminate()
         assert gateway.wait() == 0
+
+
+def test_plain_http_on_the_network_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
+    words = ["s3", "run", "--listen", "0.0.0.0:9000", "--config", str(tmp_path / "missing.toml")]
+    assert main.run(words) == 2
+    assert "--tls-cert and --tls-key, or --trusted-proxy" in capsys.readouterr().err

@@ -127,7 +127,7 @@ def test_no_single_slip_gives_more_access(name):
         (deny("DeleteObject"), "did you mean s3:DeleteObject?"),
         (deny("s3:*", Conditions=OFFICE), "did you mean Condition?"),
         (deny("s3:DeleteObject", ""), "applies only to objects"),
-        (allow(["s3:ListBucket", "s3:GetObject"], "/*"), "s3:ListBucket applies only to a bucket"),
+        (deny(["s3:ListBucket", "s3:GetObject"], "/*"), "s3:ListBucket applies only to a bucket"),
         (deny("s3:*", Resource="bucket/*"), "is no Resource"),
         (deny("s3:*", "s/*"), "is not of this bucket"),
         (deny("s3:*", Principal={"AWS": "arn:aws:iam:::user/*"}), "is no Principal"),

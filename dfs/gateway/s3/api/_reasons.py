@@ -8,7 +8,7 @@ from dfs.gateway.s3.auth.authorization import Policy
 BY_ACL = "an ACL grants it"
 BY_FILE = "file permissions decide in an added bucket"
 BY_OWNERSHIP = "the user owns the bucket or the object"
-BY_ROOT = "no bucket policy or ACL binds root"
+BY_ROOT = "root may do all that no policy denies"
 CLOSED_FILE = "the file's permissions do not let the user read it"
 NOTHING = "no statement of a policy and no ACL allows it"
 

@@ -227,7 +227,7 @@ def _names_of(identity: Identity, session: Session | None) -> tuple[str, str]:
     account = canonical_id(identity.uid)
     if session is not None:
         arn = f"arn:aws:sts::{account}:assumed-role/{identity.name}/{session.name}"
-        return arn, f"{account}:{session.name}"
+        return arn, replace(identity, session_name=session.name).user_id
     user = f"user/{identity.name}" if identity.uid else "root"
     return f"arn:aws:iam::{account}:{user}", account
 

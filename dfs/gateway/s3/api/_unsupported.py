@@ -6,6 +6,7 @@ add names of their own, which ask for nothing, and are left alone.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from dfs.gateway.s3.checksums import HEADER, KINDS
@@ -55,6 +56,14 @@ _EXTENSIONS_IN_QUERY = frozenset(
     ("events", "lambdaArn", "position", "x-oss-process", "x-image-process", "replication-metrics")
 )
 _ASKS_FOR_NOTHING = ("", "false", "off")
+# Further values that ask for what happens anyway. No object here has annotations.
+_ALREADY_SO = {
+    "x-amz-object-annotation-directive": ("copy", "exclude"),
+    "x-amz-bucket-namespace": ("global",),
+}
+_WHOLE_RANGE = re.compile(r"bytes 0-([0-9]{1,18})/([0-9]{1,18})")
+# Of HTTP's conditions, a deletion checks only If-Match.
+_NOT_FOR_DELETIONS = ("if-none-match", "if-unmodified-since")
 # They may be empty in a listing. Any other empty name there is an unknown subresource.
 _OF_LISTINGS_NAMES = """
     allow-unordered continuation-token delimiter encoding-type fetch-owner key-marker list-type
@@ -67,6 +76,12 @@ def refuse(request: Request, operation: str) -> None:
     """Raises S3Error NotImplemented."""
     changes = request.method not in ("GET", "HEAD")
     refuse_fields(request.headers, "the header", changes=changes)
+    if changes and not _is_whole(request.headers.get("content-range", "")):
+        text = "with Content-Range a part would replace the whole object"
+        raise S3Error("NotImplemented", f"{text}: send all of it, or use a multipart upload")
+    for name in _NOT_FOR_DELETIONS if request.method == "DELETE" else ():
+        if request.headers.get(name):
+            raise _missing(f"the header {name!r}")
     if not request.query:
         return
     query = {name.lower(): value for name, value in request.query.items()}
@@ -84,8 +99,13 @@ def refuse_fields(fields: Mapping[str, str], kind: str, *, changes: bool) -> Non
     """For headers, and what stands for them in a URL or form. Names are in lower case."""
     for name, value in fields.items():
         is_ignored = name.startswith(_EXTENSIONS) or (changes and _is_unknown(name))
-        if is_ignored and value.lower() not in _ASKS_FOR_NOTHING:
+        if is_ignored and value.lower() not in (*_ASKS_FOR_NOTHING, *_ALREADY_SO.get(name, ())):
             raise _missing(f"{kind} {name[:80]!r}")
+
+
+def _is_whole(content_range: str) -> bool:
+    found = _WHOLE_RANGE.fullmatch(content_range)
+    return int(found[1]) + 1 == int(found[2]) if found else not content_range
 
 
 def _is_unknown(header: str) -> bool:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field, replace
 from urllib.parse import quote
@@ -23,7 +23,6 @@ from dfs.gateway.s3.auth.policy_warnings import PolicyWarnings
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Request, number_in
 from dfs.gateway.s3.store import _object_grants
-from dfs.gateway.s3.store._access_settings import STRICT
 from dfs.gateway.s3.store.buckets import Bucket, Buckets
 from dfs.gateway.s3.store.cipher import Secret
 from dfs.gateway.s3.store.data_keys import DataKeys
@@ -110,6 +109,7 @@ class Call:
     _admission: Callable[[Call], object] | None = field(default=None)
     _pace: Pace = field(default_factory=Pace)
     reasons: list[str] | None = None  # if it is a list, each check adds what has decided it
+    form: Mapping[str, str] | None = None  # the fields of an upload by POST
 
     @property
     def bucket(self) -> Bucket:
@@ -131,12 +131,12 @@ class Call:
 
         An added bucket may lie in somebody's private home.
         """
-        is_checked = self.bucket.settings.get(STRICT) or self.identity.has_self_made_key
-        if self.bucket.as_mounted and is_checked and self.identity.uid != 0:
+        if self.bucket.as_mounted and self.identity.uid != 0:
             path = await self.parts._ancestries.first(self.bucket.directory)
             caller, enter = self.identity.credentials, permissions.EXECUTE
             if not path or not all(permissions.may(one.attributes, caller, enter) for one in path):
-                raise S3Error("AccessDenied", "you may not enter the directory of this bucket")
+                text = "you may not enter the directory of this bucket"
+                raise S3Error("AccessDenied", f"{text}: you need `x` on every directory to it")
 
     def take_bucket(
         self, bucket: Bucket, owner_header: str = "x-amz-expected-bucket-owner"
@@ -272,7 +272,7 @@ class Call:
 
     def must_not_be_denied(self, action: str, more: Context | None = None) -> None:
         """Raise S3Error AccessDenied if a policy forbids this for the new object."""
-        if not self._is_root(action, self.key, more) and self._is_denied(action, self.key, more):
+        if self._is_denied(action, self.key, more):
             raise S3Error("AccessDenied", f"{action} of {self.key!r} is not permitted")
 
     def must_object(
@@ -345,11 +345,11 @@ class Call:
         action = self._named(action)
         if not self._is_within_limits(action, key, more):
             return self._because(self._why_not_within_limits(action, key, more), allows=False)
-        if self._is_root(action, key, more):
-            return self._because(_reasons.BY_ROOT, allows=True)
         if statement := self._statement(action, key, more):
             reason = _reasons.by_statement(statement, action, "the bucket's")
             return self._because(reason, allows=statement["Effect"] == "Allow")
+        if is_somebody and identity.uid == 0:
+            return self._because(_reasons.BY_ROOT, allows=True)
         if is_somebody and identity.uid in owners:
             return self._because(_reasons.BY_OWNERSHIP, allows=True)
         if bucket.ownership == "BucketOwnerEnforced":
@@ -372,18 +372,6 @@ class Call:
         statements = (authorization.deciding(one, *asked) for one in self.identity.policies)
         denial = next((one for one in statements if one and one["Effect"] == "Deny"), None)
         return _reasons.by_limits(denial, action)
-
-    def _is_root(self, action: str, key: str, more: Context | None) -> bool:
-        """Whether the caller is root.
-
-        As on a mount, nothing is forbidden to root, not even by a bucket's Deny.
-        """
-        if self.identity.credentials.uid != 0 or self.identity.is_anonymous:
-            return False
-        warnings = self.parts.warnings
-        if not warnings.has_met_root and self._is_denied(action, key, more):
-            warnings.root_passes(action, self._resource(key))
-        return True
 
     def _is_denied(self, action: str, key: str, more: Context | None) -> bool:
         statement = self._statement(action, key, more)
@@ -415,5 +403,5 @@ class Call:
         said = object_headers(self.request.headers) if self.said is None else self.said
         now_ns = self.parts.env.clock.wall_ns()
         return Asked(
-            self.request, self.identity, self.operation, self.version_id, now_ns, said
+            self.request, self.identity, self.operation, self.version_id, now_ns, said, self.form
         ).context()

@@ -47,6 +47,7 @@ async def post_object(call: Call) -> Response:
     call.request.who = call.identity.name or "-"
     sent = call.request.headers
     call.request.headers = {name: sent[name] for name in _KEPT if name in sent}
+    call.form = form.fields
     call.request.headers |= _as_headers(form.fields)
     call.must("s3:PutObject", "WRITE")
     found = await _put(call, form, allowed)
@@ -83,9 +84,7 @@ async def _put(call: Call, form: forms.Form, allowed: forms.Allowed) -> Found:
         record.etag, record.sums = encryption.etag_of(record.sealed, sums.md5), sums.encoded()
         return record
 
-    return await store(
-        call, await sealed(call, record, summed()), complete, "Post", record.storage_class
-    )
+    return await store(call, await sealed(call, record, summed()), complete, "Post", record)
 
 
 def _answer(call: Call, form: forms.Form, found: Found) -> Response:

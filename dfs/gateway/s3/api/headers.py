@@ -143,13 +143,16 @@ def check_write(call: Call, found: Found | None) -> None:
     found = found and call.as_seen(found)
     if matches and found is not None and not _names(matches, found.etag):
         raise _unmet("If-Match")
+    until = None if matches else seconds_of(call.header("if-unmodified-since"))
+    if until is not None and found is not None and found.attributes.mtime_ns // 10**9 > until:
+        raise _unmet("If-Unmodified-Since")
     if differs and found is not None and _names(differs, found.etag):
         raise _unmet("If-None-Match")
 
 
 def has_write_condition(call: Call) -> bool:
     """Whether the request has a condition on the object that it replaces."""
-    return bool(call.header("if-match") or call.header("if-none-match"))
+    return any(map(call.header, ("if-match", "if-none-match", "if-unmodified-since")))
 
 
 def _names(value: str, etag: str) -> bool:

@@ -30,8 +30,8 @@ from dfs.gateway.s3.store import (
 )
 from dfs.gateway.s3.store.cipher import Sealer
 from dfs.gateway.s3.store.notifications import Notice
-from dfs.gateway.s3.store.objects import Rules
-from dfs.gateway.s3.store.record import Found, Record, decode
+from dfs.gateway.s3.store.objects import OF_OTHERS, Rules
+from dfs.gateway.s3.store.record import Found, Grant, Record, decode
 from dfs.gateway.s3.store.restored import opened, to_read
 from dfs.gateway.s3.times import http_time, iso_time
 from dfs.messages.common import ROOT, Attributes
@@ -255,7 +255,7 @@ async def put_object(call: Call) -> Response:
         await sealed(call, described, payload.pieces()),
         complete,
         "Put",
-        described.storage_class,
+        described,
     )
     fields = {"ETag": f'"{found.etag}"', **headers.sums_of(found), **_version(call, found)}
     fields |= encryption.shown(call, found.sealed)
@@ -290,12 +290,12 @@ async def store(
     data: AsyncIterator[Buffer],
     complete: Callable[[], Record],
     how: str,
-    storage_class: int | None = None,
+    record: Record,
     umask: int = 0,
 ) -> Found:
     """Put the object. The replaced version is kept if the bucket keeps versions."""
     async with call.notice(f"ObjectCreated:{how}") as notice:
-        rules = rules_of(call, notice, storage_class, umask)
+        rules = rules_of(call, notice, record, umask)
         found = await call.parts.objects.put(
             call.files, call.bucket, call.key, data, complete, rules
         )
@@ -328,19 +328,27 @@ class _Archive:
         await call.files.set_record(new.attributes.inode, new.record.encode())
 
 
-def rules_of(call: Call, notice: Notice, storage_class: int | None = None, umask: int = 0) -> Rules:
+def rules_of(call: Call, notice: Notice, record: Record, umask: int = 0) -> Rules:
     """The checks and steps before a new object replaces an old one."""
     check = partial(headers.check_write, call) if headers.has_write_condition(call) else None
     taker = call.bucket.owner if call.bucket.ownership == "BucketOwnerPreferred" else None
+    is_private = is_private_file(call, record.acl, call.identity.uid)
     return Rules(
         check,
         _Archive(call),
         notice,
         taker,
         still=call.request.still,
-        storage_class=storage_class,
-        umask=umask,
+        storage_class=record.storage_class,
+        umask=OF_OTHERS if is_private else umask,
+        is_private=is_private,
     )
+
+
+def is_private_file(call: Call, acl: tuple[Grant, ...] | None, owner: int) -> bool:
+    """Whether the ACL admits only the owner, in a bucket where file permissions must say so."""
+    is_private = acl is not None and all(grant.who == f"uid:{owner}" for grant in acl)
+    return is_private and call.bucket.as_mounted and not call.key.endswith("/")
 
 
 def _version(call: Call, found: Found) -> dict[str, str]:
@@ -452,7 +460,7 @@ async def copy_object(call: Call) -> Response:
                 call.bucket,
                 call.key,
                 record,
-                rules_of(call, notice, record.storage_class, origin.umask),
+                rules_of(call, notice, record, origin.umask),
             )
             await drop_null(call)
     else:
@@ -494,7 +502,7 @@ async def _copied_anew(
 
     async with aclosing(origin.pieces(call, 0, origin.found.size_bytes)) as data:
         written = hashed(data) if new is None else new.seal(hashed(data))
-        return await store(call, written, complete, "Copy", record.storage_class, origin.umask)
+        return await store(call, written, complete, "Copy", record, origin.umask)
 
 
 def wanted_kind(call: Call) -> str:
@@ -541,6 +549,8 @@ async def put_acl(call: Call) -> Response:
 
     if owner != found.attributes.uid:  # or its writer would own it again
         await call.files.change(SetAttributes(found.attributes.inode, ROOT, uid=owner))
+    if is_private_file(call, acl, owner):
+        await call.parts.objects.make_private(call.files, found.attributes.inode)
     await call.parts.objects.describe_anew(call.files, found, change)
     return Response(200, _version(call, found))
 

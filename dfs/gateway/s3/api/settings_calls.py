@@ -177,9 +177,16 @@ async def put_acl(call: Call) -> Response:
     return Response(200)
 
 
+def _must_manage_policy(call: Call, action: str) -> None:
+    """No Deny keeps the owner or root from correcting the policy."""
+    call._must_be_within_limits(action)
+    if call.identity.uid not in (0, call.bucket.owner) or call.identity.is_anonymous:
+        call.must(action)
+
+
 async def get_policy(call: Call) -> Response:
     """GetBucketPolicy."""
-    call.must("s3:GetBucketPolicy")
+    _must_manage_policy(call, "s3:GetBucketPolicy")
     if call.bucket.policy is None:
         raise S3Error("NoSuchBucketPolicy", "The bucket policy does not exist")
     body = json.dumps(call.bucket.policy).encode()
@@ -188,9 +195,7 @@ async def get_policy(call: Call) -> Response:
 
 async def put_policy(call: Call) -> Response:
     """PutBucketPolicy."""
-    call._must_be_within_limits("s3:PutBucketPolicy")
-    if call.identity.uid != call.bucket.owner or call.identity.is_anonymous:
-        call.must("s3:PutBucketPolicy")  # the owner can always correct the policy
+    _must_manage_policy(call, "s3:PutBucketPolicy")
     policy = texts.decoded(await call.payload.whole(POLICY_MAX_BYTES))
     authorization.check_policy(policy, call.bucket.name)
     block = call.bucket.settings.get("PublicAccessBlockConfiguration", {})
@@ -202,9 +207,7 @@ async def put_policy(call: Call) -> Response:
 
 async def delete_policy(call: Call) -> Response:
     """DeleteBucketPolicy."""
-    call._must_be_within_limits("s3:DeleteBucketPolicy")
-    if call.identity.uid != call.bucket.owner or call.identity.is_anonymous:
-        call.must("s3:DeleteBucketPolicy")
+    _must_manage_policy(call, "s3:DeleteBucketPolicy")
     await _assign(call, "policy", None)
     return Response(204)
 

@@ -16,6 +16,7 @@ from dfs.gateway.s3.api.object_calls import (
     describe,
     document,
     drop_null,
+    is_private_file,
     reads_on,
     rules_of,
     source_of,
@@ -27,6 +28,7 @@ from dfs.gateway.s3.checksums import COMBINED, HEADER, KINDS
 from dfs.gateway.s3.errors import S3Error
 from dfs.gateway.s3.http import Response, number_in
 from dfs.gateway.s3.store import encryption
+from dfs.gateway.s3.store.objects import OF_OTHERS
 from dfs.gateway.s3.store.record import Found
 from dfs.gateway.s3.store.uploads import Completion, Part, Upload, Wanted
 from dfs.gateway.s3.times import iso_time
@@ -49,6 +51,7 @@ async def create(call: Call) -> Response:
     upload = Upload(
         call.key, call.identity.uid, now_ns, record, checksum=kind, composite=not is_whole
     )
+    upload.umask = OF_OTHERS if is_private_file(call, record.acl, call.identity.uid) else 0
     upload.said = object_headers(call.request.headers)
     id_ = await call.parts.uploads.begin(call.files, call.bucket, upload)
     fields = encryption.shown(call, record.sealed)
@@ -151,7 +154,7 @@ async def complete(call: Call) -> Response:
                 call.bucket,
                 upload,
                 wanted,
-                rules_of(call, notice, upload.record.storage_class, upload.umask),
+                rules_of(call, notice, upload.record, upload.umask),
             )
             await drop_null(call)
     except S3Error as error:

@@ -324,6 +324,7 @@ class KeyRing:
             policies=policies,
             has_self_made_key=stored.limits.is_self_made,
             temporary_key=signer.temporary_key,
+            session_name=session.name if session else "",
         )
 
 

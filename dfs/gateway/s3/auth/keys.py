@@ -55,6 +55,12 @@ class Identity:
     policies: tuple[Mapping[str, Any], ...] = field(default=(), hash=False)
     has_self_made_key: bool = False
     temporary_key: str = ""
+    session_name: str = ""  # of a temporary key
+
+    @property
+    def user_id(self) -> str:
+        """As GetCallerIdentity shows it."""
+        return canonical_id(self.uid) + (f":{self.session_name}" if self.session_name else "")
 
     @property
     def is_anonymous(self) -> bool:

@@ -52,17 +52,21 @@ class Asked:
     version_id: str
     now_ns: int
     said: Mapping[str, str]
+    form: Mapping[str, str] | None = None  # the fields of an upload by POST
 
     def context(self) -> Context:
         """All keys with their values."""
         headers, query, said = self.request.headers, self.request.query, self.said
-        found = self._circumstances() | self._signature()
+        found = self._circumstances()
         found |= {f"s3:{name}": said.get(name, "") for name in OF_OBJECT}
         found |= {f"s3:{name}": headers.get(name, "") for name in OF_REQUEST}
+        found |= self._signature()
         source = unquote(headers.get("x-amz-copy-source", "").partition("?")[0])
         found["s3:x-amz-copy-source"] = source.removeprefix("/")
         context = dict[str, tuple[str, ...]]()
         context |= {key: (value,) for key, value in found.items() if value}
+        if self.identity.session_name:  # what binds a user binds the temporary keys, too
+            context["aws:userid"] += (self.identity.user_id,)
         if self.operation in _LISTINGS:  # others ignore these, so a caller could choose any
             context |= {f"s3:{name}": (query[name],) for name in IN_QUERY if name in query}
         context |= of_tags(dict(parse_qsl(said.get(_TAGS, ""), keep_blank_values=True)))
@@ -95,16 +99,22 @@ class Asked:
         if self.identity.is_anonymous:
             return {}
         headers, query = self.request.headers, self.request.query
-        if self.operation == "PostObject":
-            return {"s3:authtype": "POST"}
-        in_header = headers.get("authorization", "")
-        is_new = in_header.startswith("AWS4") or "X-Amz-Signature" in query
-        at = query.get("X-Amz-Date") or headers.get("x-amz-date", "")
-        return {
-            "s3:authtype": "REST-HEADER" if in_header else "REST-QUERY-STRING",
+        if self.form is not None:
+            kind, is_new = "POST", "x-amz-signature" in self.form
+            at = self.form.get("x-amz-date", "")
+        elif "authorization" in headers:
+            kind, is_new = "REST-HEADER", headers["authorization"].startswith("AWS4")
+            at = headers.get("x-amz-date", "")
+        else:
+            kind, is_new = "REST-QUERY-STRING", "X-Amz-Signature" in query
+            at = query.get("X-Amz-Date", "")
+        found = {
+            "s3:authtype": kind,
             "s3:signatureversion": "AWS4-HMAC-SHA256" if is_new else "AWS",
             "s3:signatureage": self._age_ms(at) if is_new else "",
         }
+        is_presigned = kind != "REST-HEADER"
+        return found | {"s3:x-amz-content-sha256": "UNSIGNED-PAYLOAD"} if is_presigned else found
 
     def _age_ms(self, at: str) -> str:
         try:

@@ -20,7 +20,6 @@ class PolicyWarnings:
     def __init__(self, name: str) -> None:
         self._name = name
         self._has_met_strange_proxy = False
-        self.has_met_root = False  # root has done something that a policy denies
 
     def policy_judges(self, request: Request, policy: Policy, bucket: str) -> None:
         """Warn if a policy judges an untrusted proxy in place of its client."""
@@ -40,9 +39,3 @@ class PolicyWarnings:
                 header,
                 request.address,
             )
-
-    def root_passes(self, action: str, resource: str) -> None:
-        """Log that root's key has done something that a policy denies."""
-        self.has_met_root = True
-        text = "%s: root's key may do %s on %s, which a policy denies: no policy holds for root"
-        log.info(text, self._name, action, resource)

@@ -2,8 +2,7 @@
 
 They are there from level 19 on. Older gateways ignore them, and keep them when they write.
 
-    StrictAccess        true: the path to an added bucket counts for every key, and a mount is open
-                        only to users who may also list the bucket. New buckets have it
+    StrictAccess        true in new buckets. Only gateways of 0.20.0 read it, during an upgrade
     AclsBoundSince      a time in ns. Objects from before it that belong here say so in their record
     LifecycleCaller     [uid, gid, further groups]: who has put the lifecycle rules
 """

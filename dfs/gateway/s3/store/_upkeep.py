@@ -13,12 +13,11 @@ from functools import partial
 from dfs.client import Client
 from dfs.client.shards.isolation import unless_away
 from dfs.errors import Failure, ignoring
-from dfs.gateway.common.ancestors import AncestryFinder
 from dfs.gateway.s3.auth._key_ring import KeyRing
 from dfs.gateway.s3.auth._policy import texts
 from dfs.gateway.s3.auth.keys import Identity
 from dfs.gateway.s3.errors import S3Error
-from dfs.gateway.s3.store._access_settings import ACLS_BOUND_SINCE, STRICT
+from dfs.gateway.s3.store._access_settings import ACLS_BOUND_SINCE
 from dfs.gateway.s3.store._object_grants import is_sealed_in, lacks_bucket
 from dfs.gateway.s3.store.buckets import REPAIR_S, Bucket, Buckets
 from dfs.gateway.s3.store.files import Files
@@ -28,7 +27,6 @@ from dfs.gateway.s3.store.walk import Walk
 from dfs.messages.common import ROOT
 from dfs.messages.operations import SetXattr
 from dfs.namespace import _gateway_notes
-from dfs.namespace.permissions import EXECUTE
 from dfs.periodic import Periodic
 from dfs.runtime import Env
 
@@ -46,10 +44,6 @@ NOTES = {
         "the policies of these S3 keys are not understood, so they may allow less or deny more than"
         " was meant: {}. `dfs s3 key list` names the fault; replace the key by a corrected one"
     ),
-    "BUCKET_NOT_STRICT": (
-        "these buckets keep the wider access of an earlier release: {}. See who has it with"
-        " `dfs access`, and withdraw it with `dfs s3 bucket strict NAME on`"
-    ),
 }
 
 
@@ -58,7 +52,7 @@ class Upkeep:
         self._env, self._client = env, client
         self._buckets = buckets or Buckets(env, client)
         self._files = Files(env, client, ROOT, lasts=True)
-        self._ring, self._ancestries = KeyRing(env, client), AncestryFinder(client)
+        self._ring = KeyRing(env, client)
         self.job = Periodic(
             env,
             "bucket-upkeep",
@@ -99,8 +93,7 @@ class Upkeep:
         buckets = await self._buckets.owned_by(_ROOT)
         unclear = [one.name for one in buckets if texts.of_bucket(one.policy, one.name).faults]
         keys = [one.access_key async for one in self._ring.each() if one.limits.fault]
-        wider = [one.name for one in buckets if await self._is_wider(one)]
-        notes = tuple(_notes(unclear, keys, wider))
+        notes = tuple(_notes(unclear, keys))
         if (top := await self._files.gateway_folder()) is None:
             return
         stored = _gateway_notes.encode(())
@@ -110,27 +103,10 @@ class Upkeep:
             await self._client.perform(SetXattr(top, _gateway_notes.NAME, value, 0, ROOT))
             await self._client.commit()
 
-    async def _is_wider(self, bucket: Bucket) -> bool:
-        """Whether somebody may have access that the strict rules would not give."""
-        if bucket.settings.get(STRICT):
-            return False
-        if not bucket.as_mounted:
-            admitted = partial(self._buckets.admitted, bucket)
-            return await admitted(is_strict=False) != await admitted(is_strict=True)
-        find = partial(self._ancestries.first, bucket.directory)
-        path = await unless_away(self._client, bucket.directory, find, ())
-        above = (step.attributes for step in path[:-1])
-        return any(one.acl or one.mode & _ENTER != _ENTER for one in above)
-
-
-_ENTER = EXECUTE << 3 | EXECUTE  # for the group, and for all others
-
 
 def may_be_named(bucket: Bucket) -> bool:
     """Whether a change of this bucket can alter the notes."""
-    return not bucket.settings.get(STRICT) or bool(
-        texts.of_bucket(bucket.policy, bucket.name).faults
-    )
+    return bool(texts.of_bucket(bucket.policy, bucket.name).faults)
 
 
 def _notes(*names_by_note: list[str]) -> Iterator[tuple[str, str]]:

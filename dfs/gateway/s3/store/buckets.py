@@ -328,7 +328,7 @@ class Buckets:
         if bucket.as_mounted:
             return
         before = now_into(await self._client.attributes(bucket.directory))
-        after = await self.admitted(bucket, is_strict=bool(bucket.settings.get(STRICT)))
+        after = await self.admitted(bucket)
         is_unmarked = False
         if only_less:
             after = before.also(after)
@@ -360,7 +360,7 @@ class Buckets:
         else:  # closing a bucket does not wait for the shards of its volumes
             await self._set_mark(bucket.directory, _private_history.NAME, always)
         readers = b""
-        if bucket.settings.get(STRICT) and bucket.policy is not None:
+        if bucket.policy is not None:
             everybody, users = await self._permitted(bucket)
             uids = [uid for uid, actions in users.items() if _GET_TAGS in actions]
             readers = b"" if _GET_TAGS in everybody else _tag_readers.encode(uids)
@@ -374,13 +374,13 @@ class Buckets:
                 await self._client.perform(change if value else RemoveXattr(directory, name, ROOT))
                 await self._client.commit()
 
-    async def admitted(self, bucket: Bucket, *, is_strict: bool) -> Admitted:
+    async def admitted(self, bucket: Bucket) -> Admitted:
         """The permissions for the directory of a bucket that was made through S3."""
 
         def granted(actions: set[str]) -> int:
-            if is_strict and _LIST not in actions:
+            if _LIST not in actions:
                 return 0
-            would_purge = is_strict and bucket.keeps_versions  # a mount keeps no version
+            would_purge = bucket.keeps_versions  # a mount keeps no version
             return permissions(actions) & (READ if would_purge and _PURGE not in actions else ~0)
 
         everybody, users = await self._permitted(bucket)

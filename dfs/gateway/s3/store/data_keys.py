@@ -24,6 +24,8 @@ from dfs.periodic import Periodic
 from dfs.runtime import Env
 from dfs.upgrade.levels import KMS
 
+_DEFAULT_IDS = (NAMELESS, f"alias/{NAMELESS}")  # Amazon's names for "no key in particular"
+
 
 class DataKeys:
     """The `jobs` write nothing, so they also run at a mirror."""
@@ -50,10 +52,10 @@ class DataKeys:
         found = await self._ids.find(key_id)
         if found is not None and bucket in found.buckets:
             return found.current
-        is_reserved = found is not None and key_id != NAMELESS  # everybody's default is not
-        if is_reserved or await self._ids.of_bucket(bucket):
+        if key_id not in _DEFAULT_IDS or await self._ids.of_bucket(bucket):
             text = f"the bucket {bucket} may not use the key id {key_id!r}"
-            raise S3Error("KMS.NotFoundException", f"{text}: name one that was added for it")
+            remedy = "name one that `dfs kms add` has added for it, or use AES256"
+            raise S3Error("KMS.NotFoundException", f"{text}: {remedy}")
         return ""
 
     async def key(self, name: str) -> bytes:

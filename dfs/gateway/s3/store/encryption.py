@@ -3,8 +3,8 @@
 The kinds are:
     customer    the client sends a key with each request, and only the client has it
     AES256      the cluster's secret, which only root can read
-    aws:kms     a data key of the key id that the client names, if that is registered (`data_keys`).
-                Otherwise a secret made from the cluster's secret and that id
+    aws:kms     a data key of the key id that the client names, (`data_keys`). Without an id,
+                and in objects of earlier releases, a secret made from the cluster's and the id
 
 A bucket may have a default for requests that do not ask for encryption. On a mount an encrypted
 object is a file with the encrypted bytes.

@@ -50,6 +50,7 @@ from dfs.namespace.storage_classes import when_restored
 from dfs.runtime import Buffer, Env
 
 MODE = 0o644
+OF_OTHERS = stat.S_IRWXG | stat.S_IRWXO
 ATTEMPTS = 50  # attempts to change a name that others change, too
 DIRECTORY_BODY_MAX_BYTES = 16 << 10  # limit for an object whose key ends with a /
 
@@ -83,6 +84,7 @@ class Rules:
     storage_class: int | None = None  # None: that of the directory
     prepare: Callable[[Found], Awaitable[None]] | None = None  # gets the file while it is hidden
     umask: int = 0  # the permissions that a new file must not get
+    is_private: bool = False  # nor does it take over any for others from the file that it replaces
 
     async def are_idle(self) -> bool:
         """Whether the object may get its name without any check."""
@@ -400,6 +402,8 @@ class Objects:
                 # An object does not take over the class of the one that it replaces.
                 if not await file.inherit(place, with_class=False):
                     continue
+                if rules.is_private:
+                    await self.make_private(files, new.attributes.inode)
             locked = None if current is None or current.record.lock == Lock() else current
             try:
                 if locked is not None:
@@ -420,6 +424,16 @@ class Objects:
                 if locked is not None:  # it may be an old version now
                     await self.guard(files, locked.attributes.inode)
         raise S3Error("OperationAborted", "others change this object all the time; try again")
+
+    async def make_private(self, files: Files, inode: int) -> None:
+        """Close a file to all but its owner. Raises S3Error if the caller may not."""
+        file = await files.attributes(inode)
+        if files.caller.uid not in (0, file.uid):
+            text = "the file belongs to somebody else, so you cannot make it private"
+            raise S3Error("AccessDenied", f"{text}: send no ACL")
+        if file.mode & OF_OTHERS:
+            mode = stat.S_IMODE(file.mode) & ~OF_OTHERS
+            await files.change(SetAttributes(inode, ROOT, mode=mode))
 
     async def _put_directory(
         self,

@@ -82,7 +82,7 @@ class Upload(msgspec.Struct, omit_defaults=True):
     holder: str = ""  # the request that completes or ends it
     until_ns: int = 0  # until when that request has it
     joined: str = ""  # the new file that it writes, which will become the object
-    umask: int = 0  # the permissions that the sources of copied parts deny
+    umask: int = 0  # the permissions that its ACL or the sources of copied parts deny
 
 
 class Part(msgspec.Struct, omit_defaults=True):
@@ -153,7 +153,12 @@ class Uploads:
     async def begin(self, files: Files, bucket: Bucket, upload: Upload) -> str:
         """Begin an upload. Returns its id. Raises EACCES if the user may not write."""
         new = await self._objects.begin(
-            files, bucket, upload.key, lasts=True, storage_class=upload.record.storage_class
+            files,
+            bucket,
+            upload.key,
+            lasts=True,
+            storage_class=upload.record.storage_class,
+            umask=upload.umask,
         )
         await new.file.close()
         upload.directory, upload.file = new.directory, new.temporary.decode()

@@ -11,7 +11,7 @@ from dfs.gateway.common.rights import Node
 from dfs.gateway.web.api.files import FILE, described
 from dfs.gateway.web.api.schemas import File
 from dfs.gateway.web.call import API, Call, Route, bytes_of, json_response
-from dfs.gateway.web.conditions import OnConflict, SaveOptions
+from dfs.gateway.web.conditions import UMASKS, OnConflict, Privacy, SaveOptions
 from dfs.gateway.web.download import send_file
 from dfs.gateway.web.errors import invalid
 from dfs.gateway.web.saving import Destination, nanoseconds
@@ -27,6 +27,7 @@ class Options(msgspec.Struct):
 
     on_conflict: OnConflict | None = None
     modified_at: datetime | None = None
+    private: Privacy = "false"
 
     @classmethod
     def of(cls, query: Mapping[str, str]) -> Options:
@@ -43,7 +44,8 @@ class Options(msgspec.Struct):
         """Return how to save a file in a folder. Whoever sends If-Match means to replace one."""
         conditions = call.conditions_at(folder)
         on_conflict = self.on_conflict or ("replace" if conditions.match else default)
-        return SaveOptions(name, on_conflict, nanoseconds(self.modified_at), conditions)
+        modified_ns = nanoseconds(self.modified_at)
+        return SaveOptions(name, on_conflict, modified_ns, conditions, UMASKS[self.private])
 
 
 async def send(call: Call, node: Node) -> Response:
@@ -90,7 +92,7 @@ def save_options_of(call: Call, name: bytes, default: OnConflict, folder: int = 
 
 
 INLINE = {"inline": str}
-SAVING = {"on_conflict": OnConflict, "modified_at": datetime}
+SAVING = {"on_conflict": OnConflict, "modified_at": datetime, "private": Privacy}
 _CHILD = FILE + "/children/{file_name}"
 ROUTES = (
     Route("GET", f"{FILE}/download", download, "A file's bytes, or a zip", bytes, query=INLINE),

@@ -22,10 +22,11 @@ from dfs.gateway.common.history import right_to_history
 from dfs.gateway.common.mirror import version_of
 from dfs.gateway.common.rights import Node, check_name
 from dfs.gateway.web import earlier_files, folders
+from dfs.gateway.web.api.content import Options
 from dfs.gateway.web.api.schemas import claimed_for
 from dfs.gateway.web.api.trash import Versions
 from dfs.gateway.web.call import API, DECODED, Call, Route, bytes_of
-from dfs.gateway.web.conditions import SaveOptions
+from dfs.gateway.web.conditions import UMASKS, Privacy, SaveOptions
 from dfs.gateway.web.dav import safe_saves
 from dfs.gateway.web.errors import WebError, invalid
 from dfs.gateway.web.job_steps import Work
@@ -162,7 +163,7 @@ async def mkdir(call: Call) -> None:
     if await call.finder.alike(folder.inode, name):
         raise os_failure(errno.EEXIST)
     await call.require_free(folder, name, comes_or_goes=True)
-    mode = 0o700 if call.request.query.get("private") == "true" else 0o777
+    mode = 0o777 & ~UMASKS[Options.of(call.request.query).private]
     made = await files.make_directory(folder.inode, name, mode)
     await files.commit()
     call.note(str(made.inode), name)
@@ -271,7 +272,7 @@ async def change_xattr(call: Call) -> None:
 
 _AT, _PATH = API + "/posix", {"path": str}
 _PAGE, _TO, _NAME = {**_PATH, "after": str}, {**_PATH, "to": str}, {**_PATH, "name": str}
-_MKDIR = {**_PATH, "private": bool}
+_MKDIR = {**_PATH, "private": Privacy}
 _RENAME = {**_TO, "on_conflict": Literal["fail", "replace"], "by": Literal["copy"]}
 ROUTES = (
     Route("GET", _AT, cluster, "Which cluster this is", Cluster),

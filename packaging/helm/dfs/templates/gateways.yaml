@@ -6,6 +6,9 @@
 {{- if and (eq $role "web") (not $own.tlsSecret) (not (contains "--proxy" (toJson $own.args))) }}
 {{- fail "the web gateway needs HTTPS: set web.tlsSecret, or add --proxy=NETWORK to web.args" }}
 {{- end }}
+{{- if and (eq $role "s3") (not $own.tlsSecret) (not (contains "--trusted-proxy" (toJson $own.args))) }}
+{{- fail "the S3 gateway needs HTTPS: set s3.tlsSecret, or add --trusted-proxy=NETWORK to s3.args" }}
+{{- end }}
 {{- if ne $role "search" }}
 ---
 apiVersion: v1

@@ -25,20 +25,24 @@ _OF_OBJECTS = """
     GetObjectVersionTagging GetObjectVersionTorrent InitiateReplication ListMultipartUploadParts
     ObjectOwnerOverrideToBucketOwner PutObject PutObjectAcl PutObjectLegalHold PutObjectRetention
     PutObjectTagging PutObjectVersionAcl PutObjectVersionTagging ReplicateDelete ReplicateObject
-    PutObjectFanOut ReplicateTags RestoreObject
+    PutObjectFanOut ReplicateTags RestoreObject UpdateObjectEncryption
+    DeleteObjectAnnotation GetObjectAnnotation ListObjectAnnotations PutObjectAnnotation
 """
 _OF_BUCKETS = """
     CreateBucket DeleteBucket DeleteBucketPolicy DeleteBucketWebsite ForceDeleteBucket
     GetBucketLocation GetBucketPolicyStatus ListBucket ListBucketMultipartUploads
     ListBucketVersions ListenBucketNotification ResetBucketReplicationState
     HeadBucket ListTagsForResource TagResource UntagResource
+    CreateBucketMetadataTableConfiguration DeleteBucketMetadataTableConfiguration
+    GetBucketMetadataTableConfiguration UpdateBucketMetadataAnnotationTableConfiguration
+    UpdateBucketMetadataInventoryTableConfiguration UpdateBucketMetadataJournalTableConfiguration
 """
 _SETTINGS = """
     AccelerateConfiguration AnalyticsConfiguration BucketAcl BucketCORS BucketLogging
     BucketNotification BucketObjectLockConfiguration BucketOwnershipControls BucketPolicy
     BucketPublicAccessBlock BucketRequestPayment BucketTagging BucketVersioning BucketWebsite
     EncryptionConfiguration IntelligentTieringConfiguration InventoryConfiguration
-    LifecycleConfiguration MetricsConfiguration ReplicationConfiguration
+    LifecycleConfiguration MetricsConfiguration ReplicationConfiguration BucketAbac
 """
 _OF_SERVICE = """
     s3:GetAccountPublicAccessBlock s3:ListAccessPoints s3:ListAllMyBuckets s3:ListenNotification

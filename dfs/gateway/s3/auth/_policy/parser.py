@@ -7,6 +7,9 @@ has a policy for the evaluator, too. It gives no more access than the text could
   restricts it is not understood, it is left out.
 - A Deny loses the restrictions that are not understood. A misspelled action stands for all similar
   ones, and any other misspelled item for everything.
+
+What asks for nothing is no fault: the actions, resources and principals of other services, and an
+Allow that can never apply. A Deny that can never apply is one, since it looks like protection.
 """
 
 from __future__ import annotations
@@ -34,6 +37,8 @@ _BUCKET_START = re.compile(r"[a-z0-9.-]*(?:[*?]|\$\{)|[a-z0-9.-]+(?:/.|\Z)", re.
 _OF_OTHER_SERVICE = re.compile(
     r"(?!arn:|aws:)(?:[a-z0-24-9]{3}|[a-z0-9-]{4,}):"
 )  # and no slip of s3
+_OTHER_ARN = re.compile(r"arn:aws:(?:[a-z0-24-9]{3}|[a-z0-9-]{4,}):[^:]*:[^:]*:.")
+_SERVICE = re.compile(r"[a-z0-9.-]+\.amazonaws\.com")  # these send no requests here
 _EXAMPLES = {"Principal": '{"AWS": "NAME"}', "Action": "s3:GetObject", "Resource": f"{ARN}photos/*"}
 
 Statement = dict[str, Any]
@@ -81,6 +86,8 @@ def targets_of(resource: str) -> list[Target]:
     """The kinds of resources that an understood pattern can match."""
     if matches(resource, ARN):
         return list(Target)
+    if _OTHER_ARN.match(resource):
+        return []
     name = variables.VARIABLE.sub("x", resource)
     if "/" in name:
         return [Target.OBJECT]
@@ -148,9 +155,11 @@ class _Reader:
     def _principals(self) -> Statement:
         if self._allows and "NotPrincipal" in self._given:
             self._note_lost_restriction("NotPrincipal is for a Deny")
-        return self._element(
-            "Principal", _fault_of_principal, _meant_principals, _listed_principals
-        )
+        found = self._element("Principal", _fault_of_principal, values_of=_listed_principals)
+        return {
+            name: [one for one in named if not _SERVICE.fullmatch(one)]
+            for name, named in found.items()
+        }
 
     # -- actions and resources
 
@@ -158,11 +167,15 @@ class _Reader:
         if actions.meant_by(action):
             return ""
         nearest = [one for one in _similar_actions(action) if one != "*"]
+        # If it is a slip after all, it must not weaken a Deny or an exception.
+        is_harmless = not nearest or (self._allows and "Action" in self._given)
+        if _OF_OTHER_SERVICE.match(action) and is_harmless:
+            return ""
         remedy = f"did you mean {nearest[0]}?" if nearest else "give one such as s3:GetObject"
         return f"{shown(action)} is no Action: {remedy}"
 
     def _fault_of_resource(self, resource: str) -> str:
-        if resource == "*":
+        if resource == "*" or _OTHER_ARN.match(resource):
             return ""
         name = resource.removeprefix(ARN)
         if name == resource or not _BUCKET_START.match(name):
@@ -178,20 +191,18 @@ class _Reader:
         return conditions.fault_of_variables(text)
 
     def _for_other_targets(self, statement: Statement) -> list[Statement]:
-        """Note each action that fits none of the resources. A Deny gets a statement for it."""
+        """Note each action of a Deny that fits none of its resources, and add a statement."""
         resources, more = statement.get("Resource"), []
-        if not resources:
+        if not resources or self._allows:
             return []
         possible = {target for resource in resources for target in targets_of(resource)}
         for action in statement.get("Action", ()):
             needed = [actions.TARGETS[one] for one in actions.meant_by(action)]
-            # Programs that were written for Ceph rely on this one, and it grants nothing.
-            is_tolerated = self._allows and self._bucket and Target.OBJECT in needed
-            if possible.isdisjoint(needed) and not is_tolerated:
+            if needed and possible.isdisjoint(needed):
                 self.faults.append(f"{action} applies only to {needed[0]}: add that Resource")
                 widened = [_widened(resource, needed[0]) for resource in resources]
                 more.append(statement | {"Action": [action], "Resource": widened})
-        return [] if self._allows else more
+        return more
 
     # -- the condition
 
@@ -217,7 +228,7 @@ class _Reader:
                         self._note_lost_restriction(fault)
                         continue
                     understood.setdefault(operator, {})[key] = values
-                    if conditions.never_holds(operator, key, values):
+                    if not self._allows and conditions.never_holds(operator, key, values):
                         self.faults.append(f"it can never apply, since no request has {key} here")
         return understood
 
@@ -235,10 +246,6 @@ def _similar_actions(action: str) -> list[str]:
     return found if found or _OF_OTHER_SERVICE.match(action) else ["*"]
 
 
-def _meant_principals(principal: str) -> list[str]:
-    return [] if "amazonaws.com" in principal else ["*"]  # Amazon's services send no requests here
-
-
 def _widened(resource: str, target: Target) -> str:
     bucket = resource.partition("/")[0]
     return {Target.OBJECT: f"{bucket}/*", Target.BUCKET: bucket, Target.SERVICE: "*"}[target]
@@ -249,7 +256,7 @@ def _listed_principals(given: Any) -> list[Any]:
     if not isinstance(given, dict):
         return items(given)
     return [
-        one if kind in _PRINCIPAL_KINDS else {kind: one}
+        one if kind in _PRINCIPAL_KINDS or _SERVICE.fullmatch(str(one)) else {kind: one}
         for kind, named in given.items()
         for one in items(named) or [None]
     ]
