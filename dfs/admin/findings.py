@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import enum
-from dataclasses import dataclass
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
 
 STALLED_S = 5.0  # a disk without progress for so long hangs
 
@@ -32,15 +34,25 @@ class State(enum.IntEnum):
 
 @dataclass(frozen=True)
 class Finding:
-    """One finding. `state` is the best state that the cluster can have with it."""
+    """One finding. `state` is the best state that the cluster can have with it.
+
+    `subject` tells findings of one code apart, such as those of two servers. Unlike the text, it
+    stays the same for as long as the problem lasts.
+    """
 
     state: State
     code: str
     text: str
+    subject: str = ""
 
     def as_dict(self) -> dict[str, str]:
         """Return the finding for `--json`."""
         return {"state": self.state.word, "code": self.code, "text": self.text}
+
+
+def about(subject: str, findings: Iterable[Finding]) -> Iterator[Finding]:
+    """Put a subject before those that the findings have, as a server's before its disks'."""
+    return (replace(one, subject=f"{subject} {one.subject}".strip()) for one in findings)
 
 
 @dataclass(frozen=True)
@@ -65,6 +77,15 @@ class Health:
     @property
     def problems(self) -> tuple[Finding, ...]:
         return tuple(f for f in self.findings if f.state > State.SAFE)
+
+    @property
+    def problems_by_key(self) -> dict[str, Finding]:
+        """The problems, each under a key that is the same in later judgements."""
+        found, counts = {}, Counter[str]()
+        for one in self.problems:
+            counts[name := f"{one.code} {one.subject}".strip()] += 1
+            found[f"{name} #{counts[name]}"] = one
+        return found
 
     @property
     def notes(self) -> tuple[Finding, ...]:

@@ -37,7 +37,7 @@ from dfs.admin import (
     setup_health,
 )
 from dfs.admin.chunkservers import Chunkserver, Disk
-from dfs.admin.findings import STALLED_S
+from dfs.admin.findings import STALLED_S, about
 from dfs.admin.findings import Finding as Finding
 from dfs.admin.findings import Health as Health
 from dfs.admin.findings import State as State
@@ -70,7 +70,8 @@ def judge(answers: Sequence[Answer]) -> Health:
         found += service_health.of_alerts(status)
         found += (Finding(State.SAFE, code, text) for code, text in status.gateway_notes)
         for server in chunkservers.joined(status, repair):
-            found += _server(server, is_stuck=bool(repair and repair.stuck))
+            is_stuck = bool(repair and repair.stuck)
+            found += about(f"chunkserver {server.id}", _server(server, is_stuck=is_stuck))
     if view is not None:
         found += setup_health.of_servers(answers, view)
     found.sort(key=lambda finding: -finding.state)
@@ -91,7 +92,7 @@ def _writing(status: ClusterStatus, repair: RepairStatus | None) -> Iterator[Fin
     for refusal in status.refused:
         if refusal.role == "chunkserver":
             text = f"chunkserver {refusal.id} at {refusal.address} is refused: {refusal.reason}"
-            yield Finding(State.DEGRADED, "SERVER_REFUSED", text)
+            yield Finding(State.DEGRADED, "SERVER_REFUSED", text, refusal.address)
     if status.gathering or not status.min_copies:
         return
     with_space = (s for s in status.servers if any(d.healthy and d.free_bytes for d in s.disks))
@@ -176,7 +177,7 @@ def _server(server: Chunkserver, *, is_stuck: bool) -> Iterator[Finding]:
             server.name, server.replicas or 0, f"stop it, `dfs node remove {server.id}`"
         )
     for disk in server.disks:
-        yield from _disk(server, disk)
+        yield from about(disk.path, _disk(server, disk))
 
 
 def _stalled(server: Chunkserver) -> str:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from dfs.admin.findings import STALLED_S, Finding, State
+from dfs.admin.findings import STALLED_S, Finding, State, about
 from dfs.admin.formatting import counted, duration, human_bytes
 from dfs.client.masters.direct_queries import Answer, credential_refusal, is_member, named_leader
 from dfs.errors import Code
@@ -57,13 +57,13 @@ def of_each(answers: Sequence[Answer], view: ClusterStatus | None) -> Iterator[F
         elif _is_of_another_cluster(answer, status, view):
             text = f"{_name(answer, status)} has another file system than master {view.master}, and"
             text += " clients may get either: stop one, see docs/operate/metadata.md"
-            yield Finding(State.DEGRADED, "OTHER_CLUSTER", text)
+            yield Finding(State.DEGRADED, "OTHER_CLUSTER", text, answer.address)
         elif not is_member(status, view):
             text = f"{_name(answer, status)} runs but is no member: "
             text += "stop it and take it out of client.toml, or add it"
             yield Finding(State.SAFE, "NO_MEMBER", text)
         elif (twin := first.setdefault(status.master, answer)) is answer:
-            yield from _member(answer, status, view)
+            yield from about(answer.address, _member(answer, status, view))
         elif twin.status is not None and twin.status.started_ns != status.started_ns:
             text = f"master {status.master} runs at {twin.address} and at {answer.address}: "
             yield Finding(State.DEGRADED, "MASTER_CLONED", text + "stop the clone")
@@ -80,7 +80,7 @@ def _name(answer: Answer, status: ClusterStatus) -> str:
 def _silent(answer: Answer, view: ClusterStatus | None) -> Finding:
     if view is None or any(m.address == answer.address for m in view.masters):
         text = f"master at {answer.address}: {answer.problem}"
-        return Finding(State.DEGRADED, "MASTER_SILENT", text)
+        return Finding(State.DEGRADED, "MASTER_SILENT", text, answer.address)
     text = f"client.toml names a master at {answer.address}, which is no member and silent"
     text += ": take it out, or give its new address (`dfs master list`)"
     return Finding(State.SAFE, "NO_MEMBER", text)
@@ -145,7 +145,7 @@ def _missed(answers: Sequence[Answer], leader: ClusterStatus) -> Iterator[Findin
     for master in missed:
         if master.address not in silent:
             text = f"master {master.id} at {master.address}: not reachable from the leader"
-            yield Finding(State.DEGRADED, "MASTER_UNREACHABLE", text)
+            yield Finding(State.DEGRADED, "MASTER_UNREACHABLE", text, master.address)
     members = len(leader.masters)
     if missed and members - len(missed) == members // 2 + 1:
         text = f"{members - len(missed)} of {members} masters are up: one more loss stops all"
@@ -159,7 +159,7 @@ def _suspects(leader: ClusterStatus) -> Iterator[Finding]:
     for master in leader.masters:
         if master.suspect:
             text = f"master {master.id} at {master.address} is suspect: {master.suspect}; check it"
-            yield Finding(State.DEGRADED, "MASTER_SUSPECT", text)
+            yield Finding(State.DEGRADED, "MASTER_SUSPECT", text, master.address)
 
 
 def _off(ahead_s: float) -> str:
@@ -171,7 +171,7 @@ def _clocks(leader: ClusterStatus) -> Iterator[Finding]:
         if abs(master.clock_ahead_s) >= CLOCK_OFF_S:
             off = f"{_off(master.clock_ahead_s)} the other masters'"
             text = f"master {master.id} at {master.address}: its clock is {off}; set it (NTP)"
-            yield Finding(State.DEGRADED, "CLOCK_OFF", text)
+            yield Finding(State.DEGRADED, "CLOCK_OFF", text, master.address)
     ahead = sorted((s.clock_ahead_s for s in leader.servers if s.alive), key=abs)
     if ahead and abs(most_s := ahead[(len(ahead) - 1) // 2]) >= SERVERS_OFF_S:
         text = f"the masters' clocks are {_off(-most_s)} most chunkservers'; set them all (NTP)"

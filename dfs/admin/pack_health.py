@@ -46,4 +46,4 @@ def of_classes(packs: PackStatus) -> Iterator[Finding]:
         else:
             state, effect = State.DEGRADED, "its jobs keep failing: " * (code == "PACKING_FAILS")
         about = f"class {problem.name}: " if problem.name else ""
-        yield Finding(state, code, f"{about}{effect}{problem.text}{remedy}")
+        yield Finding(state, code, f"{about}{effect}{problem.text}{remedy}", problem.name)

@@ -61,6 +61,5 @@ def of_alerts(status: ClusterStatus) -> Iterator[Finding]:
         id = id_of(status.shard.number if status.shard else 0, alert)
         more = f"; `dfs snapshot alerts` names the {'account' if alert.path else 'folder'}"
         text = f"{what_happened(alert)}: {remedy(alert)}{more}"
-        yield Finding(
-            State.DEGRADED, "MASS_CHANGE", f"{text}; `dfs snapshot dismiss {id}` ends this alert"
-        )
+        text += f"; `dfs snapshot dismiss {id}` ends this alert"
+        yield Finding(State.DEGRADED, "MASS_CHANGE", text, id)

@@ -49,11 +49,11 @@ def _keys(servers: Sequence[_Server]) -> Iterator[Finding]:
     for server in servers:
         if server.setup.key_problem:
             text = f"{server.name}: {server.setup.key_problem}; it has kept its keys, but would not"
-            yield Finding(State.DEGRADED, "KEY_FILE", f"{text} after a restart")
+            yield Finding(State.DEGRADED, "KEY_FILE", f"{text} after a restart", server.name)
         for key, prover in provers.items():
             if key not in server.setup.keys:
                 text = f"{server.name} does not accept the key of {prover.name}: see `dfs key list`"
-                yield Finding(State.DEGRADED, "KEYS_DIFFER", text)
+                yield Finding(State.DEGRADED, "KEYS_DIFFER", text, server.name)
 
 
 def _addresses(servers: Sequence[_Server]) -> Iterator[Finding]:

@@ -13,7 +13,7 @@ import trio
 
 from dfs import config
 from dfs.admin import shards
-from dfs.admin.findings import Finding, Health, State
+from dfs.admin.findings import Finding, Health, State, about
 from dfs.admin.health import judge
 from dfs.client.masters.direct_queries import Answer, best_view, leader_among
 from dfs.messages.cluster import ClusterStatus
@@ -50,7 +50,8 @@ def judge_shards(answers: ByShard) -> Health:
         status, own = _leading(answers[number]), list(health.findings)
         if number and home is not None and status is not None:
             own += _beside(home, status, number)
-        found += (replace(one, text=f"shard {number}: {one.text}") for one in own)
+        name = f"shard {number}"
+        found += about(name, (replace(one, text=f"{name}: {one.text}") for one in own))
     found.sort(key=lambda finding: -finding.state)
     working = [health.state < State.UNAVAILABLE for health in each.values()]
     return Health(

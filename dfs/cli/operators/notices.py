@@ -5,6 +5,9 @@ are not reported. The time is added up, so a state that comes and goes is report
 state has to last without interruption, and longer after each notice of the last hour. So a cluster
 that keeps changing is reported in its worse state, and there are only a few notices per hour.
 
+Each new problem is reported in the same way, whatever the state was before: after `worse_s` in all.
+It counts as new again once it has been absent for as long as a better state would have to last.
+
 A notice is one JSON object that several kinds of receivers accept:
 
     text       text for people; Slack, Mattermost and the like use only this
@@ -16,6 +19,7 @@ A notice is one JSON object that several kinds of receivers accept:
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Collection
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
@@ -30,10 +34,17 @@ _NEVER = "0001-01-01T00:00:00Z"  # the end of a continuing alert for Alertmanage
 
 
 class Debouncer:
-    """The state that was reported last. Decides whether the present one has to be reported."""
+    """What was reported last. Decides whether the present health has to be reported.
 
-    def __init__(self, reported: State, limits: config.Watch) -> None:
+    Problems are given by their keys (`Health.problems_by_key`).
+    """
+
+    def __init__(
+        self, reported: State, limits: config.Watch, problems: Collection[str] = ()
+    ) -> None:
         self.reported = reported
+        self._told_absent_s = dict.fromkeys(problems, 0.0)  # for how long each has been absent
+        self._untold = dict[str, tuple[float, float]]()  # how long each has lasted, and until when
         self._limits = limits
         self._looked_s: float | None = None
         self._worse_for_s = 0.0
@@ -41,21 +52,47 @@ class Debouncer:
         self._better_from_s: float | None = None
         self._notices_s: deque[float] = deque()  # times of the last notices, oldest first
 
-    def due(self, now_s: float, state: State) -> bool:
-        """Record the present state. Returns whether to report it; it then counts as reported."""
-        if not self._lasted(now_s, state):
+    @property
+    def told(self) -> frozenset[str]:
+        """The problems that would be no news."""
+        return frozenset(self._told_absent_s)
+
+    def due(self, now_s: float, state: State, problems: Collection[str] = ()) -> bool:
+        """Record the present health. Returns whether to report it; it then counts as reported."""
+        elapsed_s = now_s - (self._looked_s if self._looked_s is not None else now_s)
+        self._looked_s = now_s
+        self._forget_ended(now_s, elapsed_s, problems)
+        # A single observation is never enough, since this machine may have slept before it.
+        seen_s = min(elapsed_s, self._limits.worse_s / 2)
+        has_news = self._has_new_problem(now_s, seen_s, problems)
+        if not (self._lasted(now_s, seen_s, state) or has_news):
             return False
         self.reported = state
+        for key in problems:
+            self._told_absent_s[key] = 0.0
+            self._untold.pop(key, None)
         self._worse_for_s, self._better_from_s = 0.0, None
         self._notices_s.append(now_s)
         return True
 
-    def _lasted(self, now_s: float, state: State) -> bool:
-        elapsed_s = now_s - (self._looked_s if self._looked_s is not None else now_s)
-        self._looked_s = now_s
+    def _forget_ended(self, now_s: float, elapsed_s: float, problems: Collection[str]) -> None:
+        for key, absent_s in list(self._told_absent_s.items()):
+            self._told_absent_s[key] = 0.0 if key in problems else absent_s + elapsed_s
+            if self._told_absent_s[key] > self._patience_s(now_s):
+                del self._told_absent_s[key]
+        for key, (_, until_s) in list(self._untold.items()):
+            if key not in problems and now_s - until_s > self._limits.better_s:
+                del self._untold[key]
+
+    def _has_new_problem(self, now_s: float, seen_s: float, problems: Collection[str]) -> bool:
+        new = [key for key in problems if key not in self._told_absent_s]
+        for key in new:
+            self._untold[key] = self._untold.get(key, (0.0, now_s))[0] + seen_s, now_s
+        return any(self._untold[key][0] >= self._limits.worse_s for key in new)
+
+    def _lasted(self, now_s: float, seen_s: float, state: State) -> bool:
         if state > self.reported:
-            # A single observation is never enough, since this machine may have slept before it.
-            self._worse_for_s += min(elapsed_s, self._limits.worse_s / 2)
+            self._worse_for_s += seen_s
             self._worse_at_s, self._better_from_s = now_s, None
             return self._worse_for_s >= self._limits.worse_s
         if now_s - self._worse_at_s > self._limits.better_s:
@@ -77,18 +114,20 @@ class Debouncer:
 
 @dataclass(frozen=True)
 class Notice:
-    """A change of state that has to be reported."""
+    """A change of state, or a new problem, that has to be reported."""
 
     cluster: str
     was: State
     health: Health
     time_ns: int
     seen_from: str  # the observing machine, which may itself be disconnected
+    told: frozenset[str] = frozenset()  # the keys of the problems that earlier notices had
 
     @property
     def text(self) -> str:
-        """Return the text for people: a headline and the findings."""
-        state, problems = self.health.state, self.health.problems
+        """Return the text for people: a headline and the findings, the new ones first."""
+        state, found = self.health.state, self.health.problems_by_key
+        problems = [found[key] for key in sorted(found, key=self.told.__contains__)]
         lines = [f"dfs cluster {printable(self.cluster)}: {state.name}, {self.health.meaning}"]
         seen = f"seen from {printable(self.seen_from)} at {iso(self.time_ns)}"
         lines[0] += f" (was {self.was.name}; {seen})"

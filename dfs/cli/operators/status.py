@@ -46,7 +46,7 @@ ASK_TIMEOUT_S = 3.0
 @click.option(
     "--remember",
     metavar="FILE",
-    help="With --notify: store the last state sent, so that a restart does not send it again.",
+    help="With --notify: store what was sent last, so that a restart does not send it again.",
 )
 def command(
     target: Target,

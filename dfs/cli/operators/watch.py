@@ -2,7 +2,7 @@
 
 Each time, every master is asked separately, so no leader is needed. If no master can be reached,
 that is a state, too. On a terminal the whole screen is updated. Elsewhere, and with `--json`, there
-is a line for each change of the state or of the kinds of problems.
+is a line for each change of the state or of the problems.
 
 SIGHUP ends this only on a terminal, which is then closed. Elsewhere it changes nothing, because the
 configuration is read again each time anyway.
@@ -17,6 +17,7 @@ import platform
 import shutil
 import sys
 from collections.abc import Callable
+from urllib.parse import quote, unquote
 
 import trio
 
@@ -54,16 +55,17 @@ class Notifier:
         self.problem = ""  # why the receiver has not accepted the last notice yet
         self._env, self._hook, self._limits = env, hook, limits
         self._memory = memory or StateFile(env, "")
-        self._debouncer = Debouncer(self._memory.load(), limits)
+        state, problems = self._memory.load()
+        self._debouncer = Debouncer(state, limits, problems)
         self._pending: Notice | None = None
         self._wake = trio.Event()
 
     def see(self, cluster: str, health: Health) -> None:
         """Record the present health."""
-        was = self._debouncer.reported
-        if self._debouncer.due(self._env.clock.monotonic(), health.state):
+        was, told = self._debouncer.reported, self._debouncer.told
+        if self._debouncer.due(self._env.clock.monotonic(), health.state, health.problems_by_key):
             now_ns = self._env.clock.wall_ns()
-            self._pending = Notice(cluster, was, health, now_ns, platform.node())
+            self._pending = Notice(cluster, was, health, now_ns, platform.node(), told)
             self._wake.set()
 
     async def run(self) -> None:
@@ -78,7 +80,7 @@ class Notifier:
         backoff = Backoff(self._env, config.Rpc(retry_first_s=first_s, retry_max_s=most_s))
         while (notice := self._pending) is not None:
             if await self._sent(notice):
-                self._memory.keep(notice.health.state)
+                self._memory.keep(notice.health)
                 self._pending = None if self._pending is notice else self._pending
             else:
                 await backoff.wait()
@@ -98,30 +100,31 @@ class Notifier:
 
 
 class StateFile:
-    """Stores the state that was last reported, in a file that outlives this process.
+    """Stores what was last reported, in a file that outlives this process. "": nowhere.
 
-    "": nowhere.
+    Its first line is the state's word. Each further one is the key of a problem, percent-encoded.
     """
 
     def __init__(self, env: Env, path: str) -> None:
         self._disk, self._path = env.disk, path
 
-    def load(self) -> State:
-        """Return the stored state, or SAFE if there is none.
+    def load(self) -> tuple[State, list[str]]:
+        """Return the stored state and problems, or SAFE if there are none.
 
         Raises Failure(CONFIG) for another file.
         """
         if not self._path or not self._disk.exists(self._path):
-            return State.SAFE
-        words = {state.word.encode(): state for state in State}
-        state = words.get(self._disk.read_file(self._path).strip())
+            return State.SAFE, []
+        word, *keys = self._disk.read_file(self._path).decode(errors="replace").split() or [""]
+        state = {state.word: state for state in State}.get(word)
         if state is None:
             raise Failure(Code.CONFIG, f"{self._path}: not a file that --remember has written")
-        return state
+        return state, [unquote(key, errors="surrogateescape") for key in keys]
 
-    def keep(self, state: State) -> None:
+    def keep(self, health: Health) -> None:
         if self._path:
-            self._disk.write_file(self._path, f"{state.word}\n".encode())
+            keys = (quote(key, errors="surrogateescape") for key in health.problems_by_key)
+            self._disk.write_file(self._path, "\n".join([health.state.word, *keys, ""]).encode())
 
 
 def run(env: Env, settings: Settings, url: str, remember: str, *, as_json: bool) -> Exit:
@@ -196,7 +199,7 @@ def _changes(env: Env, line: Callable[[str, int, Health], str]) -> Show:
 
     def show(cluster: str, _answers: ByShard, health: Health) -> None:
         nonlocal shown
-        seen = health.state, frozenset(problem.code for problem in health.problems)
+        seen = health.state, frozenset(health.problems_by_key)
         if seen != shown:
             shown = seen
             output.line(line(cluster, env.clock.wall_ns(), health))

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from itertools import cycle, islice
+from pathlib import Path
 
 import pytest
 
+from dfs.admin.findings import about
 from dfs.admin.health import Finding, Health, State
 from dfs.cli.operators.notices import HOUR_S, Debouncer, Notice
+from dfs.cli.operators.watch import StateFile
 from dfs.config import Watch
+from dfs.runtime.real import RealEnv
 
 SAFE, DEGRADED, ENDANGERED, UNAVAILABLE = State
 LIMITS = Watch()
@@ -67,6 +71,45 @@ def test_one_look_after_a_long_sleep_is_not_enough() -> None:
 def test_after_a_restart_only_what_changed_is_told() -> None:
     assert told((600, DEGRADED), began=DEGRADED) == []
     assert [state for _, state in told((600, SAFE), began=DEGRADED)] == [SAFE]
+
+
+def told_of(*spans: tuple[float, str], remembered: str = "") -> list[str]:
+    """The problems at each notice about a cluster that is degraded all the time."""
+    steady, made, now, end = Debouncer(DEGRADED, LIMITS, remembered.split()), [], 0.0, 0.0
+    for lasts_s, problems in spans:
+        end += lasts_s
+        while now < end:
+            if steady.due(now, DEGRADED, problems.split()):
+                made.append(problems)
+            now += LIMITS.interval_s
+    return made
+
+
+def test_each_new_problem_is_told_though_the_state_stays() -> None:
+    spans = (600, "alert"), (4, "alert blip"), (600, "alert dead-1"), (600, "alert dead-2")
+    assert told_of(*spans, remembered="alert") == ["alert dead-1", "alert dead-2"]
+
+
+def test_a_problem_that_returns_after_a_while_is_new_again() -> None:
+    spans = (60, "alert dead"), (600, "alert"), (60, "alert dead")
+    assert told_of(*spans) == ["alert dead"] * 2
+
+
+@pytest.mark.parametrize("lasts_s", [4, 90, 1000])
+def test_a_flapping_problem_raises_no_storm(lasts_s: float) -> None:
+    spans = cycle([(lasts_s, "alert dead"), (lasts_s, "alert")])
+    assert 1 <= len(told_of(*islice(spans, int(3 * HOUR_S / lasts_s)))) <= 3 * 8
+
+
+def test_problems_are_told_apart_by_subject_also_after_a_restart(tmp_path: Path) -> None:
+    def dead(server: int, text: str) -> Health:
+        found = [Finding(DEGRADED, "SERVER_DEAD", text)]
+        return Health(DEGRADED, tuple(about(f"chunkserver {server} /a\nb", found)))
+
+    memory = StateFile(RealEnv("watch"), str(tmp_path / "told"))
+    memory.keep(dead(1, "dead for 10 s"))
+    assert memory.load() == (DEGRADED, list(dead(1, "dead for 20 s").problems_by_key))
+    assert memory.load() != (DEGRADED, list(dead(2, "dead for 10 s").problems_by_key))
 
 
 def notice(state: State = DEGRADED, problems: int = 1) -> Notice:
