@@ -16,6 +16,7 @@ from dfs.cli.target import (
     CommandSession,
     Target,
     all_shards_option,
+    each_shard_options,
     in_each_shard,
     in_shard,
     shard_options,
@@ -129,14 +130,14 @@ def transfer(target: Target, id: int) -> int:
 
 
 @master.command()
-@shard_options
+@each_shard_options
 def compact(target: Target) -> int:
     """Have the leader write its state to disk and shorten its log."""
     return _ask(target, CreateSnapshot(), "log shortened")
 
 
 @master.command(hidden=True)
-@shard_options
+@each_shard_options
 def snapshot(target: Target) -> int:
     """The earlier name of `dfs master compact`. For snapshots of files see `dfs snapshot`."""
     return _ask(target, CreateSnapshot(), "snapshot written")

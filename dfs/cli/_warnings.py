@@ -1,4 +1,4 @@
-"""Shows the drawbacks of a command before it acts. Only a person at a terminal is asked."""
+"""Shows the drawbacks of a command before it acts. A person is asked, and a script needs --yes."""
 
 from __future__ import annotations
 
@@ -11,15 +11,17 @@ import trio
 from dfs.cli import output
 from dfs.errors import Code, Failure
 
-yes_option = click.option("-y", "--yes", is_flag=True, help="Do not ask after a warning.")
+yes_option = click.option("-y", "--yes", is_flag=True, help="Go on despite warnings, unasked.")
 
 
 async def warn_and_ask(warnings: Sequence[str], question: str, *, yes: bool) -> None:
-    """Raises Failure if the answer is no. The session stays alive meanwhile."""
+    """Raises Failure unless the answer is yes. The session stays alive meanwhile."""
     for warning in warnings:
         output.remark(f"warning: {warning}")
-    if not warnings or yes or not sys.stdin.isatty():
+    if not warnings or yes:
         return
+    if not sys.stdin.isatty():
+        raise Failure(Code.CONFIG, "nothing was changed: to accept these warnings, add --yes")
     click.echo(f"{question} [y/N]: ", nl=False, err=True)
     await trio.lowlevel.wait_readable(sys.stdin)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):

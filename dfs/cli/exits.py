@@ -1,11 +1,11 @@
 """All exit codes of `dfs`.
 
-0    done
+0    done, with all that the command says
 1    it failed, and one line on standard error says why; a command that checks has found problems
 2    the command line or a configuration file is wrong, or requests something impossible (an unknown
      id, or the removal of a server that still has data); nothing was done
 3    the cluster, or the part of it that was needed, could not be reached
-4    partly done: some of several files or steps failed, with a line for each
+4    partly done: some files or steps failed, or something is left out, with a line for each
 5    `dfs fsck`: everything is readable, but copies are missing, or there are useless ones
 6    `dfs fsck`: the metadata are inconsistent
 7    `dfs fsck`: some data cannot be read: copies are missing, damaged, or out of reach

@@ -20,7 +20,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from dfs import __version__
-from dfs.cli import output
+from dfs.cli import output, parsing
 from dfs.cli.exits import Exit, exit_for
 from dfs.daemon import hangups
 from dfs.errors import Code, Failure
@@ -244,7 +244,9 @@ def run(arguments: Sequence[str] | None = None) -> int:
         words = _as_mount(sys.argv[1:] if arguments is None else arguments)
         if LONG_RUNNING.intersection(words) and hasattr(signal, "pthread_sigmask"):
             hangups.hold()
-        result = cli.main(words, prog_name="dfs", standalone_mode=False)
+        parsing.refuse_repeated_options(cli, "dfs", words)
+        with output.noting_shortfalls() as shortfalls:
+            result = cli.main(words, prog_name="dfs", standalone_mode=False)
         sys.stdout.flush()
     except BaseException as error:
         if isinstance(error, SystemExit | GeneratorExit):
@@ -252,7 +254,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
         if os.environ.get(DEBUG_VARIABLE):
             _print_traceback(error)
         return explain(error)
-    return int(result or 0)
+    return int(result or (Exit.PARTIAL if shortfalls.count else Exit.OK))
 
 
 def _as_mount(arguments: Sequence[str]) -> list[str]:

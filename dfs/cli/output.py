@@ -14,6 +14,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import Any
 
 import click
@@ -28,6 +29,7 @@ from dfs.library.records import kind as kind
 STANDARD = "standard output"  # its name in error messages
 _REWORD = ContextVar[Callable[[str], str]]("reword", default=str)
 _COLLECTED = ContextVar[list[Any] | None]("collected_json", default=None)
+_SHORTFALLS = ContextVar["Shortfalls | None"]("shortfalls", default=None)
 
 
 def open_missing() -> None:
@@ -125,8 +127,30 @@ def complain(text: str) -> None:
     sys.stderr.flush()
 
 
+@dataclass
+class Shortfalls:
+    count: int = 0
+
+
+@contextmanager
+def noting_shortfalls() -> Iterator[Shortfalls]:
+    """A context that counts the calls of `fall_short`. Outer ones do not learn of them."""
+    token = _SHORTFALLS.set(shortfalls := Shortfalls())
+    try:
+        yield shortfalls
+    finally:
+        _SHORTFALLS.reset(token)
+
+
+def fall_short(text: str) -> None:
+    """Say what the command loses or leaves out. It goes on, but will not exit with 0."""
+    complain(text)
+    if (shortfalls := _SHORTFALLS.get()) is not None:
+        shortfalls.count += 1
+
+
 def remark(text: str) -> None:
-    """Print a line to standard error that is no error: progress or a warning."""
+    """Print progress or advice to standard error. What is lost or left out needs `fall_short`."""
     sys.stderr.write(f"{printable(_REWORD.get()(text))}\n")
     sys.stderr.flush()
 

@@ -28,7 +28,7 @@ from dfs import config
 from dfs.cli import audited
 from dfs.cli.exits import Exit, exit_for_answers
 from dfs.cli.numbers import Seconds
-from dfs.cli.output import collecting_json, complain, emit_json, line, remark
+from dfs.cli.output import collecting_json, complain, emit_json, fall_short, line, remark
 from dfs.crypt import marks
 from dfs.errors import Code, Failure, ignoring
 from dfs.layout import LAST_SHARD
@@ -49,6 +49,7 @@ R = TypeVar("R")
 PATIENCE_S = 15.0  # many times the duration of a failover, but no longer than a user would wait
 ASK_S = 3.0  # for a master to say which shards there are
 SHARD = click.IntRange(0, LAST_SHARD)
+_IDS = "id", "server"  # the parameters with which commands name one server or session
 WITHOUT_KEY = (
     "this command needs the cluster's key. Without it, earlier files are in .snapshots on a mount,"
     " and in the trash of the web gateway"
@@ -261,14 +262,16 @@ def _with_session(work: Work[P]) -> Callable[Concatenate[Target, P], int]:
 # -- shards
 
 
-def shard_options(command: Command[P], *, repeats: bool = False) -> Callable[P, int]:
+def shard_options(
+    command: Command[P], *, repeats: bool = False, changes: bool = False
+) -> Callable[P, int]:
     """Decorator: like `cluster_options`, for one shard. Without `--shard` that is shard 0."""
 
     @functools.wraps(command)
     def directly(target: Target, /, *args: P.args, **kwargs: P.kwargs) -> int:
         target = dataclasses.replace(target, is_direct=True)
-        # A program that names a server means one, and a deletion has to name its shard.
-        is_strict = kwargs.get("as_json") or "clear" in kwargs
+        # A program or a change that names a server means one. A deletion has to name its shard.
+        is_strict = changes or kwargs.get("as_json") or "clear" in kwargs
         names_server = is_strict and kwargs.get("server") is not None
         covers_all = repeats and not names_server and not kwargs.get("clear")
         if covers_all and kwargs.get("as_json") and target.shard is None:
@@ -276,7 +279,7 @@ def shard_options(command: Command[P], *, repeats: bool = False) -> Callable[P, 
         exit_code = command(target, *args, **kwargs) or Exit.OK
         others = target.other_shards() if target.shard is None and not kwargs.get("offline") else []
         if others and not covers_all:
-            _note_other_shards(others)
+            _note_other_shards(others, names_one=any(kwargs.get(one) is not None for one in _IDS))
             return exit_code
         for shard in others:
             line(f"\nshard {shard}:")
@@ -291,8 +294,13 @@ def shard_options(command: Command[P], *, repeats: bool = False) -> Callable[P, 
     return shard_filter(cluster_options(directly))
 
 
-def _note_other_shards(others: list[int]) -> None:
-    remark(f"note: this was shard 0 of {len(others) + 1}; --shard names another")
+def _note_other_shards(others: list[int], *, names_one: bool) -> None:
+    """A command that names no server or session seems to be about the whole cluster."""
+    text = f"this was shard 0 of {len(others) + 1}"
+    if names_one:
+        remark(f"note: {text}; --shard names another")
+    else:
+        fall_short(f"{text}: run it for each, with --shard")
 
 
 def _json_of_each_shard(target: Target, command: Callable[[Target], int | None]) -> int:
@@ -308,7 +316,7 @@ def _json_of_each_shard(target: Target, command: Callable[[Target], int | None])
         others = target.other_shards() if results else []
         wants_all = click.get_current_context().meta.get(_ALL_SHARDS)  # None: no such option
         if others and wants_all is False:
-            remark(f"note: this was shard 0 of {len(others) + 1}; --all-shards adds the others")
+            fall_short(f"this was shard 0 of {len(others) + 1}: add --all-shards, or --shard 0")
         elif others or (wants_all and results):
             answers = [_json_of(dataclasses.replace(target, shard=one), command) for one in others]
             results[0] = _combined(results[0], answers)
@@ -353,6 +361,11 @@ def _combined(first: Any, others: list[_Answer]) -> object:
 def each_shard_options(command: Command[P]) -> Callable[P, int]:
     """Decorator: like `shard_options`, but by default the command runs for each shard in turn."""
     return shard_options(command, repeats=True)
+
+
+def each_shard_change_options(command: Command[P]) -> Callable[P, int]:
+    """Decorator: like `each_shard_options`, but a server that is named is that of one shard."""
+    return shard_options(command, repeats=True, changes=True)
 
 
 def in_shard(work: Work[P]) -> Callable[P, int]:

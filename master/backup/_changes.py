@@ -117,13 +117,12 @@ def verify_alone(disk: Disk, path: str) -> None:
 
 
 def newest_after(disk: Disk, path: str) -> str:
-    """Return the path of the last file of changes that lies beside this dump, or ""."""
+    """Return the path of the last file of changes that lies beside this dump, or "".
+
+    Raises OSError.
+    """
     directory, name = os.path.split(path)
-    try:
-        files = disk.list_directory(directory or ".")
-    except OSError:  # the dump may be readable all the same
-        return ""
-    later = _file_names.changes_by_dump(files).get(name)
+    later = _file_names.changes_by_dump(disk.list_directory(directory or ".")).get(name)
     return os.path.join(directory, str(later[-1])) if later else ""
 
 

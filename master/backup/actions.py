@@ -50,6 +50,7 @@ class Fetch:
     master: str  # its address; "": the leader
     snapshot: str  # its name; "": make a new one
     progress: Callable[[str], None]
+    without_changes: bool = False  # a dump will do although files of changes continue it
 
 
 class Output:
@@ -114,7 +115,7 @@ async def dump_online(env: Env, fetch: Fetch, path: str) -> str:
 
     async def talk(connection: Connection) -> None:
         name = fetch.snapshot or await _made(env, connection, fetch)
-        await _copy(connection, name, out, fetch.progress)
+        await _copy(connection, name, out, without_changes=fetch.without_changes)
 
     try:
         await conversing(env, settings, address, talk)
@@ -135,18 +136,17 @@ async def _made(env: Env, connection: Connection, fetch: Fetch) -> str:
     return about.name
 
 
-async def _copy(
-    connection: Connection, name: str, out: Output, warn: Callable[[str], None]
-) -> None:
+async def _copy(connection: Connection, name: str, out: Output, *, without_changes: bool) -> None:
     offset, total_bytes = 0, 1
     while offset < total_bytes:
         received = await connection.call(FetchDump(name, offset), timeout_s=PIECE_TIMEOUT_S)
         about: DumpFile = received.message
         if not received.payload:
             raise Failure(Code.UNAVAILABLE, f"{connection.peer}: {name} is not ready")
-        if about.last_changes:
-            since = output.timestamp(about.time_ns)
-            warn(f"{name} lacks the changes since {since}: leave out --name for the present state")
+        if about.last_changes and not without_changes:
+            text = f"{name} lacks the changes since {output.timestamp(about.time_ns)}"
+            remedy = "leave out --name for the present state, or add --without-changes"
+            raise Failure(Code.CONFIG, f"{text}: {remedy}")
         out.write(bytes(received.payload))
         offset, total_bytes = offset + len(received.payload), about.total_bytes
 

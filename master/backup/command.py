@@ -9,16 +9,27 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import TypeVar
 
 import click
 import trio
 
+from dfs.admin import shards
 from dfs.cli import output
 from dfs.cli.exits import Exit
-from dfs.cli.target import Target, each_shard_options, shard_options
+from dfs.cli.target import (
+    ASK_S,
+    Target,
+    cluster_options,
+    each_shard_options,
+    shard_filter,
+    shard_options,
+)
+from dfs.client.masters.direct_queries import cluster_view
 from dfs.config import Master
 from dfs.config import load as load_config
+from dfs.errors import Failure
 from dfs.messages.recovery import RecoveryStatus
 from dfs.runtime import Env
 from dfs.runtime.real import RealEnv
@@ -26,6 +37,10 @@ from master.backup import _changes, actions, refounding
 
 R = TypeVar("R")
 STDOUT = "-"
+
+_without_changes_option = click.option(
+    "--without-changes", is_flag=True, help="The dump's own state, though later changes are saved."
+)
 
 
 @click.group()
@@ -39,7 +54,9 @@ def meta() -> None:
 @click.option("--master", metavar="HOST:PORT", help="Of this running master, not of the leader.")
 @click.option("--name", metavar="NAME", help="Fetch this one (see `dfs meta dumps`).")
 @click.option("--snapshot", hidden=True, help="The earlier name of --name.")
-@shard_options
+@_without_changes_option
+@shard_filter
+@cluster_options
 def dump(
     target: Target,
     file: str,
@@ -47,36 +64,66 @@ def dump(
     master: str | None,
     name: str | None,
     snapshot: str | None,
+    without_changes: bool,
 ) -> int:
     """Write the whole metadata, of one moment, to FILE (- for standard output).
 
     The leader, or the master named, makes a dump and verifies it; then it is copied here and
     verified again. Without a leader the master that is furthest is asked.
+
+    With several shards, FILE gets shard 0, and FILE.shard-N each further one.
     """
-    if file != STDOUT and os.path.exists(file) and not os.path.isfile(file):
-        raise click.UsageError(f"{file} is no regular file, where a dump could be verified.")
+    _require_regular(file)
     name = name or snapshot
     if offline and (master or name):
         raise click.UsageError("--offline needs no running master.")
     if offline:
         config = load_config(Master, offline)
-        report = _run(lambda env: actions.dump_offline(env, config, file))
-    else:
-        settings, timeout_s = target.settings(), target.timeout_s
-        fetch = actions.Fetch(settings, timeout_s, master or "", name or "", _print_progress)
-        report = _run(lambda env: actions.dump_online(env, fetch, file))
-    _print_progress(report)
+        _print_progress(_run(lambda env: actions.dump_offline(env, config, file)))
+        return Exit.OK
+
+    def dump_shard(shard: int | None, path: str) -> None:
+        _require_regular(path)
+        settings = replace(target, shard=shard, is_direct=True).settings()
+        wanted = master or "", name or "", _print_progress, without_changes
+        fetch = actions.Fetch(settings, target.timeout_s, *wanted)
+        _print_progress(_run(lambda env: actions.dump_online(env, fetch, path)))
+
+    others = _further_shards(target, master) if target.shard is None else []
+    if others and (master or name or file == STDOUT):
+        text = f"The cluster has {len(others) + 1} shards, and this would save only one"
+        raise click.UsageError(f"{text}: run it for each, with --shard.")
+    dump_shard(target.shard, file)
+    for shard in others:
+        try:
+            dump_shard(shard, f"{file}.shard-{shard}")
+        except Failure as failure:
+            output.fall_short(f"shard {shard} is not saved: {failure.message}")
     return Exit.OK
+
+
+def _require_regular(file: str) -> None:
+    if file != STDOUT and os.path.exists(file) and not os.path.isfile(file):
+        raise click.UsageError(f"{file} is no regular file, where a dump could be verified.")
+
+
+def _further_shards(target: Target, master: str | None) -> list[int]:
+    """Raises Failure if no master tells them, since the backup might lack some."""
+    settings = target.settings()
+    settings = replace(settings, masters=(master,)) if master else settings
+    view = _run(lambda env: cluster_view(env, settings, min(ASK_S, target.timeout_s)))
+    return [shard.number for shard in shards.others_in(view).shards]
 
 
 @meta.command()
 @click.argument("file", type=click.Path(dir_okay=False), required=False)
 @click.option("--offline", metavar="MASTER.TOML", help="The state of this stopped master instead.")
+@_without_changes_option
 @click.option("--json", "as_json", is_flag=True, help="As JSON.")
-def check(file: str | None, offline: str | None, as_json: bool) -> int:
+def check(file: str | None, offline: str | None, without_changes: bool, as_json: bool) -> int:
     """Read the dump FILE, or a master's state, from beginning to end and verify all of it.
 
-    If FILE is a file of changes, its dump and the earlier files beside it are verified, too.
+    That covers the same files beside it as `dfs meta load` would read.
     """
     if (file is None) == (offline is None):
         raise click.UsageError("Give a FILE, or --offline MASTER.TOML.")
@@ -85,7 +132,7 @@ def check(file: str | None, offline: str | None, as_json: bool) -> int:
         file = config.data_dir
         facts = _run(lambda env: actions.check_offline(env, config))
     else:
-        file = str(file)
+        file = str(file) if without_changes else _with_changes(str(file))
         facts = _run(lambda env: actions.check(env, file))
     output.result(facts, actions.described(file, facts), as_json)
     return Exit.OK
@@ -94,8 +141,9 @@ def check(file: str | None, offline: str | None, as_json: bool) -> int:
 @meta.command()
 @click.argument("file", type=click.Path(dir_okay=False))
 @click.option("--config", "config_path", required=True, help="The new master's TOML file.")
+@_without_changes_option
 @click.option("-y", "--yes", is_flag=True, help="Do not ask.")
-def load(file: str, config_path: str, yes: bool) -> int:
+def load(file: str, config_path: str, without_changes: bool, yes: bool) -> int:
     """Found a new group of masters with the state of the dump FILE.
 
     For a cluster whose masters are all gone. Works in the empty data directory of a master that
@@ -103,12 +151,11 @@ def load(file: str, config_path: str, yes: bool) -> int:
     to more. What was changed after the dump was made is lost. Nothing is changed when the dump
     turns out to be damaged. Afterwards see `dfs meta recovered`.
 
-    FILE may also be a file of changes (*.changes), for a later state. Its dump and the earlier
-    files of changes must be in the same directory.
+    The files of changes (*.changes) that lie beside the dump are loaded, too. To stop at one of
+    them, give that as FILE.
     """
     config = load_config(Master, config_path)
-    if newest := _changes.newest_after(RealEnv("meta").disk, file):
-        _print_progress(f"this dump has changes beside it: for the newest state, load {newest}")
+    file = file if without_changes else _with_changes(file)
     _confirm(
         yes,
         f"Master {config.id} in {config.data_dir} becomes a new group of masters of cluster "
@@ -121,6 +168,11 @@ def load(file: str, config_path: str, yes: bool) -> int:
     )
     _print_progress(_NEXT.format(config=config_path))
     return Exit.OK
+
+
+def _with_changes(file: str) -> str:
+    """Return the last file of changes beside a dump, or else the file itself."""
+    return _changes.newest_after(RealEnv("meta").disk, file) or file
 
 
 _NEXT = """next:

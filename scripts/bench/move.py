@@ -70,7 +70,7 @@ def measure(root: Path, volume: str, tree: Path, runs: int) -> str:
         other, copy = str(1 - run % 2), f"{volume}-copy-{run}"
         dfs(root, "volume", "create", copy, "--shard", other)
         copies_s.append(dfs(root, "cp", "-r", f"{volume}/tree", copy))
-        moves_s.append(dfs(root, "volume", "move", volume, "--shard", other))
+        moves_s.append(dfs(root, "volume", "move", volume, "--shard", other, "--yes"))
     sizes = [path.lstat().st_size for path in tree.rglob("*") if not path.is_dir()]
     times = " | ".join(f"{statistics.median(one):.1f}" for one in (copies_s, moves_s))
     return f"| {len(sizes):,} | {sum(sizes) / 10**6:.0f} | {times} |"

@@ -396,7 +396,7 @@ class Actions:
         office.until_editors_are_closed(source)
         target = self._chance.choice([shard for shard in range(SHARDS) if shard != source])
         print(f"    {path} moves from shard {source} to shard {target}")
-        office.dfs("volume", "move", path, "--shard", target, "--keys", office.scratch)
+        office.dfs("volume", "move", path, "--shard", target, "--keys", office.scratch, "-y")
         assert office.shard_of(path) == target
         self._model.has_moved_volume = True
         return []

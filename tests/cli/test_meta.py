@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
+from dfs.runtime.real import RealEnv
+from master.backup import _changes
+from master.backup.dumps import reading
 from tests.cli.conftest import Dfs
 from tests.local.driver import Local
 
@@ -111,6 +115,25 @@ def test_what_was_loaded_can_be_dumped_without_any_master(
     assert recovered.returncode == 0, recovered.stderr
     checked = driver.dfs("meta", "check", "--offline", config, "--json")
     assert json.loads(checked.stdout)["lineage"] > after["lineage"]
+
+
+def test_a_dump_is_checked_and_loaded_with_the_changes_beside_it(
+    dfs: Dfs, cluster: Path, tmp_path: Path
+) -> None:
+    first = tmp_path / "snapshot-20240131T235959.123Z.dump"
+    assert dfs("meta", "dump", first) == 0
+    with reading(RealEnv("test").disk, str(first)) as (reader, _):
+        header = reader.header
+    later = replace(header, applied=header.applied + 7)
+    changes = _changes.encoded(later, {}, since=header.applied, frame_bytes=4096)
+    first.with_suffix(".000001-20240201T005959.456Z.changes").write_bytes(changes)
+    assert dfs.json("meta", "check", first)["changes"]["applied"] == later.applied
+    text = (cluster / "master-1.toml").read_text()
+    for state, options in ((later, ()), (header, ("--without-changes",))):
+        data, config = tmp_path / f"data-{state.applied}", tmp_path / "master.toml"
+        config.write_text(text.replace(str(cluster / "master-1"), str(data)))
+        loaded = Local(tmp_path).dfs("meta", "load", first, "--config", config, "-y", *options)
+        assert f"loaded the state at {state.applied}:" in loaded.stderr
 
 
 def test_without_a_recovery_there_is_nothing_to_end(dfs: Dfs) -> None:

@@ -90,9 +90,9 @@ class Cluster:
             for mount in self.mounts:
                 getattr(mount, step)()
 
-    def command(self, *words: object) -> str:
+    def command(self, *words: object, codes: tuple[int, ...] = (0,)) -> str:
         done = self.local.dfs("--config", self.local.root / "client.toml", *words)
-        assert done.returncode == 0, f"dfs {' '.join(map(str, words))}: {done.stderr.strip()}"
+        assert done.returncode in codes, f"dfs {' '.join(map(str, words))}: {done.stderr.strip()}"
         return done.stdout
 
     def play(

@@ -64,7 +64,8 @@ class Faults:
 
     def _snapshot(self) -> None:
         self._snapshots.append(f"number-{self.done['snapshot']}-{random.getrandbits(32)}")
-        self._cluster.command("snapshot", "create", self._snapshots[-1])
+        # It exits with 4 if a mount that was just killed does not answer.
+        self._cluster.command("snapshot", "create", self._snapshots[-1], codes=(0, 4))
         if len(self._snapshots) > KEPT_SNAPSHOTS:
             self._cluster.command("snapshot", "remove", self._snapshots.pop(0))
 

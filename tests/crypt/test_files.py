@@ -36,8 +36,8 @@ def test_the_commands(desk):
         file.truncate(100_000)
     os.utime(tree / "text", (5, 5))
     desk.run("mkdir", "-p", "crypt://hr/x/y")
-    desk.run("put", "-rp", tree, "crypt://hr/x/y")
-    desk.run("cp", "-rp", "crypt://hr/x/y/a", "crypt://hr/c")
+    desk.run("put", "-rp", "--best-effort", tree, "crypt://hr/x/y")
+    desk.run("cp", "-rp", "--best-effort", "crypt://hr/x/y/a", "crypt://hr/c")
     desk.run("mv", "crypt://hr/c", "crypt://hr/d")
     desk.run("get", "-rp", "crypt://hr/d", back)
     assert files_below(back) == files_below(tree)
@@ -77,7 +77,14 @@ def test_no_mistake_stores_a_plain_file(desk, clinic):
     desk.fails("encrypted", "mkdir", "-p", f"{desk.path}/plain/{desk.stored('a').name}")
     desk.fails("DESTINATION is local", "get", "crypt://hr/a", "crypt://hr/b", code=2)
     desk.fails(
-        "cannot use crypt://", "trash", "empty", "crypt://hr", "--config", clinic.config, code=2
+        "cannot use crypt://",
+        "trash",
+        "empty",
+        "-y",
+        "crypt://hr",
+        "--config",
+        clinic.config,
+        code=2,
     )
     with dfs.connect(clinic.config) as plain, raises(errno.EINVAL, "Not a path"):
         plain.mkdir("crypt://hr/a", parents=True)

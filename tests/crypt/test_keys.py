@@ -6,7 +6,6 @@ import errno
 import json
 import os
 import shutil
-from types import SimpleNamespace
 
 import pytest
 
@@ -190,34 +189,24 @@ def test_a_passphrase_opens_a_folder_in_each_of_its_forms(monkeypatch):
         assert keys.unwrap(config, typed.encode(), "it").master == key.master
 
 
-def test_a_secret_does_not_go_to_the_cluster_without_a_warning(ann, desk_of, clinic):
+def test_a_secret_goes_to_the_cluster_only_by_force(ann, desk_of, clinic):
     operator, home = desk_of(None), clinic.on_mount(f"{ann.path}-home")
     home.mkdir()
     operator.variables["XDG_CONFIG_HOME"] = str(home)
-    done = operator.dfs("crypt", "create", "hr", f"{ann.path}-2", "--output", home / "pass")
-    assert (done.returncode, done.stderr.count("is on a dfs mount")) == (0, 2)
+    creation = "crypt", "create", "hr", f"{ann.path}-2", "--output", home / "pass"
+    for words in (creation, ("crypt", "unlock", "hr", ann.path)):
+        operator.fails("is on a dfs mount", *words, code=2)
+    assert not list(home.iterdir())
+    assert operator.dfs(*creation, "--force").returncode == 0
     ann.ok("add", ann.folder)
     for place, is_exposed in ((ann.folder, True), (ann.home, False)):
         done = ann.dfs("crypt", "export-key", "hr", "--output", place / "key")
-        assert ("is in a synced folder" in done.stderr) == is_exposed
-
-
-def test_only_who_types_the_passphrase_is_asked_about_its_place(ann, desk_of, clinic, monkeypatch):
-    operator, home = desk_of(None), clinic.on_mount(f"{ann.path}-home")
-    home.mkdir()
-    operator.variables["XDG_CONFIG_HOME"] = str(home)
-    on_terminal = SimpleNamespace(platform="linux", stdin=SimpleNamespace(isatty=lambda: True))
-    monkeypatch.setattr("dfs.cli.crypt._secret_places.sys", on_terminal)
-    operator.unlock(ann)
-    operator.run("crypt", "export-key", "hr", "--output", home / "key")
-    done = operator.dfs("crypt", "unlock", "hr", ann.path)
-    assert done.returncode
-    assert "Store it there anyway?" in done.stderr
+        assert ("is in a synced folder" in done.stderr) == is_exposed != (place / "key").exists()
 
 
 def test_a_copy_of_an_encrypted_folder_through_a_gateway_has_its_mark(ann, clinic):
     ann.put("a", b"Ann's")
     ann.variables |= {"DFS_WEB_URL": ann.url, "DFS_WEB_TOKEN": ann.token}
     done = ann.dfs("cp", "-rp", ann.path, f"{ann.path}-copy")
-    assert (done.returncode, "-p keeps times, but no" in done.stderr) == (0, True)
+    assert (done.returncode, "-p keeps times, but no" in done.stderr) == (4, True)
     assert os.getxattr(clinic.on_mount(f"{ann.path}-copy"), "user.dfs.encrypted")

@@ -39,7 +39,8 @@ def test_files_go_in_and_out(run, here, tmp_path, cluster_fs):
     (tmp_path / "a/g").write_text("text")
     os.utime(tmp_path / "a/g", (5, 5))
     run("mkdir", "-p", f"{here}/x/y")
-    run("put", "-rp", tmp_path / "a", f"{here}/x/y")
+    assert "--best-effort" in run("put", "-p", tmp_path / "a/g", f"{here}/x", code=4)
+    run("put", "-rp", "--best-effort", tmp_path / "a", f"{here}/x/y")
     run("cp", "-r", f"{here}/x/y/a", f"{here}/c")
     run("mv", f"{here}/c", f"{here}/d")
     run("get", "-rp", f"{here}/d", tmp_path / "back")
@@ -119,12 +120,13 @@ with dfs.connect() as fs, fs.replace(f"{here}/f") as file:
     file.write(b"text")
 assert dfs.fsspec.DfsFileSystem().cat_file(f"{here}/f") == b"text"
 for line in (
-    "mkdir :/d", "cp :/f :/d", "mv :/d/f :/d/g", "get -rp :/d d", "get :/f d/g", "put -rp d :/run",
+    "mkdir :/d", "cp :/f :/d", "mv :/d/f :/d/g", "get -rp :/d d", "get :/f d/g",
+    "put -rp --best-effort d :/run",
     "ls -lR :", "stat :/f", "du :", "find : --json", "cat :/f", "rm :/f", "trash list :",
     "trash restore :/f", "versions :/f", "changes :", "--help", "completion bash",
 ):
     assert run(line.replace(":", here).split()) == 0, line
-for line in ("status", "mount x", "local up", "trash empty -y", "ls --config client.toml"):
+for line in ("status", "mount x", "local up", "trash empty --all -y", "ls --config client.toml"):
     assert run(line.split()) == 2, line
 """
 

@@ -172,7 +172,7 @@ def _(t: Tree) -> Reached:
 def _(t: Tree) -> Reached:
     remove_files(t)
     assert all(map(is_in_trash, t.parts))
-    t.dfs("trash", "empty", "-R", t.top)
+    t.dfs("trash", "empty", "-Ry", t.top)
     return lambda part: not is_in_trash(part)
 
 

@@ -52,7 +52,8 @@ def test_files_and_their_history(shards: Sharded, tmp_path):
     told = shards.run("volume", "move", "/v/2", "--shard", 1)
     (old,) = (one["inode"] for one in shards.json("volume", "list") if one["old_copy"])
     assert f"dfs volume discard {old}" in told
-    shards.run("volume", "discard", old)
+    assert "add --yes" in shards.refusal("volume", "discard", old)
+    shards.run("volume", "discard", old, "--yes")
     assert not any(one["old_copy"] for one in shards.json("volume", "list"))
     assert shard_of(shards.json("stat", "/v/2/tree/file")[0]["inode"]) == 1
 
@@ -86,6 +87,14 @@ def test_reports_and_settings(shards: Sharded, tmp_path):
     assert shards.dfs("--config", tmp_path / "w", "status").stdout.count(" safe ") == 3
     shards.run("meta", "dump", tmp_path / "dump", "--shard", 1)
     assert "shard 1" in shards.dfs("meta", "check", tmp_path / "dump").stdout
+    shards.run("meta", "dump", tmp_path / "all")
+    dumps = [tmp_path / name for name in ("all", "all.shard-1", "all.shard-2")]
+    checked = (shards.dfs("meta", "check", "--json", one).stdout for one in dumps)
+    assert [json.loads(one)["shard"] for one in checked] == [0, 1, 2]
+    assert "run it for each, with --shard" in shards.refusal("meta", "dump", "-")
+    assert {one["shard"] for one in shards.json("scrub", "start")} == {0, 1, 2}
+    for only_shard_0 in ("node list --json", "meta recovered"):
+        assert shards.attempt(*only_shard_0.split()).returncode == 4
     assert shards.json("fsck")["state"] == "sound"
     shards.run("volume", "create", "/v/loose", "--shard", 1)
     root = shards.json("stat", "/v/loose")[0]["inode"]
@@ -93,7 +102,8 @@ def test_reports_and_settings(shards: Sharded, tmp_path):
     assert f"dfs volume attach {root}" in shards.attempt("fsck").stdout
     shards.run("volume", "attach", root, "/elsewhere")
     spare = shards.json("shard", "list")[2]
-    shards.run("shard", "remove", 2)
+    assert "add --yes" in shards.refusal("shard", "remove", 2)
+    shards.run("shard", "remove", 2, "--yes")
     assert [one["shard"] for one in shards.json("shard", "list")] == [0, 1]
     assert spare["leader"] in shards.run("shard", "add", 2, *spare["masters"])
     assert spare["leader"] in shards.run("shard", "list")
@@ -108,13 +118,13 @@ def test_statuses_and_arrays_as_json_cover_all_shards(cluster: Sharded):
     cluster.ok("up", "--shards", 2, "--masters", 1, "--chunkservers", 1)
     (other,) = cluster.json("mirror", "status")["other_shards"]
     assert (other["shard"], other["findings"]) == (1, [])
-    assert len(cluster.json("node", "list")) == 1
+    assert len(cluster.json("node", "list", "--shard", 0)) == 1
     with_ids = [f"{what} list --all-shards" for what in ("node", "disk", "session", "master")]
     with_ids += ["scrub status --all-shards", "scrub quarantine --all-shards"]
     for command in (*with_ids, "key list", "meta dumps"):
         assert {one["shard"] for one in cluster.json(*command.split())} == {0, 1}, command
-    assert len(cluster.json("scrub", "status")) == 1
-    assert len(cluster.json("scrub", "quarantine", "--clear", "--yes")) == 1
+    assert len(cluster.json("scrub", "status", "--shard", 0)) == 1
+    assert len(cluster.json("scrub", "quarantine", "--clear", "--yes", "--shard", 0)) == 1
     cluster.kill_shard(1)
     done = cluster.attempt("mirror", "status", "--json", "--timeout", 10)
     assert done.returncode == 4

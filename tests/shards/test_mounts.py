@@ -190,13 +190,13 @@ def test_a_running_cluster_of_0_9_0_upgrades_and_moves_a_volume_to_a_second_shar
         "credential", "create", "ann", "--volume", "/home/ann", "--output", tmp_path / "ann.key"
     )
     assert "add --keys" in cluster.refusal("volume", "move", "/home/ann", "--shard", 1)
-    told = cluster.run("volume", "move", "/home/ann", "--shard", 1, "--keys", tmp_path)
+    told = cluster.run("volume", "move", "/home/ann", "--shard", 1, "--keys", tmp_path, "-y")
     users.check(b"after the move")
     (old,) = (one["inode"] for one in cluster.json("volume", "list") if one["old_copy"])
     assert f"dfs volume discard {old}" in told
     assert shard_of((cluster.mount / "home/ann/work/plan").stat().st_ino) == 1
     cluster.run("fsck")
-    cluster.run("volume", "discard", old)
+    cluster.run("volume", "discard", old, "-y")
     users.check(b"without the old copy")
     settings = (cluster.root / "client.toml").read_text()
     (tmp_path / "ann.toml").write_text(

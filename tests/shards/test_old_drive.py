@@ -94,7 +94,7 @@ def test_a_client_of_0_9_0_removes_nothing_while_a_shard_is_stopped_nor_after_a_
         until_synced()
 
         with never_missing([laptop.folder / path.decode() for path in wanted]):
-            cluster.run("volume", "move", FAR, "--shard", 2)
+            cluster.run("volume", "move", FAR, "--shard", 2, "-y")
             at_cluster("far/moved")
             at_laptop("far/d/moved")
             until_synced()

@@ -55,7 +55,7 @@ def must_refuse(old, new):
 def must_move(cluster, volume, shard):
     top = cluster.mount / volume
     before = facts(top)
-    cluster.run("volume", "move", f"/{volume}", "--shard", shard)
+    cluster.run("volume", "move", f"/{volume}", "--shard", shard, "-y")
     assert (facts(top), shard_of(top.stat().st_ino)) == (before, shard)
 
 

@@ -1,4 +1,4 @@
-"""Warns before a key or passphrase is stored where a cluster's servers get it."""
+"""Keeps keys and passphrases from places where a cluster's servers get them."""
 
 from __future__ import annotations
 
@@ -8,32 +8,28 @@ from pathlib import Path
 
 import click
 
-from dfs.cli import output
 from dfs.cli.paths import KIND
 from dfs.crypt import keyring
 from dfs.daemon.mountinfo import mount_table
 from dfs.drive.real import settings
-from dfs.errors import Code, ignoring, printable
+from dfs.errors import Code, Failure, ignoring, printable
+
+force_option = click.option(
+    "--force", is_flag=True, help="Store the secret even on a dfs mount or in a synced folder."
+)
 
 
-def confirm_places(
-    new_file: str | None = None, *, stores_key: bool = False, may_ask: bool = False
-) -> None:
-    """With `may_ask` it asks on a terminal whether to go on. Raises click.Abort.
-
-    Scripts run on terminals, too. So only a command that prompts for a passphrase may ask.
-    """
+def check_places(new_file: str | None = None, *, stores_key: bool = False, force: bool) -> None:
+    """Raises Failure(CONFIG) if a cluster would get the secret, unless that is forced."""
     remedies = {}
     if stores_key:
         remedies[str(keyring.directory())] = "set XDG_CONFIG_HOME to a directory on a local disk"
     if new_file is not None:
         remedies[new_file] = "name a file on a local disk"
-    exposed = {path: where for path in remedies if (where := _exposure(path))}
-    for path, where in exposed.items():
-        text = f"{path} is {where}, so the cluster's operators and snapshots get the secret"
-        output.remark(printable(f"warning: {text}: {remedies[path]}"))
-    if exposed and may_ask and sys.stdin.isatty():
-        click.confirm("Store it there anyway?", abort=True, err=True)
+    for path, remedy in remedies.items():
+        if not force and (where := _exposure(path)):
+            text = f"{path} is {where}, so the cluster's operators and snapshots get the secret"
+            raise Failure(Code.CONFIG, printable(f"{text}: {remedy}, or add --force"))
 
 
 def _exposure(path: str) -> str:

@@ -6,7 +6,7 @@ import click
 
 from dfs.cli import output
 from dfs.cli.crypt import mounting, secret_files
-from dfs.cli.crypt._secret_places import confirm_places
+from dfs.cli.crypt._secret_places import check_places, force_option
 from dfs.crypt import keyring
 from dfs.crypt.keyring import Unlocked
 from dfs.crypt.marks import SCHEME
@@ -67,7 +67,8 @@ def lock(name: str) -> None:
 @click.command("export-key")
 @click.argument("name")
 @click.option("--output", "path", metavar="FILE", help="A new file that only you may read.")
-def export_key(name: str, path: str | None) -> None:
+@force_option
+def export_key(name: str, path: str | None, force: bool) -> None:
     """Print a folder's master key, which opens it without the passphrase.
 
     `dfs crypt unlock --key-file` and `gocryptfs -masterkey` take it. It can never be revoked.
@@ -76,7 +77,7 @@ def export_key(name: str, path: str | None) -> None:
     if path is None:
         output.line(text)
     else:
-        confirm_places(path)
+        check_places(path, force=force)
         secret_files.write(path, text)
 
 

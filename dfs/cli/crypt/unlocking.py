@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from dfs.cli import output
 from dfs.cli.crypt import secret_files
-from dfs.cli.crypt._secret_places import confirm_places
+from dfs.cli.crypt._secret_places import check_places, force_option
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import PATIENCE_S, PlainSession, Target, WebSession, cluster_options
 from dfs.crypt import keyring, keys
@@ -43,8 +43,14 @@ _passphrase_option = click.option(
 @click.argument("path")
 @click.option("--output", "new_file", metavar="FILE", help="Write a random passphrase to it.")
 @_passphrase_option
+@force_option
 def create(
-    target: Target, name: str, path: str, new_file: str | None, passphrase_file: str | None
+    target: Target,
+    name: str,
+    path: str,
+    new_file: str | None,
+    passphrase_file: str | None,
+    force: bool,
 ) -> None:
     """Make PATH an encrypted folder, and unlock it as crypt://NAME.
 
@@ -54,8 +60,8 @@ def create(
     if known := keyring.find(name):
         raise _taken(known)
     where, key = _chosen(target), Key(os.urandom(KEY_BYTES))
+    check_places(new_file, stores_key=True, force=force)
     passphrase = _new_passphrase(new_file, passphrase_file)
-    confirm_places(new_file, stores_key=True, may_ask=new_file is None and passphrase_file is None)
     config = keys.wrap(key, passphrase, os.urandom)
 
     async def work(session: PlainSession) -> Unlocked:
@@ -73,7 +79,8 @@ def create(
 @click.argument("name")
 @click.option("--output", "new_file", metavar="FILE", help="Write a random passphrase to it.")
 @_passphrase_option
-def passwd(name: str, new_file: str | None, passphrase_file: str | None) -> None:
+@force_option
+def passwd(name: str, new_file: str | None, passphrase_file: str | None, force: bool) -> None:
     """Give an unlocked folder a new passphrase.
 
     The key stays the same, so unlocked devices keep working, and nobody is locked out.
@@ -82,8 +89,8 @@ def passwd(name: str, new_file: str | None, passphrase_file: str | None) -> None
     `gocryptfs -passwd`, which makes gocryptfs.conf unreadable for colleagues.
     """
     folder = keyring.get(name.removeprefix(SCHEME))
+    check_places(new_file, force=force)
     where, passphrase = location.locate(folder.label), _new_passphrase(new_file, passphrase_file)
-    confirm_places(new_file)
     config = keys.wrap(folder.key(), passphrase, os.urandom)
 
     async def work(session: PlainSession) -> None:
@@ -125,6 +132,7 @@ def _saved_first(passphrase: bytes, new_file: str | None) -> Iterator[None]:
 @click.option("--share", metavar="SHARE", help="Instead of PATH: a folder shared with you.")
 @_passphrase_option
 @click.option("--key-file", metavar="FILE", help="Instead of a passphrase: that of export-key.")
+@force_option
 def unlock(
     target: Target,
     name: str,
@@ -132,6 +140,7 @@ def unlock(
     share: str | None,
     passphrase_file: str | None,
     key_file: str | None,
+    force: bool,
 ) -> None:
     """Store the key of the encrypted folder at PATH on this device, as crypt://NAME.
 
@@ -148,7 +157,7 @@ def unlock(
     if key_file is not None and (passphrase_file is not None or share is not None):
         raise click.UsageError("--key-file works neither with --passphrase-file nor with --share.")
     known = keyring.find(name)
-    confirm_places(stores_key=True, may_ask=key_file is None and passphrase_file is None)
+    check_places(stores_key=True, force=force)
     secret: Key | bytes
     if key_file is None:
         secret = secret_files.passphrase(passphrase_file, is_new=False)

@@ -127,7 +127,7 @@ async def _removed(rest: RestClient, own: Own, inner: bytes) -> list[Any]:
     here = _local(own, inner)
     answer = await rest.call("GET", "/trash", {"under": id, "limit": TRASH_MAX}, about=here)
     if not answer["complete"]:
-        output.remark(f"{here} has lost more than a gateway lists: name a folder below it")
+        output.fall_short(f"{here} has lost more than a gateway lists: name a folder below it")
     prefix = (await rest.call("GET", f"/files/{id}"))["path"].rstrip("/") + "/"
     found = [one | {"path": one["path"].removeprefix(prefix)} for one in answer["kept"]]
     if key := encrypted.key_of(own.read()):

@@ -82,7 +82,7 @@ def login(
             keyring.store(replace(unlocked, url=url))
     for own in settings.synced_folders() if moving else ():
         if own.read_if_possible() is None:
-            output.remark(f"{own.folder} cannot be read: repeat this command when it is back")
+            output.fall_short(f"{own.folder} cannot be read: repeat this command when it is back")
 
 
 def _address(text: str) -> str:

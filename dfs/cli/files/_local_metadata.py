@@ -1,6 +1,6 @@
 """Reads and applies what a copy keeps (`dfs.namespace._copies`) on a local disk. It may block.
 
-The data matters more: what a file system refuses is named in a warning, and fails no copy.
+The data matters more: what a file system refuses is named, and the copy is made without it.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import os
 import stat
 from contextlib import suppress
 
-from dfs.cli.output import remark
+from dfs.cli.output import fall_short
 from dfs.errors import quoted
 from dfs.library.sides import Node, unless_refused
 from dfs.namespace import acls
@@ -69,6 +69,6 @@ def set_xattr(path: bytes, name: bytes, value: bytes, *, original: bytes) -> boo
             raise OSError(errno.ENOTSUP, "this system has no extended attributes")
         os.setxattr(path, name, value)
     except OSError as error:
-        remark(f"warning: the copy of {quoted(original)} lacks {quoted(name)}: {error.strerror}")
+        fall_short(f"the copy of {quoted(original)} lacks {quoted(name)}: {error.strerror}")
         return False
     return True

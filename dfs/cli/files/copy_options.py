@@ -5,11 +5,13 @@ from __future__ import annotations
 import dataclasses
 import functools
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass
 
 import click
 
 from dfs import config
+from dfs.cli.output import noting_shortfalls
 from dfs.cli.target import Target
 
 
@@ -47,12 +49,20 @@ def copy_options(
         is_flag=True,
         help="Keep owner, permissions, ACLs, attributes, times and hard links.",
     )
+    @click.option(
+        "--best-effort", is_flag=True, help="Exit with 0 even if a copy lacks some of these."
+    )
     @click.option("--sync", is_flag=True, help="Each file durable before it gets its name.")
     @click.option("-q", "--quiet", is_flag=True, help="No progress bar.")
     @functools.wraps(command)
     def with_options(
-        target: Target, sources: tuple[str, ...], destination: str, **options: bool
+        target: Target,
+        sources: tuple[str, ...],
+        destination: str,
+        best_effort: bool,
+        **options: bool,
     ) -> int:
-        return command(target, sources, destination, CopyOptions(**options))
+        with noting_shortfalls() if best_effort else nullcontext():
+            return command(target, sources, destination, CopyOptions(**options))
 
     return with_options

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
-from dfs.cli.output import remark
+from dfs.cli.output import fall_short
 from dfs.crypt import contents
 from dfs.crypt.contents import Decryptor, Encryptor
 from dfs.crypt.keys import Key
@@ -143,7 +143,7 @@ def _encrypted(like: Node, key: Key) -> Node:
             stored[name] = value
         elif is_too_long or len(name) > ATTRIBUTE_NAME_MAX_BYTES:
             text = f"the copy of {quoted(like.path)} lacks {quoted(name)}"
-            remark(f"warning: {text}: it is too long to be encrypted")
+            fall_short(f"{text}: it is too long to be encrypted")
         else:
             encrypted = value and key.contents.encrypt_value(value, os.urandom)
             stored[key.names.encrypt_attribute(name)] = encrypted

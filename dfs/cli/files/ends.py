@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from dfs.cli.files.copy_options import CopyOptions
 from dfs.cli.files.local_side import LocalSide
-from dfs.cli.output import remark
+from dfs.cli.output import fall_short
 from dfs.cli.target import CommandSession, EncryptedSession, FileSession
 
 if TYPE_CHECKING:
@@ -57,4 +57,5 @@ def warn_of_gateway(session: FileSession, options: CopyOptions) -> None:
     """Say beforehand what a copy into the cluster will not keep."""
     plain = session.plain if isinstance(session, EncryptedSession) else session
     if options.preserve and not isinstance(plain, CommandSession):
-        remark("warning: through a gateway, -p keeps times, but no owners, permissions or ACLs")
+        text = "through a gateway, -p keeps times, but no owners, permissions or ACLs"
+        fall_short(f"{text}; --best-effort accepts that")

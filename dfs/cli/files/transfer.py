@@ -25,7 +25,7 @@ from dfs.cli.files.copy_options import CopyOptions
 from dfs.cli.files.local_side import LocalSide
 from dfs.cli.files.streams import StreamTarget
 from dfs.cli.outcome import Outcome
-from dfs.cli.output import remark
+from dfs.cli.output import fall_short
 from dfs.cli.progress import Progress
 from dfs.errors import ChangedError, Code, Failure, quoted, text_of
 from dfs.library.sides import Node, Side, Source, Target, unless_refused
@@ -297,7 +297,7 @@ def warn_of_set_id_bits(node: Node) -> None:
     is_frozen = node.is_in_cluster and is_history(node.identity[1]) and stat.S_ISREG(node.mode)
     if is_frozen and node.rdev:
         mode = node.permissions | node.rdev
-        remark(f"warning: {quoted(node.path)} had the mode {mode:o}; its copy has no set-id bits")
+        fall_short(f"{quoted(node.path)} had the mode {mode:o}; its copy has no set-id bits")
 
 
 def must_not_replace(path: bytes, written: set[bytes], source: bytes) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 
 import click
 
@@ -70,19 +69,23 @@ command.add_command(restore_command)
 @cluster_options
 @click.argument("path", required=False)
 @click.option("-R", "--recursive", is_flag=True, help="Directories below PATH, too.")
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
-def empty_command(target: Target, path: str | None, yes: bool, recursive: bool = False) -> int:
-    """Purge what a directory has lost, or, as root and without PATH, all there is.
+@click.option("--all", "is_all", is_flag=True, help="Instead of PATH: everybody's. Needs root.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask. Needed without a terminal.")
+def empty_command(
+    target: Target, path: str | None, recursive: bool, is_all: bool, yes: bool
+) -> int:
+    """Purge what a directory has lost, or with --all the whole trash.
 
-    Without PATH that is everybody's trash, wherever you are. For a volume, say -R and its path.
+    For a volume, say -R and its path.
     """
-    if recursive and path is None:
+    if is_all == (path is not None) or path == "":
+        raise click.UsageError("Give either a PATH, or --all for everybody's trash.")
+    if recursive and is_all:
         raise click.UsageError("-R needs a PATH.")
-    if not yes and sys.stdin.isatty():
-        where = "the whole trash" if path is None else f"the trash of {path}"
-        click.confirm(
-            f"Empty {where}? Nothing of it can be brought back then.", abort=True, err=True
-        )
+    if not yes:
+        where = "the whole trash" if is_all else f"the trash of {path}"
+        question = f"Empty {where}? Nothing of it can be brought back then."
+        output.confirm(question, f"This purges {where} for good: add --yes.")
 
     async def work(session: CommandSession) -> int:
         from dfs.client.trash import TrashCan

@@ -21,6 +21,7 @@ from dfs.cli import output
 from dfs.cli._times import any_time_ns
 from dfs.cli.exits import Exit
 from dfs.cli.operators.accounts import registry_of
+from dfs.cli.parsing import GroupWithDefault
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import CommandSession, SilentShards, in_session, shard_filter
 from dfs.client import Client
@@ -33,12 +34,12 @@ HEARD_S = 1.5  # until clients have heard of a change, with their heartbeats
 _json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
 
 
-class _Group(click.Group):
+class _Group(GroupWithDefault):
     """Without a subcommand, records are shown."""
 
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        is_meant = bool(args) and (not args[0].startswith("-") or args[0] == "--help")
-        return super().parse_args(ctx, args if is_meant else ["show", *args])
+    def completed(self, words: list[str]) -> list[str]:
+        is_meant = bool(words) and (not words[0].startswith("-") or words[0] == "--help")
+        return words if is_meant else ["show", *words]
 
 
 @click.group("audit", cls=_Group)

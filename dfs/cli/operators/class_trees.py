@@ -94,12 +94,14 @@ async def set_class(
     *,
     recursive: bool,
     home: int | None = None,
+    force: bool = False,
 ) -> None:
     """Give one path the class that has this number in shard 0. Failures go to `outcome`.
 
     With a `home`, only regular files change, as if idleness had moved them out of that class.
+    Without `force`, what would lose its key stays as it is, and counts as one failure.
     """
-    client, encrypted = session.client, 0
+    client = session.client
     try:
         top = await session.tree.find(path)
         parts = {shard_of(top.inode): [(path, top)]}
@@ -110,21 +112,18 @@ async def set_class(
     except Failure as failure:
         outcome.fail(failure)
         return
+    has_key = key_of(number) and (home is None or key_of(home))
+    setting = _Setting(session, outcome, spares_keys=not (has_key or force))
     for shard, tops in parts.items():
-        set_some = _set_trees if recursive else _set_all
-        encrypted += await set_some(session, tops, numbers[shard], outcome, homes.get(shard))
+        set_some = setting.of_trees if recursive else setting.of_all
+        await set_some(tops, numbers[shard], homes.get(shard))
     if recursive or stat.S_ISREG(top.mode):
         directories = await class_versions.directories(session, path)
         for shard, own in numbers.items():
             async for found in _old_versions(session, directories, shard, outcome):
                 if key_of(found[1].storage_class) != key_of(own):  # else S3's own choice stays
-                    encrypted += await _set_all(session, [found], own, outcome)
-    if encrypted and not key_of(number):
-        text = f"the class of {output.counted(encrypted, 'path')} had a key, and this one has none"
-        output.remark(f"warning: {text}: that data will be stored unencrypted")
-    elif encrypted and home is not None and not key_of(home):
-        text = f"the class of {output.counted(encrypted, 'path')} had a key"
-        output.remark(f"warning: {text}: that data will be stored unencrypted when it returns")
+                    await setting.of_all([found], own)
+    setting.name_spared()
 
 
 async def _number_in(client: Client, number: int, shard: int) -> int:
@@ -134,46 +133,52 @@ async def _number_in(client: Client, number: int, shard: int) -> int:
     return await classes.number_of(await client.client_in(shard), name)
 
 
-async def _set_trees(
-    session: CommandSession, tops: list[Found], number: int, outcome: Outcome, home: int | None
-) -> int:
-    """Like `_set_all`, with all that is below them."""
-    batch, encrypted = [], 0
-    for top in tops:
-        async for found in _walk(session.tree, top, outcome):
-            batch.append(found)
-            if len(batch) == SET_AT_ONCE or stat.S_ISDIR(found[1].mode):
-                encrypted += await _set_all(session, batch, number, outcome, home)
-                batch = []
-    return encrypted + await _set_all(session, batch, number, outcome, home)
+class _Setting:
+    """One `set_class`. With `spares_keys` it passes over all that has a class with a key."""
 
+    def __init__(self, session: CommandSession, outcome: Outcome, *, spares_keys: bool) -> None:
+        self._session, self._outcome, self._spares_keys = session, outcome, spares_keys
+        self._spared, self._first_spared = 0, b""
 
-async def _set_all(
-    session: CommandSession,
-    batch: list[Found],
-    number: int,
-    outcome: Outcome,
-    home: int | None = None,
-) -> int:
-    """Returns how many of them had a class with a key."""
-    failures, had_key = list[Failure](), list[bool]()
+    async def of_trees(self, tops: list[Found], number: int, home: int | None) -> None:
+        """Like `of_all`, with all that is below them."""
+        batch = []
+        for top in tops:
+            async for found in _walk(self._session.tree, top, self._outcome):
+                batch.append(found)
+                if len(batch) == SET_AT_ONCE or stat.S_ISDIR(found[1].mode):
+                    await self.of_all(batch, number, home)
+                    batch = []
+        await self.of_all(batch, number, home)
 
-    async def set_one(path: bytes, found: Attributes) -> None:
-        try:
-            with ignoring(errno.ENOENT), naming(path):
-                await classes.set_class(session.client, found.inode, number, session.caller, home)
-                had_key.append(bool(key_of(found.storage_class)))
-                outcome.succeed()
-        except Failure as failure:
-            failures.append(failure)
+    async def of_all(self, batch: list[Found], number: int, home: int | None = None) -> None:
+        session, failures = self._session, list[Failure]()
 
-    async with trio.open_nursery() as nursery:
-        for found in batch:
-            if home is None or stat.S_ISREG(found[1].mode):
-                nursery.start_soon(set_one, *found)
-    for failure in failures:
-        outcome.fail(failure)
-    return sum(had_key)
+        async def set_one(path: bytes, inode: int) -> None:
+            try:
+                with ignoring(errno.ENOENT), naming(path):
+                    await classes.set_class(session.client, inode, number, session.caller, home)
+                    self._outcome.succeed()
+            except Failure as failure:
+                failures.append(failure)
+
+        async with trio.open_nursery() as nursery:
+            for path, found in batch:
+                if home is not None and not stat.S_ISREG(found.mode):
+                    continue
+                if self._spares_keys and key_of(found.storage_class):
+                    self._spared, self._first_spared = self._spared + 1, self._first_spared or path
+                else:
+                    nursery.start_soon(set_one, path, found.inode)
+        for failure in failures:
+            self._outcome.fail(failure)
+
+    def name_spared(self) -> None:
+        if self._spared:
+            more = f" and {self._spared - 1:,} more" * (self._spared > 1)
+            text = f"{quoted(self._first_spared)}{more}: not changed, since the data would lose its"
+            text += " key and be stored unencrypted; --force does that"
+            self._outcome.fail(Failure(Code.ERRNO, text, errno=errno.EPERM))
 
 
 async def apply(session: CommandSession, path: bytes, outcome: Outcome) -> set[int] | None:

@@ -321,11 +321,13 @@ def _as_dicts(known: Classes) -> list[dict[str, Any]]:
 @click.option(
     "--return-to", metavar="CLASS", help="Only for files: they return there when used. Needs root."
 )
+@click.option("--force", is_flag=True, help="Also where that takes away the key of a class.")
 async def set_command(
     session: CommandSession,
     name: str,
     paths: tuple[str, ...],
     recursive: bool,
+    force: bool,
     return_to: str | None = None,
 ) -> int:
     """Give files or directories a class. Their owner and root may.
@@ -334,6 +336,8 @@ async def set_command(
     Removed files in snapshots or the trash keep their old class, and so does a copy's data while a
     file of another class shares it. Old S3 versions follow if the key changes. A file that idleness
     has moved no longer returns, even if it has that class already.
+
+    What has a class with a key gets one without a key only with --force.
     """
     known = await classes.available(session.client)
     one, outcome = named(known.classes, name), Outcome()
@@ -341,7 +345,7 @@ async def set_command(
     _warn_of_obstacles(known, one)
     for path in await all_in_cluster(session, paths, "setting"):
         await class_trees.set_class(
-            session, path, one.number, outcome, recursive=recursive, home=home
+            session, path, one.number, outcome, recursive=recursive, home=home, force=force
         )
     return outcome.exit_code()
 

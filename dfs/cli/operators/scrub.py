@@ -18,7 +18,7 @@ from dfs.cli import output
 from dfs.cli.exits import exit_for_answers
 from dfs.cli.numbers import ID
 from dfs.cli.operators.chunkserver_queries import ServerReply, ask_servers
-from dfs.cli.target import Target, all_shards_option, each_shard_options, shard_options
+from dfs.cli.target import Target, all_shards_option, each_shard_change_options, each_shard_options
 from dfs.client.paging import Pages
 from dfs.errors import printable
 from dfs.messages.scrubbing import (
@@ -68,7 +68,7 @@ def status(target: Target, server: int | None, as_json: bool) -> int:
 
 
 @command.command()
-@shard_options
+@each_shard_change_options
 @_server_option
 @_json_option
 def start(target: Target, server: int | None, as_json: bool) -> int:
@@ -77,7 +77,7 @@ def start(target: Target, server: int | None, as_json: bool) -> int:
 
 
 @command.command()
-@shard_options
+@each_shard_change_options
 @_server_option
 @_json_option
 def pause(target: Target, server: int | None, as_json: bool) -> int:
@@ -86,7 +86,7 @@ def pause(target: Target, server: int | None, as_json: bool) -> int:
 
 
 @command.command()
-@shard_options
+@each_shard_change_options
 @_server_option
 @_json_option
 def resume(target: Target, server: int | None, as_json: bool) -> int:

@@ -20,6 +20,7 @@ from dfs.cli import output
 from dfs.cli._times import any_time_ns
 from dfs.cli.exits import Exit
 from dfs.cli.numbers import END, Count
+from dfs.cli.parsing import GroupWithDefault
 from dfs.cli.paths import in_cluster
 from dfs.cli.target import (
     CommandSession,
@@ -48,12 +49,12 @@ PASSWORD_VARIABLE = "DFS_SEARCH_PASSWORD"
 _json_option = click.option("--json", "as_json", is_flag=True, help="As JSON.")
 
 
-class _Group(click.Group):
+class _Group(GroupWithDefault):
     """Words that are no subcommand are searched for."""
 
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        is_meant = not args or args[0] in (*self.commands, "--help")
-        return super().parse_args(ctx, args if is_meant else ["find", *args])
+    def completed(self, words: list[str]) -> list[str]:
+        is_meant = not words or words[0] in (*self.commands, "--help")
+        return words if is_meant else ["find", *words]
 
 
 @click.group("search", cls=_Group)
@@ -105,7 +106,8 @@ async def find_command(
     """Print the files that have all WORDS and pass all filters. A word with spaces is a phrase.
 
     WORDS, also with --kind and --since, print the first 200 hits: names first, then the newest.
-    Any other search prints all hits, unsorted. Exit code 1 for none, 4 if the index is behind.
+    Any other search prints all hits, unsorted. Exit code 1 for none, 4 if the index is behind
+    or only names could be searched.
     """
     question = " ".join(f'"{one}"' if " " in one and '"' not in one else one for one in words)
     question = os.fsencode(question).decode(errors="replace")
@@ -119,12 +121,14 @@ async def find_command(
         return await _print_pages(search, path, replace(query, words=question), limit, printer)
     wanted = Wanted(question, limit or _BEST_HITS, query.kind or "", query.since_ns)
     found = await search.best(path, wanted)
-    if not found.in_contents:
-        output.remark("only names were searched: no search process answers (`dfs search status`)")
     if not found.complete:
         output.remark("there may be more: use --all, --in or more words")
     printer.add(found.files.values())
-    return printer.finish()
+    code = printer.finish()
+    if not found.in_contents:
+        output.complain("only names were searched: no search process answers (`dfs search status`)")
+        return Exit.PARTIAL
+    return code
 
 
 class _Printer:

@@ -61,14 +61,14 @@ async def create_command(session: CommandSession, name: bytes, as_json: bool) ->
     """Take a snapshot, and print its name. Without NAME it is named after the time in UTC.
 
     It has all that programs had written before, on any mount, synced or not. Writers pause for a
-    moment. A client that does not answer loses its session, and is named.
+    moment. A client that does not answer loses its session, and is named. Then the exit code is 4.
     """
     made = await snapshots.create(session.client, name, lambda s: output.remark(f"{s} ..."))
     assert made.snapshot is not None
     for client in made.silent:
-        output.remark(f"warning: {client} did not answer; its last changes may be missing")
+        output.fall_short(f"{client} did not answer; its last changes may be missing")
     for inode in made.unended:
-        output.remark(f"warning: inode {inode} may lack the last appends of a dead client")
+        output.fall_short(f"inode {inode} may lack the last appends of a dead client")
     if as_json:
         lacking = {"silent": made.silent, "unended": made.unended}
         output.emit_json({**_as_dict(made.snapshot), **lacking})
@@ -84,7 +84,7 @@ async def list_command(session: CommandSession, as_json: bool) -> None:
     """List the snapshots, the oldest first. Those that a shard lacks are marked as incomplete."""
     found = await snapshots.listed(session.client)
     missing = await snapshots.missing_shards(
-        session.client, found, lambda failure: output.remark(f"warning: {failure.message}")
+        session.client, found, lambda failure: output.fall_short(failure.message)
     )
     if as_json:
         cursors = await _cursors(session.client)
@@ -157,7 +157,7 @@ async def alerts_command(session: CommandSession, as_json: bool) -> None:
     from dfs.cli.operators.accounts import registry_of
     from dfs.gateway.accounts.accounts import Names
 
-    found = await of_all_shards(session.client, lambda f: output.remark(f"warning: {f.message}"))
+    found = await of_all_shards(session.client, lambda f: output.fall_short(f.message))
     if as_json:
         output.emit_json([_alert_as_dict(id, one) for id, one in found.items()])
     elif not found:

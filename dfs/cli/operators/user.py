@@ -265,8 +265,9 @@ async def delete_command(
 ) -> None:
     """Delete an account, its sessions and tokens, and disable its S3 keys. Its files stay."""
     account = await registry.named(name)
-    skipped = await people_of(session).delete(account.uid)
-    for warning in (*skipped, *await handover.warnings_after_leaving(registry)):
+    for skipped in await people_of(session).delete(account.uid):
+        output.fall_short(skipped)
+    for warning in await handover.warnings_after_leaving(registry):
         output.remark(f"warning: {warning}")
     if as_json:
         output.emit_json(await _as_dict(registry, account) | {"enabled": False})
@@ -364,7 +365,7 @@ async def folder_command(
             progress.advance(found.size_bytes)
     if linked:
         text = f"left {output.counted(linked, 'file')} with hard links outside the folder unchanged"
-        output.remark(f"warning: {text}: `find -type f -links +1` finds such files on a mount")
+        output.fall_short(f"{text}: `find -type f -links +1` finds such files on a mount")
     if as_json:
         output.emit_json({"path": folder, "gid": gid, "changed": count})
 

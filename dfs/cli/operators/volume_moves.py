@@ -13,7 +13,7 @@ import trio
 from dfs.cli import output
 from dfs.cli._warnings import warn_and_ask, yes_option
 from dfs.cli.paths import in_cluster
-from dfs.cli.target import SHARD, CommandSession, in_session
+from dfs.cli.target import SHARD, CommandSession, Target, cluster_options, in_session
 from dfs.config.key_file import credential_name, read_keys
 from dfs.errors import Code, Failure, ignoring, printable
 from dfs.namespace.shard_inodes import shard_of
@@ -51,7 +51,7 @@ async def move_command(
 ) -> None:
     """Move a volume to another shard. It is read-only only for the last changes.
 
-    It first names open files, and what the move cannot keep. On a terminal it then asks.
+    It first names open files, and what the move cannot keep. Then it asks, or needs --yes.
     It refuses while a program holds a lock there, since others could take that in the new copy.
 
     If this command is interrupted, repeat it, or add --abort. The old copy stays, with its trash,
@@ -148,10 +148,14 @@ def _write_key(directory: str, name: str, secret: bytes) -> None:
 
 
 @click.command("discard")
-@in_session
+@cluster_options
 @click.argument("root", metavar="INODE", type=click.IntRange(1, INODE_END - 1))
-async def discard_command(session: CommandSession, root: int) -> None:
+@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+def discard_command(target: Target, root: int, yes: bool) -> None:
     """Remove a moved volume's old copy and its trash. `dfs volume list` shows its INODE."""
     from dfs.moves import leftovers
 
-    await leftovers.discard(session, root)
+    if not yes:
+        refusal = "This purges the volume's trash from before the move: add --yes."
+        output.confirm(f"Remove the old copy {root} and its trash for good?", refusal)
+    target.run(lambda session: leftovers.discard(session, root))

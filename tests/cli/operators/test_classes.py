@@ -62,12 +62,15 @@ def test_a_tree_gets_an_encrypted_class_and_is_packed(dfs: Dfs, cluster: Path) -
     assert dfs.out == DATA
     assert dfs("class", "compact", "secret") == Exit.OK
     assert b"the trash" in dfs.out
-    assert dfs("class", "set", "standard", ":/a/g") == Exit.OK
-    assert "stored unencrypted" in dfs.err
+    assert dfs("class", "set", "-r", "standard", ":") == Exit.PARTIAL
+    assert "/a and 3 more: not changed, since the data would lose its key" in dfs.err
+    assert {one["class"] for one in dfs.json("class", "list", ":/a", ":/a/b/f")} == {"secret"}
+    dfs.ok("class", "set", "standard", ":/a/g", "--force")
+    assert dfs.json("class", "list", ":/a/g")[0]["class"] == "standard"
     created = "create open --then secret --idle 1d --return --return-unencrypted"
     assert dfs("class", *created.split()) == Exit.OK
-    assert dfs("class", "set", "secret", "--return-to", "open", ":/a/b/f") == Exit.OK
-    assert "unencrypted when it returns" in dfs.err
+    assert dfs("class", "set", "secret", "--return-to", "open", ":/a/b/f") == Exit.FAILURE
+    dfs.ok("class", "set", "secret", "--return-to", "open", ":/a/b/f", "--force")
 
 
 def test_apply_names_a_copy_whose_data_stays_in_another_class(dfs: Dfs) -> None:

@@ -202,10 +202,11 @@ def test_a_file_comes_back_from_a_snapshot_under_all_its_names(
     assert f"@{snapshot}" in shell(cluster, there, "dfs versions renamed")
     shell(cluster, there, f"dfs versions renamed --restore @{snapshot}")
     assert ((here / "b").read_text(), os.getxattr(here / "b", "user.state")) == ("old\n", b"old")
-    said = shell(cluster, there, f"dfs versions d/gone --restore @{snapshot}")
+    said = shell(cluster, there, f"dfs versions d/gone --restore @{snapshot}", 4)
     assert "had the mode 4755; its copy has no set-id bits" in said
     assert ((here / "d").stat().st_mode & 0o777, (here / "d/gone").read_text()) == (0o750, "old\n")
-    assert "set-id bits" in shell(cluster, there, f"dfs cp -rp .snapshots/{snapshot} copy")
+    assert "set-id bits" in shell(cluster, there, f"dfs cp -rp .snapshots/{snapshot} copy", 4)
+    shell(cluster, there, f"dfs cp -rp --best-effort .snapshots/{snapshot} accepted")
     assert (here / "copy/d/gone").read_text() == "old\n"
     shell(cluster, there, f"dfs snapshot remove {snapshot}")
 

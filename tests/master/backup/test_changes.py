@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -278,6 +279,22 @@ def test_damage_and_missing_files_are_named_and_earlier_files_still_serve(tmp_pa
         disk.write_file(f"{ELSEWHERE}/renamed", good)
         with pytest.raises(Failure, match="its original name"):
             await actions.check(env, f"{ELSEWHERE}/renamed")
+
+    simulate_small(tmp_path, scenario, knobs=SLOW)
+
+
+def test_a_dump_that_has_changes_is_fetched_only_on_request(tmp_path):
+    async def scenario(cluster):
+        await continued(cluster, 1)
+        [name] = finished(cluster)
+        async with cluster.client() as client:
+            env, settings = client.shared.env, client.shared.settings
+            fetch = actions.Fetch(settings, 10, "", name, print)
+            with pytest.raises(Failure, match=r"lacks the changes since .* --without-changes"):
+                await actions.dump_online(env, fetch, "/copy")
+            assert not env.disk.exists("/copy")
+            await actions.dump_online(env, replace(fetch, without_changes=True), "/copy")
+            assert env.disk.read_file("/copy") == disk_of(cluster).read_file(f"{DIRECTORY}/{name}")
 
     simulate_small(tmp_path, scenario, knobs=SLOW)
 
