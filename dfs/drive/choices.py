@@ -17,10 +17,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from dfs.drive.ignore_file import depends_on_folder, is_one_path
-from dfs.drive.names import Rules, is_ignored_by_default, is_scratch_name_of
+from dfs.drive.names import RESTING, Rules, is_doubtful, is_ignored_by_default, is_scratch_name_of
 from dfs.drive.nodes import IGNORED, REMOTE, Place
 from dfs.drive.similarity import Sample
 from dfs.drive.state import State
+from dfs.namespace._program_names import document_of
 
 SETTING = "followed"
 SAMPLES = "samples"  # a setting: of the ignored files, by their rules. It has no copy outside.
@@ -280,7 +281,10 @@ class Choices:
         is_folder: bool,
         identity: tuple[int, int] = (0, 0),
     ) -> str:
-        """Like `Rules.problem`. `identity` is that of a local file or folder."""
+        """Like `Rules.problem`. `identity` is that of a local file or folder.
+
+        It is for the caller to find out whether a file that is `RESTING` has rested.
+        """
         if self._rules.is_place_of_shares(path):
             return RESERVED if side == REMOTE else IGNORED
         rule = self._rules.rule_for(path, is_folder=is_folder)
@@ -301,7 +305,23 @@ class Choices:
             file = IgnoredFile(rule, path, identity, is_suspected=True, is_foreign=is_foreign)
             self._followed.files.append(file)
             return SUSPECTED.format(rule)
-        return IGNORED if is_ignored_by_default(path, is_folder=is_folder) else ""
+        if is_ignored_by_default(path, is_folder=is_folder):
+            return IGNORED
+        if is_folder or not is_doubtful(place[1]):
+            return ""
+        return IGNORED if self._is_of_ignored_document(side, place, path) else RESTING
+
+    def _is_of_ignored_document(self, side: int, place: Place, path: bytes) -> bool:
+        """`#key.pem#` has the contents of `key.pem` (D12)."""
+        if not (document := document_of(place[1])):
+            return False
+        own_path = path.removesuffix(place[1]) + document
+        if any(one.path == own_path for one in self._followed.files):
+            return True
+        if rule := self._rules.rule_for(own_path, is_folder=False):
+            return not rule.startswith("!")
+        ruled = self._ruled(side, place[0], path) if self._folders else ()
+        return any(_applies(self._rules, one, document, is_folder=False) for one in ruled)
 
     def _rule_of_neighbour(self, identity: tuple[int, int]) -> str:
         """Return the rule that has ignored a file before it crossed a share's border, or ""."""

@@ -20,7 +20,7 @@ from dfs.drive.choices import Choices
 from dfs.drive.copy_moves import CopyMoves
 from dfs.drive.long_poll import WAIT_S as WAIT_S
 from dfs.drive.long_poll import LongPoll
-from dfs.drive.names import FOREIGN, Rules
+from dfs.drive.names import FOREIGN, RESTING, Rules, has_rested
 from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, REMOTE, Place, Remote, Spot
 from dfs.drive.seams import Env
 from dfs.drive.state import State
@@ -243,4 +243,10 @@ class Follower:
         path, is_folder = self._tree.path(place), node.kind == "folder"
         if self._choices.is_excluded_there(place, path, node.id):
             return EXCLUDED
-        return self._choices.problem(REMOTE, place, path, is_folder=is_folder)
+        problem = self._choices.problem(REMOTE, place, path, is_folder=is_folder)
+        if problem != RESTING:
+            return problem
+        is_synced = self._state.synced(
+            Spot((self._state.paired[REMOTE].get(place[0], 0), place[1]))
+        )
+        return "" if is_synced or has_rested(node.mtime_ns, self._clock.wall_ns()) else RESTING

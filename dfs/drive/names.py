@@ -29,9 +29,16 @@ NAME_MAX_BYTES = 255
 ENDING_MAX_BYTES = 16
 # Lock files and unfinished downloads, and what desktops leave in folders.
 _BY_DEFAULT = re.compile(
-    rb"\..+\.sw[a-px]|.+~|\.~lock\..*#|~\$.*|\.#.*|#.*#|lu\w+\.tmp|~.*\.tmp|\.goutputstream-.*"
-    rb"|.*\.(?:crdownload|part)|\.DS_Store|Thumbs\.db|desktop\.ini",
+    rb"\..+\.sw[a-px]|.+~|\.~lock\..*#|~\$.*|\.#.*|lu\w+\.tmp|~.*\.tmp|\.goutputstream-.*"
+    rb"|.*\.crdownload|\.DS_Store|Thumbs\.db|desktop\.ini",
     re.DOTALL,
+)
+# Programs give such names to unfinished files, but people also choose them.
+_DOUBTFUL = re.compile(rb".*\.part|#.*#", re.DOTALL)
+REST_NS = 86_400 * 10**9
+RESTING = (
+    "its name is that of an unfinished file, so it is synced after a day without changes; "
+    "a rule in .dfsignore settles that"
 )
 LITTER = b".DS_Store", b"Thumbs.db", b"desktop.ini"  # they go with their folder
 CONFLICT_MARK = b" (conflict, "
@@ -130,6 +137,15 @@ def is_ignored_by_default(path: bytes, *, is_folder: bool) -> bool:
     name = path.rpartition(b"/")[2]
     is_git_lock = name.endswith(b".lock") and b"/.git/" in b"/" + path
     return not is_folder and (is_git_lock or _BY_DEFAULT.fullmatch(name) is not None)
+
+
+def is_doubtful(name: bytes) -> bool:
+    """Whether a file of that name is synced only once it has rested."""
+    return _DOUBTFUL.fullmatch(name) is not None
+
+
+def has_rested(mtime_ns: int, now_ns: int) -> bool:
+    return abs(now_ns - mtime_ns) >= REST_NS
 
 
 def conflict_name(

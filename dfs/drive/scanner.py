@@ -23,7 +23,7 @@ from msgspec.structs import replace
 from dfs.drive import reading
 from dfs.drive.choices import Choices
 from dfs.drive.jobs import Jobs
-from dfs.drive.names import ENCRYPTED_MARK, SHARE_MARK, Rules
+from dfs.drive.names import ENCRYPTED_MARK, RESTING, SHARE_MARK, Rules, has_rested
 from dfs.drive.nodes import EXCLUDED, IGNORED, LOCAL, TOP, Local, Place, Spot
 from dfs.drive.rename_trail import RenameTrail
 from dfs.drive.seams import OWN, Directory, Env, Folder, Name, Stat
@@ -115,7 +115,8 @@ class Scanner:
         now = self._env.clock.monotonic()
         for path in paths:
             node = self._tree.get(place := self._nearest(path))
-            if node is not None and node.problem == IGNORED:  # a build must not keep it busy
+            if node is not None and node.problem in (IGNORED, RESTING):
+                # A build or a download must not keep it busy.
                 self._due.setdefault(place, now + QUIET_MAX_S)
                 continue
             if node is not None:
@@ -356,7 +357,11 @@ class Scanner:
     def _ignored(self, place: Place, path: bytes, found: Stat) -> str:
         is_folder = found.kind in ("folder", "mount")
         identity = found.inode, found.birth
-        return self._choices.problem(LOCAL, place, path, is_folder=is_folder, identity=identity)
+        problem = self._choices.problem(LOCAL, place, path, is_folder=is_folder, identity=identity)
+        if problem != RESTING:
+            return problem
+        is_synced = self._state.synced(Spot((self._state.paired[LOCAL].get(place[0], 0), place[1])))
+        return "" if is_synced or has_rested(found.mtime_ns, self._env.clock.wall_ns()) else RESTING
 
     # -- folders
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from dfs.drive.engine import HELD, HELD_CHANGE
+from dfs.drive.names import RESTING
 from dfs.drive.status import Status
 from dfs.errors import printable, quoted
 
@@ -90,7 +91,8 @@ class Alerts:
             yield from self._for_problems()
 
     def _for_problems(self) -> Iterator[Alert]:
-        problems = [one for one in self._status.unsynced if one.reason not in (HELD, HELD_CHANGE)]
+        silent = HELD, HELD_CHANGE, RESTING  # a long download is no news
+        problems = [one for one in self._status.unsynced if one.reason not in silent]
         if problems:
             first = next((one for one in problems if one.reason not in self._told), problems[0])
             text = f"{quoted(first.path)} in {self._folder}: {printable(first.reason)}"

@@ -55,7 +55,7 @@ def copy_out(file: TrashedFile, target: Path) -> None:
     for above in reversed(target.parents):
         if not above.is_dir():
             above.mkdir(0o700)
-    descriptor, unfinished = tempfile.mkstemp(".part", dir=target.parent)  # an ignored name
+    descriptor, unfinished = tempfile.mkstemp("~", dir=target.parent)  # an ignored name
     try:
         with open(descriptor, "wb") as copy, file.stored.open("rb") as original:
             shutil.copyfileobj(original, copy)
