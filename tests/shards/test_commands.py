@@ -102,7 +102,10 @@ def test_reports_and_settings(shards: Sharded, tmp_path):
     assert f"dfs volume attach {root}" in shards.attempt("fsck").stdout
     shards.run("volume", "attach", root, "/elsewhere")
     spare = shards.json("shard", "list")[2]
-    assert "add --yes" in shards.refusal("shard", "remove", 2)
+    shards.run("volume", "create", "/v/last", "--shard", 2)
+    shards.run("volume", "detach", "/v/last")
+    refused = shards.attempt("shard", "remove", 2)
+    assert (refused.returncode, "add --yes" in refused.stderr) == (2, True)
     shards.run("shard", "remove", 2, "--yes")
     assert [one["shard"] for one in shards.json("shard", "list")] == [0, 1]
     assert spare["leader"] in shards.run("shard", "add", 2, *spare["masters"])

@@ -53,7 +53,7 @@ class Debouncer:
         self._notices_s: deque[float] = deque()  # times of the last notices, oldest first
 
     @property
-    def told(self) -> frozenset[str]:
+    def reported_problems(self) -> frozenset[str]:
         """The problems that would be no news."""
         return frozenset(self._told_absent_s)
 
@@ -121,13 +121,13 @@ class Notice:
     health: Health
     time_ns: int
     seen_from: str  # the observing machine, which may itself be disconnected
-    told: frozenset[str] = frozenset()  # the keys of the problems that earlier notices had
+    earlier: frozenset[str] = frozenset()  # the keys of the problems that earlier notices had
 
     @property
     def text(self) -> str:
         """Return the text for people: a headline and the findings, the new ones first."""
         state, found = self.health.state, self.health.problems_by_key
-        problems = [found[key] for key in sorted(found, key=self.told.__contains__)]
+        problems = [found[key] for key in sorted(found, key=self.earlier.__contains__)]
         lines = [f"dfs cluster {printable(self.cluster)}: {state.name}, {self.health.meaning}"]
         seen = f"seen from {printable(self.seen_from)} at {iso(self.time_ns)}"
         lines[0] += f" (was {self.was.name}; {seen})"

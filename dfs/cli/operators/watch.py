@@ -62,7 +62,7 @@ class Notifier:
 
     def see(self, cluster: str, health: Health) -> None:
         """Record the present health."""
-        was, told = self._debouncer.reported, self._debouncer.told
+        was, told = self._debouncer.reported, self._debouncer.reported_problems
         if self._debouncer.due(self._env.clock.monotonic(), health.state, health.problems_by_key):
             now_ns = self._env.clock.wall_ns()
             self._pending = Notice(cluster, was, health, now_ns, platform.node(), told)

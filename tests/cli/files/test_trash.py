@@ -10,8 +10,9 @@ pytestmark = pytest.mark.mount
 
 
 def test_a_script_needs_a_target_and_yes(dfs: Dfs) -> None:
-    dfs.write(":/thesis", b"text")
-    dfs.ok("rm", ":/thesis")
+    dfs.ok("mkdir", ":/work")
+    dfs.write(":/work/thesis", b"text")
+    dfs.ok("rm", "-r", ":/work")
     for words in ((), ("-y",), ("-y", ""), ("--all",), (":",), ("-y", "--all", ":")):
         assert dfs("trash", "empty", *words) == 2
         assert len(dfs.json("trash", "list", ":")) == 1

@@ -99,7 +99,7 @@ def test_a_lost_cluster_is_told_once_without_any_leader(lost: Path, tmp_path: Pa
         complaint = f"notice not taken, trying again: {receiver.url}: answers 500"
         assert err == f"dfs: {complaint} Internal Server Error\n"
         assert receiver.requests.empty()
-    assert (tmp_path / "told").read_text() == "unavailable\n"
+    assert (tmp_path / "told").read_text().startswith("unavailable\nNO_LEADER")
 
 
 @pytest.mark.mount

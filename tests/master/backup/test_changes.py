@@ -288,7 +288,7 @@ def test_a_dump_that_has_changes_is_fetched_only_on_request(tmp_path):
         await continued(cluster, 1)
         [name] = finished(cluster)
         async with cluster.client() as client:
-            env, settings = client.shared.env, client.shared.settings
+            env, settings = client.shared.env, client.shared.config
             fetch = actions.Fetch(settings, 10, "", name, print)
             with pytest.raises(Failure, match=r"lacks the changes since .* --without-changes"):
                 await actions.dump_online(env, fetch, "/copy")
