@@ -2,6 +2,9 @@
 
 Files of changes go with their dump. For space the oldest dumps go first, and a dump is as young as
 its last file of changes.
+
+Btrfs and ZFS show freed space only after their next transaction. Until then it counts as free here,
+or more dumps would be deleted for the same lack.
 """
 
 from __future__ import annotations
@@ -18,6 +21,8 @@ from master.backup._file_names import oldest_first, time_of
 
 log = logging.getLogger(__name__)
 
+FREEING_S = 120.0  # four times the usual interval of Btrfs's transactions
+
 
 class Directory:
     """`making` is the name of the dump that is being made, whose changes stay; else ""."""
@@ -26,6 +31,9 @@ class Directory:
         self._env, self._disk, self._limits = env, env.disk, config.limits
         self.path = f"{config.data_dir}/{_space.DIRECTORY}"
         self.making = ""
+        self._unseen_bytes = 0  # deleted, and not shown as free yet
+        self._shown_bytes = 0  # as free, at the last look
+        self._deleted_s = 0.0
 
     def dumps(self, kind: str = "") -> list[str]:
         """Return the names of the finished dumps, or of those of one kind."""
@@ -44,7 +52,11 @@ class Directory:
         return _space.size_of(self._disk, f"{self.path}/{name}")
 
     def free_bytes(self) -> int:
-        return self._disk.space(self.path).free_bytes
+        before, self._shown_bytes = self._shown_bytes, self._disk.space(self.path).free_bytes
+        is_awaited = self._env.clock.monotonic() < self._deleted_s + FREEING_S
+        unseen_bytes = self._unseen_bytes - max(0, self._shown_bytes - before)
+        self._unseen_bytes = max(0, unseen_bytes) if is_awaited else 0
+        return self._shown_bytes + self._unseen_bytes
 
     # -- deleting
 
@@ -55,11 +67,19 @@ class Directory:
         # In this order, a dump that is finished meanwhile is never missed.
         staying = {"", self.making, *(name for name in self.dumps() if name not in dumps)}
         leaving += [name for name in files if _file_names.dump_of(name) not in staying]
+        if not leaving:
+            return
+        self.free_bytes()  # so that the next look can tell how much has been freed
+        freed_bytes = 0
         for name in leaving:
+            with suppress(OSError):  # an unreadable file has to go all the more
+                freed_bytes += self.size_of(name)
             with suppress(FileNotFoundError):  # another thread was faster
                 self._disk.unlink(f"{self.path}/{name}")
-        if leaving:
-            self._disk.sync_directory(self.path)
+        self._disk.sync_directory(self.path)
+        self._unseen_bytes += freed_bytes
+        self._deleted_s = self._env.clock.monotonic()
+        self.free_bytes()
 
     def surplus(self, kind: str, newest_ns: int) -> dict[str, int]:
         """Return the regular dumps that need not stay, each with the time of its last file."""
