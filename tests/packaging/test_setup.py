@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import re
 import runpy
+import shutil
+import subprocess
 import sys
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -37,3 +40,23 @@ def test_an_installer_imports_every_optional_extension(installer, monkeypatch):
     imported = ", ".join(re.findall(r"import ([\w., ]+)", text)).split(", ")
     extensions = [*found["LANES"], *(one for one in found.values() if type(one) is SimpleNamespace)]
     assert {extension.name for extension in extensions} <= set(imported)
+
+
+def test_a_missing_python_is_installed_and_named_by_its_minor_version(tmp_path):
+    """This `uv` makes the directory and the link that the real one makes."""
+    real, tools = Path(sys._base_executable).resolve(), tmp_path / "bin"
+    tools.mkdir()
+    for name in ("python3", "python3.15"):
+        (tools / name).symlink_to(shutil.which("false"))
+    (tools / "uv").write_text(f"""#!/bin/sh -e
+        mkdir -p "$6/cpython-3.15.1-linux/bin" && cd "$6"
+        cp {real} cpython-3.15.1-linux/bin/python3.15
+        ln -s {real.parent.parent}/lib cpython-3.15.1-linux/lib
+        ln -s cpython-3.15.1-linux cpython-3.15-linux""")
+    (tools / "uv").chmod(0o755)
+    script = '. "$0"; pythons=$1; as_root() { "$@"; }; setup_python && setup_python && find_python'
+    command = ["bash", "-c", script, ROOT / "scripts/setup", tmp_path]
+    variables = {"PATH": f"{tools}:/usr/bin:/bin"}
+    done = subprocess.run(command, env=variables, capture_output=True, text=True, check=True)
+    assert done.stdout == f"{tmp_path}/cpython-3.15-linux/bin/python3.15\n"
+    assert done.stderr.count("installing") == 1
