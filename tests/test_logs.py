@@ -273,3 +273,23 @@ def test_only_a_log_whose_path_dfs_has_chosen_is_rotated_when_full(
     assert {one.name: one.read_text() for one in tmp_path.iterdir()} == (
         rotated if is_own else whole
     )
+
+
+WITHOUT_DESCRIPTORS = """
+import logging, os, resource
+from dfs.daemon.process import log_to_stderr
+log_to_stderr("master-1")
+resource.setrlimit(resource.RLIMIT_NOFILE, (40, 40))
+try:
+    while True:
+        os.open(os.devnull, os.O_RDONLY)
+except OSError:
+    logging.getLogger("dfs").exception("a request has failed")
+"""
+
+
+def test_the_first_traceback_needs_no_descriptor() -> None:
+    command = [sys.executable, "-I", "-c", WITHOUT_DESCRIPTORS]
+    logged = subprocess.run(command, capture_output=True, text=True, check=True).stderr
+    assert "a request has failed" in logged
+    assert "Too many open files" in logged

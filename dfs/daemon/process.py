@@ -16,6 +16,7 @@ import math
 import os
 import signal
 import sys
+import traceback
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any
@@ -82,6 +83,15 @@ def log_to_stderr(
     logs.change(log_format, "debug" if verbose else "info")
     # pysyncobj's own loggers write too much below this level.
     logging.getLogger("pysyncobj").setLevel(logging.WARNING)
+    _prepare_tracebacks()
+
+
+def _prepare_tracebacks() -> None:
+    """Python imports modules for the first one, which fails once all descriptors are in use."""
+    try:
+        int("")
+    except ValueError as error:
+        traceback.format_exception(error)
 
 
 async def _reopen_logs() -> None:
