@@ -357,6 +357,16 @@ def test_a_store_cut_to_its_first_bytes_is_refused(store: RealKeyValue, tmp_path
     assert "meta pages" in damaged(store, f"{tmp_path}/store", 100).message
 
 
+def test_a_store_opens_again_whichever_engine_is_lmdbs_default(tmp_path: Path) -> None:
+    program = f"""
+from dfs.runtime.real import RealDisk
+for _ in range(2):
+    RealDisk().open_key_value("{tmp_path}/store", ["table"], 1 << 20).close()
+"""
+    variables = os.environ | {"LMDB_DEFAULT_LIB_VERSION": "1"}
+    subprocess.run([sys.executable, "-c", program], env=variables, check=True)
+
+
 def test_a_foreign_file_is_refused(env: RealEnv, tmp_path: Path) -> None:
     env.disk.write_file(f"{tmp_path}/foreign", b"certainly no store" * 1000)
     with pytest.raises(Failure, match="not a store"):

@@ -40,6 +40,7 @@ from dfs.runtime.write_ahead_log import SUFFIX
 
 LOCK_SUFFIX = "-lock"  # the suffix of LMDB's file with the table of readers
 _MAGIC = 0xBEEFC0DE
+_ENGINE = 0  # LMDB 0.9, whose format is read here; py-lmdb's default may be 1.0
 _PAGE_HEADER_BYTES = 16  # in files of LMDB 0.9; 24 in 1.0
 _META = struct.Struct("=IIQQ48s48sQQ")  # magic, version, address, map size, dbs, last page, txn
 _PAGE_SIZE = struct.Struct("=I")  # md_pad of the free database has the page size
@@ -75,6 +76,7 @@ class RealKeyValue:
                 max_dbs=len(self._names),
                 mode=_FILE_MODE,
                 max_spare_txns=1,
+                lib_version=_ENGINE,
                 readahead=fresh or _fits_in_memory(self._path),
             )
             self._tables = {n: self._environment.open_db(n.encode()) for n in self._names}
