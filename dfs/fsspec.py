@@ -156,6 +156,20 @@ class DfsFileSystem(AbstractFileSystem):  # type: ignore[misc]
         handler = omit if on_error == "omit" else on_error
         yield from super().walk(path, maxdepth, topdown, handler, **options)
 
+    def find(
+        self,
+        path: str,
+        maxdepth: int | None = None,
+        withdirs: bool = False,
+        detail: bool = False,
+        **options: Any,
+    ) -> Any:
+        """Below `a/b` the paths lack the first slash, too: pyarrow needs them to begin with it."""
+        found = super().find(path, maxdepth, withdirs, detail=True, **options)
+        if isinstance(path, str) and self._strip_protocol(path) == f"/{path}".rstrip("/"):
+            found = {name[1:]: info | {"name": name[1:]} for name, info in found.items()}
+        return found if detail else list(found)
+
     def glob(self, path: str, maxdepth: int | None = None, **options: Any) -> Any:
         pattern = fsspec_paths.with_literal_directories(self, os.fspath(path))
         return super().glob(pattern, maxdepth, **options)

@@ -97,6 +97,16 @@ def test_the_variables_of_the_commands_count(site, here, monkeypatch, tmp_path):
     assert not DfsFileSystem(skip_instance_cache=True).fs.stat(here).owner
 
 
+def test_what_is_found_below_a_path_without_a_slash_begins_with_that_path(site, here):
+    fs = fsspec.filesystem("dfs", config=site.config)
+    fs.pipe_file(f"{here}/table/0", b"")
+    for top in (here, here[1:]):
+        found = fs.find(top, withdirs=True, detail=True)
+        assert list(found) == [top, f"{top}/table", f"{top}/table/0"]
+        assert [one["name"] for one in found.values()] == list(found)
+    assert fs.find(f"dfs:/{here}") == [f"{here}/table/0"]
+
+
 @pytest.mark.long(needs="pandas, pyarrow and Dask")
 def test_partitioned_parquet_with_pandas_pyarrow_and_dask(site, backend, here):
     pandas, parquet = pytest.importorskip("pandas"), pytest.importorskip("pyarrow.parquet")
@@ -109,6 +119,7 @@ def test_partitioned_parquet_with_pandas_pyarrow_and_dask(site, backend, here):
     table = parquet.read_table(f"{here}/table", filesystem=fs, filters=[("part", "=", 1)])
     parquet.write_to_dataset(table, f"{here}/one", partition_cols=["part"], filesystem=fs)
     assert parquet.read_table(f"{here}/one", filesystem=fs).num_rows == 250
+    assert parquet.read_table(f"{here[1:]}/one", filesystem=fs).num_rows == 250
 
     distributed, frames = pytest.importorskip("distributed"), pytest.importorskip("dask.dataframe")
     how = {"n_workers": 2, "threads_per_worker": 2, "dashboard_address": None, "host": "127.0.0.1"}
