@@ -495,7 +495,10 @@ def why_stuck(assessment: Assessment, fleet: Fleet, stranded: int = 0) -> str:
         return f"{text}: start servers that have other copies, or try those disks with a new start"
     takers = sum(view.takes and view.free_bytes > CHUNK_BYTES for view in fleet.values())
     rule = ", and a machine gets one copy" * any(view.machine for view in fleet.values())
-    if full := sum(view.ready and view.free_bytes <= CHUNK_BYTES for view in fleet.values()):
+    short = [view for view in fleet.values() if view.ready and view.free_bytes <= CHUNK_BYTES]
+    if without_inodes := sum(view.lacks_inodes for view in short):
+        rule += f"; free inodes are missing on {without_inodes}"
+    if full := len(short) - without_inodes:
         rule += f"; repair needs {CHUNK_BYTES >> 20} MiB free, and that is missing on {full}"
     count = waiting or stranded
     chunks, them = ("1 chunk waits", "it") if count == 1 else (f"{count} chunks wait", "them")

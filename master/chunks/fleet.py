@@ -18,6 +18,7 @@ from dataclasses import dataclass
 
 from dfs.config import MasterLimits
 from dfs.messages.cluster import ServerMode
+from dfs.runtime._disk_errors import NO_INODES
 from master.chunks._repair_limits import count_disks
 from master.chunks.servers import STALLED_S, Chunkservers
 from master.shared import Shared
@@ -46,6 +47,7 @@ class ServerView:
     machine: str = ""  # "": one of its own
     is_slow: bool = False  # it is the last choice, as a source and as a target
     disks: int = 1  # that it repairs with
+    lacks_inodes: bool = False  # on a disk that has free bytes
 
 
 Fleet = Mapping[int, ServerView]
@@ -146,6 +148,7 @@ class FleetWatch:
             machine=self._chunkservers.machines.name_of(server),
             is_slow=live is not None and live.is_slow,
             disks=count_disks(live.disks) if live is not None else 1,
+            lacks_inodes=live is not None and any(d.problem == NO_INODES for d in live.disks),
             copies=copies,
             moved_bytes=moved_bytes,
         )

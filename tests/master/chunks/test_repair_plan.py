@@ -66,6 +66,8 @@ def test_status_says_that_repair_lacks_space_on_a_server_that_still_takes_writes
     assert why_stuck(assessment, fleet).endswith(
         "2 of 3 take new replicas; repair needs 64 MiB free, and that is missing on 1"
     )
+    fleet = fleet_of(server(1), server(2), replace(server(3), free_bytes=0, lacks_inodes=True))
+    assert why_stuck(assessment, fleet).endswith("replicas; free inodes are missing on 1")
 
 
 def test_a_whole_set_needs_nothing() -> None:
