@@ -1,8 +1,9 @@
 """Finds until when a shared cache may serve what an erasure takes.
 
-It goes by the links, buckets and objects as they are set now, and by the operator's limits since
-the oldest of the files was made. In doubt it names the later time: an object may have been public
-before, and in a cluster with shards every cached bucket and link to a folder counts.
+It goes by the links and buckets as they are set now, by the objects' headers in the present, the
+trash and snapshots, and by the operator's limits since the oldest of the files was made. In doubt
+it names the later time: an object may have been public before, and in a cluster with shards every
+cached bucket and link to a folder counts.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from dfs.http._caching import CACHE_MAX_S, shared_lifetime_s
 from dfs.namespace.records import decode_blob, key
 from dfs.namespace.tables import XATTRS, Readable
 from master.erasure.documents import Finder, Folders
-from master.erasure.names import paced
+from master.erasure.names import every_value, paced
 from master.erasure.selection import Selection
 
 T = TypeVar("T")
@@ -64,7 +65,7 @@ async def served_until_ns(
     async for inode in paced(selection.taken):
         if (row := folders.history.newest_row(inode)) is not None:
             oldest_ns = min(oldest_ns, row.btime_ns)
-            own_s = _of_object(folders.history.tables, inode, now_ns)
+            own_s = await _of_object(folders.history.tables, inode, now_ns)
             longest_s = max(longest_s, own_s)
     no_limit = CacheLimit()
     limit = await _read(folders, "settings", cache_limit.NAME, no_limit, if_damaged=no_limit)
@@ -94,10 +95,14 @@ async def _read(folders: Folders, folder: str, name: str, default: T, *, if_dama
     return if_damaged
 
 
-def _of_object(tables: Readable, inode: int, now_ns: int) -> int:
-    if (stored := tables.get(XATTRS, key(inode) + RECORD)) is not None:
+async def _of_object(tables: Readable, inode: int, now_ns: int) -> int:
+    """The longest time that its headers allow, now or in any snapshot."""
+    longest_s = 0
+    async for at, stored in every_value(tables, XATTRS, inode):
+        if at != key(inode) + RECORD:
+            continue
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
             record = msgspec.json.decode(decode_blob(stored), type=_Object)
             own = record.headers.get("cache-control", ""), record.headers.get("expires", "")
-            return shared_lifetime_s(*own, now_ns / 1e9)
-    return 0
+            longest_s = max(longest_s, shared_lifetime_s(*own, now_ns / 1e9))
+    return longest_s

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dfs.client import erasure
+from dfs.client import erasure, snapshots
 from dfs.gateway.common._cache_limit import CacheLimits
 from dfs.http._caching import shared_lifetime_s
 from dfs.messages.erasure import PlanErasure
@@ -67,3 +67,12 @@ async def test_an_erasure_says_until_when_a_cache_may_serve_a_file(rig):
     await CacheLimits(rig.client.env, rig.client).set(0)
     await rig.site.scene.clock.sleep(100)
     assert [await served_s(rig, path) for path in paths] == [0, DAY_S - 100, 500]
+
+
+@simulated
+async def test_an_erasure_knows_the_longer_time_that_an_object_had_in_a_snapshot(rig):
+    await rig.do("PUT", "/box/k", b"x", {"cache-control": f"max-age={DAY_S}"})
+    await snapshots.create(rig.client, b"before")
+    in_place = {"x-amz-copy-source": "/box/k", "x-amz-metadata-directive": "REPLACE"}
+    await rig.do("PUT", "/box/k", b"", in_place | {"cache-control": "max-age=60"})
+    assert await served_s(rig, "/s3/box/k") == DAY_S
