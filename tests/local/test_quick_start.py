@@ -66,7 +66,6 @@ def run_in_shell(commands: list[str], home: Path) -> str:
     return done.stdout
 
 
-@pytest.mark.long(covered_by="test_cluster.py")
 @pytest.mark.timeout(2 * COMMAND_S)
 def test_the_examples_do_what_the_pages_say(tmp_path: Path) -> None:
     port = base_port()
