@@ -132,6 +132,9 @@ class Locking(Protocol):
     """File locks. `dfs.client.locks.FileLocking` describes the methods."""
 
     up_to_date: Callable[[], Awaitable[None]]
+    publish: Callable[[], Awaitable[None]] | None
+
+    def held(self, inode: int) -> tuple[Lock, ...]: ...
 
     def take_at_once(self, inode: int, lock: Lock) -> bool: ...
 
@@ -240,6 +243,10 @@ class Backend(Protocol):
 
     async def commit(self, inode: int = 0) -> None:
         """Make this client's changes of names and attributes durable: all, or the inode's."""
+        ...
+
+    async def commit_all(self) -> None:
+        """Return when all data so far is on its replicas, and all changes are committed."""
         ...
 
     async def sync_all(self) -> None:

@@ -46,7 +46,7 @@ class MappedOperations(Operations):
 
     @handler
     async def open(self, inode: InodeT, flags: FlagT, ctx: Ctx) -> pyfuse3.FileInfo:
-        if self._is_mapped(ctx):
+        if self._is_mapped(ctx) and not self.pages.files.notices.is_own(ctx.pid):
             want = EXECUTE if flags & FOR_EXECUTION else callers.wanted_by(flags)
             await self._must_permit(inode, ctx, want)
         return await super().open(inode, flags, ctx)

@@ -41,7 +41,7 @@ from dfs.metrics.monitor import Monitor
 from dfs.metrics.rpc import Rpc
 from dfs.namespace import snapshot_inodes
 from dfs.runtime import Env
-from fuse import mountpoints, systemd, waiter
+from fuse import mountpoints, request_timeouts, systemd, waiter
 from fuse._coherence.guard import Guard
 from fuse._coherence.limits import report_limits
 from fuse._coherence.threads import NoticeThreads
@@ -50,6 +50,7 @@ from fuse.backend import Backend
 from fuse.calls import Calls, never_block, set_root
 from fuse.invalidation import MountedKernel
 from fuse.kernel_cache import KernelCache
+from fuse.kernel_leases import KernelLeases
 from fuse.mapped_users import MappedOperations
 from fuse.memory import trim_when_idle
 from fuse.metrics import FuseMeter
@@ -108,6 +109,7 @@ async def run(
     """
     description = f"{os.uname().nodename} pid {os.getpid()} {place.mountpoint}"
     is_left(place.mountpoint)
+    request_timeouts.must_be_off()
     begin_after_s = config.mount.background_after_s if place.background else None
     async with open_router(
         env,
@@ -217,6 +219,8 @@ class Mounting:
         self._kernel = MountedKernel(root=place.root)
         self._threads, self._guard = NoticeThreads(self._kernel, place.mountpoint), Guard()
         self.kernel_cache = KernelCache(env, config, backend, self._kernel, self._threads)
+        self._kernel_leases = KernelLeases(env, place.mountpoint)
+        self.kernel_cache.files.on_recalled = self._kernel_leases.note_recalled
         self.operations = make_operations(
             backend,
             about,
@@ -287,6 +291,7 @@ class Mounting:
                 nursery.start_soon(self.kernel_cache.pages.run)
                 nursery.start_soon(self.kernel_cache.files.run)
                 nursery.start_soon(self.kernel_cache.sizes.run)
+                nursery.start_soon(self._kernel_leases.run)
                 await nursery.start(self._calls.run)  # a request may be waiting already
                 nursery.start_soon(self.operations.waiting.run, self._env.clock)
                 nursery.start_soon(trim_when_idle, self._env)
@@ -404,7 +409,7 @@ class Mounting:
         mountpoint = self._place.mountpoint
         mounted = mountpoints.mounted_at(mountpoint)
         if mounted is not None:
-            self._device = self._threads.device = mounted.device
+            self._device = self._threads.device = self._kernel_leases.device = mounted.device
             self._raise_read_ahead()
             await self._env.run_blocking(partial(systemd.mark_as_network, mounted), LANE)
         if known is not None:

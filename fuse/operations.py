@@ -53,7 +53,7 @@ from dfs.runtime import Buffer
 from fuse import callers
 from fuse._coherence.files import CachedFile
 from fuse._coherence.floods import Origin
-from fuse._coherence.notices import BARRIER_NAME
+from fuse._coherence.notices import BARRIER_NAME, OWN_HANDLE
 from fuse._coherence.pages import Pages
 from fuse._creation import create_or_none
 from fuse._decrypting_mounts import before_umask
@@ -129,7 +129,7 @@ class Operations(pyfuse3.Operations):
         self.handles, self.pages = self._handles, self._pages  # for lanes
         self._sizes = kernel_cache.sizes
         self._sizes.only_appends = self._handles.only_appends
-        self.locks = MountLocks(backend.locking, self._handles)
+        self.locks = MountLocks(backend, self._handles, self._files)
         self._credentials = SetIdCredentials(backend)
         self.space = MountSpace(backend, self._handles, kernel_cache, self._credentials, sync=sync)
         self.flags = MountFlags(backend, kernel_cache)
@@ -498,6 +498,8 @@ class Operations(pyfuse3.Operations):
     @handler
     @killable
     async def open(self, inode: InodeT, flags: FlagT, ctx: Ctx) -> pyfuse3.FileInfo:
+        if self._files.notices.is_own(ctx.pid):
+            return pyfuse3.FileInfo(fh=FileHandleT(OWN_HANDLE), keep_cache=True)
         try:
             file = await self._open(inode, flags, ctx)
         except Failure as failure:
@@ -529,12 +531,11 @@ class Operations(pyfuse3.Operations):
     @handler
     async def flush(self, fh: FileHandleT) -> None:
         """Close one of possibly several descriptors: close(2). Readers have nothing to wait for."""
-        handle = self._handles.get(fh)
-        if handle.writes or self.locks.are_used:
-            await self._flush(handle)
+        if fh != OWN_HANDLE and (self._handles.get(fh).writes or self.locks.are_used):
+            await self._flush(fh, self._handles.get(fh))
 
     @killable
-    async def _flush(self, handle: Handle) -> None:
+    async def _flush(self, number: int, handle: Handle) -> None:
         owner, file = owner_of_locks(), self._files.of(handle)
         try:
             if handle.writes:
@@ -543,10 +544,12 @@ class Operations(pyfuse3.Operations):
                 await handle.file.leave()
                 file.write_backs.raise_loss()
         finally:
-            await self.locks.flushed(handle.file.inode, owner)
+            await self.locks.flushed(handle.file.inode, number, owner)
 
     @handler
     async def release(self, fh: FileHandleT) -> None:
+        if fh == OWN_HANDLE:
+            return
         handle = self._handles.get(fh)
         await self._files.settle(handle.file.inode)
         try:

@@ -161,6 +161,8 @@ class Sizes:
         inode = size.inode
         if not self._backend.is_open(inode):
             return False
+        if file := self._files.get(inode):
+            file.has_changed_hands = True
         if inode in self._writes and self.only_appends(inode) and not self._opens:
             # The append has its position already, and later ones wait for it. It will learn the
             # size when it gets the file. So mounts that append all the time announce little.
@@ -204,7 +206,7 @@ class Sizes:
         No fill is answered during a truncation, so no further page can be changed. The kernel would
         not write it back, and a recall could not drop it.
         """
-        with file.pages.closed() if truncates else nullcontext():
+        with file.truncating() if truncates else nullcontext():
             await _settle(file, pid, truncates=truncates)
             found = await self._newest(file.inode, change)
         file.calls.note_size_set(pid)

@@ -196,6 +196,8 @@ ALLOWED: dict[tuple[str, str], str] = {
         "dfs/gateway/web/assets.py",
         "pathlib.Path.read_bytes",
     ): "the package's own files, read once like code",
+    ("fuse/kernel_leases.py", ""): "reads /proc/locks, and opens files of the mount",
+    ("fuse/request_timeouts.py", ""): "the kernel's settings, in /proc",
     ("fuse/mountpoints.py", ""): "the kernel's files in /sys, fusermount",
     ("fuse/set_id_credentials.py", "pathlib.Path.read_bytes"): "what a caller may do, in /proc",
     (

@@ -175,6 +175,7 @@ class Client(Files):
         shared.leases.held.most_bytes = other.leases.held.most_bytes
         shared.leases.held.most_shown = other.leases.held.most_shown
         self.locking.up_to_date = first.locking.up_to_date
+        self.locking.publish = first.locking.publish
         self.loss_level, self.use.counts = first.loss_level, first.use.counts
         shared.meter.operations = other.meter.operations
         if shared.disk_cache and (cache := other.disk_cache):

@@ -208,6 +208,13 @@ class Files:
             await self.shared.sizes.until_announced(inode)
         await self.shared.sessions.commits.drained(math.inf)  # the next sync reports what is lost
 
+    async def commit_all(self) -> None:
+        """Like `commit_inodes`, for all changes so far. It leaves errors to the next sync."""
+        written = [inode for inode, file in self._files.items() if not file.is_clean]
+        if written or self.shared.sessions.commits.uncommitted:
+            self.send_inodes(written)
+            await self.commit_inodes(written)
+
     def clean_version(self, inode: int) -> int | None:
         """The `data_version` of an open file, if it is known to have no bytes beyond its end."""
         file = self._files.get(inode)

@@ -5,6 +5,8 @@ Owns the locks that programs hold and wait for. Invariants:
 - One message about a file is in flight at a time, and it lists all locks that are held.
 - A lock is removed here before the leader is notified, and added here after the leader has granted
   it. So the client never claims a lock that the leader does not know of.
+- The leader learns that an exclusive lock is released only once all changes from before the release
+  are committed (`FileLocking.publish`). Until then it is told the file's `claim`.
 """
 
 from __future__ import annotations
@@ -61,6 +63,9 @@ class _File:
     is_used: bool = True  # since `return_idle` last looked
     kept: bool = False  # this client decides on them alone
     lost: bool = False  # with the session
+    claim: FileLocks | None = None  # the state before a release that is not published
+    releases: int = 0  # of exclusive locks
+    published: trio.Event | None = None  # while that is in progress
     reported: bool = False  # the leader knows of `waiting`
     # Of the last message; one higher once the leader has granted something in answer.
     number: int = 0
@@ -88,6 +93,8 @@ class FileLocking:
         # Returns when the requests that programs have made so far are known here: they may have
         # closed files.
         self.up_to_date: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+        # Returns when all that programs have changed so far is committed, in all shards.
+        self.publish: Callable[[], Awaitable[None]] | None = None
         self._spare = 0  # how many more locks there may be before they are counted again
         self._number = 0
         self._looked_at = env.clock.monotonic()  # for idle files
@@ -104,6 +111,8 @@ class FileLocking:
         held = _before(file.held, lock)
         if first_conflict(lock, held) is not None:
             return False
+        if not lock.exclusive:
+            self._note_release(file, lock.kind, lock.owner, lock.start, lock.end)
         file.held = with_lock(held, lock)
         file.is_used = True
         self._files.move_to_end(inode)
@@ -186,6 +195,8 @@ class FileLocking:
         return await run_shielded(self._nursery, run, waits=True)
 
     async def _get(self, file: _File, lock: Lock, *, waits: bool, is_reported: bool) -> bool:
+        if not lock.exclusive:
+            self._note_release(file, lock.kind, lock.owner, lock.start, lock.end)
         before, file.held = file.held, _before(file.held, lock)
         if first_conflict(lock, file.held) is not None:
             if is_reported or not waits:
@@ -235,10 +246,42 @@ class FileLocking:
             return None
         if len(held) > len(file.held):  # one was split
             self._require_space(inode)
+        self._note_release(file, kind, owner, start, end)
         file.held = held
         if file.kept and not file.turn.locked():
             return None
         return partial(self._until_reported, self._report_later(file))
+
+    # -- what the holders of exclusive locks have changed
+
+    def _note_release(self, file: _File, kind: LockKind, owner: int, start: int, end: int) -> None:
+        """The owner is about to give up these bytes, or to share them."""
+        own = (one for one in file.held if one.exclusive and (one.kind, one.owner) == (kind, owner))
+        if self.publish and any(one.start < end and start < one.end for one in own):
+            file.releases += 1
+            file.claim = file.claim or FileLocks(file.inode, file.kept, file.held)
+
+    async def _until_published(self, file: _File) -> None:
+        """The file must not be kept, or releases might never end. It outlasts its caller."""
+
+        async def publish(done: trio.Event) -> None:
+            try:
+                releases = file.releases
+                if self.publish:
+                    await self.publish()
+                if releases == file.releases:
+                    file.claim = None
+            finally:
+                file.published = None
+                done.set()
+                self._release(file)
+
+        while file.claim and not file.lost:
+            if file.published is None:
+                file.published = trio.Event()
+                file.users += 1
+                self._nursery.start_soon(publish, file.published)
+            await file.published.wait()
 
     # -- the leader
 
@@ -275,7 +318,7 @@ class FileLocking:
                 session=self._leases.session.number,
                 inode=file.inode,
                 number=self._number,
-                held=file.held,
+                held=_claimed(file).held,
                 waiting=waiting,
                 wanted=wanted,
                 waits=waits,
@@ -294,8 +337,12 @@ class FileLocking:
             file.number += had or answer.kept
             if wanted is not None and had:
                 file.held = with_lock(file.held, wanted)
+            if claim := file.claim:
+                held = with_lock(claim.held, wanted) if wanted and had else claim.held
+                file.claim = FileLocks(file.inode, answer.kept, held)
 
         file.kept = False
+        await self._until_published(file)
         try:
             while not counts:
                 answer = await self._leader.ask(
@@ -349,6 +396,9 @@ class FileLocking:
         message: RecallLocks = request.message
         with self._using(message.inode) as file:
             await self.up_to_date()
+            while file.claim and not file.lost:
+                file.kept = False
+                await self._until_published(file)
             if request.connection is not self._connection:  # the locks are being reported anew
                 text = f"inode {message.inode}: the held locks must be reported to the leader first"
                 raise Failure(Code.UNAVAILABLE, text)
@@ -396,8 +446,7 @@ class FileLocking:
         self._connection = None
         for file in self._files.values():
             file.reported = False
-        files = self._files.values()
-        return tuple(FileLocks(f.inode, f.kept, f.held) for f in files if f.kept or f.held)
+        return tuple(one for one in map(_claimed, self._files.values()) if one.kept or one.held)
 
     def introduced(self, connection: Connection) -> None:
         """The leader on this connection knows what is held, but not yet who waits."""
@@ -434,13 +483,20 @@ class FileLocking:
         """Drop a file without locks. Of too many files, give the decision on the oldest back."""
         if file.lost or file.users:
             return
-        if not (file.held or file.waiting or file.kept):
+        if not (file.held or file.waiting or file.kept or file.claim):
             self._files.pop(file.inode, None)
         if len(self._files) > self._limits.kept_locks:
             oldest = next(iter(self._files.values()))
             self._files.move_to_end(oldest.inode)
             if oldest.kept and not oldest.held:
                 self._report_later(oldest, keeps=False)
+
+
+def _claimed(file: _File) -> FileLocks:
+    """What the leader is told. Nobody else gets any lock of a file that is kept."""
+    if file.claim and not file.claim.kept:
+        return file.claim
+    return FileLocks(file.inode, file.kept or file.claim is not None, file.held)
 
 
 def _before(held: Locks, lock: Lock) -> Locks:

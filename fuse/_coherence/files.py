@@ -16,11 +16,13 @@ from functools import partial
 
 import trio
 
+from dfs._parallel import for_each
 from dfs.client.rows.dependent_caches import Chosen
 from dfs.errors import Code, Failure, ignoring, os_failure
 from dfs.runtime.broadcast import Broadcast
 from fuse._coherence.kernel_sizes import KernelSizes
 from fuse._coherence.leases import Lease, lease_of
+from fuse._coherence.mappings import Mappings
 from fuse._coherence.notices import Notices
 from fuse._coherence.page_cache import PageCache
 from fuse._coherence.ranges import ALL, END, Range, Ranges
@@ -34,6 +36,7 @@ from fuse.handles import Handle
 from fuse.invalidation import Invalidation
 
 STUCK_S = 3.0  # a truncation yields to a recall whose drop has waited so long
+WRITTEN_BACK_AT_ONCE = 8  # files; each takes a thread
 
 
 class CachedFile:
@@ -49,11 +52,13 @@ class CachedFile:
         "calls",
         "doubts",
         "handles",
+        "has_changed_hands",
         "has_old_pages",
         "inode",
         "is_ahead",
         "lapses",
         "lease",
+        "mappings",
         "pages",
         "readers",
         "reads",
@@ -71,6 +76,7 @@ class CachedFile:
         self.write_backs = WriteBacks(changed, files.start_soon, partial(files.on_kept, inode))
         self.pages = PageCache(inode, files.notices, self.write_backs, changed, files.revoke)
         self.calls = WriteCalls(inode, files.notices, changed)
+        self.mappings: Mappings | None = None
         self.truncations = Truncations()
         self.handles = self.readers = 0
         self.cached_writers: list[Handle] = []
@@ -81,6 +87,8 @@ class CachedFile:
         self.rights = KernelRights(opened.attributes, is_shared=not self.lease.is_held)
         self.doubts = 0  # chances that others had to truncate it, since `check_size`
         self.lapses = 0  # of the lease, with which the kernel may not have caught up yet
+        # Since the last write here, so the kernel may place the next append by an old size.
+        self.has_changed_hands = False
         self.is_ahead = False  # the kernel has placed an append behind the true end
         self._is_checking = False
         self.written_end = 0  # writes may have raised the kernel's size so far
@@ -91,6 +99,8 @@ class CachedFile:
 
     @property
     def may_fill_at_once(self) -> bool:
+        if self.mappings and self.mappings.is_stored_into and not self.lease.is_owned:
+            return False
         return self.pages.is_open and not self.doubts
 
     def note_filled(self, pages: Range) -> None:
@@ -146,6 +156,11 @@ class CachedFile:
         with suppress(Failure):  # the session is lost, or no master answers
             await self.pages.fill((END, END), self.lease, renew, nullcontext)
 
+    @contextmanager
+    def truncating(self) -> Iterator[None]:
+        with self.pages.closed(), self.mappings.truncating() if self.mappings else nullcontext():
+            yield
+
     def note_truncated(self, size_bytes: int) -> None:
         """A truncation is answered now. The kernel has the old size until it applies that."""
         self._sizes.note_at_most(self.inode, size_bytes)
@@ -153,16 +168,16 @@ class CachedFile:
         self.doubts += 1
 
     def is_in_call(self) -> bool:
-        return self.calls.is_in_call()
+        return self.calls.is_in_call() or (self.mappings is not None and self.mappings.keeps_file)
 
     async def until_call_ends(self) -> None:
-        await self.calls.until_call_ends()
+        await (self.mappings.until_free() if self.mappings else self.calls.until_call_ends())
 
     def is_reading(self) -> bool:
-        return self.pages.is_reading()
+        return self.mappings is not None or self.pages.is_reading()
 
     async def until_read(self) -> None:
-        await self.pages.until_read()
+        await (self.mappings.before_recall() if self.mappings else self.pages.until_read())
 
     async def drop_all(self) -> None:
         """Drop all pages, which have to be closed."""
@@ -214,6 +229,7 @@ class CachedFiles:
         self._resizers: dict[int, int] = {}  # `WriteCalls.resizer` of files without a handle
         self._nursery: trio.Nursery | None = None
         self.revoke_grants: Callable[[int], None] = lambda inode: None
+        self.on_recalled: Callable[[int], None] = lambda inode: None  # for open files
         self.on_kept: Callable[[int, bool], None] = lambda inode, is_kept: None  # see `WriteBacks`
 
     def __iter__(self) -> Iterator[CachedFile]:
@@ -221,11 +237,11 @@ class CachedFiles:
 
     async def run(self) -> None:
         """Do the work that no request waits for, until cancelled."""
-        try:
-            async with trio.open_nursery() as self._nursery:
+        async with trio.open_nursery() as self._nursery:
+            try:
                 await trio.sleep_forever()
-        finally:
-            self._nursery = None
+            finally:
+                self._nursery = None
 
     def start_soon(self, work: Callable[[], Awaitable[None]]) -> None:
         if self._nursery is None:
@@ -259,6 +275,8 @@ class CachedFiles:
         file.readers += handle.flags & os.O_ACCMODE != os.O_WRONLY
         if handle.writes and not handle.is_direct:
             file.cached_writers.append(handle)
+        if handle.may_change_pages and file.mappings is None:
+            file.mappings = Mappings(file, self.notices, self.start_soon)
         file.lease = lease
         lease.set_user(file)
         return file
@@ -283,6 +301,9 @@ class CachedFiles:
         file.readers -= handle.flags & os.O_ACCMODE != os.O_WRONLY
         if file.cached_writers:
             file.cached_writers = [other for other in file.cached_writers if other is not handle]
+        if file.mappings and not any(other.may_change_pages for other in file.cached_writers):
+            file.mappings.end()
+            file.mappings = None
         if not file.handles:
             del self._files[file.inode]
             file.write_backs.forget_loss()  # it is logged, and no descriptor is left to report it
@@ -333,7 +354,7 @@ class CachedFiles:
         if not self._files:
             return
         inode = backend.known_name(directory, name)
-        if inode is None and any(file.is_in_call() for file in self._files.values()):
+        if inode is None and any(file.calls.is_in_call() for file in self._files.values()):
             with ignoring(Code.ERRNO):
                 inode = (await backend.lookup(directory, name)).inode
         self.note_locked(inode)
@@ -346,6 +367,18 @@ class CachedFiles:
     async def settle_all(self) -> None:
         for file in list(self._files.values()):
             await file.write_backs.settle()
+
+    async def write_back(self, *, only_stored_into: bool = False) -> None:
+        """Return when the client has all that programs have stored into mappings so far."""
+
+        def is_due(file: CachedFile) -> bool:
+            if file.mappings is None or not (file.pages.visible or file.write_backs.waiting):
+                return False
+            return file.mappings.is_stored_into or not only_stored_into
+
+        due = [file.mappings for file in self._files.values() if file.mappings and is_due(file)]
+        if due:
+            await for_each(due, Mappings.write_back, at_once=WRITTEN_BACK_AT_ONCE)
 
     async def finish(self) -> None:
         """After `run` has ended, write what it has left."""
@@ -376,7 +409,10 @@ class CachedFiles:
                 done.set()
 
         file.pages.close()
+        if file.mappings:
+            file.mappings.note_dropping()
         file.rights.is_shared = True
+        self.on_recalled(file.inode)
         self.start_soon(drop)
         return done
 

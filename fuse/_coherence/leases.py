@@ -9,14 +9,21 @@ from dfs.layout import FILE_MAX_BYTES
 from fuse.backend import BackendFile
 
 
-class Lease(Protocol):
+class Permit(Protocol):
+    """The right to show a file's pages."""
+
     @property
     def is_held(self) -> bool: ...
 
+    async def until_held(self) -> None: ...
+
+
+class Lease(Permit, Protocol):
     @property
     def is_owned(self) -> bool: ...
 
-    async def until_held(self) -> None: ...
+    @property
+    def is_paused(self) -> bool: ...
 
     async def own(self) -> None: ...
 
@@ -33,6 +40,7 @@ class _Alone:
     """For a backend without leases. No other client can change its files."""
 
     is_held = is_owned = True
+    is_paused = False
 
     async def until_held(self) -> None:
         return None

@@ -22,7 +22,9 @@ from dfs.runtime.broadcast import Broadcast
 from fuse._coherence.ranges import Range
 
 BARRIER_NAME = b"system.dfs.barrier"
+OWN_HANDLE = 0  # of a file that the mount has opened itself, for a `WriteBack`
 FIRST_LOOK_S, SLOWEST_LOOK_S = 0.0005, 0.02  # between two looks at a sender
+FALLS_ASLEEP_S = 3.0  # at most, for a thread that has sent a request
 APPLIED_AFTER_S = 0.02  # it takes microseconds, but a thread is also charged for interrupts
 
 
@@ -83,13 +85,22 @@ class Barrier:
     users: tuple[int, ...]
 
 
-Notice = DropPages | RaiseSize | LowerSize | RenewRights | Barrier
+@dataclass(frozen=True, slots=True)
+class WriteBack:
+    """Write the changed pages back, and keep them. The kernel does so when a file is closed."""
+
+    inode: int
+    users: tuple[int, ...]
+
+
+Notice = DropPages | RaiseSize | LowerSize | RenewRights | Barrier | WriteBack
 
 
 class End(Enum):
     TAKEN = auto()
     OUT_OF_REACH = auto()  # the inode is
     IGNORED = auto()  # the kernel has asked, but taken no answer, as while a call changes the size
+    FAILED = auto()  # the kernel has reported that a write-back has failed
 
 
 class Sender(Protocol):
@@ -101,6 +112,12 @@ class Sender(Protocol):
 
     def is_own(self, pid: int) -> bool:
         """Whether that thread is one that sends notices."""
+
+    def write_flags(self, pid: int) -> int | None:
+        """The flags of the pwritev2(2) that this thread sleeps in; None while it is running.
+
+        0 for another call, and for a thread that cannot be seen.
+        """
 
     def watch(self, pid: int) -> Callable[[], bool]:
         """Returns a function that says whether this thread has applied the answer that it has.
@@ -156,6 +173,27 @@ class Notices:
         self.in_flight += 1
         self.on_sent()
         return sent
+
+    async def write_flags(self, pid: int) -> int:
+        """See `Sender.write_flags`. The thread has sent a request, so it is about to sleep."""
+        pause_s = FIRST_LOOK_S
+        with self.clock.move_on_after(FALLS_ASLEEP_S):
+            while (flags := self._sender.write_flags(pid)) is None:
+                await self.clock.sleep(pause_s)
+                pause_s = min(2 * pause_s, SLOWEST_LOOK_S)
+            return flags
+        return 0
+
+    async def until_done(
+        self, notice: Notice, patience_s: float, progress: Callable[[], int]
+    ) -> End | None:
+        """Send a notice. Returns its end, or None if `progress` has stood still for that long."""
+        done, before = Broadcast(), None
+        sent = self.send(notice, done)
+        while not sent.is_done and before != progress():
+            before = progress()
+            await self.clock.wait(done.next(), patience_s)
+        return sent.end
 
     async def until_done_or_blocked(
         self, notice: Notice, progress: Callable[[], int] = int

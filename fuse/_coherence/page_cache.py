@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from dfs.runtime.broadcast import Broadcast
-from fuse._coherence.leases import Lease
+from fuse._coherence.leases import Permit
 from fuse._coherence.notices import DropPages, Notices
 from fuse._coherence.ranges import ALL, Range, Ranges, around, in_pages, overlap
 from fuse._coherence.write_backs import WriteBacks
@@ -108,7 +108,7 @@ class PageCache:
     async def fill(
         self,
         pages: Range,
-        lease: Lease,
+        lease: Permit,
         read: Callable[[], Awaitable[T]],
         waiting: Callable[[], AbstractContextManager[None]],
     ) -> T:
@@ -134,7 +134,7 @@ class PageCache:
             del self._fills[fill]
             self._changed.notify_all()
 
-    async def _until_allowed(self, fill: _Fill, lease: Lease) -> None:
+    async def _until_allowed(self, fill: _Fill, lease: Permit) -> None:
         await self._write_backs.settle()
         while (is_closed := self._is_closed(fill)) or not lease.is_held:
             await (self._reopened.wait() if is_closed else lease.until_held())

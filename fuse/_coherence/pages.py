@@ -22,6 +22,8 @@ Most descriptors that only write bypass that cache (`fuse.handles.passes_page_ca
 8. The kernel raises its size only after the answer to a write. Until then a write-back zeroes the
    last page behind the old end, and may send these zeros. So where a mapping can change that page,
    a direct write raises the size before any fill brings its bytes.
+9. The kernel does not pass RWF_APPEND and RWF_NOAPPEND on. Where they would make a difference, the
+   mount looks at the thread's system call.
 """
 
 from __future__ import annotations
@@ -35,11 +37,13 @@ import trio
 
 from dfs.errors import Failure, os_failure
 from dfs.messages.common import Credentials
+from dfs.namespace.flags import APPEND, check
 from dfs.runtime import Buffer
 from fuse._coherence.files import CachedFile, CachedFiles, files_for
 from fuse._coherence.floods import ANYBODY, Floods, Origin
 from fuse._coherence.leases import lease_of
 from fuse._coherence.ranges import ALL, END, Range, in_pages
+from fuse._coherence.write_backs import merged
 from fuse._coherence.write_calls import UNKNOWN
 from fuse.errors import handler
 from fuse.handles import Handle, Handles
@@ -49,6 +53,7 @@ from fuse.kernel import DROPS_WRITTEN_PAGES, is_at_least
 # A direct request has room for 256 pieces of memory, and writev(2) may make each as short as a
 # byte. A shorter request is the last of its call.
 FULL_REQUEST_BYTES = 256
+RWF_APPEND, RWF_NOAPPEND = 0x10, 0x20
 
 
 async def _nothing() -> None:
@@ -117,7 +122,8 @@ class Pages:
         if fills_pages:
             read = partial(self._read_for_cache, file, handle, offset, length_bytes)
             waiting = partial(self._floods.waiting, origin)
-            data = await file.pages.fill(pages, lease_of(handle.file), read, waiting)
+            permit = file.mappings or lease_of(handle.file)
+            data = await file.pages.fill(pages, permit, read, waiting)
             file.note_filled(pages)
             return data
         if file.doubts and (lease := lease_of(handle.file)).is_held:  # or lanes take no reads
@@ -162,6 +168,7 @@ class Pages:
         """A write through the cache may follow, or a truncation. Get the file for it."""
         lease = lease_of(file.cached_writers[-1].file)
         await file.calls.until_admitted()
+        file.has_changed_hands |= not lease.is_owned
         with suppress(Failure):  # the kernel would ignore it; the write fails by itself
             await lease.own()
         self._note_question(file, pid)
@@ -176,7 +183,7 @@ class Pages:
     def may_write_at_once(self, handle: Handle, span: Range = ALL) -> bool:
         """Whether a write in place needs no more than `note_written`."""
         file = self.files.of(handle)
-        if file.calls.is_wanted or not file.pages.is_idle:
+        if file.calls.is_wanted or file.has_changed_hands or not file.pages.is_idle:
             return False
         if self._may_lack_mapped(handle):  # rule 8
             return False
@@ -234,10 +241,11 @@ class Pages:
             file.calls.note_write(pid, may_go_on=True)
             with file.calls.request():
                 if not lease.is_owned:
+                    file.has_changed_hands = True
                     await lease.own()
                 await prepare()
                 start = offset
-                if appends:
+                if await self._goes_to_end(file, handle, offset, pid, appends=appends):
                     start = await self._append(file, handle, offset, data, writer)
                 else:
                     await self._overwrite(file, handle, offset, data, writer)
@@ -246,6 +254,22 @@ class Pages:
                     file.calls.note_size_set(pid)
                     file.is_ahead = True
                     file.doubts += 1
+
+    async def _goes_to_end(
+        self, file: CachedFile, handle: Handle, offset: int, pid: int, *, appends: bool
+    ) -> bool:
+        """Rule 9. `appends` is what the descriptor's flags say."""
+        is_doubtful, file.has_changed_hands = appends or file.has_changed_hands, False
+        if not is_doubtful or pid == UNKNOWN or offset == await lease_of(handle.file).size():
+            return appends
+        flags = await self.files.notices.write_flags(pid)
+        if flags & RWF_APPEND:
+            file.has_changed_hands = True  # the call's further parts are misplaced, too
+            return True
+        if flags & RWF_NOAPPEND:
+            check(handle.file.attributes, APPEND, f"write to inode {file.inode}")
+            return False
+        return appends
 
     async def _overwrite(
         self,
@@ -316,20 +340,30 @@ class Pages:
         sync: bool = False,
     ) -> None:
         """Write pages that were changed through a mapping. Raises FUSEError."""
+        file, lease = self.files.of(handle), lease_of(handle.file)
+
+        async def read_base(start: int, length_bytes: int) -> bytes | None:
+            with suppress(Failure):  # then the whole pages are written
+                return bytes(await handle.file.read(start, length_bytes))
+            return None
 
         @handler
-        async def write_back(start: int, piece: Buffer) -> None:
-            lease = lease_of(handle.file)
+        async def write_back(start: int, piece: Buffer, base: bytes | None) -> None:
             if not lease.is_owned:
                 await lease.own()
-            length_bytes = await lease.size() - start
             try:
-                if length_bytes > 0:
-                    await handle.file.write(start, piece[:length_bytes], writer)
+                piece = piece[: max(0, await lease.size() - start)]
+                if base is not None and len(piece):
+                    piece = merged(base, piece, bytes(await handle.file.read(start, len(piece))))
+                if len(piece):
+                    await handle.file.write(start, piece, writer)
                 if sync:
                     await handle.file.sync()
             except Failure:  # the kernel would go on showing these bytes
                 self.files.drop_soon(lambda inode: inode == handle.file.inode)
                 raise
 
-        await self.files.of(handle).write_backs.add(offset, data, write_back)
+        if file.mappings:
+            file.mappings.note_written_back()
+        is_only_leased = lease.is_held and not lease.is_owned
+        await file.write_backs.add(offset, data, write_back, read_base if is_only_leased else None)

@@ -28,14 +28,17 @@ from fuse._coherence.notices import (
     RaiseSize,
     RenewRights,
     Rights,
+    WriteBack,
 )
 from fuse._coherence.ranges import END
 from fuse.invalidation import Kernel
+from fuse.processes import shows_own_pids
 
 log = logging.getLogger(__name__)
 
 ASKS_MAX = 8  # for one notice; the kernel ignores answers while the file is being extended here
 SLEEPS_ON_LOCK, RUNNABLE = "D", "R"
+PWRITEV2 = {"x86_64": "328", "aarch64": "287", "riscv64": "287"}.get(os.uname().machine)
 USER_TICKS, SYSTEM_TICKS = 11, 12  # among the fields of `stat`, counted from the state
 TICK_S = 1 / os.sysconf("SC_CLK_TCK")
 ROUNDING_S = 2 * TICK_S  # of these two fields
@@ -95,6 +98,14 @@ class NoticeThreads:
     def is_own(self, pid: int) -> bool:
         return pid in self._pids
 
+    def write_flags(self, pid: int) -> int | None:
+        match _read(f"/proc/{pid}/syscall").split():
+            case ["running"]:
+                return None if shows_own_pids() else 0
+            case [number, _, _, _, _, _, flags, *_] if number == PWRITEV2 and shows_own_pids():
+                return int(flags, 16)
+        return 0
+
     def watch(self, pid: int) -> Callable[[], bool]:
         if (first_s := _runnable_time_s(pid)) is None:
             return lambda: True
@@ -119,6 +130,8 @@ class NoticeThreads:
                     return _lower_size(descriptor, notice.size_bytes)
                 if isinstance(notice, RenewRights):
                     return _renew_rights(descriptor, notice.rights)
+                if isinstance(notice, WriteBack):
+                    return _write_back(descriptor)
                 return End.TAKEN if _pass_barrier(descriptor) else End.OUT_OF_REACH
         finally:
             os.close(descriptor)
@@ -147,6 +160,18 @@ def _renew_rights(descriptor: int, rights: Rights) -> End:
             return End.TAKEN
         rights = inodes.refreshed(descriptor).rights
     return End.IGNORED
+
+
+def _write_back(descriptor: int) -> End:
+    try:
+        opened = os.open(f"/proc/self/fd/{descriptor}", os.O_RDONLY | os.O_NONBLOCK)
+    except OSError:  # this user may not read it, or a program has a lease of the kernel
+        return End.OUT_OF_REACH
+    try:
+        os.close(opened)
+    except OSError:
+        return End.FAILED
+    return End.TAKEN
 
 
 def _pass_barrier(descriptor: int) -> bool:

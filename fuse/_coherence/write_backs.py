@@ -6,6 +6,9 @@ So during a drop write-backs are answered at once, and their data waits here. In
 
 - Every later read and write of the file waits for that data (`settle`).
 - A write-back never extends the file, which another mount may have truncated.
+- The kernel sends whole pages. If the file is only leased when one arrives, another mount may write
+  before this one does. So the page's *base*, its bytes under that lease, is read first. Later only
+  those bytes are written that the other mount has left as they were in the base.
 - If data that was answered is lost, the next fsync or close of the file reports that.
 
 The kernel's limit on changed pages also limits the data that waits here.
@@ -17,17 +20,19 @@ import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 
 from pyfuse3 import FUSEError
 
 from dfs.runtime import Buffer
 from dfs.runtime.broadcast import Broadcast
-from fuse._coherence.ranges import Range, around
+from fuse._coherence.ranges import PAGE, Range, around
 
 log = logging.getLogger(__name__)
 
-Write = Callable[[int, Buffer], Awaitable[None]]  # gets offset and data; raises FUSEError
+Write = Callable[[int, Buffer, bytes | None], Awaitable[None]]  # offset, data, base; FUSEError
+Read = Callable[[int, int], Awaitable[bytes | None]]  # gets offset and length; None if it fails
 StartSoon = Callable[[Callable[[], Awaitable[None]]], None]
 
 
@@ -35,6 +40,8 @@ StartSoon = Callable[[Callable[[], Awaitable[None]]], None]
 class _WriteBack:
     write: Write
     pieces: list[tuple[int, Buffer]]
+    bases: dict[int, bytes] = field(default_factory=dict)  # by the offsets of the pieces
+    lacks_bases: bool = False  # they are being read
     is_awaited: bool = True  # the kernel has no answer yet
     is_over: bool = False
     failure: FUSEError | None = None
@@ -81,12 +88,15 @@ class WriteBacks:
             for mask in masks:
                 self._masks.remove(mask)
 
-    async def add(self, offset: int, data: Buffer, write: Write) -> None:
-        """Return when the kernel may have its answer."""
+    async def add(self, offset: int, data: Buffer, write: Write, base: Read | None) -> None:
+        """Return when the kernel may have its answer. `base` reads the file under its lease."""
         parts = around((offset, offset + len(data)), self._masks)
         pieces = [(start, data[start - offset : stop - offset]) for start, stop in parts]
         one = _WriteBack(write, pieces)
         self.arrived += 1
+        if base is not None:
+            one.lacks_bases = True
+            self._start_soon(partial(self._read_bases, one, base))
         if self.waiting is None:
             self.waiting = deque()
             self._start_soon(self.write_all)
@@ -100,13 +110,32 @@ class WriteBacks:
         if one.failure is not None:
             raise one.failure
 
+    async def _read_bases(self, one: _WriteBack, read: Read) -> None:
+        try:
+            for offset, data in one.pieces:
+                if (base := await read(offset, len(data))) is not None:
+                    one.bases[offset] = base.ljust(len(data), b"\0")
+        finally:
+            one.lacks_bases = False
+            self._changed.notify_all()
+
+    async def until_based(self) -> None:
+        """Return when the write-backs so far do not need the lease any more."""
+        for one in list(self.waiting or ()):
+            while one.lacks_bases:
+                await self._changed.wait()
+
     async def write_all(self) -> None:
         """Write what is waiting. After a cancellation it may be called again."""
+        earlier: dict[int, Buffer] = {}
         while self.waiting:
             one = self.waiting[0]
+            while one.lacks_bases:
+                await self._changed.wait()
             try:
                 for offset, data in one.pieces:
-                    await one.write(offset, data)
+                    base = one.bases.get(offset)
+                    await one.write(offset, data, base and _latest(base, offset, data, earlier))
             except FUSEError as failure:
                 one.failure = failure
                 if not one.is_awaited:
@@ -136,7 +165,34 @@ class WriteBacks:
             self.forget_loss()
             raise lost
 
+    def note_loss(self, failure: FUSEError) -> None:
+        self._lost = failure
+
     def forget_loss(self) -> None:
         if self._lost:
             self._lost = None
             self._note_kept(self._has_kept and bool(self.waiting))
+
+
+def _latest(base: bytes, offset: int, data: Buffer, earlier: dict[int, Buffer]) -> bytes:
+    """A page that comes back a second time has the first as its base. `earlier` collects them."""
+    latest, view = bytearray(base), memoryview(data)
+    for at in range(0, len(view), PAGE):
+        page = view[at : at + PAGE]
+        before = earlier.get(offset + at, b"")[: len(page)]
+        latest[at : at + len(before)] = before
+        earlier[offset + at] = page
+    return bytes(latest)
+
+
+def merged(base: bytes, ours: Buffer, theirs: bytes) -> Buffer:
+    """Our bytes, except where theirs differ from the base. `theirs` is the shortest."""
+    if base.startswith(theirs):
+        return ours[: len(theirs)]
+    result = bytearray(ours[: len(theirs)])
+    for start in range(0, len(theirs), PAGE):
+        page = slice(start, min(start + PAGE, len(theirs)))
+        if theirs[page] != base[page]:
+            sides = zip(base[page], result[page], theirs[page], strict=True)
+            result[page] = bytes(our if their == old else their for old, our, their in sides)
+    return result

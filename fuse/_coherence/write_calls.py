@@ -52,6 +52,7 @@ class WriteCalls:
         "_events",
         "_inode",
         "_is_open",
+        "_kept_out",
         "_notices",
         "_recalls",
         "_resizer",
@@ -69,6 +70,7 @@ class WriteCalls:
         self._asked: dict[int, float] = {}  # thread -> until when its question keeps the file
         self._resizer: _Resizer | None = None
         self._recalls = 0  # that wait for the end of a call
+        self._kept_out = 0  # releases that wait for something else after that
         self._events = 0
         self._barrier: Sent | None = None
 
@@ -87,12 +89,25 @@ class WriteCalls:
     @property
     def is_wanted(self) -> bool:
         """Whether a recall is waiting. Then requests have to call `until_admitted`."""
-        return self._recalls > 0
+        return self._recalls > 0 or self._kept_out > 0
 
     async def until_admitted(self) -> None:
         """Let a waiting recall go first, unless this request may belong to the present call."""
-        while self._recalls and not self.is_in_call():
-            await trio.lowlevel.checkpoint()
+        while self.is_wanted and not self.is_in_call():
+            if self._kept_out:
+                await self._changed.wait()
+            else:
+                await trio.lowlevel.checkpoint()
+
+    @contextmanager
+    def kept_out(self) -> Iterator[None]:
+        """No new call begins meanwhile."""
+        self._kept_out += 1
+        try:
+            yield
+        finally:
+            self._kept_out -= 1
+            self._changed.notify_all()
 
     def note_question(self, pid: int) -> bool:
         """The question is answered now. Returns whether no other thread can be in a call."""

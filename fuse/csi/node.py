@@ -17,7 +17,7 @@ from typing import TypeVar
 import trio
 
 from dfs.daemon.mountinfo import Mounted, mount_table, mounted_at, source_of
-from fuse import mountpoints, options
+from fuse import mountpoints, options, request_timeouts
 from fuse.csi import messages as m
 from fuse.csi.calls import (
     MULTI_NODE,
@@ -114,6 +114,7 @@ class Node:
             _must_show(found[1], id, path)
             await _until_served(found[1], id, path)
             return
+        request_timeouts.must_be_off()
         wanted = await self._wanted(request, path)
         async with AsyncExitStack() as until_served:
             if wanted.writer:

@@ -45,6 +45,7 @@ from dfs.messages.operations import (
     Unlink,
     XattrFlags,
 )
+from fuse._coherence.files import CachedFiles
 from fuse.backend import BackendFile
 from fuse.calls import how_written, inode_of_request, this_request, writes_back
 from fuse.directories import Directory
@@ -68,8 +69,8 @@ class HeldLocks(NamedTuple):
 
 
 class _RecordedLocks(MountLocks):
-    def __init__(self, client: Client, handles: Handles, facts: Facts) -> None:
-        super().__init__(client.locking, handles)
+    def __init__(self, client: Client, handles: Handles, files: CachedFiles, facts: Facts) -> None:
+        super().__init__(client, handles, files)
         self._held, self._facts = client.locking.held, facts
 
     def flock(self, inode: int, *arguments: int) -> Coroutine[Any, Any, None] | None:
@@ -107,7 +108,7 @@ class ResumableOperations(Operations):
     ) -> None:
         super().__init__(client, *arguments, **how)
         self._client, self._journal, self._facts = client, journal, facts
-        self.locks = _RecordedLocks(client, self._handles, facts)
+        self.locks = _RecordedLocks(client, self._handles, self.pages.files, facts)
         self._handles.continue_from(time.monotonic_ns())
         self._next_directory = time.monotonic_ns()
         self._valid_ns = facts.get(int, *VALID) or 0

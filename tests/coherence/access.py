@@ -89,11 +89,11 @@ def mapped_pages(mapping: mmap.mmap) -> bytes:
 def writer(path: Path, how: str, length: int) -> tuple[int, Writer]:
     """`pwrite`, `pwrite-rw`, `direct` or `store`, in the first `length` bytes; with the descriptor.
 
-    A store is synced before it returns.
+    A store is synced before it returns, unless it is a `store-unsynced`.
     """
     flags = {"pwrite": os.O_WRONLY, "direct": os.O_RDWR | os.O_DIRECT}.get(how, os.O_RDWR)
     descriptor = os.open(path, flags)
-    mapping = mmap.mmap(descriptor, length) if how == "store" else None
+    mapping = mmap.mmap(descriptor, length) if how.startswith("store") else None
 
     def write(at: int, data: bytes) -> None:
         assert os.pwrite(descriptor, data, at) == len(data)
@@ -108,4 +108,8 @@ def writer(path: Path, how: str, length: int) -> tuple[int, Writer]:
         pause(random.uniform(0, DIRTY_MAX_S))
         mapping.flush(at, len(data))
 
-    return descriptor, {"store": store, "direct": write_aligned}.get(how, write)
+    def store_unsynced(at: int, data: bytes) -> None:
+        mapping[at : at + len(data)] = data
+
+    ways = {"store": store, "store-unsynced": store_unsynced, "direct": write_aligned}
+    return descriptor, ways.get(how, write)

@@ -164,6 +164,16 @@ def locks(places: Places) -> Scene:
     return scene
 
 
+def mappings(places: Places) -> Scene:
+    """Counters are raised in mappings under locks, without msync. Records share their page."""
+    table = Table([8] * 3 + [200] * 32, counters=3)
+    scene = on_table(places, table, ["pwrite"], [])
+    for place in places:
+        for how in ("store-unsynced", "store-unsynced", "pwrite-rw"):
+            scene.during.append(Job(tables.counts, place, table=table, how=how))
+    return scene
+
+
 def appends(places: Places) -> Scene:
     """Records that the kernel divides are appended, while others follow the file's end."""
     appenders = [
@@ -287,7 +297,7 @@ def _by_name(*scenes: Callable[[Places], Scene]) -> dict[str, Callable[[Places],
 
 _ON_TABLES = (records, small, watchers, unlinked, stores, truncates, direct, flood, settled, locks)
 ON_NAMES = _by_name(races, creates, crowd, renames, folders, trees, calm)
-SCENES = _by_name(*_ON_TABLES, appends, shrinks, sqlite) | ON_NAMES
+SCENES = _by_name(*_ON_TABLES, mappings, appends, shrinks, sqlite) | ON_NAMES
 # Earlier commits have known faults with the pages of shared files.
 FOR_OLD_MOUNTS = ON_NAMES | _by_name(plain, lines)
 ALL_SCENES = SCENES | FOR_OLD_MOUNTS

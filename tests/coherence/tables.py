@@ -119,7 +119,7 @@ def _read(me: Program, table: Table, read: access.Reader, how: str, record: int)
 
 
 def counts(me: Program, table: Table, how: str, pause_s: float = 0.01) -> None:
-    """Raise counters under fcntl locks, by `store` or by `pwrite-rw`."""
+    """Raise counters under fcntl locks, by `store`, `store-unsynced` or `pwrite-rw`."""
     raise_counter = _counting(me, table, how)
     for _ in me.turns(pause_s):
         raise_counter(random.randrange(table.counters))
@@ -133,7 +133,7 @@ def counts_all(me: Program, table: Table) -> None:
 
 def _counting(me: Program, table: Table, how: str):
     descriptor, write = access.writer(me.file, how, table.length)
-    read = access.reader(me.file, "mmap" if how == "store" else "pread")
+    read = access.reader(me.file, "mmap" if how.startswith("store") else "pread")
 
     def raise_counter(counter: int) -> None:
         at = table.offsets[counter]

@@ -179,10 +179,13 @@ def test_a_dirty_page_does_not_keep_its_neighbour_old(cluster: Cluster) -> None:
     in_step(cluster, stores, writes)
 
 
-def test_a_store_shows_elsewhere_only_once_it_is_written_back(cluster: Cluster) -> None:
+def test_a_first_store_shows_elsewhere_only_once_it_is_written_back(
+    cluster: Cluster,
+) -> None:
     """An exception of the guarantees: the kernel does not report stores."""
 
     def stores(me: Program, meet: Callable) -> None:
+        meet()
         mapping = mmap.mmap(os.open(me.file, os.O_RDWR), 0)
         mapping[:3] = b"new"
         meet()
@@ -192,6 +195,8 @@ def test_a_store_shows_elsewhere_only_once_it_is_written_back(cluster: Cluster) 
 
     def reads(me: Program, meet: Callable) -> None:
         descriptor = os.open(me.file, os.O_RDONLY)
+        os.pread(descriptor, 3, 0)  # so the other mount does not own the file
+        meet()
         meet()
         seen = [os.pread(descriptor, 3, 0)]
         meet()
@@ -202,20 +207,21 @@ def test_a_store_shows_elsewhere_only_once_it_is_written_back(cluster: Cluster) 
     in_step(cluster, stores, reads)
 
 
-def test_a_stores_write_back_overwrites_another_mounts_write_to_its_page(cluster: Cluster) -> None:
-    """An exception of the guarantees: the kernel does not say which bytes were stored."""
-
+def test_a_store_and_another_mounts_write_to_its_page_both_stay(cluster: Cluster) -> None:
     def stores(me: Program, meet: Callable) -> None:
         mapping = mmap.mmap(os.open(me.file, os.O_RDWR), 0)
+        meet()
         meet()
         mapping[:3] = b"one"
         meet()
         meet()
         mapping.flush()
-        assert mapping[:6] in (b"one" + bytes(3), bytes(3) + b"two"), mapping[:6]
+        assert mapping[:6] == b"onetwo", mapping[:6]
 
     def writes(me: Program, meet: Callable) -> None:
         descriptor = os.open(me.file, os.O_WRONLY)
+        meet()
+        os.pwrite(descriptor, bytes(1), 0)  # so the other mount does not own the file
         meet()
         meet()
         os.pwrite(descriptor, b"two", 3)

@@ -322,6 +322,9 @@ class MemoryClient:
     async def commit(self, inode: int = 0) -> None:
         """The "master" knows of every change at once."""
 
+    async def commit_all(self) -> None:
+        return None
+
     async def sync_all(self) -> None:
         self.events.append(("sync all", 0))
         for inode in list(self.states):

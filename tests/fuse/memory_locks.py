@@ -20,6 +20,10 @@ class MemoryLocking:
         self._held: dict[int, Locks] = {}
         self._changed = Broadcast()
         self.up_to_date: Callable[[], Awaitable[None]] = trio.lowlevel.checkpoint
+        self.publish: Callable[[], Awaitable[None]] | None = None
+
+    def held(self, inode: int) -> Locks:
+        return self._held.get(inode, ())
 
     def take_at_once(self, inode: int, lock: Lock) -> bool:
         held = self._held.get(inode, ())

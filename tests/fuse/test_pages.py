@@ -36,6 +36,7 @@ class Lease:
         self.granted.set()
 
     is_held = is_owned = property(lambda self: self.granted.is_set())
+    is_paused = False
 
     def recall(self):
         self.granted = trio.Event()

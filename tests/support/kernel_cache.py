@@ -66,6 +66,9 @@ class Sender:
     def is_own(self, pid):
         return False
 
+    def write_flags(self, pid):
+        return 0
+
     def watch(self, pid):
         return lambda: self.are_blocked
 

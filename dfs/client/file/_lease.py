@@ -73,6 +73,11 @@ class FileLease:
     def is_owned(self) -> bool:
         return self._file.lost is None and self._file.is_ours
 
+    @property
+    def is_paused(self) -> bool:
+        """Whether this client holds writes back for a snapshot."""
+        return self._leases.writes_are_held
+
     async def own(self) -> None:
         """Get ownership, and count as a use of the turn. Raises as a write does."""
         self._file.must_not_be_lost()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Iterable
 
 from dfs.client.access_times import Policy
 from dfs.client.client import Client
@@ -20,8 +20,8 @@ Owner = Callable[[int], Client]
 class ShardLocking:
     """`dfs.client.locks.FileLocking` by inode. Deadlocks are found only within a shard."""
 
-    def __init__(self, home: Client, owner: Owner) -> None:
-        self._home, self._owner = home, owner
+    def __init__(self, home: Client, owner: Owner, clients: Callable[[], Iterable[Client]]) -> None:
+        self._home, self._owner, self._clients = home, owner, clients
 
     @property
     def up_to_date(self) -> Callable[[], Awaitable[None]]:
@@ -31,6 +31,19 @@ class ShardLocking:
     @up_to_date.setter
     def up_to_date(self, wait: Callable[[], Awaitable[None]]) -> None:
         self._home.locking.up_to_date = wait
+
+    @property
+    def publish(self) -> Callable[[], Awaitable[None]] | None:
+        """The same."""
+        return self._home.locking.publish
+
+    @publish.setter
+    def publish(self, work: Callable[[], Awaitable[None]] | None) -> None:
+        for client in self._clients():
+            client.locking.publish = work
+
+    def held(self, inode: int) -> tuple[Lock, ...]:
+        return self._owner(inode).locking.held(inode)
 
     def take_at_once(self, inode: int, lock: Lock) -> bool:
         return self._owner(inode).locking.take_at_once(inode, lock)

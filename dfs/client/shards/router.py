@@ -72,7 +72,7 @@ class Router(Client):
         self._changed_at: dict[int, float] = {}  # by shard; monotonic
         self._routes = False
         self._only: int | None = None
-        self.locking = cast(FileLocking, ShardLocking(home, self._owner))
+        self.locking = cast(FileLocking, ShardLocking(home, self._owner, self.open_clients))
         self.access_times = cast(AccessTimes, ShardAccessTimes(home, self._owner))
         home.shared.sessions.on_shards = self._learn
         self._learn(home.shared.sessions.shards)
@@ -453,6 +453,10 @@ class Router(Client):
             await self._home.flush_all()
             return
         await with_each(self._clients, Client.flush_all)
+
+    async def commit_all(self) -> None:
+        for client in list(self.open_clients()):
+            await client.commit_all()
 
     async def sync_all(self) -> None:
         if not self._routes:

@@ -26,6 +26,7 @@ from fuse._coherence.notices import (
     LowerSize,
     Notice,
     RaiseSize,
+    WriteBack,
 )
 from fuse._coherence.ranges import PAGE
 from fuse._coherence.threads import ASKS_MAX
@@ -116,7 +117,7 @@ class Kernel:
             end = End.OUT_OF_REACH
             try:
                 await self.scheduler.step(DELICATE)
-                needs_reach = isinstance(notice, Barrier | LowerSize)
+                needs_reach = isinstance(notice, Barrier | LowerSize | WriteBack)
                 inode = self._known(notice.inode)
                 if inode and (self._traits.is_within_reach or not needs_reach):
                     end = await self._carry_out(notice, inode)
@@ -129,8 +130,11 @@ class Kernel:
         return lambda: thread.is_blocked
 
     def is_own(self, pid: int) -> bool:
-        """It is asked only about changes of rights, which no scene has."""
-        raise NotImplementedError
+        """Its notices open no files, and no scene changes rights."""
+        return False
+
+    def write_flags(self, pid: int) -> int:
+        return 0
 
     def watch(self, pid: int) -> Callable[[], bool]:
         if (thread := self.scheduler.threads.get(pid)) is None:
@@ -149,6 +153,10 @@ class Kernel:
                     await self._raise_size(inode, size_bytes)
                 case LowerSize(size_bytes=size_bytes):
                     return await self._lower_size(inode, size_bytes)
+                case WriteBack():
+                    await inode.pages.write_dirty()
+                    async with inode.lock:
+                        await inode.pages.write_backs.until_all_written()
                 case Barrier():
                     async with inode.lock:
                         await self.connection.removexattr(inode.number, BARRIER_NAME)
