@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import re
 
+from dfs.namespace.encrypted_names import MARK as MARK
+from dfs.namespace.encrypted_names import looks_encrypted as looks_encrypted
+
 SCHEME = "crypt://"
-MARK, MARK_VALUE = b"user.dfs.encrypted", b"gocryptfs"  # an extended attribute of the top folder
+MARK_VALUE = b"gocryptfs"
 CONFIG_NAME = b"gocryptfs.conf"  # in the top folder
 REFUSAL = "encrypted"  # the code of the REST API for a plain name
 UNDECRYPTABLE = "undecryptable"  # the `detail` of a failure
@@ -20,19 +23,12 @@ LONG_NAME = (
     " mount the folder with gocryptfs itself, and shorten the name"
 )
 DOES_NOT_DECRYPT = "it does not decrypt: it is damaged, or was not written with this folder's key"
-# Base64 without padding of 16, 32, 48, ... bytes. The last letter has unused bits, which are 0.
-_ENCRYPTED = re.compile(rb"(?:[\w-]{64})*(?:[\w-]{21}[AQgw]|[\w-]{42}[AEIMQUYcgkosw048]|[\w-]{64})")
 _LONG = re.compile(rb"gocryptfs\.longname\.[\w-]{43}(?:\.name)?")  # a file, or its whole name
 
 
 def is_meant(path: str) -> bool:
     """Whether an argument means an encrypted folder, even if it is mistyped."""
     return path.lower().startswith("crypt:")
-
-
-def looks_encrypted(name: bytes) -> bool:
-    """Whether some key may have made this name."""
-    return _ENCRYPTED.fullmatch(name) is not None
 
 
 def belongs_in_encrypted(name: bytes) -> bool:

@@ -38,7 +38,7 @@ def set_attributes(rows: Rows, operation: SetAttributes) -> Attributes:
     _set_mode(inode, operation)
     _set_times(inode, operation, rows.now_ns)
     if operation.flags is not None:
-        inode.flags = operation.flags
+        inode.flags = operation.flags | inode.flags & records.ODD_NAME
     if _changes(operation):
         inode.ctime_ns = rows.now_ns
         rows.changed(inode)

@@ -12,7 +12,7 @@ import stat
 from dfs.layout import LINK_MAX, SYMLINK_MAX_BYTES
 from dfs.messages.common import Attributes, Credentials
 from dfs.messages.operations import Create, MakeDirectory, MakeLink, MakeNode, MakeSymlink
-from dfs.namespace import acls, flags, quotas, records, storage_classes
+from dfs.namespace import acls, ciphertext, flags, quotas, records, storage_classes
 from dfs.namespace import tables as names
 from dfs.namespace.directories import DOTS, add_entry, check_may_add, enter, find_entry
 from dfs.namespace.permissions import in_group
@@ -70,6 +70,7 @@ def make_directory(rows: Rows, operation: MakeDirectory) -> Attributes:
     mode = stat.S_IFDIR | operation.mode & 0o1777
     inode = _make(rows, parent, operation.name, mode, operation.caller, umask=operation.umask)
     records.become_directory(inode, parent.number)
+    ciphertext.note_name(rows, inode, operation.name)
     parent.nlink += 1
     return inode.attributes()
 
@@ -101,6 +102,7 @@ def make_link(rows: Rows, operation: MakeLink) -> Attributes:
         raise refusal(errno.ENOENT, f"inode {inode.number} was unlinked")
     if inode.nlink >= LINK_MAX:
         raise refusal(errno.EMLINK, f"inode {inode.number}")
+    ciphertext.check_name(rows, parent, operation.name)
     quotas.check_link(inode, parent)
     storage_classes.check_link(inode, parent)
     add_entry(rows, parent, operation.name, inode)
@@ -137,6 +139,8 @@ def _make(
     check_may_add(parent, caller)
     if not (0 <= caller.uid < records.ID_END and 0 <= caller.gid < records.ID_END):
         raise refusal(errno.EINVAL, f"owner {caller.uid}:{caller.gid}")
+    if name:
+        ciphertext.check_name(rows, parent, name)
     gid = parent.gid if parent.mode & stat.S_ISGID else caller.gid
     mode = _inherited_mode(parent, mode, caller)
     acl = b""

@@ -16,6 +16,7 @@ IMMUTABLE, APPEND = 0x10, 0x20
 NO_DUMP, NO_ATIME = 0x40, 0x80
 JUNCTION = 0x4000_0000  # no flag of chattr(1): `dfs.namespace.junctions`
 STAND_IN = 0x2000_0000  # never stored: `dfs.client.shards.crossings`
+# 0x1000_0000 is `dfs.namespace.records.ODD_NAME`.
 KNOWN = IMMUTABLE | APPEND | NO_DUMP | NO_ATIME
 PRIVILEGED = IMMUTABLE | APPEND  # CAP_LINUX_IMMUTABLE
 FIXED = IMMUTABLE | APPEND  # neither lets names or attributes change

@@ -39,6 +39,7 @@ NUMBER_END = 2**63  # inode numbers, handles and cookies are lower
 ID_END = 2**32 - 1  # uid and gid; the last one means "no change" to chown(2)
 TIME_MIN_NS, TIME_MAX_NS = -(2**63), 2**63 - 1
 FIRST_COOKIE = 3
+ODD_NAME = 0x1000_0000  # a flag that attributes never show: `dfs.namespace.ciphertext`
 IDENTITY_SUFFIX = b"i"
 BLOCK_BYTES_OF_STAT = 512
 DIRECTORY_SIZE_BYTES = 4096  # what stat shows; has no meaning, as on other file systems
@@ -267,7 +268,7 @@ class Inode(msgspec.Struct, gc=False):
             self.btime_ns,
             self.data_version,
             self.allocated_bytes,
-            self.flags,
+            self.flags & ~ODD_NAME,
             self.acl,
             self.quota,
             self.clones,

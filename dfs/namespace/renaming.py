@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from dfs.layout import LINK_MAX, ROOT_INODE
 from dfs.messages.common import Credentials, Done
 from dfs.messages.operations import Rename, RenameFlags
-from dfs.namespace import _reassigning, quotas, storage_classes
+from dfs.namespace import _reassigning, ciphertext, quotas, storage_classes
 from dfs.namespace.directories import (
     DOTS,
     DirectoryEntry,
@@ -57,6 +57,9 @@ def rename(rows: Rows, operation: Rename) -> Done:
     if move.source is move.target:
         return Done()
     _check_permissions(move, operation.caller)
+    ciphertext.check_name(rows, move.new_parent, move.new_name)
+    if move.exchange:
+        ciphertext.check_name(rows, move.old_parent, move.old_entry.name)
     _check_target(move)
     if move.reassigns:
         for inode, origin, directory in _moved(move):
@@ -185,7 +188,7 @@ def _replace(rows: Rows, move: _Move) -> None:
         if stat.S_ISDIR(target.mode):
             move.new_parent.nlink -= 1
         rows.drop_link(target)
-    _arrive(rows, source, move.old_parent, move.new_parent)
+    _arrive(rows, source, move.old_parent, move.new_parent, move.new_name)
 
 
 def _exchange(rows: Rows, move: _Move) -> None:
@@ -193,16 +196,17 @@ def _exchange(rows: Rows, move: _Move) -> None:
     assert move.target is not None
     point_entry(rows, move.old_parent, move.old_entry, move.target)
     point_entry(rows, move.new_parent, move.new_entry, move.source)
-    _arrive(rows, move.source, move.old_parent, move.new_parent)
-    _arrive(rows, move.target, move.new_parent, move.old_parent)
+    _arrive(rows, move.source, move.old_parent, move.new_parent, move.new_name)
+    _arrive(rows, move.target, move.new_parent, move.old_parent, move.old_entry.name)
 
 
-def _arrive(rows: Rows, inode: Inode, origin: Inode, new_parent: Inode) -> None:
+def _arrive(rows: Rows, inode: Inode, origin: Inode, new_parent: Inode, name: bytes) -> None:
     """Update an inode that has moved to another directory, or within one."""
     inode.ctime_ns = rows.now_ns
     rows.changed(inode)
     if stat.S_ISDIR(inode.mode):
         inode.parent = new_parent.number
+        ciphertext.note_name(rows, inode, name)
         origin.nlink -= 1
         new_parent.nlink += 1
     elif origin is not new_parent:

@@ -37,13 +37,18 @@ class Rows:
     """The rows as one operation sees them.
 
     All its changes have the time `now_ns`. `spare_number` is the number for a new inode.
+    The masters may turn off the two parts of `dfs.namespace.ciphertext`.
     """
 
-    __slots__ = ("_changed", "_inodes", "_spare_number", "_tables", "_written", "now_ns")
+    __slots__ = (
+        *("_changed", "_inodes", "_spare_number", "_tables", "_written"),
+        *("flags_odd_names", "now_ns", "refuses_plain_names"),
+    )
 
     def __init__(self, tables: Readable, now_ns: int, spare_number: int = 0) -> None:
         self._tables = tables
         self.now_ns = now_ns
+        self.flags_odd_names = self.refuses_plain_names = True
         self._spare_number = spare_number
         self._inodes: dict[int, Inode | None] = {}
         self._changed: dict[int, Inode] = {}

@@ -18,7 +18,9 @@ from dfs.namespace.records import key_number
 from dfs.namespace.rows import Changes, Rows
 from dfs.namespace.tables import DENTRIES, Readable
 from dfs.runtime.write_ahead_log import merged
+from dfs.upgrade.levels import PLAIN_NAMES
 from master.history.snapshots.view import View
+from master.state.level import level_at_least
 
 Touched = dict[int, frozenset[bytes]]  # inode -> its names that change
 
@@ -65,6 +67,7 @@ class SpeculativeState:
             return {}, named(operation)
         looked = _Looked(View(self._tables, self) if is_from_snapshot(operation) else self)
         rows = Rows(looked, now_ns, number)
+        rows.flags_odd_names = rows.refuses_plain_names = level_at_least(self._tables, PLAIN_NAMES)
         try:
             rule(rows, operation)
         except Failure as failure:

@@ -39,7 +39,15 @@ from dfs.namespace.records import TIME_MAX_NS
 from dfs.namespace.refusals import as_answer
 from dfs.namespace.rows import Rows
 from dfs.rpc.codec import decode, decode_as
-from dfs.upgrade.levels import AT_REST, HARDWARE, KEPT_TRUNCATIONS, READ_ONLY_TRASH, REWIND, SPEED
+from dfs.upgrade.levels import (
+    AT_REST,
+    HARDWARE,
+    KEPT_TRUNCATIONS,
+    PLAIN_NAMES,
+    READ_ONLY_TRASH,
+    REWIND,
+    SPEED,
+)
 from master.history.snapshots import view  # as a module: it imports this package, too
 from master.state import (
     _alerts,
@@ -185,6 +193,9 @@ def _perform(
             if transaction.level >= READ_ONLY_TRASH:
                 _read_only.check(transaction.tables, operation)
         rows = numbers.rows_for(transaction, numbered)
+        rows.flags_odd_names = transaction.level >= PLAIN_NAMES
+        # A client that has answered has applied this rule itself, unless it is older.
+        rows.refuses_plain_names = rows.flags_odd_names and not transaction.is_answered
         if type(operation) is ops.CloneChunks:
             volume_borders.check_clone(transaction.tables, operation)
         if is_from_snapshot(operation):

@@ -15,6 +15,7 @@ import pytest
 import dfs
 from dfs.crypt import keyring
 from dfs.crypt.contents import stored_size
+from dfs.crypt.marks import MARK, MARK_VALUE
 from tests.across.office import TEAM
 from tests.drive.laptops import files_below
 from tests.library.conftest import get, put
@@ -115,6 +116,15 @@ def test_trash_versions_and_snapshots(desk, desk_of):
     assert desk.get("d/f") == b"one"
 
 
+def plant_plain_file(desk, path) -> None:
+    """A mount refuses it while the folder has its mark."""
+    with pytest.raises(PermissionError):
+        path.write_text("plain")
+    os.removexattr(top := desk.stored(), MARK)
+    path.write_text("plain")
+    os.setxattr(top, MARK, MARK_VALUE)
+
+
 def test_what_does_not_decrypt_is_reported(desk, fs):
     put(fs, "/good", b"good")
     put(fs, "/bad", LARGE)
@@ -125,7 +135,7 @@ def test_what_does_not_decrypt_is_reported(desk, fs):
     assert not (desk.home / "bad").exists()
     with raises(errno.EIO, "does not decrypt"):
         get(fs, "/bad")
-    (desk.stored() / "stray").write_text("plain")
+    plant_plain_file(desk, desk.stored() / "stray")
     listed = desk.dfs("ls", "crypt://hr")
     assert (listed.returncode, listed.stdout) == (4, "bad\ngood\n")
     assert f"{desk.path}/stray: its name does not decrypt" in listed.stderr
@@ -138,7 +148,7 @@ def test_what_does_not_decrypt_is_reported(desk, fs):
 def test_a_tree_is_not_removed_with_a_name_that_no_listing_shows(desk, fs):
     fs.mkdir("/a/b", parents=True)
     put(fs, "/a/good", b"good")
-    (stray := desk.stored("a/b") / "stray").write_text("plain")
+    plant_plain_file(desk, stray := desk.stored("a/b") / "stray")
     desk.fails(f"{stray.parent.name}/stray: its name does not", "rm", "-rf", "crypt://hr/a")
     assert (stray.read_text(), get(fs, "/a/good")) == ("plain", b"good")
     stray.unlink()

@@ -2,12 +2,29 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dfs.crypt.keys import Key
 from dfs.crypt.marks import MARK, MARK_VALUE
+from dfs.errors import Failure
 from dfs.gateway.search.embedded import Embedded
+from dfs.layout import ROOT_INODE
 from dfs.messages.common import ROOT
-from dfs.messages.operations import SetXattr
+from dfs.messages.operations import (
+    Create,
+    MakeDirectory,
+    MakeLink,
+    MakeSymlink,
+    Rename,
+    SetAttributes,
+    SetXattr,
+)
+from dfs.namespace.flags import NO_DUMP
+from dfs.namespace.queries import find_inode
+from dfs.upgrade.levels import PLAIN_NAMES
+from master.state.commands import RaiseLevel
 from tests.gateway.web.site import ANN, Site, on_site
+from tests.master.state.machine_driver import Driver
 from tests.support.searching import rest, searching
 
 FOLDER, FILE = (Key(bytes(32)).names.encrypt(name).decode() for name in (b"d", b"f"))
@@ -56,6 +73,47 @@ def test_no_way_in_takes_a_plain_name_or_makes_a_link(tmp_path):
         assert set(names) == {FOLDER, FILE, "gocryptfs.conf"}
 
     on_site(tmp_path, work)
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+def test_the_cluster_takes_no_plain_name(tmp_path, is_local):
+    """A client that owns the directories applies the rule itself. Otherwise the masters do."""
+
+    async def work(site: Site) -> None:
+        top, inner, plain = map(int, await with_encrypted_folder(site))
+        await site.mount.commit()
+        home = (await site.mount.lookup(top, b"..")).inode
+        async with site.scene.cluster.client(sync=not is_local) as client:
+            deep = (await client.perform(MakeDirectory(inner, FOLDER.encode(), 0o755, ROOT))).inode
+            await client.perform(SetAttributes(deep, ROOT, flags=NO_DUMP))
+            assert (await client.attributes(deep)).flags == NO_DUMP
+            for directory in (top, inner, deep):
+                for operation in (
+                    Create(directory, b"a.txt", 0o644, True, ROOT),
+                    MakeDirectory(directory, b"d", 0o755, ROOT),
+                    MakeSymlink(directory, b"link", b"target", ROOT),
+                    MakeLink(plain, directory, b"a.txt", ROOT),
+                    Rename(home, b"plain", directory, b"plain", 0, ROOT),
+                ):
+                    with pytest.raises(Failure, match="it is an encrypted folder"):
+                        await client.perform(operation)
+            for name in (FILE, f".{FILE}.AbC123", "gocryptfs.conf.tmp"):
+                await client.perform(Create(deep, name.encode(), 0o644, True, ROOT))
+            await client.perform(Rename(top, FOLDER.encode(), home, FOLDER.encode(), 0, ROOT))
+            await client.perform(Create(deep, b"outside now", 0o644, True, ROOT))
+
+    on_site(tmp_path, work)
+
+
+def test_plain_names_are_refused_only_from_their_level_on():
+    driver = Driver()
+    driver.command(RaiseLevel(PLAIN_NAMES - 1))
+    driver.perform(SetXattr(ROOT_INODE, MARK, MARK_VALUE, 0, ROOT))
+    made = driver.perform(MakeDirectory(ROOT_INODE, FOLDER.encode(), 0o755, ROOT))
+    assert not find_inode(driver.tables, made.inode).flags
+    driver.file(b"a")
+    driver.command(RaiseLevel(PLAIN_NAMES))
+    assert driver.fails(Create(ROOT_INODE, b"b", 0o644, True, ROOT)) == "EPERM"
 
 
 def test_a_copy_and_a_restored_folder_keep_the_mark(tmp_path):

@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from functools import partial
 from random import Random
 
@@ -20,7 +22,7 @@ from dfs.drive.names import ENCRYPTED_MARK
 from dfs.gateway.web import call
 from dfs.gateway.web.sync import following
 from dfs.messages.common import ROOT
-from dfs.messages.operations import Rename, SetAttributes, SetXattr
+from dfs.messages.operations import RemoveXattr, Rename, SetAttributes, SetXattr
 from dfs.sync.messages import DATA_MAX_BYTES, SMALL_BYTES
 from tests.drive.devices import Drives, in_turn, plain, reasons, two_devices, with_drives
 from tests.drive.encrypted_run import must_not_leak
@@ -148,15 +150,25 @@ async def damage_is_reported_and_replaces_nothing(drives: Drives) -> None:
     assert (one.files(), two.files()) == (files, files | {"small": b"edit"})
 
 
+@asynccontextmanager
+async def unmarked(drives: Drives) -> AsyncIterator[None]:
+    """A context in which the cluster takes plain names, as earlier releases did."""
+    await drives.site.mount.perform(RemoveXattr(drives.home, MARK, ROOT))
+    yield
+    await drives.site.mount.perform(SetXattr(drives.home, MARK, MARK_VALUE, 0, ROOT))
+
+
 async def a_foreign_name_is_no_removal(drives: Drives) -> None:
     """E4"""
     files = {"a": b"a", "b": b"b", "d/c": b"c"}
     one, _ = await encrypted_devices(drives, files)
-    await rename(drives, "a", drives.home, b"plain")
+    async with unmarked(drives):
+        await rename(drives, "a", drives.home, b"plain")
     assert reasons(await one.sync("incomplete"))["plain"] == FOREIGN_NAME
-    stray = int(await drives.site.folder(ANN, "/ann/stray"))
-    await rename(drives, "b", stray, drives.stored_path(b"b"))
-    await rename(drives, "d", drives.home, b"e")
+    async with unmarked(drives):
+        stray = int(await drives.site.folder(ANN, "/ann/stray"))
+        await rename(drives, "b", stray, drives.stored_path(b"b"))
+        await rename(drives, "d", drives.home, b"e")
     await one.sync("incomplete")
     assert one.files() == files
 
@@ -191,7 +203,8 @@ async def long_names(drives: Drives) -> None:
 async def listings_in_pages(drives: Drives) -> None:
     """A page may end with `gocryptfs.conf`, or with a name that does not decrypt."""
     one, _ = await encrypted_devices(drives, {str(n): b"" for n in range(12)})
-    await drives.site.put(ANN, "/ann/M")
+    async with unmarked(drives):
+        await drives.site.put(ANN, "/ann/M")
     await drives.site.mount.commit()
     with Taps() as taps:
         taps.replace(following, "ENTRIES_MAX", 1)

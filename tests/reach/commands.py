@@ -35,6 +35,7 @@ from tests.reach.site import BUCKET, ENCRYPTED, JUNCTION, VOLUME, Answer, Part, 
 from tests.waiting import until
 
 TABLE = Table()
+LATER = "later".ljust(22, "A")  # a name that an encrypted folder takes, too
 declare, shallow = TABLE.declare, TABLE.shallow
 INDEXING_S = 60
 CHUNK_BYTES = 20_000  # a smaller file is stored by the masters
@@ -476,7 +477,7 @@ def give_to_new_account(t: Tree) -> str:
     uid = t.site.dfs("user", "create", name, "--home", t.top, "--json").good().json["uid"]
     top = t.site.on_mount(t.top)
     for part in t.parts:
-        part.file.with_name("mine").touch()
+        part.file.with_name(LATER).touch()
     for path in (top, *top.rglob("*")):
         os.chown(path, uid, uid)
     for part in t.parts:
@@ -492,7 +493,7 @@ def is_bobs(part: Part) -> bool:
     buckets = site.dfs("s3", "bucket", "list", "--json").good().json
     owners = {one["uid"] for one in buckets if one["name"] == part.bucket}
     owners |= {one["uid"] for one in old_versions(part)}
-    return owners | {part.file.with_name("mine").stat().st_uid} == {site.bobs_uid}
+    return owners | {part.file.with_name(LATER).stat().st_uid} == {site.bobs_uid}
 
 
 @declare("dfs s3 bucket add")
@@ -531,10 +532,10 @@ def _(t: Tree) -> Reached:
 def _(t: Tree) -> Reached:
     folder = add_drive(t)
     for part in t.parts:
-        part.file.with_name("new").touch()
+        part.file.with_name(LATER).touch()
     t.commit()
     sync(t)
-    return lambda part: (folder / part.key).with_name("new").exists()
+    return lambda part: (folder / part.key).with_name(LATER).exists()
 
 
 @declare(

@@ -123,7 +123,7 @@ def test_exact_means_exact(tmp_path: Path, engine: Engine, monkeypatch) -> None:
         for name, mark in (("ignored", IGNORE), ("encrypted", MARK)):
             folder = int(await site.folder(ANN, f"/ann/{name}"))
             await site.mount.perform(SetXattr(folder, mark, b"1", 0, ROOT))
-            await put(site, f"/ann/{name}/inside")
+            await put(site, f"/ann/{name}/{'inside'.ljust(22, 'A')}")  # it looks encrypted
 
         async def check() -> None:
             for query, names in cases:
