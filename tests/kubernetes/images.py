@@ -51,9 +51,10 @@ class Builder:
         shutil.copytree(AUTHORITIES, base / AUTHORITIES.relative_to("/"), dirs_exist_ok=True)
         subprocess.run(["chroot", base, "update-ca-certificates"], check=True)
         node = Path(shutil.which("node")).resolve().parents[1]
+        # The prefix of Node.js may be /usr/local, with much else in it.
+        parts = sys.base_prefix, node / "bin/node", node / "bin/npm", node / "lib/node_modules/npm"
+        subprocess.run(["cp", "-a", "--parents", *parts, base], check=True)
         for prefix, programs in (Path(sys.base_prefix), ["python3"]), (node, ["node", "npm"]):
-            copy = base / prefix.relative_to("/")
-            shutil.copytree(prefix, copy, symlinks=True, dirs_exist_ok=True)
             for program in programs:
                 if (
                     not (link := base / "usr/local/bin" / program).is_symlink()
