@@ -166,6 +166,14 @@ class Api:
                 found += await self._call("confirmed", some, list[int])
         return found
 
+    async def erased(self, ids: list[int]) -> messages.Erased | None:
+        """Returns None if the gateway cannot tell."""
+        with ignoring(Code.ERRNO):  # an older gateway
+            requests = _in_requests(ids) or [messages.Removals([])]
+            answers = [await self._call("erased", some, messages.Erased) for some in requests]
+            return messages.Erased([id for one in answers for id in one.ids], answers[0].mark)
+        return None
+
     async def fetch(self, files: list[messages.File], *, with_data: bool) -> list[messages.Fetched]:
         found = await self._stamped(
             "fetch", messages.Fetch, list[messages.Fetched], files, with_data

@@ -32,6 +32,7 @@ from dfs.drive.copy_moves import PINNED
 from dfs.drive.doubtful_saves import DoubtfulSaves
 from dfs.drive.encrypted_api import EncryptedApi
 from dfs.drive.encrypted_transfers import EncryptedTransfers
+from dfs.drive.erasures import Erasures
 from dfs.drive.executor import Executor, changes_cluster
 from dfs.drive.file_moves import Arrival, Seen, Unexplained
 from dfs.drive.jobs import Jobs
@@ -149,6 +150,7 @@ class Engine:
         self._removals = MassRemovals(env.clock, state)
         self._damage = DamageFinder(state, folder)
         self._confirmations = Confirmations(env.clock, api, self._removals)
+        self._erasures = Erasures(state, api, self._local.trash)
         self._delay = RemovalDelay()
         self._crossings = Crossings(env.clock, state, self._outcomes, setup.finder)
         self._remote.destination_of = lambda step: self._crossings.of(step).destination
@@ -275,6 +277,8 @@ class Engine:
         self._follow_choices()
         if self._scanner.scans_all_next:
             self._local.trash.review_soon()
+            self._erasures.ask_soon()
+        await self._erasures.follow()
         self._local.trash.check()
         if not is_watched and state.local.detached:  # no event says where it went
             self._scanner.scan_all_soon()

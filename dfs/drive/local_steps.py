@@ -201,6 +201,8 @@ class LocalSteps:
         self._note_fetched(at.local, staged.local.sum, synced)
         state.needs_sync, trashed = True, None
         record = Trashed(at.local, (staged.local.sum,), synced.remote.permissions, False)
+        if (before := state.synced(at.spot)) is not None:
+            record = replace(record, id=before.remote.id)
         if old is not None:  # until a merge is in place, its original has to return
             full = replace(record, sums=(*record.sums, old.sum))
             trashed = self.trash.reserve(record if is_merge else full, old.size_bytes)
@@ -258,6 +260,7 @@ class LocalSteps:
             case steps.RemoveFile(synced=synced):
                 state.set_synced(at.spot, replace(synced, removing=LOCAL))
                 record = Trashed(at.local, (synced.local.sum,), synced.remote.permissions, True)
+                record = replace(record, id=synced.remote.id)
                 return partial(self._remove, step, self.trash.reserve(record, 0))
             case steps.MoveFile():
                 self._note_fetched(step.to.local, step.synced.local.sum, step.synced)

@@ -103,6 +103,7 @@ class State:
         self.paired = tuple({p.keys[side]: k for k, p in self.pairs.items()} for side in (0, 1))
         self.dirty_pairs, self._committing = dict.fromkeys(self.pairs), trio.Lock()
         self.needs_sync = False
+        self.has_erased_text = False  # SQLite's log may still have the base of an erased file
         self.in_the_way: set[Place] = set()  # local names that were taken for another spelling
         self.newly_private: dict[Place, None] = {}  # local names, after a chmod at the cluster
         self.newly_of_team: dict[Place, None] = {}
@@ -126,6 +127,9 @@ class State:
                     raise
             self._flush()
             self._database.commit()
+            if self.has_erased_text:
+                self.run("PRAGMA wal_checkpoint(TRUNCATE)")
+                self.has_erased_text = False
             events, self.events = self.events, []
             if events and self._record is not None:
                 self._record(events)

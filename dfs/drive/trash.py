@@ -5,14 +5,15 @@ each file is summed in the trash: at once, after a minute, before it is deleted,
 finds its stat changed. One that is not what the cluster has got returns to the folder. Its record
 is durable before the file arrives.
 
-Files stay for `KEPT_NS`, as long as they take less than a tenth of the free space.
+Files stay for `KEPT_NS`, as long as they take less than a tenth of the free space, and unless the
+cluster erases them (`dfs.drive.erasures`).
 """
 
 from __future__ import annotations
 
 import errno
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from functools import partial
 
@@ -35,7 +36,10 @@ _NEW, _CHECKED, _KEPT = range(3)
 
 
 class Trashed(Record, frozen=True):
-    """A file that was at `place`, and may have any of these sums. `verified`: its stat then."""
+    """A file that was at `place`, and may have any of these sums. `verified`: its stat then.
+
+    `id` is that of the cluster's file, if it is known.
+    """
 
     place: Place
     sums: tuple[bytes, ...]
@@ -43,6 +47,8 @@ class Trashed(Record, frozen=True):
     is_removal: bool
     stage: int = _NEW
     verified: Local | None = None
+    id: int = 0
+    trashed_ns: int = 0
 
 
 class Trash:
@@ -68,13 +74,41 @@ class Trash:
         own = record.place[1]
         own = own if len(own) <= NAME_BYTES else own[-NAME_BYTES:].decode(errors="ignore").encode()
         name = self._env.random.token(5).hex().encode() + b" " + own
-        self._store(name, record, 0, size_bytes)
+        self.allow(Name(TRASH, name), record, size_bytes)
         self._state.events.append(Event("trashed", self._state.local.path(record.place), name))
         return Name(TRASH, name)
 
     def allow(self, name: Name, record: Trashed, size_bytes: int) -> None:
         """Change the record of a file that has just arrived."""
+        record = replace(record, trashed_ns=self._env.clock.wall_ns())
         self._store(name.name, record, 0, size_bytes)
+
+    @property
+    def has_files(self) -> bool:
+        return self._state.run("SELECT 1 FROM trash").fetchone() is not None
+
+    def ids(self, *, only_new: bool = False) -> list[int]:
+        """Return the ids that the files had at the cluster."""
+        return sorted({record.id for _, record, _ in self._records(only_new=only_new)} - {0})
+
+    def expire(self, ids: Collection[int]) -> None:
+        """Have the next `check` delete these files, and all that had their places before them.
+
+        The cluster may have forgotten such earlier versions. What it has never got returns (D2).
+        """
+        wanted, until_ns = set(ids), dict[Place, int]()
+        rows = list(self._records()) if wanted else []
+        for _, record, _ in rows:
+            if record.id in wanted:
+                until_ns[record.place] = max(until_ns.get(record.place, 0), record.trashed_ns)
+        for name, record, size_bytes in rows:
+            if record.trashed_ns <= until_ns.get(record.place, -1):
+                self._store(name, replace(record, stage=_KEPT), 0, size_bytes)
+
+    def _records(self, *, only_new: bool = False) -> Iterator[tuple[bytes, Trashed, int]]:
+        query = "SELECT name, record, size_bytes FROM trash" + " WHERE due_ns=0" * only_new
+        for name, stored, size_bytes in self._state.run(query):
+            yield name, msgspec.msgpack.decode(stored, type=Trashed), size_bytes
 
     @property
     def is_busy(self) -> bool:

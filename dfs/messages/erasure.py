@@ -21,6 +21,7 @@ from dfs.upgrade.levels import EVERY_DAY
 LEVEL = EVERY_DAY
 TOO_EARLY = "there is no erasure until all nodes run dfs 0.13.0 (docs/operate/upgrading.md)"
 PATHS_MAX, PATH_MAX_BYTES = 100, 4096
+FOUND_MAX = 1000  # inodes in one `FindErased`
 LISTED_MAX = 100  # paths in one list of a plan or a report
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 
@@ -224,6 +225,19 @@ class ListErasures(Message, tag=1439):
 
 class Erasures(Message, tag=1440):
     reports: tuple[ErasureReport, ...]
+
+
+class FindErased(Message, tag=1446):
+    """Which of these inodes has an erasure taken? Answers `Erased`. From level 22 on."""
+
+    inodes: tuple[int, ...]
+
+
+class Erased(Message, tag=1447):
+    """`mark` changes whenever the answer about some inode may have changed."""
+
+    inodes: tuple[int, ...]
+    mark: int
 
 
 class ErasureStatus(Message, tag=1441):

@@ -384,6 +384,16 @@ class Removals(Struct):
     ids: Annotated[list[Number], Meta(max_length=REMOVALS_MAX)]
 
 
+class Erased(Struct):
+    """`erased` takes `Removals`, and answers those ids that an erasure has taken.
+
+    `mark` changes with each erasure. Gateways before 0.21.0 lack this call.
+    """
+
+    ids: list[Number]
+    mark: Number
+
+
 def device_code(digest: str) -> str:
     """Return what a device and the browser both show of the digest of its new token."""
     return f"{digest[:4]}-{digest[4:8]}".upper()

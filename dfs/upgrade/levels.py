@@ -115,6 +115,7 @@ ONE_QUOTA_RECORD = 20  # the level from which a new quota leaves one audit recor
 DUMP_CHANGES = 21  # the level from which files of changes continue a large dump
 REMAINS = 22  # the level from which the masters keep what a silent mount needs to go on
 PLAIN_NAMES = 22  # the level from which the masters refuse plain names in encrypted folders
+ERASED_INODES = 22  # the level from which the masters keep the numbers of erased inodes
 HIGHEST = len(LEVELS) - 1  # the highest level that this release knows
 
 

@@ -90,6 +90,7 @@ class ErasureService:
             BeginErasure: lambda asked: at_work(self._env.clock, asked, self._begin(asked.message)),
             GetErasure: lambda asked: at_work(self._env.clock, asked, self._get(asked.message)),
             ListErasures: self._list,
+            messages.FindErased: self._find_erased,
         }
 
     def note_confirmed(self, confirmed: tuple[tuple[int, int], ...]) -> None:
@@ -241,6 +242,16 @@ class ErasureService:
         )
         found = list(islice(merge(*both, key=lambda one: one.id), PAGE))
         return Erasures(tuple(map(self._report, found)))
+
+    def _find_erased(self, request: Request) -> messages.Erased:
+        tables, inodes = self._tables, request.message.inodes
+        if len(inodes) > messages.FOUND_MAX or not all(0 <= one < NUMBER_END for one in inodes):
+            raise Failure(Code.BAD_MESSAGE, f"ask for up to {messages.FOUND_MAX} inode numbers")
+        taken = (one for one in inodes if records.was_taken(tables, one))
+        # Each erasure gets a later revision after its removal, and ends only after a new cleaning.
+        revisions = (one.token + one.revision for one in records.listed(tables))
+        mark = sum(revisions, records.cleaning(tables).number) % NUMBER_END
+        return messages.Erased(tuple(one for one in taken if not past.is_named(tables, one)), mark)
 
     def _report(self, erasure: Erasure) -> ErasureReport:
         waits = dict(self._cleaner.waits) if self._cleaner else {}

@@ -35,7 +35,7 @@ PER_SHARD = (
     *("DefineClass", "ListClasses", "ApplyClasses", "CompactClasses"),
     *("AcceptDisk", "SetServerMode", "RemoveServer", "GetRepairStatus", "GetMasters", "ResetTime"),
     *("LimitCredential", "ResumeCredential", "RevokeCredential", "ListCredentials"),
-    *("PlanErasure", "BeginErasure", "GetErasure", "ListErasures"),
+    *("PlanErasure", "BeginErasure", "GetErasure", "ListErasures", "FindErased"),
     *("GetChanges", "TurnFeedOff", "ExpectSearch", "GetSearch", "GetIdentities", "FindLossesOf"),
     *("Follow", "Demote", "Promote", "PauseMirror", "Verify", "EndMirror", "GetMirror"),
     *("GetSessions", "GetLeases", "GetLocks", "DropSession", "GetRecovery"),

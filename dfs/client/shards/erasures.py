@@ -27,11 +27,14 @@ from dfs.client.trash import TrashCan
 from dfs.errors import Code, Failure, ignoring, quoted
 from dfs.messages.common import ROOT
 from dfs.messages.erasure import (
+    FOUND_MAX,
     Amount,
     Asked,
     Elsewhere,
+    Erased,
     ErasurePlan,
     ErasureReport,
+    FindErased,
     KeptFile,
     Outcome,
     Place,
@@ -41,6 +44,7 @@ from dfs.messages.erasure import (
     names_in,
 )
 from dfs.namespace.shard_inodes import shard_of
+from dfs.upgrade.levels import ERASED_INODES
 
 NAMED_MAX = 10
 _Parts = dict[Client, PlanErasure]  # shard 0 first
@@ -201,6 +205,21 @@ async def report(
         text += f" {', '.join(map(quoted, kept[:NAMED_MAX]))}" + ", …" * (len(kept) > NAMED_MAX)
         more.append(PlaceReport(Place.UNTRACEABLE, Outcome.OUT_OF_REACH, text))
     return replace(merged, places=(*merged.places, *filter(None, more)))
+
+
+async def erased_among(client: Client, inodes: Sequence[int]) -> Erased:
+    """See `FindErased`. A shard that is away is passed over, and changes the mark on its return."""
+    found, mark = list[int](), 0
+    for shard in await client.clients(lambda _: None):
+        own = [one for one in inodes if shard_of(one) == shard.shard]
+        if shard.level < ERASED_INODES:
+            continue
+        for start in range(0, len(own) or 1, FOUND_MAX):
+            asked = FindErased(tuple(own[start : start + FOUND_MAX]))
+            answer = await shard.cluster_call(asked, Erased)
+            found += answer.inodes
+            mark += 0 if start else answer.mark + 1
+    return Erased(tuple(found), mark % 2**63)
 
 
 async def reports(client: Client) -> list[ErasureReport]:

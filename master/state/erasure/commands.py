@@ -10,9 +10,11 @@ from dfs.messages.audit import RecordEvents
 from dfs.messages.common import Done
 from dfs.namespace.records import encode_blob, key, key2
 from dfs.rpc.codec import Message, encode
+from dfs.upgrade.levels import ERASED_INODES
 from master.state import audit, snapshots
 from master.state.erasure import records
 from master.state.erasure.records import ACTIVE, CLOSED, KEPT, TAKEN, Cleaning, Erasure, Stage
+from master.state.level import level_at_least
 from master.state.records import encode_number
 from master.state.transaction import Transaction
 from master.tables import SETTINGS
@@ -113,6 +115,11 @@ def mark_inodes(transaction: Transaction, command: MarkInodes) -> Done:
         tables.put(SETTINGS, TAKEN + key2(number, inode), encode_blob(b""))
     for inode, reason in command.kept:
         tables.put(SETTINGS, KEPT + key2(number, inode), encode_blob(bytes([reason])))
+    if level_at_least(tables, ERASED_INODES):
+        for inode in command.taken:
+            tables.put(SETTINGS, records.GONE + key(inode), encode_blob(b""))
+        for inode, _ in command.kept:
+            tables.delete(SETTINGS, records.GONE + key(inode))
     return Done()
 
 

@@ -6,6 +6,7 @@ Records are in `settings`, and begin with the byte of their format, 1. `#` is a 
     "erasure d", id                    one that is closed
     "erasure t", # number, # inode     nothing more: that erasure takes the inode
     "erasure k", # number, # inode     one byte, the `Reason` why it keeps the inode
+    "erasure g", # inode               nothing more: some erasure has taken it; from level 22 on
     "erasure s", # snapshot            # when an erasure has last changed it
     "erasure c"                        the encoded `Cleaning`
 
@@ -28,7 +29,7 @@ from master.state.storage_classes import decode_row
 from master.tables import SETTINGS
 
 ACTIVE, CLOSED, TAKEN, KEPT = b"erasure a", b"erasure d", b"erasure t", b"erasure k"
-CHANGED, CLEANING = b"erasure s", b"erasure c"
+CHANGED, CLEANING, GONE = b"erasure s", b"erasure c", b"erasure g"
 
 Spot = tuple[int, bytes]  # a directory, and a name in it
 
@@ -104,6 +105,11 @@ def inode_in(mark: bytes) -> int:
 
 def is_taken(tables: Readable, number: int, inode: int) -> bool:
     return tables.get(SETTINGS, TAKEN + key2(number, inode)) is not None
+
+
+def was_taken(tables: Readable, inode: int) -> bool:
+    """This outlasts the erasure, for devices that have been away."""
+    return tables.get(SETTINGS, GONE + key(inode)) is not None
 
 
 def changed_ns(tables: Readable, snapshot: int) -> int:
