@@ -53,7 +53,8 @@ class Builder:
         node = Path(shutil.which("node")).resolve().parents[1]
         # The prefix of Node.js may be /usr/local, with much else in it.
         parts = sys.base_prefix, node / "bin/node", node / "bin/npm", node / "lib/node_modules/npm"
-        subprocess.run(["cp", "-a", "--parents", *parts, base], check=True)
+        relative = (Path(one).relative_to("/") for one in parts)
+        subprocess.run(["cp", "-a", "--parents", *relative, base], cwd="/", check=True)
         for prefix, programs in (Path(sys.base_prefix), ["python3"]), (node, ["node", "npm"]):
             for program in programs:
                 if (
